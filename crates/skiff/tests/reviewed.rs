@@ -376,6 +376,8 @@ async fn a_client_keeps_to_the_instance_it_met() {
         soon("ready", node.ready()).await.unwrap();
     }
     let client = Client::<Counter>::over(network.transport(), "skiff", ["a", "b"]).unwrap();
+    // A command dials both, and either may be the first to say who it is.
+    soon("a status", client.status("a")).await.unwrap();
     assert_eq!(soon("a response", client.command(1)).await.unwrap(), 1);
     nodes[0].stop().await.unwrap();
     let client = client.with_timeout(Duration::from_millis(300));
