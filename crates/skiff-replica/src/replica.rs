@@ -15,6 +15,7 @@ mod lost;
 mod marks;
 mod member;
 mod mending;
+mod out;
 mod peering;
 mod receiving;
 mod roster;
@@ -33,6 +34,7 @@ use skiff_storage::{Identity, Standing};
 use skiff_transport::{Hello, MemberChange};
 
 pub use self::leaving::LEAVING_TIMEOUTS;
+use self::out::{Out, Reach};
 pub(crate) use self::{
     copying::Copies, fetching::Fetches, founding::Entering, genesis::GENESIS, leaving::Leaving,
     lost::Lost, member::Member, mending::Mending, receiving::Receiving, sending::Transfers,
@@ -80,8 +82,6 @@ pub struct Replica {
     phase: Phase,
     /// Its data is lost: it waits until it may set all of it aside.
     lost: Option<Lost>,
-    /// Its data is an old copy: it ends once that is noted.
-    outdated: Option<ReplicaError>,
     /// What was last said of the list of peers, to say it again when it changes.
     said: Hello,
     say_again_at: Instant,
@@ -129,8 +129,8 @@ enum Phase {
     Mending(Box<Mending>),
     /// It is a member, and the core runs.
     Member(Box<Member>),
-    /// It takes no part any more: it is a member no longer, or ends for this reason once that is written down.
-    Out(Option<ReplicaError>),
+    /// It takes no part any more: why, and how far it was.
+    Out(Out, Reach),
 }
 
 impl Replica {
@@ -159,7 +159,6 @@ impl Replica {
             forming: Forming::new(now, patience),
             phase: Phase::Fresh,
             lost: None,
-            outdated: None,
             said: Hello::default(),
             say_again_at: now.after(patience),
             held: VecDeque::new(),
@@ -315,9 +314,9 @@ impl Replica {
         }
         let core = match &self.phase {
             Phase::Fresh => self.fresh_deadline(),
-            Phase::Entering(_) | Phase::Out(None) => None,
+            Phase::Entering(_) | Phase::Out(Out::Removed | Out::OldCopy(_), _) => None,
             // It ends with the next hello, whether anybody hears that or not.
-            Phase::Out(Some(_)) => Some(self.say_again_at),
+            Phase::Out(Out::Differs(_), _) => Some(self.say_again_at),
             Phase::Mending(mending) => mending.deadline(),
             Phase::Member(member) => member.raft.deadline(),
         };
@@ -354,7 +353,7 @@ impl Replica {
     pub fn raft(&self) -> Option<&Raft> {
         match &self.phase {
             Phase::Member(member) => Some(&member.raft),
-            Phase::Fresh | Phase::Entering(_) | Phase::Mending(_) | Phase::Out(_) => None,
+            Phase::Fresh | Phase::Entering(_) | Phase::Mending(_) | Phase::Out(..) => None,
         }
     }
 
@@ -367,7 +366,7 @@ impl Replica {
     /// The members of the cluster, as far as this node knows.
     fn membership(&self) -> Option<&Membership> {
         match &self.phase {
-            Phase::Fresh | Phase::Entering(_) | Phase::Out(_) => None,
+            Phase::Fresh | Phase::Entering(_) | Phase::Out(..) => None,
             Phase::Mending(mending) => Some(&mending.membership),
             Phase::Member(member) => Some(member.raft.membership()),
         }

@@ -5,6 +5,7 @@ mod world;
 use skiff_replica::{
     Call, Comparison, Encoded, Event, Index, Outcome, Refused, ReplicaError, StartError,
 };
+use skiff_transport::Body;
 use world::{Answer, CallId, MS, PATIENCE, SECOND, Spec, World, followers, three_forwarding};
 
 fn compare(world: &mut World, name: &str) -> CallId {
@@ -93,6 +94,23 @@ fn a_leader_that_differs_ends_and_another_takes_over() {
     assert_eq!(differs(&world, &sick), Some((None, all.index)));
     let next = world.elect_among(|name| *name != sick);
     add(&mut world, &next, 1);
+}
+
+/// It said hello with the term 0 while it ended. Who met it then took it for an old copy, and it ended for that.
+#[test]
+fn one_that_differs_says_to_its_end_how_far_it_was() {
+    let mut world = three_forwarding();
+    let leader = world.elect();
+    let sick = followers(&world, &leader)[0].clone();
+    world.corrupt(&sick);
+    compare(&mut world, &leader);
+    world.until("it takes no part", |world| world.status(&sick).core.is_none());
+    assert_eq!(world.status(&sick).waiting_for, [], "nobody has removed it");
+    let link = world.stranger(&sick);
+    world.until("it ends", |world| world.stopped(&sick).is_some());
+    let (_, index) = differs(&world, &sick).expect("it has ended");
+    let Body::Hello(hello) = &world.said_to(&sick, link)[0].body else { panic!("no hello") };
+    assert_eq!((hello.term, hello.durable), (world.status(&leader).term, index));
 }
 
 #[test]

@@ -278,7 +278,7 @@ impl Replica {
             Phase::Member(member) => {
                 !member.raft.membership().contains(me) && !member.raft.was_removed(me)
             }
-            Phase::Entering(_) | Phase::Mending(_) | Phase::Out(_) => false,
+            Phase::Entering(_) | Phase::Mending(_) | Phase::Out(..) => false,
         };
         if removed && may_be {
             self.removed();

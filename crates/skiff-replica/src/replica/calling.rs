@@ -8,7 +8,7 @@ use skiff_core::{
 use skiff_storage::InstanceId;
 use skiff_transport::{Answer, Ask, Body, Consistency, Request, SessionAsk};
 
-use super::{Phase, Replica, copying::PIECE_MAX};
+use super::{Out, Phase, Replica, copying::PIECE_MAX};
 use crate::{
     calls::{Copy, Origin, Stage, Wanted},
     input::Input,
@@ -164,13 +164,13 @@ impl Replica {
         let index = match &self.phase {
             Phase::Member(member) => member.applied,
             // Its machine has not been brought to any state yet.
-            Phase::Mending(_) | Phase::Out(Some(_)) => {
+            Phase::Mending(_) | Phase::Out(Out::OldCopy(_) | Out::Differs(_), _) => {
                 return self.refuse(token, Refused::NotLeader { leader: None });
             }
             Phase::Fresh if self.lost.is_some() => {
                 return self.refuse(token, Refused::NotLeader { leader: None });
             }
-            Phase::Fresh | Phase::Entering(_) | Phase::Out(None) => Index::ZERO,
+            Phase::Fresh | Phase::Entering(_) | Phase::Out(Out::Removed, _) => Index::ZERO,
         };
         self.calls.advance(token, Stage::Reading(query));
         if let Some(job) = self.read_ready(token, index) {
@@ -230,7 +230,7 @@ impl Replica {
     fn is_sole_voter(&self) -> bool {
         let me = self.identity.node;
         match &self.phase {
-            Phase::Fresh | Phase::Mending(_) | Phase::Out(_) => false,
+            Phase::Fresh | Phase::Mending(_) | Phase::Out(..) => false,
             Phase::Entering(_) => self.founded_alone(),
             Phase::Member(member) => {
                 let membership = member.raft.membership();
@@ -241,7 +241,7 @@ impl Replica {
 
     pub(super) fn hold_or_refuse(&mut self, token: Token, wanted: Wanted) {
         let may_wait = matches!(wanted, Wanted::Change(_)) || self.may_wait_for_leader(token);
-        if matches!(self.phase, Phase::Fresh | Phase::Out(_)) || !may_wait {
+        if matches!(self.phase, Phase::Fresh | Phase::Out(..)) || !may_wait {
             return self.refuse(token, Refused::NotLeader { leader: None });
         }
         self.hold(token, wanted);

@@ -5,7 +5,7 @@ use skiff_core::{self as core, Change, Entry, Index, NodeId, Payload, Token};
 use skiff_storage::{Identity, Standing};
 use skiff_transport::Digest;
 
-use super::{Phase, Replica, transferring::NOBODY};
+use super::{Out, Phase, Replica, transferring::NOBODY};
 use crate::{
     calls::{Stage, Wanted},
     digests::Me,
@@ -226,7 +226,7 @@ impl Replica {
         let agreed = member.digests.equal().map(|(agreed, _)| agreed);
         let error = ReplicaError::Differs { agreed, index };
         self.jobs.push_back(Job::CloseMachine { index, reason: error.to_string() });
-        self.phase = Phase::Out(Some(error));
+        self.go_out(Out::Differs(error));
         for token in self.calls.find(|_, stage| !matches!(stage, Stage::Done)) {
             self.refuse_at_stop(token);
         }
@@ -246,7 +246,7 @@ impl Replica {
     /// Ends if that is all there is to do.
     pub(super) fn end_differing(&mut self) {
         if self.identity.standing == Standing::Differs
-            && let Phase::Out(Some(error)) = &self.phase
+            && let Phase::Out(Out::Differs(error), _) = &self.phase
         {
             self.fail(error.clone());
         }

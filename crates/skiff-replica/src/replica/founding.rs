@@ -20,7 +20,7 @@ use skiff_storage::{
 use skiff_transport::{self as wire, Genesis, Hello};
 
 use super::{
-    Member, Phase, Replica,
+    Member, Out, Phase, Replica,
     arriving::{first_state, only},
     genesis::{GENESIS, NOT_HERE, genesis_of, meta_of},
     marks::{self, Marks},
@@ -250,14 +250,14 @@ impl Replica {
     }
 
     pub(super) fn identified(&mut self, result: Result<(), String>) {
-        if let Some(outdated) = self.outdated.take() {
-            // Only who has noted it may be started again: it would vote.
-            let unnoted = |reason| ReplicaError::Store { reason, damaged: false };
-            return self.fail(result.err().map_or(outdated, unnoted));
-        }
-        match &mut self.phase {
-            Phase::Out(None) => return self.removal_identified(result),
-            Phase::Out(Some(_)) => return self.written_off(),
+        match &self.phase {
+            Phase::Out(Out::Removed, _) => return self.removal_identified(result),
+            Phase::Out(Out::OldCopy(error), _) => {
+                // Only who has noted it may be started again: it would vote.
+                let unnoted = |reason| ReplicaError::Store { reason, damaged: false };
+                return self.fail(result.map_or_else(unnoted, |()| error.clone()));
+            }
+            Phase::Out(Out::Differs(_), _) => return self.written_off(),
             _ => {}
         }
         let Some(entering) = self.entering(Step::Identify) else { return };
@@ -424,7 +424,7 @@ impl Replica {
     pub(super) fn founded_alone(&self) -> bool {
         let genesis = match &self.phase {
             // With nobody else in the cluster there is nobody to mend it.
-            Phase::Fresh | Phase::Mending(_) | Phase::Out(_) => return false,
+            Phase::Fresh | Phase::Mending(_) | Phase::Out(..) => return false,
             Phase::Entering(entering) => &entering.genesis,
             Phase::Member(member) => &member.genesis,
         };

@@ -14,7 +14,7 @@ use skiff_core::{
 use skiff_storage::{Identity, InstanceId, Recovered, SnapshotInfo, Standing};
 use skiff_transport::Body;
 
-use super::{Phase, Replica};
+use super::{Out, Phase, Replica};
 use crate::{
     error::{ReplicaError, StartError},
     event::Event,
@@ -153,13 +153,13 @@ impl Replica {
     /// part in nothing any more, notes that, and ends. It does so under a leader too: then the others can do without
     /// what it had, as they could not if it waited until that leader is gone.
     pub(super) fn hear_old_copy(&mut self, link: LinkId, reason: String) {
-        let takes_part = !matches!(self.phase, Phase::Fresh | Phase::Out(None));
+        let takes_part = !matches!(self.phase, Phase::Fresh | Phase::Out(..));
         if !takes_part || self.identity.standing != Standing::Member {
             return;
         }
         let peer = self.links.peer(link).map(|peer| format!("`{}`", peer.hello.name));
-        self.outdated = Some(ReplicaError::OldCopy { peer: peer.unwrap_or_default(), reason });
-        self.phase = Phase::Out(None);
+        let error = ReplicaError::OldCopy { peer: peer.unwrap_or_default(), reason };
+        self.go_out(Out::OldCopy(error));
         let identity = Identity { standing: Standing::Lost, ..self.identity.clone() };
         self.jobs.push_back(Job::Identify(Box::new(identity)));
     }

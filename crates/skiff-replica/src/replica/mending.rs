@@ -9,13 +9,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use skiff_core::{
-    Index, Instant, Membership, NodeId, Position, Term,
+    Index, Instant, Membership, NodeId, Position,
     mutants::{Mutant, planted},
 };
 use skiff_storage::{Hole, Recovered, SnapshotInfo};
 use skiff_transport::{Body, Fetch, Fetched, Found, Genesis, Standing};
 
-use super::{Phase, Replica};
+use super::{Phase, Reach, Replica};
 use crate::{
     error::StartError, event::Event, input::NotMended, job::Job, machine::Opened, status::Waiting,
 };
@@ -94,8 +94,9 @@ impl Mending {
     }
 
     /// The term that is durable, the last index that was, and nothing that is known to be committed.
-    pub(super) const fn durable(&self) -> (Term, Index, Index) {
-        (self.log.hard_state.term, self.log.last.index, Index::ZERO)
+    pub(super) const fn reach(&self) -> Reach {
+        let (term, durable) = (self.log.hard_state.term, self.log.last.index);
+        Reach { term, durable, committed: Index::ZERO }
     }
 
     /// What is waited for.

@@ -4,7 +4,7 @@ use skiff_core::{self as core, Node, NodeId};
 use skiff_storage::{InstanceId, Standing};
 use skiff_transport::{self as wire, Body, Envelope, Hello, Signal};
 
-use super::{Phase, Replica};
+use super::{Out, Phase, Reach, Replica};
 use crate::{
     event::{Event, Refusal},
     hello::{Judge, Verdict, both_vote, member_named},
@@ -357,17 +357,7 @@ impl Replica {
 
     fn hello(&self) -> Hello {
         let is_fresh = self.identity.standing == Standing::Fresh;
-        // Only what is durable: it is held against a later run that knows less.
-        let of_core = |core: &core::Raft| {
-            let durable = core.durable();
-            (core.durable_hard_state().term, durable, core.committed().min(durable))
-        };
-        let (term, durable, committed) = match &self.phase {
-            Phase::Fresh | Phase::Out(_) => Default::default(),
-            Phase::Entering(entering) => entering.raft().map(of_core).unwrap_or_default(),
-            Phase::Mending(mending) => mending.durable(),
-            Phase::Member(member) => of_core(&member.raft),
-        };
+        let Reach { term, durable, committed } = self.reach();
         Hello {
             cluster: self.identity.cluster.clone(),
             instance: self.identity.instance.map(|instance| instance.0),
@@ -479,9 +469,9 @@ impl Replica {
                 vec![Waiting::Founding]
             }
             Phase::Mending(mending) => mending.waits(),
-            Phase::Out(_) => vec![Waiting::Removed],
+            Phase::Out(Out::Removed, _) => vec![Waiting::Removed],
             Phase::Member(_) => self.waits_for_voters(),
-            Phase::Entering(_) => Vec::new(),
+            Phase::Entering(_) | Phase::Out(..) => Vec::new(),
         };
         waits.extend(self.waits_for_upgrade());
         waits

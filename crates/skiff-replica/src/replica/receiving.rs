@@ -139,7 +139,7 @@ impl Replica {
             Phase::Member(member) => member,
             Phase::Fresh => return admits,
             Phase::Mending(mending) => return mending.is_covered_by(meta.position),
-            Phase::Entering(_) | Phase::Out(_) => return false,
+            Phase::Entering(_) | Phase::Out(..) => return false,
         };
         let known = member.raft.committed().max(member.raft.snapshot().index);
         let is_newer = meta.position.index > known;
@@ -216,7 +216,7 @@ impl Replica {
         match &self.phase {
             Phase::Fresh => return self.arrive(SnapshotInfo::clone(&info)),
             Phase::Mending(_) => return self.covered(SnapshotInfo::clone(&info)),
-            Phase::Member(_) | Phase::Entering(_) | Phase::Out(_) => {}
+            Phase::Member(_) | Phase::Entering(_) | Phase::Out(..) => {}
         }
         let SnapshotMeta { position, membership, time, terms, .. } = info.meta.clone();
         if let Phase::Member(member) = &mut self.phase {

@@ -7,7 +7,7 @@ use skiff_core::{self as core, Change, Membership, Node, NodeId, Token};
 use skiff_storage::{Identity, Standing};
 use skiff_transport::{MemberChange, Standing as Said};
 
-use super::{Phase, Replica};
+use super::{Out, Phase, Replica};
 use crate::{
     calls::{Stage, Wanted},
     error::ReplicaError,
@@ -120,7 +120,7 @@ impl Replica {
         let former = self.lost.take().map(|lost| lost.former);
         let former = former.filter(|former| *former != NodeId::default());
         let node = former.unwrap_or(self.identity.node);
-        self.phase = Phase::Out(None);
+        self.go_out(Out::Removed);
         let waits = |_, stage: &Stage| !matches!(stage, Stage::Done);
         for token in self.calls.find(waits) {
             match self.calls.stage(token) {

@@ -112,7 +112,7 @@ impl Replica {
         let info = match &self.phase {
             Phase::Member(member) => member.shelf.newest.clone(),
             Phase::Mending(mending) => mending.snapshot.clone(),
-            Phase::Fresh | Phase::Entering(_) | Phase::Out(_) => return,
+            Phase::Fresh | Phase::Entering(_) | Phase::Out(..) => return,
         };
         self.begin_transfer(to, info, (admits, true));
     }
