@@ -40,6 +40,12 @@ impl Pending {
         }
     }
 
+    /// What is to be told next, and to whom.
+    fn next(&mut self) -> Option<(Inbox, Signal)> {
+        let inbox = self.inbox.as_ref()?;
+        self.waiting.pop_front().map(|signal| (inbox.clone(), signal))
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
@@ -74,8 +80,7 @@ pub(crate) fn tell<'a, S: HasPending>(of: &'a Mutex<S>, mut state: MutexGuard<'a
     if state.pending().telling {
         return;
     }
-    while let Some(inbox) = state.pending().inbox.clone() {
-        let Some(signal) = state.pending().waiting.pop_front() else { break };
+    while let Some((inbox, signal)) = state.pending().next() {
         state.pending().telling = true;
         drop(state);
         let unwound = Unwound(of);

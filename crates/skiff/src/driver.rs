@@ -33,7 +33,7 @@ use crate::{
     loading,
     machine_source::MachinePlace,
     machine_task::{MachineEnd, Waiter, Waiting, Work, give_up},
-    meters::Meters,
+    meters::{Meters, Since},
     sending::Unsent,
     snapshot_task::{SnapshotTask, SnapshotWork},
     status::Status,
@@ -425,7 +425,7 @@ impl<M: Snapshots> Driver<M> {
             self.meters.sent(last.index, raft.is_leader());
         }
         let done = Done::new(move |result| {
-            took.record(began.elapsed());
+            took.record(Since(began));
             mailbox.input(match result {
                 Ok(()) => Input::Persisted { write: id },
                 Err(error) => write_failed(id, &error),
@@ -433,7 +433,7 @@ impl<M: Snapshots> Driver<M> {
         });
         match self.log.write(write, done) {
             Ok(Written::Done) => {
-                self.meters.write.record(began.elapsed());
+                self.meters.write.record(Since(began));
                 self.step(Input::Persisted { write: id });
             }
             Ok(Written::Later) => {}
@@ -444,7 +444,7 @@ impl<M: Snapshots> Driver<M> {
     /// The local callers that these tokens stand for, in the same order.
     fn callers_of(&mut self, tokens: &[(Index, Token)]) -> Waiting<M> {
         let local = tokens.iter().map(|(_, token)| *token).filter(|token| !is_remote(*token));
-        let mut callers = Vec::new();
+        let mut callers = Vec::with_capacity(local.clone().count());
         for token in local {
             match self.callers.leave(token) {
                 Some(Caller::Command(reply)) => callers.push((token, Waiter::Command(reply))),

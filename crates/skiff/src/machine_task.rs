@@ -23,6 +23,7 @@ use tokio::{
 
 use crate::{
     inbox::{CommandReply, Mailbox, SessionReply},
+    meters::Since,
     snapshot_task::SnapshotWork,
 };
 
@@ -154,7 +155,7 @@ impl<M: Snapshots> MachineTask<M> {
         let answers = machine.take_answers();
         self.measure(machine.sessions());
         drop(machine);
-        self.took.record(began.elapsed());
+        self.took.record(Since(began));
         let callers = std::mem::take(&mut *callers.lock().unwrap_or_else(PoisonError::into_inner));
         let mut callers = callers.into_iter().peekable();
         let mut responses = responses.into_iter().peekable();

@@ -5,7 +5,7 @@ use std::{
     time::Instant,
 };
 
-use metrics::{Counter, Gauge, Histogram, Unit};
+use metrics::{Counter, Gauge, Histogram, IntoF64, Unit};
 use skiff_replica::{Event, Index, Outcome, State};
 
 use crate::status::{PeerStatus, Status};
@@ -139,6 +139,15 @@ pub(crate) struct Meters {
     replication: Histogram,
     /// Batches that are on their way to a quorum: their last entries, and since when.
     under_way: VecDeque<(Index, Instant)>,
+}
+
+/// The seconds since a moment, for a histogram: the clock is read only if there is a recorder.
+pub(crate) struct Since(pub(crate) Instant);
+
+impl IntoF64 for Since {
+    fn into_f64(self) -> f64 {
+        self.0.elapsed().as_secs_f64()
+    }
 }
 
 /// What became of snapshots.
@@ -277,7 +286,7 @@ impl Meters {
     /// Everything up to here is committed.
     pub(crate) fn committed(&mut self, index: Index) {
         while let Some((_, since)) = self.under_way.front().filter(|(last, _)| *last <= index) {
-            self.replication.record(since.elapsed());
+            self.replication.record(Since(*since));
             self.under_way.pop_front();
         }
     }

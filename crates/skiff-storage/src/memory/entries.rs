@@ -20,14 +20,14 @@ impl Entries {
     }
 
     pub(super) fn extend(&mut self, entries: Vec<Entry>) {
-        let mut entries = entries.into_iter().peekable();
-        while entries.peek().is_some() {
+        let mut entries = entries.into_iter();
+        while entries.len() > 0 {
             match self.pieces.last_mut() {
                 Some(piece) if piece.len() < PIECE => {
                     let room = PIECE - piece.len();
                     piece.extend(entries.by_ref().take(room));
                 }
-                _ => self.pieces.push(Vec::new()),
+                _ => self.pieces.push(Vec::with_capacity(PIECE)),
             }
         }
     }
