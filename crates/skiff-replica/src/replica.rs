@@ -399,6 +399,7 @@ impl Replica {
         if self.stopped {
             return;
         }
+        let result = result.and_then(|()| self.ends_with().cloned().map_or(Ok(()), Err));
         if result.is_ok() {
             self.last_mark();
         }

@@ -3,7 +3,7 @@
 mod world;
 
 use skiff_replica::{
-    Call, Comparison, Encoded, Event, Index, Outcome, Refused, ReplicaError, StartError,
+    Call, Comparison, Encoded, Event, Index, Input, Outcome, Refused, ReplicaError, StartError,
 };
 use skiff_transport::Body;
 use world::{Answer, CallId, MS, PATIENCE, SECOND, Spec, World, followers, three_forwarding};
@@ -96,15 +96,40 @@ fn a_leader_that_differs_ends_and_another_takes_over() {
     add(&mut world, &next, 1);
 }
 
-/// It said hello with the term 0 while it ended. Who met it then took it for an old copy, and it ended for that.
-#[test]
-fn one_that_differs_says_to_its_end_how_far_it_was() {
+/// A cluster, its leader, and a follower that has found this very moment that it differs.
+fn just_found_out() -> (World, String, String) {
     let mut world = three_forwarding();
     let leader = world.elect();
     let sick = followers(&world, &leader)[0].clone();
     world.corrupt(&sick);
     compare(&mut world, &leader);
     world.until("it takes no part", |world| world.status(&sick).core.is_none());
+    (world, leader, sick)
+}
+
+#[test]
+fn one_that_differs_names_the_range_also_when_it_is_told_to_stop() {
+    for told in [Input::Leave, Input::Stop] {
+        let (mut world, _, sick) = just_found_out();
+        world.input(&sick, told);
+        world.until("it ends", |world| differs(world, &sick).is_some());
+    }
+}
+
+#[test]
+fn one_that_cannot_write_down_that_it_differs_warns_of_its_next_start() {
+    let (mut world, _, sick) = just_found_out();
+    world.input(&sick, Input::Identified { result: Err("the disk is full".to_owned()) });
+    world.until("it ends", |world| differs(world, &sick).is_some());
+    let warns =
+        |event: &Event| matches!(event, Event::Remark(it) if it.contains("the disk is full"));
+    assert!(world.events(&sick).iter().any(warns));
+}
+
+/// It said hello with the term 0 while it ended. Who met it then took it for an old copy, and it ended for that.
+#[test]
+fn one_that_differs_says_to_its_end_how_far_it_was() {
+    let (mut world, leader, sick) = just_found_out();
     assert_eq!(world.status(&sick).waiting_for, [], "nobody has removed it");
     let link = world.stranger(&sick);
     world.until("it ends", |world| world.stopped(&sick).is_some());

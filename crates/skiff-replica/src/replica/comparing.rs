@@ -236,7 +236,13 @@ impl Replica {
 
     /// It is written down that this node is not to be trusted, or cannot be. It ends with the next hello: until
     /// then the others hear what its machine held.
-    pub(super) fn written_off(&mut self) {
+    pub(super) fn written_off(&mut self, result: Result<(), String>) {
+        if let Err(reason) = result {
+            self.tell(Event::Remark(format!(
+                "it cannot be written down that this node differs from the others ({reason}): set its \
+                 directory aside before it is started again, or it may serve what is wrong"
+            )));
+        }
         self.identity.standing = Standing::Differs;
         if self.links.open().next().is_none() {
             self.end_differing();

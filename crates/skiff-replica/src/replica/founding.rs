@@ -257,7 +257,7 @@ impl Replica {
                 let unnoted = |reason| ReplicaError::Store { reason, damaged: false };
                 return self.fail(result.map_or_else(unnoted, |()| error.clone()));
             }
-            Phase::Out(Out::Differs(_), _) => return self.written_off(),
+            Phase::Out(Out::Differs(_), _) => return self.written_off(result),
             _ => {}
         }
         let Some(entering) = self.entering(Step::Identify) else { return };

@@ -49,6 +49,9 @@ impl Replica {
     }
 
     fn is_free(&mut self) -> bool {
+        if self.ends_with().is_some() {
+            return false; // It has yet to hear whether that is written down.
+        }
         if !matches!(self.phase, Phase::Member(_)) || planted(Mutant::LeavesAtOnce) {
             return true;
         }

@@ -37,6 +37,14 @@ impl Replica {
         self.phase = Phase::Out(why, self.reach());
     }
 
+    /// What this node is about to end with by itself. To be told to stop meanwhile must not hide it.
+    pub(super) const fn ends_with(&self) -> Option<&ReplicaError> {
+        match &self.phase {
+            Phase::Out(Out::OldCopy(error) | Out::Differs(error), _) => Some(error),
+            _ => None,
+        }
+    }
+
     pub(super) fn reach(&self) -> Reach {
         match &self.phase {
             Phase::Fresh => Reach::default(),
