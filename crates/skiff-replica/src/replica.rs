@@ -15,6 +15,7 @@ mod lost;
 mod marks;
 mod member;
 mod mending;
+mod moving;
 mod out;
 mod peering;
 mod receiving;

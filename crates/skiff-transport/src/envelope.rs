@@ -317,6 +317,17 @@ pub struct Hello {
     /// The member that the sender was before its data was lost; nobody's number if it does not know, or was
     /// none.
     pub former: NodeId,
+    /// Members that the sender is connected to, and that may not be where the log says.
+    pub moved: Vec<Moved>,
+}
+
+/// Where a member says that it is, for those who cannot reach it where it was.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Moved {
+    /// The member.
+    pub node: NodeId,
+    /// Where it can be dialled now.
+    pub address: String,
 }
 
 /// What a state machine held after an entry, as a number.

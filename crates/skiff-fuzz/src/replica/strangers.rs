@@ -2,7 +2,7 @@
 
 use skiff_core::{Membership, Node as Member, NodeId, Position, Term};
 use skiff_transport::{
-    Answer, Ask, Body, Consistency, Envelope, Genesis, Hello, Listed, Request, Standing,
+    Answer, Ask, Body, Consistency, Envelope, Genesis, Hello, Listed, Moved, Request, Standing,
 };
 
 use super::{
@@ -74,6 +74,7 @@ fn hello(from: NodeId, source: &mut Source<'_>) -> Hello {
         feature_level: u32::from(source.byte()),
         list_closed: source.byte() < 200,
         list: list.clone(),
+        moved: list.iter().map(|one| Moved { node: one.node, address: one.name.clone() }).collect(),
         former: if list.len() == 3 { NodeId(2) } else { NodeId::default() },
         unresolved: if source.byte() < 220 { Vec::new() } else { source.list(4, |s| s.text(20)) },
         leaving: source.byte() > 240,

@@ -336,6 +336,7 @@ impl Replica {
         if self.say_again_at <= self.now {
             self.end_differing();
             self.note_members();
+            self.seek_moved();
             self.tend_digests();
             self.judge_digests();
             self.say_hello_to_all();
@@ -385,6 +386,7 @@ impl Replica {
             machine_version: self.settings.machine.version,
             digest: self.digest(),
             former: self.lost.as_ref().map(|lost| lost.former).unwrap_or_default(),
+            moved: self.moved(),
         }
     }
 

@@ -39,13 +39,14 @@ impl Replica {
     }
 
     /// Dials nobody any more who is no member, was not named by the user, and is not invited.
-    fn leave_others(&mut self) {
+    pub(super) fn leave_others(&mut self) {
         let Phase::Member(member) = &self.phase else { return };
         let nodes = [&member.latest, &member.committed].into_iter().flat_map(|all| &all.nodes);
         let mut keep: BTreeSet<String> = nodes.map(|(_, node)| node.address.clone()).collect();
         let dials = self.links.dials().iter().map(|dial| dial.address.clone());
         let invited: Vec<_> = dials.filter(|address| self.invites(address)).collect();
         keep.extend(invited);
+        keep.extend(self.whereabouts());
         for link in self.links.undial(&keep) {
             self.lose(link, "it is no member any more");
             self.links.forget(link, None);

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::envelope::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
-    Got, Hello, Joins, Listed, MemberChange, Newcomer, Offer, Outcome, Progress, Refusal, Request,
-    SessionAsk, SnapshotPiece, Standing,
+    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal,
+    Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 /// The envelope that `bytes` are, all of them. What entries and commands hold is not copied: it
@@ -161,6 +161,7 @@ fn hello(part: Bytes) -> Result<Hello, WireError> {
         number => return Err(WireError::Unknown { what: "standing", number }),
     };
     let listed = |it: pb::Listed| Listed { name: it.name, node: node_id(it.node) };
+    let moved = |it: pb::Moved| Moved { node: node_id(it.node), address: it.address };
     Ok(Hello {
         cluster: it.cluster,
         instance: it.instance.map(number),
@@ -184,6 +185,7 @@ fn hello(part: Bytes) -> Result<Hello, WireError> {
         digest: it.digest.map(|it| Digest { index: Index(it.index), value: it.value }),
         former: node_id(it.former),
         committed: Index(it.committed),
+        moved: it.moved.into_iter().map(moved).collect(),
     })
 }
 

@@ -10,8 +10,8 @@ use super::{
 };
 use crate::envelope::{
     Admission, Answer, Ask, Body, Consistency, Envelope, Fetch, Fetched, Found, Genesis, Got,
-    Hello, Joins, MemberChange, Newcomer, Offer, Outcome, Progress, Refusal, Request, SessionAsk,
-    SnapshotPiece, Standing,
+    Hello, Joins, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal, Request,
+    SessionAsk, SnapshotPiece, Standing,
 };
 
 /// Appends the bytes of `envelope` to `out`.
@@ -114,6 +114,7 @@ fn hello(hello: &Hello) -> pb::Hello {
         Standing::Client => 3,
     };
     let listed = |it: &crate::Listed| pb::Listed { name: it.name.clone(), node: node(it.node) };
+    let moved = |it: &Moved| pb::Moved { node: node(it.node), address: it.address.clone() };
     pb::Hello {
         cluster: hello.cluster.clone(),
         instance: hello.instance.map(id),
@@ -137,6 +138,7 @@ fn hello(hello: &Hello) -> pb::Hello {
         digest: hello.digest.map(|it| pb::Digest { index: it.index.0, value: it.value }),
         former: node(hello.former),
         committed: hello.committed.0,
+        moved: hello.moved.iter().map(moved).collect(),
     }
 }
 

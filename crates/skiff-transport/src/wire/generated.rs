@@ -145,6 +145,16 @@ pub struct Hello {
     /// The last index that is durable at the sender and known to it as committed.
     #[prost(uint64, tag = "23")]
     pub committed: u64,
+    /// Members that the sender is connected to, and that may not be where the log says.
+    #[prost(message, repeated, tag = "24")]
+    pub moved: ::prost::alloc::vec::Vec<Moved>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Moved {
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Id>,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
 }
 /// What the state machine of the sender held after this entry, as a number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

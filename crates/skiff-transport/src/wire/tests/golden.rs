@@ -13,8 +13,8 @@ use skiff_core::{
 use super::encoded;
 use crate::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
-    Got, Hello, Joins, Listed, MemberChange, Newcomer, Offer, Outcome, Progress, Refusal, Request,
-    SessionAsk, SnapshotPiece, Standing, wire::decode,
+    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal,
+    Request, SessionAsk, SnapshotPiece, Standing, wire::decode,
 };
 
 const FILE: &str = "src/wire/tests/golden.txt";
@@ -129,6 +129,7 @@ fn envelopes() -> Vec<(&'static str, Envelope)> {
         ("newcomer that lost its data", newcomer(NodeId(1))),
         ("old copy", envelope(Body::OldCopy { reason: "opened once, of twice".into() })),
         ("hello with what is committed", hello_with_commit()),
+        ("hello with one that has moved", hello_with_moved()),
     ]
 }
 
@@ -207,6 +208,11 @@ fn fresh() -> Envelope {
         named: true,
         ..Hello::default()
     })))
+}
+
+fn hello_with_moved() -> Envelope {
+    let moved = vec![Moved { node: NodeId(3), address: "c:7001".into() }];
+    envelope(Body::Hello(Box::new(Hello { moved, ..Hello::default() })))
 }
 
 fn lost() -> Envelope {

@@ -9,8 +9,8 @@ use skiff_core::{
 
 use crate::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
-    Got, Hello, Joins, Listed, MemberChange, Newcomer, Offer, Outcome, Progress, Refusal, Request,
-    SessionAsk, SnapshotPiece, Standing,
+    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal,
+    Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 pub(super) fn any_envelope() -> BoxedStrategy<Envelope> {
@@ -172,8 +172,9 @@ fn any_hello() -> BoxedStrategy<Hello> {
         (any::<bool>(), vec(listed, 0..5), vec(text(), 0..3), joins(), any::<bool>(), node_id());
     let flags = any::<(bool, bool, bool)>();
     let digest = option::of((number(), any::<u64>()));
-    (who, state, list, flags, (any::<u32>(), any::<u32>(), digest))
-        .prop_map(|(who, state, list, flags, version)| Hello {
+    let moved = vec((node_id(), text()).prop_map(|(node, address)| Moved { node, address }), 0..3);
+    (who, state, list, flags, (any::<u32>(), any::<u32>(), digest), moved)
+        .prop_map(|(who, state, list, flags, version, moved)| Hello {
             cluster: who.0,
             instance: who.1,
             name: who.2,
@@ -196,6 +197,7 @@ fn any_hello() -> BoxedStrategy<Hello> {
             machine_version: version.1,
             digest: version.2.map(|(index, value)| Digest { index: Index(index), value }),
             former: list.5,
+            moved,
         })
         .boxed()
 }
