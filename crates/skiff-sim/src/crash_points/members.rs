@@ -56,6 +56,22 @@ impl Cluster {
             .fault(FORMED + 40 * MS, Fault::Remove { asked, who, stays: 20 * MS })
     }
 
+    /// One is removed and begins anew without naming anybody: it is invited as a learner, then as a voter.
+    pub(crate) fn invite() -> Self {
+        let expects: &[Expected] = &[
+            ("a removal and two invitations", |reached| reached.changes_done, 3),
+            ("a promotion", |reached| reached.promotions, 1),
+        ];
+        let (asked, who) = (Who::Follower(1), Who::Follower(0));
+        let since = FORMED + 200 * MS;
+        Self::new(3, since, since + 700 * MS, expects)
+            .with(|knobs| knobs.invited = true)
+            .calls(FORMED + 2 * MS, 4 * MS, 3)
+            .fault(FORMED + 20 * MS, Fault::Remove { asked, who, stays: 100 * MS })
+            .fault(since, Fault::Invite { asked, who, voter: false })
+            .fault(since + 500 * MS, Fault::Invite { asked, who, voter: true })
+    }
+
     /// One is removed and begins anew, and takes the place of another at once.
     pub(crate) fn replace() -> Self {
         let expects: &[Expected] = &[

@@ -103,6 +103,16 @@ pub enum Fault {
         /// How long it stays as it is then.
         stays: u64,
     },
+    /// A node is asked to have another one added, by its address. No seed has this by itself: it is for plans
+    /// in which newcomers [wait to be invited](super::Knobs::invited).
+    Invite {
+        /// Who is asked.
+        asked: Who,
+        /// Who is to come.
+        who: Who,
+        /// Whether it is to vote, or to be a learner.
+        voter: bool,
+    },
     /// A node is asked to have another one replaced by a third, at its address. The one that is replaced
     /// begins anew later, as after [`Remove`](Self::Remove).
     Replace {

@@ -113,6 +113,9 @@ pub struct Knobs {
     /// The node that wants to be a learner where it is admitted, if one does.
     #[serde(default)]
     pub learner: Option<usize>,
+    /// Whether one that begins anew after its removal names no peers, and waits to be invited.
+    #[serde(default)]
+    pub invited: bool,
     /// The shortest time a message travels.
     pub latency_min: u64,
     /// The longest.
@@ -173,6 +176,7 @@ impl Knobs {
             genesis_bytes: None,
             compare_every: None,
             learner: None,
+            invited: false,
             latency_min: 200_000,
             latency_max: 1_000_000,
             late: 0,

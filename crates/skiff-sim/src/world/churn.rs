@@ -19,6 +19,16 @@ impl<W: Workload> World<'_, '_, W> {
         self.ask_to_change(asked, MemberChange::Remove { name: format!("n{node}") })
     }
 
+    /// A node is asked to have another added.
+    pub(super) fn ask_to_invite(&mut self, asked: usize, node: usize, voter: bool) -> Step {
+        let address = self.address(node);
+        let change = match voter {
+            true => MemberChange::AddVoter { address },
+            false => MemberChange::AddLearner { address },
+        };
+        self.ask_to_change(asked, change)
+    }
+
     /// A node is asked to have another replaced by a third.
     pub(super) fn ask_to_replace(&mut self, asked: usize, node: usize, by: usize) -> Step {
         let (name, address) = (format!("n{node}"), self.address(by));
@@ -117,6 +127,7 @@ impl<W: Workload> World<'_, '_, W> {
             matches!(
                 fault,
                 Fault::Remove { .. }
+                    | Fault::Invite { .. }
                     | Fault::Replace { .. }
                     | Fault::Move { .. }
                     | Fault::Slip { .. }

@@ -115,6 +115,9 @@ impl<W: Workload> World<'_, '_, W> {
                 }
                 return self.ask_to_remove(asked, node);
             }
+            Fault::Invite { asked, who, voter } => {
+                return self.ask_to_invite(self.find(asked), self.find(who), voter);
+            }
             Fault::Replace { asked, who, by, stays } => {
                 let (asked, node, by) = (self.find(asked), self.find(who), self.find(by));
                 if stays < u64::MAX {

@@ -64,6 +64,8 @@ pub(crate) struct Node<M: Snapshots> {
     pub(crate) leaves: Option<Leave>,
     /// It has lost what nobody can mend, and is no voter again yet.
     pub(crate) returns: bool,
+    /// Whether it names no peers, and waits to be invited.
+    pub(crate) waits: bool,
     /// What its machine keeps by itself.
     pub(crate) store: Store,
     /// The folder at an earlier time, for rolling back.
@@ -132,6 +134,7 @@ impl<M: Snapshots> Node<M> {
             lost: Some(Vec::new()),
             leaves: None,
             returns: false,
+            waits: false,
             store: Store::default(),
             image: None,
         }

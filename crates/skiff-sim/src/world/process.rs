@@ -153,6 +153,9 @@ impl<W: Workload> World<'_, '_, W> {
     }
 
     fn tell_peers(&mut self, node: usize) {
+        if self.nodes[node].waits {
+            return;
+        }
         let run = self.nodes[node].run;
         for peer in 0..self.nodes.len() {
             let at = match self.plan.knobs.forming {
@@ -180,6 +183,7 @@ impl<W: Workload> World<'_, '_, W> {
         if is_new && (self.has_churn() || returns) {
             // Who was removed, or has lost its data, is nobody any more, and begins anew.
             self.reached.rejoins += u64::from(!returns);
+            self.nodes[node].waits = self.plan.knobs.invited && !returns;
             self.judges.wiped(node);
             if self.has_slips() {
                 self.nodes[node].wiped += 1;
