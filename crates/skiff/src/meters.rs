@@ -103,6 +103,7 @@ pub const METRICS: &[Metric] = &[
     metric(C, "skiff_send_too_large_total", None, &[], "envelopes dropped: above the frame limit"),
     metric(C, "skiff_transport_total", None, &["what"], "what the transport has counted, by name"),
     metric(C, "skiff_storage_trouble_total", None, &[], "slow, refused or failed reads and writes"),
+    metric(C, "skiff_replicas_differ_total", None, &[], "times that machines were found to differ"),
     metric(C, "skiff_snapshots_total", None, &["what"], "snapshots that were taken and the like"),
     metric(
         C,
@@ -127,6 +128,7 @@ pub(crate) struct Meters {
     election_timeouts: Counter,
     refused: Counter,
     trouble: Counter,
+    differences: Counter,
     snapshots: Snapshots,
     pub(crate) snapshot_bytes_in: Counter,
     pub(crate) snapshot_bytes_out: Counter,
@@ -229,6 +231,7 @@ impl Meters {
             leader_changes: counter("skiff_leader_changes_total"),
             election_timeouts: counter("skiff_election_timeouts_total"),
             refused: counter("skiff_refused_total"),
+            differences: counter("skiff_replicas_differ_total"),
             trouble: counter("skiff_storage_trouble_total"),
             snapshots: Snapshots::new(node),
             snapshot_bytes_in: snapshot_bytes("in"),
@@ -266,6 +269,7 @@ impl Meters {
             | Event::Hole(_)
             | Event::HoleStays(_)
             | Event::MendRefused { .. } => self.trouble.increment(1),
+            Event::ReplicasDiffer(_) => self.differences.increment(1),
             Event::SnapshotTaken { .. } => self.snapshots.taken.increment(1),
             Event::SnapshotSent { .. } => self.snapshots.sent.increment(1),
             Event::SnapshotInstalled { .. } => self.snapshots.installed.increment(1),

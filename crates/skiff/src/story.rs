@@ -100,6 +100,17 @@ pub(crate) fn log(event: &Event) {
         Event::TransferAborted { to, why } => {
             tracing::warn!(%to, %why, "leadership was not handed over");
         }
+        Event::ReplicasDiffer(found) if found.equal.is_empty() => tracing::error!(
+            "the state machines of {} differ after entry {}, and no majority holds the same, so all go on \
+             serving: start the members that are away, and see whether the machine is deterministic",
+            found.different.join(", "),
+            found.index
+        ),
+        Event::ReplicasDiffer(found) => tracing::error!(
+            "after entry {} a majority holds something else than {}: who differs stops, and has to rejoin",
+            found.index,
+            found.different.join(", ")
+        ),
         Event::Mended => tracing::warn!("the log is whole again"),
         Event::Reverted { .. }
         | Event::NeedsSnapshot { .. }

@@ -1,0 +1,52 @@
+//! What an operator is told. A process of its own, since logs and metrics go to one place in each.
+
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+mod common;
+
+use common::soon;
+use metrics_exporter_prometheus::PrometheusBuilder;
+use serde::{Deserialize, Serialize};
+use skiff::{At, Event, Node, StateMachine, transport::MemoryNetwork};
+
+/// Draws its own random numbers, so that each replica holds something else.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Gambler(u64);
+
+impl StateMachine for Gambler {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, (): (), _: At) {
+        self.0 = getrandom::u64().unwrap();
+    }
+
+    fn digest(&self) -> Option<u64> {
+        Some(self.0)
+    }
+}
+
+/// Without a majority nobody stops, and it was told only to those who listened to events.
+#[tokio::test]
+async fn machines_that_all_differ_are_logged_as_an_error_and_counted() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let errors = tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR);
+    errors.with_writer(log.reopen().unwrap()).init();
+    let metrics = PrometheusBuilder::new().install_recorder().unwrap();
+
+    let (network, names, mut nodes) = (MemoryNetwork::new(), ["a", "b"], Vec::new());
+    for name in names {
+        let builder = Node::builder().state_machine(Gambler::default()).id(name).peers(names);
+        let builder = builder.transport(network.transport()).forward_commands(true);
+        nodes.push(builder.start().await.unwrap());
+    }
+    let (node, mut events) = (&nodes[0], nodes[0].events());
+    soon("ready", node.ready()).await.unwrap();
+    node.command(()).await.unwrap();
+    assert!(!soon("a comparison", node.compare()).await.unwrap().is_equal());
+    while !matches!(soon("the news", events.next()).await.unwrap(), Event::ReplicasDiffer(_)) {}
+
+    let (log, metrics) = (std::fs::read_to_string(log).unwrap(), metrics.render());
+    assert!(log.contains("the state machines of a, b differ after entry"), "{log}");
+    assert!(metrics.contains("skiff_replicas_differ_total{node=\"a\"} 1"), "{metrics}");
+}
