@@ -293,6 +293,19 @@ pub enum RestoreError {
     Store(#[from] StoreError),
 }
 
+impl RestoreError {
+    /// What is known of the folder. Where a file failed it may hold a part of the backup, or all of it.
+    #[must_use]
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::NotEmpty { .. } | Self::OtherMachine { .. } | Self::NoCluster => {
+                Outcome::NotApplied
+            }
+            Self::Store(_) => Outcome::Unknown,
+        }
+    }
+}
+
 /// Makes the folder `data_dir`, which must not be there or be empty, that of the only member of a new instance
 /// of a cluster with machine `M`, which begins with what is in the backup: the machine's state, and the
 /// sessions of clients with all they had acknowledged. Start a node on it, then add others.

@@ -255,6 +255,7 @@ async fn another_machine_does_not_take_it() {
     assert!(matches!(error, RestoreError::OtherMachine { .. }), "{error}");
     let error = restored::<Counter>(&new, &dir).await.unwrap_err();
     assert!(error.to_string().contains("has version 7"), "{error}");
+    assert_eq!(error.outcome(), Outcome::NotApplied);
     assert!(!dir.exists());
     // A newer machine reads what an older one wrote.
     restored::<Newer>(&old, &dir).await.unwrap();
