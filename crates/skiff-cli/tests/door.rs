@@ -104,6 +104,42 @@ fn everything_that_is_measured_is_shown() {
 }
 
 #[test]
+fn what_is_measured_follows_what_happens() {
+    let (cluster, door) = cluster();
+    for order in [
+        &["transfer", "--to", "n1"][..],
+        &["transfer", "--to", "n0"],
+        &["put", "key", "value"],
+        &["snapshot", "take"],
+    ] {
+        let done = cluster.run(order);
+        assert!(done.status.success(), "{}", said(&done));
+    }
+    // The genesis, the first entries of two leaders, and a command.
+    let entries = 4.0;
+    for (name, least) in [
+        ("skiff_term", 3.0),
+        ("skiff_voters", 3.0),
+        ("skiff_tolerated_failures", 1.0),
+        ("skiff_leader_changes_total", 2.0),
+        ("skiff_log_last_index", entries),
+        ("skiff_log_durable_index", entries),
+        ("skiff_applied_index", entries),
+        ("skiff_snapshot_index", entries),
+        ("skiff_peer_match_index", 2.0 * entries),
+        ("skiff_peer_connected", 2.0),
+        ("skiff_log_bytes", 1.0),
+        ("skiff_calls_total", 1.0),
+        ("skiff_snapshots_total", 1.0),
+        ("skiff_write_seconds_sum", f64::MIN_POSITIVE),
+        ("skiff_replication_seconds_sum", f64::MIN_POSITIVE),
+        ("skiff_apply_seconds_sum", f64::MIN_POSITIVE),
+    ] {
+        metrics_with(&door, name, least);
+    }
+}
+
+#[test]
 fn it_lives_without_the_others_and_is_ready_only_with_them() {
     let (mut cluster, door) = cluster();
     let put = cluster.run(&["put", "key", "value"]);

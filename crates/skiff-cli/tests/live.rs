@@ -27,6 +27,8 @@ mod clocks;
 mod cuts;
 #[path = "live/engines.rs"]
 mod engines;
+#[path = "live/fates.rs"]
+mod fates;
 #[path = "live/floods.rs"]
 mod floods;
 #[path = "live/kills.rs"]

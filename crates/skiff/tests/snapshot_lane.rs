@@ -189,7 +189,7 @@ async fn two_members_get_a_snapshot_at_once_and_a_cut_sends_little_again() {
     *counted.cut_at.lock().unwrap() = Some(size);
     let (d, mut told_d) = start(folder.path(), &all, 3).await;
     let (e, mut told_e) = start(folder.path(), &all, 4).await;
-    let mut goes_on = 1000;
+    let (mut goes_on, mut meanwhile) = (1000, 0);
     let arrive = async {
         tokio::join!(installed(&mut told_d), installed(&mut told_e));
     };
@@ -201,9 +201,12 @@ async fn two_members_get_a_snapshot_at_once_and_a_cut_sends_little_again() {
             () = &mut arrive => break,
             () = fill(&leader, goes_on..goes_on + 1) => goes_on += 1,
         }
+        let sent = counted.bytes.load(Ordering::SeqCst);
+        meanwhile += u64::from((size / 10..size * 3 / 2).contains(&sent));
         // So few that the log holds what comes after the snapshot.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    assert!(meanwhile > 1, "{meanwhile} commands were answered while it travelled");
     assert_eq!(leader.status().await.term, term, "heartbeats came by");
     assert_eq!(counted.cuts.load(Ordering::SeqCst), 1, "it was cut");
     let sent = counted.bytes.load(Ordering::SeqCst);

@@ -140,8 +140,7 @@ impl Cluster {
 
     /// Has one node asked for a change, which goes on by itself until it is aborted.
     pub(crate) fn begin(&self, at: usize, change: MemberChange) -> JoinHandle<()> {
-        let _inside = self.runtime.enter();
-        let one = client(vec![self.nodes[at].at.clone()]).with_timeout(PATIENCE);
+        let one = self.client_of(at);
         self.runtime.spawn(async move { drop(one.change(change).await) })
     }
 
@@ -282,10 +281,19 @@ impl Cluster {
         let read = self.client().with_timeout(PATIENCE);
         let query = Query::Get { key: String::new() };
         self.runtime.block_on(read.query(Consistency::Linearizable, query)).unwrap();
+        self.leader_among(|_| true)
+    }
+
+    /// Waits until another than this one says that it leads; which.
+    pub(crate) fn until_another_leads(&self, than: usize) -> usize {
+        self.leader_among(|node| *node != than)
+    }
+
+    fn leader_among(&self, may: impl Fn(&usize) -> bool) -> usize {
         let end = Instant::now() + PATIENCE;
         loop {
             let leads = |node: &usize| self.status(*node).is_some_and(|it| it.state == "leader");
-            if let Some(leader) = self.running().find(leads) {
+            if let Some(leader) = self.running().filter(&may).find(leads) {
                 return leader;
             }
             assert!(Instant::now() < end, "none of them leads");
@@ -300,6 +308,12 @@ impl Cluster {
     pub(crate) fn client(&self) -> Client<Kv> {
         let _inside = self.runtime.enter();
         client(self.asked.lock().unwrap().clone())
+    }
+
+    /// A patient client that is told of this node only.
+    pub(crate) fn client_of(&self, node: usize) -> Client<Kv> {
+        let _inside = self.runtime.enter();
+        client(vec![self.nodes[node].at.clone()]).with_timeout(PATIENCE)
     }
 
     /// How a node stands, if it answers in time.

@@ -23,9 +23,13 @@ fn cut(count: usize, times: usize) {
     let clients = cluster.clients();
     let mut done = 0;
     for _ in 0..times {
-        for cuts in KINDS {
+        for (cuts, deposes) in KINDS {
             cluster.history.wait_for_more(100);
-            cluster.network.cut(cuts(count, cluster.leader()));
+            let leader = cluster.leader();
+            cluster.network.cut(cuts(count, leader));
+            if deposes {
+                cluster.until_another_leads(leader);
+            }
             // A majority can still talk, so it goes on.
             cluster.history.wait_for_more(200);
             cluster.network.heal();
@@ -36,19 +40,23 @@ fn cut(count: usize, times: usize) {
         .judge(clients, &format!("a network of {count} cut {done} times in {} ways", KINDS.len()));
 }
 
-const KINDS: [fn(usize, usize) -> Cuts; 5] = [
-    leader_speaks_to_nobody,
-    leader_hears_nobody,
-    leader_alone,
-    leader_is_the_bridge,
-    one_way_ring,
+/// What is cut among so many nodes with this leader, and whether another must lead then.
+type Kind = (fn(usize, usize) -> Cuts, bool);
+
+const KINDS: [Kind; 6] = [
+    (leader_speaks_to_nobody, true),
+    (leader_hears_nobody, true),
+    (leader_alone, true),
+    (bridge, false),
+    (follower_is_the_bridge, false),
+    (one_way_ring, false),
 ];
 
 fn leader_speaks_to_nobody(count: usize, leader: usize) -> Cuts {
     (0..count).filter(|node| *node != leader).map(|node| (leader, node)).collect()
 }
 
-fn leader_hears_nobody(count: usize, leader: usize) -> Cuts {
+pub(crate) fn leader_hears_nobody(count: usize, leader: usize) -> Cuts {
     (0..count).filter(|node| *node != leader).map(|node| (node, leader)).collect()
 }
 
@@ -58,9 +66,14 @@ pub(crate) fn leader_alone(count: usize, leader: usize) -> Cuts {
     both
 }
 
-/// Both halves of the others hear the leader, and not each other.
-fn leader_is_the_bridge(count: usize, leader: usize) -> Cuts {
-    let others: Vec<usize> = (0..count).filter(|node| *node != leader).collect();
+/// The leader has its majority only by a follower, which the other half asks for its vote.
+fn follower_is_the_bridge(count: usize, leader: usize) -> Cuts {
+    bridge(count, (leader + 1) % count)
+}
+
+/// Both halves of the others hear this node, and not each other.
+fn bridge(count: usize, between: usize) -> Cuts {
+    let others: Vec<usize> = (0..count).filter(|node| *node != between).collect();
     let (one, other) = others.split_at(others.len() / 2);
     let pairs = one.iter().flat_map(|left| other.iter().map(move |right| (*left, *right)));
     pairs.flat_map(|(left, right)| [(left, right), (right, left)]).collect()

@@ -1,13 +1,18 @@
 //! A leader that stands still while another takes its place, and does not know it when it goes on.
 
 use rustix::process::Signal;
+use skiff_kv::Command;
 
 use crate::{
     clients::{ATTEMPT, get},
     cluster::Cluster,
+    cuts::leader_hears_nobody,
     history::End,
-    store::{Act, Op},
+    store::Told,
 };
+
+/// Written while the leader stands still, and by nobody else.
+const KEY: &str = "paused";
 
 #[test]
 fn a_leader_that_was_paused_reads_nothing_old() {
@@ -23,22 +28,31 @@ fn leaders_that_were_paused_read_nothing_old_twenty_times() {
 fn pause_leaders(times: u64) {
     let cluster = Cluster::formed(3);
     let clients = cluster.clients();
-    for _ in 0..times {
+    for time in 0..times {
         cluster.history.wait_for_more(100);
         let leader = cluster.leader();
+        let (reader, at) = (cluster.client_of(leader), cluster.address(leader));
+        cluster.run(reader.status(at)).unwrap();
         cluster.signal(leader, Signal::STOP);
-        cluster.history.wait_for_more(200);
-        // Read at it at once: it has not heard yet that another leads.
-        let (client, at) = (cluster.client().with_timeout(ATTEMPT), cluster.address(leader));
-        for key in 0..5 {
-            let key = format!("{key}-0");
-            let invoked = cluster.history.now();
-            cluster.signal(leader, Signal::CONT);
-            let end = cluster.run(get(&client, Some(at), &key));
-            let answered = matches!(end, End::Answered(_));
-            cluster.history.note(Op { key, act: Act::Get }, invoked, end);
-            assert!(answered, "it reads again, through whoever leads now");
+        // Every other time the news of its successor cannot even overtake the read.
+        if time % 2 == 0 {
+            cluster.network.cut(leader_hears_nobody(3, leader));
         }
+        let writer = cluster.client_of(cluster.until_another_leads(leader));
+        cluster.run(writer.command_once(Command::put(KEY, time.to_string()))).unwrap();
+        cluster.history.wait_for_more(200);
+
+        let hasty = reader.clone().with_timeout(ATTEMPT);
+        let go_on = async { cluster.signal(leader, Signal::CONT) };
+        let (first, ()) = cluster.run(async { tokio::join!(get(&hasty, Some(at), KEY), go_on) });
+        if let End::Answered(told) = first {
+            assert_eq!(told, Told::Held(Some(time)), "it read what it had before the pause");
+        }
+        cluster.network.heal();
+        let End::Answered(told) = cluster.run(get(&reader, Some(at), KEY)) else {
+            panic!("it does not read again, through whoever leads now");
+        };
+        assert_eq!(told, Told::Held(Some(time)));
     }
     cluster.judge(clients, &format!("the leader paused and read at once, {times} times"));
 }

@@ -63,6 +63,8 @@ impl Network {
                 let who = owner(address.port(), local, &pids).unwrap_or(usize::MAX);
                 // A node that does not run: the connection ends, as one that is refused.
                 let Ok(to) = TcpStream::connect(&at).await else { continue };
+                // As the nodes do: or small messages would wait here for some 40 ms.
+                let _closed = (from.set_nodelay(true), to.set_nodelay(true));
                 let ((from_in, from_out), (to_in, to_out)) = (from.into_split(), to.into_split());
                 tokio::spawn(carry(from_in, to_out, (who, node), cuts.clone()));
                 tokio::spawn(carry(to_in, from_out, (node, who), cuts.clone()));

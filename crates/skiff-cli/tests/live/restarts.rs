@@ -4,17 +4,17 @@ use crate::{clocks::PATIENT, cluster::Cluster};
 
 #[test]
 fn a_rolling_restart_fails_no_call() {
-    rolling(1);
+    rolling(Cluster::formed_with(3, |_| PATIENT), 1);
 }
 
+/// With the default timeouts, so on a machine that has nothing else to do.
 #[test]
 #[ignore = "takes minutes"]
 fn a_rolling_restart_fails_no_call_twenty_times() {
-    rolling(20);
+    rolling(Cluster::formed(3), 20);
 }
 
-fn rolling(times: usize) {
-    let mut cluster = Cluster::formed_with(3, |_| PATIENT);
+fn rolling(mut cluster: Cluster, times: usize) {
     let clients = cluster.patient_clients();
     for _ in 0..times {
         for node in 0..3 {

@@ -91,7 +91,7 @@ fn kill_leaders(times: u64) {
 }
 
 /// A member in this process that never votes, and passes commands on to whoever leads.
-async fn member(peers: &[&str]) -> Node<Kv> {
+pub(crate) async fn member(peers: &[&str]) -> Node<Kv> {
     let node = Node::builder()
         .state_machine(Kv::default())
         .id("caller")
@@ -129,7 +129,7 @@ async fn call_on_and_on(
 }
 
 /// Asks until there is an answer: the node gives up on each attempt after a [`BRIEF`] time.
-async fn answered<T, E: Display, F>(ask: impl Fn() -> F) -> T
+pub(crate) async fn answered<T, E: Display, F>(ask: impl Fn() -> F) -> T
 where
     F: Future<Output = Result<T, E>>,
 {

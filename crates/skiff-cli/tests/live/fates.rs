@@ -1,0 +1,81 @@
+//! Leaders killed with entries in their logs whose fate they never learnt. Every node tells it afterwards, by the
+//! position alone, and the store agrees. The dead tell no position: so each is first cut off in the middle of calls,
+//! and killed when it has given them up.
+
+use skiff::{Consistency, EntryPosition, Fate};
+use skiff_kv::{Command, Kv};
+use tokio::task::JoinSet;
+
+use crate::{
+    clients::UNHURRIED,
+    cluster::Cluster,
+    common::say,
+    cuts::{leader_alone, leader_hears_nobody},
+    unknowns::{answered, member},
+};
+
+/// So many calls are under way at each leader.
+const CALLS: usize = 4;
+
+#[test]
+fn fates_of_what_killed_leaders_left_are_told() {
+    kill_leaders(4);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn fates_of_what_a_thousand_killed_leaders_left_are_told() {
+    kill_leaders(1000);
+}
+
+fn kill_leaders(times: usize) {
+    // What is asked about is in snapshots by then, and not in the log.
+    let mut cluster = Cluster::formed_with(3, |_| &["--snapshot-after", "8", "--log-keep", "2"]);
+    let mut unknown = Vec::new();
+    for time in 0..times {
+        let leader = cluster.leader();
+        // One that is still heard gets its entries to the others, one that is alone does not.
+        cluster.network.cut([leader_hears_nobody, leader_alone][time % 2](3, leader));
+        unknown.extend(left_unknown(&cluster, leader, time));
+        cluster.kill(&[leader]);
+        cluster.network.heal();
+        cluster.start(leader);
+        cluster.server(leader).hear("member of a cluster");
+    }
+    assert!(!unknown.is_empty(), "no outcome was unknown: this tests nothing");
+
+    let (clients, mut applied) = ([0, 1, 2].map(|node| cluster.client_of(node)), 0);
+    cluster.run(async {
+        // It has seen none of these leaders.
+        let newcomer = member(&cluster.founders()).await;
+        let store = answered(|| newcomer.read(Consistency::Linearizable, Kv::clone)).await;
+        for (key, position) in &unknown {
+            let fate = if store.get(key).is_some() { Fate::Applied } else { Fate::Never };
+            applied += usize::from(fate == Fate::Applied);
+            assert_eq!(answered(|| newcomer.outcome(*position)).await, fate, "{key} at {position}");
+            for client in &clients {
+                assert_eq!(client.outcome(*position).await.unwrap(), fate, "{key} at {position}");
+            }
+        }
+        newcomer.stop().await.unwrap();
+    });
+    say(&format!(
+        "{times} leaders cut off in mid-call and killed: of {} unknown outcomes {applied} were applied and the \
+         others never will be, as four nodes say and the store agrees",
+        unknown.len()
+    ));
+}
+
+/// Puts new keys at this node: those of which it does not know what became of them, and where they stand.
+fn left_unknown(cluster: &Cluster, node: usize, time: usize) -> Vec<(String, EntryPosition)> {
+    let client = cluster.client_of(node).with_timeout(UNHURRIED);
+    let put = |call| {
+        let (client, key) = (client.clone(), format!("{time}-{call}"));
+        async move {
+            let error = client.command(Command::put(&key, "")).await.err()?;
+            Some((key, error.position()?))
+        }
+    };
+    let ends = cluster.run(async { (0..CALLS).map(put).collect::<JoinSet<_>>().join_all().await });
+    ends.into_iter().flatten().collect()
+}
