@@ -15,7 +15,8 @@ use tokio::{
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
     runtime::Handle,
-    sync::watch,
+    sync::{OnceCell, watch},
+    task::spawn_blocking,
 };
 
 /// Whose words do not reach whom, by number.
@@ -57,17 +58,22 @@ impl Network {
         self.runtime.spawn(async move {
             loop {
                 let (from, address) = listener.accept().await.unwrap();
-                let pids = pids.lock().unwrap().clone();
-                let local = listener.local_addr().unwrap().port();
-                // Who is no node is never cut off.
-                let who = owner(address.port(), local, &pids).unwrap_or(usize::MAX);
+                let ports = (address.port(), listener.local_addr().unwrap().port());
+                let dialler =
+                    Arc::new(Dialler { ports, pids: Arc::clone(&pids), node: OnceCell::new() });
                 // A node that does not run: the connection ends, as one that is refused.
                 let Ok(to) = TcpStream::connect(&at).await else { continue };
                 // As the nodes do: or small messages would wait here for some 40 ms.
                 let _closed = (from.set_nodelay(true), to.set_nodelay(true));
                 let ((from_in, from_out), (to_in, to_out)) = (from.into_split(), to.into_split());
-                tokio::spawn(carry(from_in, to_out, (who, node), cuts.clone()));
-                tokio::spawn(carry(to_in, from_out, (node, who), cuts.clone()));
+                tokio::spawn(carry(
+                    from_in,
+                    to_out,
+                    Arc::clone(&dialler),
+                    move |who| (who, node),
+                    cuts.clone(),
+                ));
+                tokio::spawn(carry(to_in, from_out, dialler, move |who| (node, who), cuts.clone()));
             }
         });
     }
@@ -77,19 +83,43 @@ impl Network {
 async fn carry(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    way: (usize, usize),
+    dialler: Arc<Dialler>,
+    way: impl Fn(usize) -> (usize, usize),
     mut cuts: watch::Receiver<Cuts>,
 ) {
     let mut bytes = vec![0; 64 << 10];
     loop {
         let count = from.read(&mut bytes).await.unwrap_or(0);
         // Also the end of a connection is not heard through a cut.
-        if cuts.wait_for(|cuts| !cuts.contains(&way)).await.is_err() || count == 0 {
+        let any_is_cut = !cuts.borrow().is_empty();
+        if any_is_cut
+            && let Some(way) = dialler.node().await.map(&way)
+            && cuts.wait_for(|cuts| !cuts.contains(&way)).await.is_err()
+        {
             return;
         }
-        if to.write_all(&bytes[..count]).await.is_err() {
+        if count == 0 || to.write_all(&bytes[..count]).await.is_err() {
             return;
         }
+    }
+}
+
+/// Who made a connection. To find out is slow, since it reads all sockets of the machine: it is done only when
+/// something is cut, and holds up no other connection.
+struct Dialler {
+    ports: (u16, u16),
+    pids: Arc<Mutex<Vec<Option<u32>>>>,
+    node: OnceCell<Option<usize>>,
+}
+
+impl Dialler {
+    /// `None` if it is no node: such are never cut off.
+    async fn node(&self) -> Option<usize> {
+        let find = async || {
+            let ((from, to), pids) = (self.ports, self.pids.lock().unwrap().clone());
+            spawn_blocking(move || owner(from, to, &pids)).await.ok()?
+        };
+        *self.node.get_or_init(find).await
     }
 }
 
