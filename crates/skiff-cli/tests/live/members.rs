@@ -169,8 +169,8 @@ fn kill_in_mid_change(times: usize) {
     cluster.judge(clients, &format!("leaders killed in mid-change, {times} times"));
 }
 
-/// Whether one of these comes to hold a change that is not at its end, before the leader that hears nobody
-/// leaves its office.
+/// Whether most of these come to hold a change that is not at its end, before the leader that hears nobody
+/// leaves its office. What fewer hold may be lost with the next election.
 fn is_half_done(cluster: &Cluster, others: &[usize]) -> bool {
     let end = Instant::now() + Duration::from_secs(1);
     while Instant::now() < end {
@@ -178,7 +178,7 @@ fn is_half_done(cluster: &Cluster, others: &[usize]) -> bool {
             let members = cluster.status(*node).unwrap_or_default().members;
             members.iter().any(|member| member.role == "leaving")
         };
-        if others.iter().any(leaves) {
+        if others.iter().copied().filter(leaves).count() > others.len() / 2 {
             return true;
         }
     }
