@@ -153,9 +153,10 @@ fn remarks(answers: &[Answer]) -> Vec<String> {
     if let Some(leader) = leader(answers) {
         let tolerates = leader.tolerates.unwrap_or(0);
         remarks.push(format!(
-            "`{}` leads {} voters; the cluster tolerates {tolerates} more failure{}",
+            "`{}` leads {} voter{}; the cluster tolerates {tolerates} more failure{}",
             leader.id,
             leader.voters,
+            if leader.voters == 1 { "" } else { "s" },
             if tolerates == 1 { "" } else { "s" }
         ));
     } else if answers.iter().any(|(_, answer)| answer.is_ok()) {
