@@ -156,8 +156,12 @@ async fn begun(events: &mut Events) -> u64 {
 #[tokio::test]
 async fn snapshots_are_taken_after_so_many_bytes() {
     let (node, mut events) = alone(Some(10 * MIB as u64)).await;
-    write(&node, 25).await;
-    let (first, second) = (begun(&mut events).await, begun(&mut events).await);
+    write(&node, 12).await;
+    let first = begun(&mut events).await;
+    // None is begun while the one before is written.
+    until(&node, |status| status.snapshot == first).await;
+    write(&node, 13).await;
+    let second = begun(&mut events).await;
     assert!((10..13).contains(&first), "{first}");
     assert!((first + 10..first + 13).contains(&second), "{first}, then {second}");
 }
