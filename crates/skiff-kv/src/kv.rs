@@ -82,13 +82,14 @@ impl Kv {
     }
 
     fn set(&mut self, key: String, value: Option<Bytes>) -> Response {
-        let held = self.pairs.get(&key).map_or(0, |held| checksum(&key, held));
-        let added = value.as_ref().map_or(0, |value| checksum(&key, value));
-        self.sum = self.sum.wrapping_sub(held).wrapping_add(added);
+        let checksum = checksum_under(&key);
+        let added = value.as_deref().map_or(0, &checksum);
         let previous = match value {
             Some(value) => self.pairs.insert(key, value),
             None => self.pairs.remove(&key),
         };
+        let held = previous.as_deref().map_or(0, checksum);
+        self.sum = self.sum.wrapping_sub(held).wrapping_add(added);
         Response::Done { previous }
     }
 
@@ -111,7 +112,13 @@ impl Kv {
 /// The same in every version of this crate, since nodes compare what becomes of it.
 #[must_use]
 pub fn checksum(key: &str, value: &[u8]) -> u64 {
-    xxh3_64_with_seed(value, xxh3_64(key.as_bytes()))
+    checksum_under(key)(value)
+}
+
+/// The checksum of a pair with this key, by its value: for the one that comes and the one that goes.
+fn checksum_under(key: &str) -> impl Fn(&[u8]) -> u64 + use<> {
+    let seed = xxh3_64(key.as_bytes());
+    move |value| xxh3_64_with_seed(value, seed)
 }
 
 impl StateMachine for Kv {
