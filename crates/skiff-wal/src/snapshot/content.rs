@@ -7,7 +7,7 @@ use crc32c::crc32c_append;
 use crate::disk::DiskFile;
 
 /// How many bytes are written before they are synced: the log's own syncs wait behind no more than that.
-const SYNC_EVERY: u64 = 1 << 20;
+const SYNC_EVERY: u64 = 256 << 10;
 
 /// What could not be done, and why.
 pub(crate) type Failed = (&'static str, io::Error);
