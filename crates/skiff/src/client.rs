@@ -402,6 +402,11 @@ impl Cluster {
     /// Whom to ask now: the one to be asked first if it is connected, or else the next that is.
     /// Waits until one is, unless it is certain that none will ever be.
     async fn pick(&self, deadline: Instant) -> Result<(String, Arc<Link>), Refused> {
+        // Nearly every call ends here, and need not listen for connections.
+        let first = self.first();
+        if let Some(link) = self.open(&first).ok().filter(|link| link.is_up()) {
+            return Ok((first, link));
+        }
         let mut up = self.up.subscribe();
         loop {
             let first = self.first();

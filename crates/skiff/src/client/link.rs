@@ -238,11 +238,16 @@ impl State {
                 self.say_farewell(connection);
             }
             Signal::Received(Envelope { body: Body::Answer(answer), .. }) => {
-                let reply = self.waiting().requests.remove(&answer.id);
+                let mut waiting = self.waiting();
+                let reply = waiting.requests.remove(&answer.id);
+                let was_last = waiting.requests.is_empty();
+                drop(waiting);
                 if let Some(reply) = reply {
                     let _gone = reply.send(answer.result.map_err(Into::into));
                 }
-                self.say_farewell(connection);
+                if was_last {
+                    self.say_farewell(connection);
+                }
             }
             Signal::Received(_) => {}
             Signal::Down(_) => {
