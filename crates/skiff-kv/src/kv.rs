@@ -142,6 +142,10 @@ impl StateMachine for Kv {
         }
     }
 
+    fn frees_space(command: &Command) -> bool {
+        matches!(command, Command::Delete { .. } | Command::CompareAndSet { value: None, .. })
+    }
+
     fn digest(&self) -> Option<u64> {
         Some(self.sum)
     }

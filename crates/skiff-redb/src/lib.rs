@@ -139,6 +139,10 @@ impl StateMachine for RedbKv {
         unreachable!("commands come in batches, each of which is one transaction")
     }
 
+    fn frees_space(command: &Command) -> bool {
+        Kv::frees_space(command)
+    }
+
     fn digest(&self) -> Option<u64> {
         self.sum().ok()
     }

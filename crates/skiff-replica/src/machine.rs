@@ -48,6 +48,22 @@ pub trait StateMachine: Send + Sync + 'static {
         let _ = from;
     }
 
+    /// The lowest [`VERSION`](Self::VERSION) that applies `command` correctly.
+    ///
+    /// The leader refuses the command, as not applied, until every member has reported at least
+    /// this version. Return the new version for a new variant, and for a new field that is in use.
+    fn required_version(command: &Self::Command) -> u32 {
+        let _ = command;
+        0
+    }
+
+    /// Whether `command` only removes data. A leader that refuses writes for lack of disk space
+    /// still accepts such commands, for as long as its reserve lasts.
+    fn frees_space(command: &Self::Command) -> bool {
+        let _ = command;
+        false
+    }
+
     /// A number that is equal on all nodes that have applied the same commands; `None` if it is not
     /// worth its cost.
     fn digest(&self) -> Option<u64> {
