@@ -5,8 +5,8 @@ use std::{io, path::PathBuf, sync::Arc};
 use skiff_core::{Index, Position};
 use thiserror::Error;
 
-/// Why a store could not do what it was asked. After any error but [`Full`](Self::Full) the store
-/// must be taken as failed: it makes nothing durable any more.
+/// Why a store could not do what it was asked. After an error that is not
+/// [recoverable](Self::is_recoverable), the store has failed and makes nothing durable any more.
 ///
 /// `Clone`, since one failed sync answers many.
 #[derive(Clone, Debug, Error)]
@@ -40,6 +40,19 @@ pub enum StoreError {
     TooManyFiles {
         /// Where.
         path: PathBuf,
+    },
+    /// The store's files were deleted, moved or replaced while it was open, so a restart would not
+    /// find what is written now. The refused write had no effect.
+    #[error(
+        "the data in {} is no longer in place: {reason}; writes are refused. If it was moved, move \
+         it back; otherwise take a backup before stopping this node, which may hold the only copy",
+        path.display()
+    )]
+    Detached {
+        /// The directory.
+        path: PathBuf,
+        /// What is missing.
+        reason: String,
     },
     /// An earlier sync failed, so nothing that is in memory can be trusted to be on disk.
     #[error("the store failed earlier and takes no more writes: {reason}")]
@@ -157,6 +170,7 @@ impl StoreError {
             self,
             Self::Full { .. }
                 | Self::TooManyFiles { .. }
+                | Self::Detached { .. }
                 | Self::Compacted { .. }
                 | Self::Missing { .. }
                 | Self::Busy(_)

@@ -149,6 +149,17 @@ pub trait LogReader: Send + Sync {
     fn room(&self) -> Option<Room> {
         None
     }
+
+    /// Checks that a restart would still find the store's data. May block. Called about once a
+    /// second, concurrently with all other methods.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Detached`] if the data was deleted, moved or replaced while the store was
+    /// open. The store then refuses writes with the same error until the data is back.
+    fn check_present(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 /// How much room a log has to grow.
