@@ -64,14 +64,22 @@ pub trait LogStore: Send {
     #[doc(alias = "loadMeta")]
     fn load(&mut self) -> Result<Recovered, StoreError>;
 
-    /// Makes `write` durable. In order: if `begin_after` is given, everything is dropped and the
-    /// log begins after it; the entries up to `compact_to` are forgotten; the entries from `truncate_from` on are dropped; the entries are
-    /// appended; term and vote are replaced. After a crash either all of a write is there or a
-    /// prefix of it in that order, and what an earlier `Done` has confirmed is always there.
+    /// Makes `write` durable. Its steps, in order: if `begin_after` is given, everything is dropped
+    /// and the log begins after it; the entries up to `compact_to` are compacted; the entries from
+    /// `truncate_from` on are dropped; each entry is appended; term and vote are replaced together.
     ///
-    /// Never blocks on a disk: a store that needs one answers [`Written::Later`] and calls `done`
-    /// from a thread of its own. Several writes may be outstanding; they become durable in order.
-    /// A failure that is not [recoverable](StoreError::is_recoverable) is final for the store.
+    /// - A write is confirmed by returning [`Written::Done`] or by calling `done` with `Ok`.
+    /// - After a crash, [`load`](Self::load) returns every confirmed write, followed by a prefix,
+    ///   possibly empty, of the unconfirmed steps. Making each write atomic satisfies this.
+    /// - `load` never returns a term below that of the log's last position. If a prefix leaves
+    ///   such a term, the store returns the term of the last position, with no vote.
+    /// - The store must accept a write while earlier ones are outstanding, and confirm them in
+    ///   order. A node normally has one outstanding and batches what arrives meanwhile.
+    /// - A write that fails with a [recoverable](StoreError::is_recoverable) error has no effect,
+    ///   and the writes queued behind it fail too. Any other failure of the medium is final.
+    ///
+    /// Never blocks on a disk: a store that needs one returns [`Written::Later`] and calls `done`
+    /// from its own thread.
     ///
     /// # Errors
     ///
