@@ -306,6 +306,14 @@ mutants! {
     DigestsNotCompared,
     /// A node that differs from anybody takes its own machine for wrong.
     MinorityBelieved,
+
+    // Pages of the log.
+    /// Batches are aligned to 512 bytes, so several share a page.
+    BatchesSharePages,
+    /// Recovery rewrites the last batch without saving a copy first.
+    TailRewrittenWithoutCopy,
+    /// The synced position is not recorded while the log is open.
+    SyncedNotRecorded,
 }
 
 #[cfg(feature = "mutants")]

@@ -8,7 +8,7 @@ use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Position, Te
 use skiff_storage::{LogReader, OnLostData, Opening, SnapshotMeta, SnapshotStore, StoreError};
 use skiff_wal::{
     Log, LogId, Opened, Options,
-    disk::sim::{SECTOR, SimDisk},
+    disk::sim::{PAGE, SECTOR, SimDisk},
     inspect::{Finding, Inspection},
 };
 
@@ -19,7 +19,7 @@ pub(crate) const IDENTITY: &str = "IDENTITY";
 /// Where the checksum of a file's or batch's head stands, and from where on it is computed.
 const CHECKSUM: (usize, usize) = (8, 12);
 /// The heads of which all checksums are in that place, by how they begin, and how long they are.
-const HEADS: [(&[u8], usize); 2] = [(b"SKIFFSEG", 64), (b"SKIFFBAT", 160)];
+const HEADS: [(&[u8], usize); 3] = [(b"SKIFFSEG", 64), (b"SKIFFSYN", 64), (b"SKIFFBAT", 160)];
 /// The fixed part of a snapshot's head.
 const SNAPSHOT_HEAD: usize = 32;
 
@@ -57,6 +57,13 @@ pub(crate) fn put(opened: &mut Opened<SimDisk>, write: Write) {
 
 pub(crate) fn segment_name(number: u64) -> String {
     format!("log-{number:020}")
+}
+
+/// Maps a small offset into a file of this length. In a file of whole pages, sector `n` stands for
+/// the start of page `n`: the rest is mostly padding.
+pub(crate) fn spread(at: usize, length: usize) -> usize {
+    let is_paged = length > 0 && length.is_multiple_of(PAGE);
+    if is_paged { at / SECTOR * PAGE + at % SECTOR } else { at }
 }
 
 pub(crate) fn snapshot_name(index: u64, term: u64) -> String {
@@ -118,7 +125,7 @@ fn make_example() -> SimDisk {
 /// Makes the checksums in a file's content those that it must have, as far as there are the places
 /// for them.
 pub(crate) fn seal(content: &mut [u8]) {
-    if content.starts_with(b"SKIFFIDE") {
+    if content.starts_with(b"SKIFFIDE") || content.starts_with(b"SKIFFTAI") {
         seal_head(content);
     } else if content.starts_with(b"SKIFFSNA") {
         seal_snapshot(content);

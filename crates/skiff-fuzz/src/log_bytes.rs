@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Files are made no longer than this.
-const LONGEST: usize = 16 << 10;
+const LONGEST: usize = 32 << 10;
 
 /// Puts files into an empty folder, or changes some of one that is sound. Each file's checksums are
 /// left as they are, or made right.
@@ -34,7 +34,9 @@ pub fn target(data: &[u8]) {
 fn name(source: &mut Source<'_>) -> String {
     match source.byte() {
         number @ 0..160 => segment_name(u64::from(number % 5) + 1),
-        160..200 => IDENTITY.to_owned(),
+        160..190 => IDENTITY.to_owned(),
+        190..195 => "SYNCED".to_owned(),
+        195..200 => "TAIL".to_owned(),
         200..230 => snapshot_name(u64::from(source.byte() % 4), u64::from(source.byte() % 4)),
         230..240 => segment_name(source.number()),
         240..245 => snapshot_name(source.number(), source.number()),
@@ -47,12 +49,14 @@ fn name(source: &mut Source<'_>) -> String {
 fn change(content: &mut Vec<u8>, source: &mut Source<'_>) {
     for _ in 0..=source.pick(6) {
         let sector = usize::from(source.byte() % 8) * SECTOR;
-        let at = sector + usize::from(source.short()) % SECTOR;
+        let at = folder::spread(sector + usize::from(source.short()) % SECTOR, content.len());
         let piece = match source.byte() {
             0..150 => source.bytes(LONGEST),
             150..170 => b"SKIFFSEG",
             170..190 => b"SKIFFBAT",
-            190..200 => b"SKIFFIDE",
+            190..196 => b"SKIFFIDE",
+            196..198 => b"SKIFFSYN",
+            198..200 => b"SKIFFTAI",
             200..210 => b"SKIFFSNA",
             210..230 => &[0; SECTOR],
             _ => {

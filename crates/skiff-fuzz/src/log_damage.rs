@@ -172,9 +172,9 @@ fn damage(disk: &SimDisk, source: &mut Source<'_>) {
         return;
     }
     let (name, size) = &files[source.pick(files.len())];
-    let at = u64::from(source.byte()) * 16 + u64::from(source.byte() % 16);
-    let at = at % size.max(&1);
     let mut content = disk.content(name).unwrap_or_default();
+    let at = usize::from(source.byte()) * 16 + usize::from(source.byte() % 16);
+    let at = folder::spread(at, content.len()) as u64 % size.max(&1);
     let place = usize::try_from(at).unwrap_or(0).min(content.len());
     match source.pick(8) {
         0 | 1 => {
@@ -195,7 +195,7 @@ fn damage(disk: &SimDisk, source: &mut Source<'_>) {
             let (other, _) = &files[source.pick(files.len())];
             let from = usize::from(source.byte()) * SECTOR;
             let other = disk.content(other).unwrap_or_default();
-            let sector = other.iter().copied().skip(from).take(SECTOR);
+            let sector = other.iter().copied().skip(folder::spread(from, other.len())).take(SECTOR);
             let to = place / SECTOR * SECTOR;
             content.iter_mut().skip(to).zip(sector).for_each(|(byte, with)| *byte = with);
         }

@@ -505,4 +505,15 @@ pub const TABLE: &[Row] = &[
     row(Mutant::MinorityBelieved, "minority-believed",
         "A machine that has gone wrong ends the nodes of those that have not.",
         "no_stop", ""),
+
+    // Pages of the log.
+    row(Mutant::BatchesSharePages, "batches-share-pages",
+        "A power cut that destroys the page being written takes acknowledged batches with it.",
+        "recovery", ""),
+    log(Mutant::TailRewrittenWithoutCopy, "tail-rewritten-without-copy",
+        "A power cut during recovery destroys the last acknowledged batch.",
+        ""),
+    row(Mutant::SyncedNotRecorded, "synced-not-recorded",
+        "A missing tail is taken for the end of the log.",
+        "recovery", ""),
 ];

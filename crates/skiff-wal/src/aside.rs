@@ -10,13 +10,13 @@ use skiff_storage::{Identity, StoreError};
 
 use crate::{
     disk::Disk,
+    files,
     identity::{self, Kept},
     place::LogId,
 };
 
 /// What the names of files begin with that were set aside.
 pub(crate) const ASIDE: &str = "aside-";
-const LOCK: &str = "LOCK";
 
 /// Makes the folder that of `next`, who is to have the log `log`. What IDENTITY said is kept beside.
 pub(crate) fn begin<D: Disk>(disk: &D, next: &Identity, log: LogId) -> Result<Kept, StoreError> {
@@ -38,14 +38,13 @@ pub(crate) fn begin<D: Disk>(disk: &D, next: &Identity, log: LogId) -> Result<Ke
     Ok(kept)
 }
 
-/// Renames all there is. Returns what the new names begin with.
+/// Renames Skiff's and the state machine's files. Returns what the new names begin with.
 pub(crate) fn finish<D: Disk>(disk: &D, number: u64) -> Result<String, StoreError> {
     let done = || {
         let mut names = disk.list()?;
         names.sort_unstable();
-        let stays =
-            |one: &String| one.starts_with(ASIDE) || [LOCK, identity::NAME].contains(&one.as_str());
-        for held in names.iter().filter(|one| !stays(one)) {
+        names.retain(|name| files::holds_node_data(name) && name != identity::NAME);
+        for held in &names {
             disk.rename(held, &name(number, held))?;
         }
         disk.sync_dir()

@@ -1,6 +1,6 @@
 //! A batch: what is written and synced at once.
 //!
-//! It begins on a sector with a header that has a checksum of its own, so that it can be found and
+//! It begins on a page with a header that has a checksum of its own, so that it can be found and
 //! trusted when what stands before it is damaged. What is in it counts as a whole or not at all.
 
 use bytes::{Buf, BufMut};
@@ -11,7 +11,7 @@ use skiff_core::{
 };
 
 use crate::{
-    place::{LogId, Place, whole_sectors},
+    place::{Alignment, LogId, Place, ZERO_PAGE, whole_sectors},
     record::{self, Record},
 };
 
@@ -20,7 +20,18 @@ pub(crate) const MAGIC: &[u8; 8] = b"SKIFFBAT";
 pub(crate) const HEADER: usize = 160;
 /// The header's checksum covers what comes after it.
 const CHECKED_FROM: usize = 12;
+/// The offset of the flags in a header.
+const FLAGS: usize = 28;
 const HAS_VOTE: u32 = 1;
+const PAGE_ALIGNED: u32 = 2;
+
+/// The alignment of the batch whose valid header is at the start of `bytes`.
+pub(crate) fn alignment(bytes: &[u8]) -> Alignment {
+    match bytes.get(FLAGS) {
+        Some(flags) if u32::from(*flags) & PAGE_ALIGNED != 0 => Alignment::Page,
+        _ => Alignment::Sector,
+    }
+}
 
 /// The header of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,14 +65,16 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Bytes from the start of this batch to where the next may begin.
+    /// The length of the header and the records, in bytes, rounded up to 512. Since format 2, the
+    /// next batch begins at the following multiple of 4,096.
     #[must_use]
     pub fn span(&self) -> u64 {
         whole_sectors(HEADER as u64 + u64::from(self.length))
     }
 
-    pub(crate) fn end(&self) -> Place {
-        Place { offset: self.place.offset + self.span(), ..self.place }
+    /// Where the padding of this batch ends.
+    pub(crate) fn end(&self, alignment: Alignment) -> Place {
+        Place { offset: alignment.round_up(self.place.offset + self.span()), ..self.place }
     }
 
     /// Where the chain of this batch begins: it is tied to the batch before and to the one writing
@@ -71,7 +84,7 @@ impl BatchHeader {
         crc32c_append(tied, &self.boot.to_le_bytes())
     }
 
-    fn encode(&self) -> [u8; HEADER] {
+    fn encode(&self, alignment: Alignment) -> [u8; HEADER] {
         let mut bytes = [0; HEADER];
         let mut out = &mut bytes[..];
         out.put_slice(MAGIC);
@@ -80,7 +93,8 @@ impl BatchHeader {
         out.put_u32_le(self.records);
         out.put_u32_le(self.chain_in);
         out.put_u32_le(self.chain_out);
-        out.put_u32_le(if self.hard_state.vote.is_some() { HAS_VOTE } else { 0 });
+        let vote = if self.hard_state.vote.is_some() { HAS_VOTE } else { 0 };
+        out.put_u32_le(vote | if alignment == Alignment::Page { PAGE_ALIGNED } else { 0 });
         out.put_u128_le(self.log.0);
         for number in [
             self.place.segment,
@@ -187,17 +201,22 @@ pub(crate) struct Draft {
     /// Room for the header, then the records.
     bytes: Vec<u8>,
     records: u32,
+    alignment: Alignment,
 }
 
 impl Draft {
     pub(crate) fn new() -> Self {
-        Self { bytes: vec![0; HEADER], records: 0 }
+        Self::aligned(Alignment::of_appends())
+    }
+
+    pub(crate) fn aligned(alignment: Alignment) -> Self {
+        Self { bytes: vec![0; HEADER], records: 0, alignment }
     }
 
     pub(crate) fn clear(&mut self) {
         // A buffer that one large batch has blown up is not kept.
         if self.bytes.capacity() > 4 << 20 {
-            *self = Self::new();
+            *self = Self::aligned(self.alignment);
         }
         self.bytes.truncate(HEADER);
         self.records = 0;
@@ -214,7 +233,7 @@ impl Draft {
 
     /// Bytes that the batch will take.
     pub(crate) fn span(&self) -> u64 {
-        whole_sectors(self.bytes.len() as u64)
+        self.alignment.round_up(self.bytes.len() as u64)
     }
 
     /// Appends a record and gives the byte of the payload at which it begins.
@@ -232,9 +251,9 @@ impl Draft {
         let mut header = BatchHeader { records: self.records, length, ..header };
         let seed = record::entry_seed(header.log, header.place.segment);
         header.chain_out = record::seal(&mut self.bytes[HEADER..], seed, header.seed());
-        self.bytes[..HEADER].copy_from_slice(&header.encode());
+        self.bytes[..HEADER].copy_from_slice(&header.encode(self.alignment));
         let span = usize::try_from(self.span()).unwrap_or(usize::MAX);
-        self.bytes.resize(span, 0);
+        self.bytes.extend_from_slice(&ZERO_PAGE[..span - self.bytes.len()]);
         (&self.bytes, header)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skiff_core::Index;
 
-use crate::{batch::BatchHeader, segment::FIRST_BATCH, tail::Change};
+use crate::{batch::BatchHeader, tail::Change};
 
 /// For each segment that could be the first, the last entry of the log when it was begun: once the log
 /// begins after that one, the segments before are of no use. Where entries are cut later that came before
@@ -15,11 +15,9 @@ pub(crate) struct Begins {
 }
 
 impl Begins {
-    /// A batch comes, perhaps the first of a segment.
-    pub(crate) fn batch(&mut self, header: &BatchHeader) {
-        if header.place.offset == FIRST_BATCH {
-            self.began.insert(header.place.segment, header.synced.index);
-        }
+    /// Notes the first batch of a segment.
+    pub(crate) fn first_batch(&mut self, header: &BatchHeader) {
+        self.began.insert(header.place.segment, header.synced.index);
     }
 
     /// A batch has made a change.

@@ -3,16 +3,19 @@
 use std::{
     fmt,
     sync::{
-        Mutex, OnceLock, PoisonError,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
 
-use skiff_storage::{Identity, StoreError};
+use skiff_core::mutants::{Mutant, planted};
+use skiff_storage::{Identity, Standing, StoreError};
 
 use crate::{
     disk::{Disk, LockError},
     identity::{self, Kept},
+    presence::Presence,
+    synced::SyncedFile,
 };
 
 pub(crate) struct Directory<D: Disk> {
@@ -20,6 +23,8 @@ pub(crate) struct Directory<D: Disk> {
     kept: Mutex<Kept>,
     /// The number of the last batch that was synced.
     synced: AtomicU64,
+    synced_file: Mutex<Option<SyncedFile<D>>>,
+    presence: Arc<Presence<D>>,
     failure: OnceLock<String>,
     _lock: D::Lock,
 }
@@ -31,13 +36,15 @@ impl<D: Disk> Directory<D> {
             LockError::Held(holder) => StoreError::Locked { path: disk.path(""), holder },
             LockError::Io(error) => StoreError::io("open", disk.path(""), error),
         })?;
-        let (kept, synced) = (Mutex::default(), AtomicU64::default());
-        Ok(Self { disk, kept, synced, failure: OnceLock::new(), _lock: lock })
+        let (kept, synced, synced_file, failure) = Default::default();
+        let presence = Arc::new(Presence::new(disk.clone()));
+        Ok(Self { disk, kept, synced, synced_file, presence, failure, _lock: lock })
     }
 
     /// This is what IDENTITY says by now.
     pub(crate) fn is_of(&self, kept: Kept) {
         self.has_synced(kept.synced);
+        self.presence.set_member(kept.identity.standing == Standing::Member);
         *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = kept;
     }
 
@@ -54,8 +61,33 @@ impl<D: Disk> Directory<D> {
         }
     }
 
+    /// Like [`check`](Self::check), and also fails while files are known to be missing.
+    pub(crate) fn check_writable(&self) -> Result<(), StoreError> {
+        self.check().and_then(|()| self.presence.check())
+    }
+
+    pub(crate) const fn presence(&self) -> &Arc<Presence<D>> {
+        &self.presence
+    }
+
+    pub(crate) fn set_synced_file(&self, file: SyncedFile<D>) {
+        *self.synced_file.lock().unwrap_or_else(PoisonError::into_inner) = Some(file);
+    }
+
+    /// Records the last synced batch in SYNCED. Returns whether anything was written.
+    pub(crate) fn record_synced(&self) -> Result<bool, StoreError> {
+        self.check()?;
+        let mut file = self.synced_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(file) = file.as_mut().filter(|_| !planted(Mutant::SyncedNotRecorded)) else {
+            return Ok(false);
+        };
+        let batch = self.synced.load(Ordering::Acquire);
+        file.record(&self.disk, batch).map_err(|error| self.failed(error))
+    }
+
     /// Takes note of an error, which is final unless it left everything as it was.
     pub(crate) fn failed(&self, error: StoreError) -> StoreError {
+        let error = self.presence.explain(error);
         if !error.is_recoverable() {
             self.poison(&error.to_string());
         }
@@ -94,6 +126,7 @@ impl<D: Disk> Directory<D> {
         let synced = self.synced.load(Ordering::Acquire);
         let new = Kept { identity, log: kept.log, synced, aside: 0 };
         identity::write(&self.disk, &new).map_err(|error| self.failed(error))?;
+        self.presence.set_member(new.identity.standing == Standing::Member);
         *kept = new;
         Ok(())
     }

@@ -84,6 +84,25 @@ pub trait Disk: Clone + Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Whether the directory's path still leads to the directory that was locked.
+    ///
+    /// # Errors
+    ///
+    /// If that cannot be determined.
+    fn is_in_place(&self) -> io::Result<bool> {
+        Ok(true)
+    }
+
+    /// Whether `name` still refers to the open `file`. By default, only checks that it exists.
+    ///
+    /// # Errors
+    ///
+    /// If that cannot be determined.
+    fn is_same_file(&self, name: &str, file: &Self::File) -> io::Result<bool> {
+        let _ = file;
+        Ok(self.list()?.iter().any(|found| found == name))
+    }
+
     /// How a file is called in messages; the folder itself for an empty name.
     fn path(&self, name: &str) -> PathBuf;
 }
@@ -148,6 +167,16 @@ pub enum LockError {
     /// The system refused.
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+pub(crate) fn open_if_present<D: Disk>(
+    disk: &D,
+    name: &str,
+) -> Result<Option<D::File>, StoreError> {
+    match disk.open(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some).map_err(|error| failed("open", disk.path(name), error)),
+    }
 }
 
 /// Reads; what fails is tried once more, since some failures pass.

@@ -8,8 +8,9 @@ use crate::{
     aside::ASIDE,
     disk::{self, Disk, DiskFile},
     identity,
-    segment::{self, BadHeader, FORMAT, SegmentHeader},
-    snapshot,
+    place::{Alignment, Place, whole_pages},
+    segment::{self, BadHeader, FORMAT, RESERVE, SegmentHeader},
+    snapshot, synced, tail_copy,
 };
 
 /// A segment that was found.
@@ -19,13 +20,26 @@ pub(crate) struct Found {
     /// How long the file is.
     pub(crate) size: u64,
     pub(crate) header: Result<SegmentHeader, BadHeader>,
+    /// `Sector` if the header is corrupt, which finds batches of either alignment.
+    pub(crate) alignment: Alignment,
 }
 
 impl Found {
     /// Up to where batches can stand: the file may be longer or shorter than it was made.
     pub(crate) fn end(&self) -> u64 {
-        self.header.map_or(self.size, |header| header.size.min(self.size))
+        let limit = |header: SegmentHeader| match self.alignment {
+            Alignment::Page => header.size,
+            // Format 1 reserved only a sector for the batch that names the next segment.
+            Alignment::Sector => whole_pages(header.size).saturating_add(RESERVE),
+        };
+        self.header.map_or(self.size, limit).min(self.size)
     }
+}
+
+/// Where the first batch of a segment is expected.
+pub(crate) fn first_batch(segments: &BTreeMap<u64, Found>, segment: u64) -> Place {
+    let alignment = segments.get(&segment).map_or(Alignment::Page, |found| found.alignment);
+    Place { segment, offset: alignment.first_batch() }
 }
 
 /// What is in the folder.
@@ -56,14 +70,16 @@ impl Files {
         };
         for name in names {
             if let Some(number) = segment::number(&name) {
-                found.segments.extend(look_at(disk, name)?.map(|segment| (number, segment)));
+                found
+                    .segments
+                    .extend(look_at(disk, name, number)?.map(|segment| (number, segment)));
             } else if let Some(number) = segment::mend_number(&name) {
-                found.mends.extend(look_at(disk, name)?.map(|mend| (number, mend)));
+                found.mends.extend(look_at(disk, name, number)?.map(|mend| (number, mend)));
             } else if let Some(name) = snapshot::Name::parse(&name) {
                 found.snapshots.push(name);
             } else if is_unfinished(&name) {
                 found.unfinished.push(name);
-            } else if name != identity::NAME && name != LOCK && !is_anothers(&name) {
+            } else if !holds_node_data(&name) && name != LOCK && !name.starts_with(ASIDE) {
                 found.strangers.push(name);
             }
         }
@@ -78,29 +94,43 @@ impl Files {
                 return Err(StoreError::NewerFormat { path, found, known: FORMAT });
             }
         }
-        Ok(())
+        for name in &self.snapshots {
+            // Other errors matter only when the snapshot is needed.
+            if let Err(error @ StoreError::NewerFormat { .. }) = snapshot::Source::open(disk, *name)
+            {
+                return Err(error);
+            }
+        }
+        synced::check_format(disk)?;
+        tail_copy::read(disk).map(drop)
     }
 }
 
 const LOCK: &str = "LOCK";
 /// What the names of a state machine's own files begin with.
 const MACHINE: &str = "machine-";
+const FIXED_NAMES: [&str; 3] = [identity::NAME, synced::NAME, tail_copy::NAME];
 
-/// Whether the file is not the log's, and known to be here.
-fn is_anothers(name: &str) -> bool {
-    name.starts_with(ASIDE) || name.starts_with(MACHINE)
+/// Whether the file belongs to the current node: to Skiff or to the state machine. The lock file
+/// and quarantined files do not.
+pub(crate) fn holds_node_data(name: &str) -> bool {
+    FIXED_NAMES.contains(&name)
+        || name.starts_with(MACHINE)
+        || segment::number(name).or_else(|| segment::mend_number(name)).is_some()
+        || snapshot::Name::parse(name).is_some()
+        || is_unfinished(name)
 }
 
 fn is_unfinished(name: &str) -> bool {
     name.strip_suffix(identity::UNFINISHED).is_some_and(|name| {
-        name == identity::NAME
+        FIXED_NAMES.contains(&name)
             || snapshot::Name::parse(name).is_some()
             || segment::mend_number(name).is_some()
     })
 }
 
 /// `None` if the file is gone by now: a folder that is in use can be looked at too.
-fn look_at<D: Disk>(disk: &D, name: String) -> Result<Option<Found>, StoreError> {
+fn look_at<D: Disk>(disk: &D, name: String, number: u64) -> Result<Option<Found>, StoreError> {
     let failed = |error| StoreError::io("read", disk.path(&name), error);
     let file = match disk.open(&name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -112,5 +142,7 @@ fn look_at<D: Disk>(disk: &D, name: String) -> Result<Option<Found>, StoreError>
         Ok(read) => SegmentHeader::decode(&start[..read]),
         Err(_) => Err(BadHeader::Damaged("its beginning cannot be read")),
     };
-    Ok(Some(Found { name, size, header }))
+    let own = header.ok().filter(|(header, _)| header.number == number);
+    let alignment = own.map_or(Alignment::Sector, |(_, alignment)| alignment);
+    Ok(Some(Found { name, size, header: header.map(|(header, _)| header), alignment }))
 }

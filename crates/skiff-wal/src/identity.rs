@@ -64,7 +64,7 @@ impl Kept {
         out
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+    fn decode(bytes: &[u8]) -> Result<(Self, u32), Unreadable> {
         let damaged = || Unreadable::Damaged("it is not a whole identity");
         let mut from = bytes;
         let magic = bytes.get(..MAGIC.len()).ok_or_else(damaged)?;
@@ -81,7 +81,7 @@ impl Kept {
         if format > FORMAT {
             return Err(Unreadable::Newer(format));
         }
-        Self::fields(from).ok_or_else(damaged)
+        Ok((Self::fields(from).ok_or_else(damaged)?, format))
     }
 
     fn fields(mut from: &[u8]) -> Option<Self> {
@@ -121,6 +121,11 @@ fn take_text(from: &mut &[u8]) -> Option<String> {
 
 /// The identity in the folder; `None` if there is no such file.
 pub(crate) fn read<D: Disk>(disk: &D) -> Result<Option<Kept>, StoreError> {
+    Ok(read_with_format(disk)?.map(|(kept, _)| kept))
+}
+
+/// Like [`read`], with the format version of the directory.
+pub(crate) fn read_with_format<D: Disk>(disk: &D) -> Result<Option<(Kept, u32)>, StoreError> {
     let path = disk.path(NAME);
     let bytes = match content(disk) {
         Ok(bytes) => bytes,

@@ -9,18 +9,20 @@ use std::{io, path::PathBuf};
 
 use skiff_storage::{Identity, Recovered, SnapshotMeta, StoreError};
 
-use self::glass::Glass;
+pub(crate) use self::glass::Glass;
 pub use self::survey::{Part, Survey, Torn};
 use crate::{
     batch::{BatchHeader, HEADER},
     disk::{Disk, files::FileDisk},
-    files::{Files, Found},
+    files::{self, Files, Found},
     identity::{self, Kept},
     place::{LogId, Place},
     record::Record,
     recovery::{self, Recovery},
-    segment::{self, BadHeader, FIRST_BATCH, SegmentHeader},
+    segment::{self, BadHeader, SegmentHeader},
     snapshot,
+    synced::Watermark,
+    tail_copy,
     walk::{self, End, Step, Walk},
 };
 
@@ -29,6 +31,7 @@ use crate::{
 pub struct Inspection<D: Disk = FileDisk> {
     disk: Glass<D>,
     identity: Result<Option<Kept>, StoreError>,
+    watermark: Option<Watermark>,
     files: Files,
     /// A file that cannot be opened, for which the log cannot be opened.
     shut: Option<StoreError>,
@@ -106,12 +109,20 @@ impl<D: Disk> Inspection<D> {
     /// If the files in it cannot be listed. That they are damaged is no error here.
     pub fn of(disk: D) -> Result<Self, StoreError> {
         let disk = Glass::before(disk);
+        // Before the log, which a running node may extend meanwhile.
+        let identity = identity::read_with_format(&disk);
+        let kept = identity.as_ref().ok().and_then(Option::as_ref);
+        // The format check reports it if one of these two files cannot be opened.
+        let watermark = kept.and_then(|(kept, format)| Watermark::read(&disk, kept, *format).ok());
+        let copy = tail_copy::read(&disk).unwrap_or_default();
+        let copy = copy.filter(|copy| kept.is_none_or(|(kept, _)| kept.log == copy.log));
+        let disk = disk.with_copy(copy);
         let (files, shut) = match Files::find(&disk) {
             Ok(files) => (files, None),
             Err(error) => (Files::find(&disk.lenient())?, Some(error)),
         };
-        let identity = identity::read(&disk);
-        Ok(Self { disk, identity, files, shut })
+        let identity = identity.map(|found| found.map(|(kept, _)| kept));
+        Ok(Self { disk, identity, watermark, files, shut })
     }
 
     /// Whose folder it is; `None` if it is nobody's yet.
@@ -244,7 +255,8 @@ impl<D: Disk> Inspection<D> {
         if kept.identity.boot == 0 {
             return Ok(None);
         }
-        let recovery = recovery::recover(&self.disk, kept, &self.files)?;
+        let watermark = self.watermark.unwrap_or_else(|| Watermark::of(kept));
+        let recovery = recovery::recover(&self.disk, kept, watermark, &self.files)?;
         Ok(Some((kept, recovery)))
     }
 
@@ -316,7 +328,7 @@ impl<D: Disk> Inspection<D> {
             Err(error @ StoreError::Io { .. }) => return Err(error),
             Err(_) => *oldest,
         };
-        Ok(Some((log, Place { segment: first, offset: FIRST_BATCH })))
+        Ok(Some((log, files::first_batch(&self.files.segments, first))))
     }
 
     fn show_batch(&self, batch: &walk::Batch<'_>, show: &mut impl FnMut(Finding<'_>)) {

@@ -15,7 +15,7 @@ use crate::{
     disk::{Disk, DiskFile, shortage},
     group::Group,
     lost::Lost,
-    place::{LogId, Place},
+    place::{Alignment, LogId, Place, whole_pages},
     reader::{Reader, Shared},
     record::{self, RawEntry, Record},
     segment::{self, FIRST_BATCH, Order, RESERVE, SIZE_MIN, Segment},
@@ -27,7 +27,8 @@ use crate::{
 /// How a log is kept.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// How long a segment is made. A batch that does not fit gets a longer one.
+    /// The length of a segment: rounded up to a multiple of 4 KiB, and at least 16 KiB. A batch that
+    /// does not fit gets a longer one.
     pub segment_size: u64,
     /// Names the log if it is new: random bits that nobody else uses and that clients cannot guess.
     pub fresh_log: LogId,
@@ -38,12 +39,12 @@ impl Options {
     pub const SEGMENT_SIZE: u64 = 16 << 20;
 
     pub(crate) fn segment_size(&self) -> u64 {
-        self.segment_size.max(SIZE_MIN)
+        whole_pages(self.segment_size.max(SIZE_MIN))
     }
 
     /// How many bytes of records a batch holds at most, unless it is a single one.
     fn batch_size(&self) -> usize {
-        usize::try_from(self.segment_size() / 4).unwrap_or(usize::MAX).min(1 << 20)
+        usize::try_from(self.segment_size / 4).unwrap_or(usize::MAX).clamp(512, 1 << 20)
     }
 }
 
@@ -68,6 +69,8 @@ pub struct Log<D: Disk> {
     pub(crate) current: Segment<D::File>,
     /// Where the next batch goes.
     pub(crate) offset: u64,
+    /// Whether the next batch is the first of its segment.
+    pub(crate) is_segment_empty: bool,
     pub(crate) link: Link,
     /// The highest number that any batch has or had.
     pub(crate) highest: u64,
@@ -100,7 +103,7 @@ impl<D: Disk> Log<D> {
         let check = if self.has_holes && !begins_anew && !covers {
             Err(StoreError::Misuse("the log has holes, which are to be mended first".to_owned()))
         } else {
-            self.directory.check()
+            self.directory.check_writable()
         };
         let result = check.and_then(|()| self.append_all(writes));
         let error = result.err().map(|error| self.judge(error));
@@ -114,7 +117,7 @@ impl<D: Disk> Log<D> {
         hard_state: HardState,
         entry: &Entry,
     ) -> Result<(), StoreError> {
-        self.directory.check()?;
+        self.directory.check_writable()?;
         let (truncate_from, entries) = (Some(entry.index), vec![entry.clone()]);
         let write = Write { hard_state, truncate_from, entries, ..Write::default() };
         check(self.tail.span(), &write)?;
@@ -147,6 +150,20 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn reader(&self) -> Reader<D> {
         Reader::new(self.directory.disk().clone(), self.log, Arc::clone(&self.shared))
+            .with_presence(self.directory.presence())
+    }
+
+    /// Records outside the log how far it is synced, so that the loss of its tail is detected.
+    /// Each call updates one of two copies; returns `false` if both were current already.
+    ///
+    /// [`DiskPersistence`](crate::DiskPersistence) does this four times a second on its own thread.
+    /// Direct users of a `Log` should call it about as often.
+    ///
+    /// # Errors
+    ///
+    /// If the write or its sync fails. Unless the error is recoverable, the log has failed.
+    pub fn record_synced(&self) -> Result<bool, StoreError> {
+        self.directory.record_synced()
     }
 
     /// Replaces the identity, durably.
@@ -313,7 +330,9 @@ impl<D: Disk> Log<D> {
         visible.segments.insert(next.number, next.size);
         visible.left = next.size;
         drop(visible);
+        self.directory.presence().watch_segment(&next);
         self.current = next;
+        self.is_segment_empty = true;
         self.offset = FIRST_BATCH;
         Ok(())
     }
@@ -323,6 +342,7 @@ impl<D: Disk> Log<D> {
         let needed = FIRST_BATCH + span + RESERVE;
         if self.is_ordered {
             match self.take() {
+                Ok(next) if self.is_deleted(&next) => {}
                 Ok(next) if next.size >= needed => return Ok(next),
                 Ok(next) => self.spare.push(segment::name(next.number)),
                 // That was when it was ordered. There may be room by now.
@@ -332,6 +352,12 @@ impl<D: Disk> Log<D> {
         }
         self.order(needed.max(self.options.segment_size()));
         self.take()
+    }
+
+    /// Whether a segment that was prepared in advance has been deleted or replaced since.
+    fn is_deleted(&self, next: &Segment<D::File>) -> bool {
+        let name = segment::name(next.number);
+        matches!(self.directory.disk().is_same_file(&name, &next.file), Ok(false))
     }
 
     /// Takes the segment that was ordered.
@@ -364,10 +390,12 @@ impl<D: Disk> Log<D> {
     /// A batch is durable: takes over what it changes.
     fn follow(&mut self, header: &BatchHeader) {
         self.link = Link::after(header);
-        self.offset = header.end().offset;
+        self.offset = header.end(Alignment::of_appends()).offset;
         self.hard_state = header.hard_state;
         self.directory.has_synced(header.number);
-        self.begins.batch(header);
+        if mem::take(&mut self.is_segment_empty) {
+            self.begins.first_batch(header);
+        }
         let mut visible = self.shared.write();
         for change in self.group.changes.drain(..) {
             self.begins.make(change);

@@ -15,12 +15,16 @@ use crate::{
     disk::{Disk, DiskFile, shortage},
     files::Files,
     identity::UNFINISHED,
-    place::{LogId, Place, whole_sectors},
+    place::{Alignment, LogId, Place, whole_sectors},
     record::{RawEntry, Record},
     replay::without_command,
-    segment::{self, FIRST_BATCH, SegmentHeader},
+    segment::{self, SegmentHeader},
     walk::{Step, Walk},
 };
+
+/// A repair file is written once, as a whole, so it needs no page alignment.
+const ALIGNMENT: Alignment = Alignment::Sector;
+const FIRST_BATCH: u64 = ALIGNMENT.first_batch();
 
 /// A piece that was found.
 #[derive(Debug)]
@@ -92,7 +96,7 @@ pub(crate) fn write<D: Disk>(
     entries: &[Entry],
 ) -> Result<(), StoreError> {
     let (name, place) = (segment::name(number), Place { segment: number, offset: FIRST_BATCH });
-    let mut draft = Draft::new();
+    let mut draft = Draft::aligned(ALIGNMENT);
     for entry in entries {
         draft.push(&Record::Entry(RawEntry {
             position: entry.position(),
@@ -108,7 +112,7 @@ pub(crate) fn write<D: Disk>(
     let unfinished = format!("{name}{}", UNFINISHED);
     let write = || {
         let file = disk.create(&unfinished)?;
-        file.write_at(&head.encode(), 0)?;
+        file.write_at(&head.encode(ALIGNMENT), 0)?;
         file.write_at(bytes, FIRST_BATCH)?;
         file.sync()?;
         disk.rename(&unfinished, &name)?;

@@ -1,6 +1,6 @@
 //! Opening a log: a new one is made, an old one is looked at, made sure of, and marked.
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
 use skiff_core::{
     Entry, HardState, Index, Position,
@@ -10,22 +10,25 @@ use skiff_storage::{Identity, LogReader, OnLostData, Opening, Recovered, Standin
 
 use crate::{
     aside,
-    batch::{BatchHeader, HEADER},
+    batch::BatchHeader,
     begins::Begins,
     directory::Directory,
-    disk::{self, Disk, DiskFile},
+    disk::Disk,
     files::Files,
     group::Group,
     identity::{self, Kept},
+    inspect::Glass,
     log::{Log, Options},
     mend,
-    place::Place,
+    place::{Alignment, Place},
     reader::{Shared, Visible},
     recovery::{self, Recovery},
-    segment::{self, FIRST_BATCH, Order, Segment},
+    segment::{self, FIRST_BATCH, FORMAT, Order, Segment},
     snapshot::Snapshots,
     supply::{OnDemand, Supply},
+    synced::{SyncedFile, Watermark},
     tail::{Extents, Tail},
+    tail_copy::{self, TailCopy},
     walk::Link,
 };
 
@@ -61,7 +64,17 @@ impl<D: Disk> Log<D> {
         supply: Box<dyn Supply<D>>,
     ) -> Result<Opened<D>, StoreError> {
         let new = New { directory: Arc::new(Directory::take(disk.clone())?), options, supply };
-        let kept = identity::read(&disk)?;
+        let found = identity::read_with_format(&disk);
+        if let Err(error @ StoreError::NewerFormat { .. }) = found {
+            return Err(error);
+        }
+        let log = found.as_ref().ok().and_then(Option::as_ref).map(|(kept, _)| kept.log);
+        let copy = tail_copy::read(&disk)?.filter(|copy| Some(copy.log) == log);
+        let view = Glass::before(disk.clone()).with_copy(copy);
+        let files = Files::find(&view)?;
+        // Also if IDENTITY is corrupt: a newer version's files must not be quarantined.
+        files.check_format(&view)?;
+        let (kept, format) = found?.map_or((None, FORMAT), |(kept, format)| (Some(kept), format));
         if let Some(begun) = kept.as_ref().filter(|kept| kept.aside > 0) {
             return set_aside(new, again(opening, begun)?, begun.aside);
         }
@@ -71,10 +84,10 @@ impl<D: Disk> Log<D> {
             let name = opening.reopen(&removed.identity)?.name;
             return begin_anew(new, Identity { name, ..opening.fresh() });
         }
-        let files = Files::find(&disk)?;
-        files.check_format(&disk)?;
         let mut opened = match kept {
-            Some(kept) if kept.identity.boot > 0 => reopen(new, opening, kept, &files),
+            Some(kept) if kept.identity.boot > 0 => {
+                reopen(new, opening, &kept, format, &view, &files)
+            }
             None if planted(Mutant::LostIsNew) => create(new, opening.fresh(), &files),
             None if !files.segments.is_empty() || !files.snapshots.is_empty() => {
                 let reason = "IDENTITY is missing beside a log or a snapshot".to_owned();
@@ -145,11 +158,14 @@ fn create<D: Disk>(
     let next_segment = files.segments.keys().next_back().map_or(1, |number| number + 1);
     let order = Order { log, number: next_segment, size: new.options.segment_size(), reuse: None };
     let current = segment::make(&disk, &order)?;
+    let synced_file = SyncedFile::create(&disk, log, 0)?;
     let recovery = Recovery {
         recovered: Recovered::default(),
         tail: Tail::default(),
         extents: Extents::default(),
         last: BatchHeader { first_segment: current.number, ..BatchHeader::default() },
+        link: Link::default(),
+        is_segment_empty: true,
         end: Place { segment: current.number, offset: FIRST_BATCH },
         highest: 0,
         segments: [(current.number, current.size)].into(),
@@ -161,7 +177,7 @@ fn create<D: Disk>(
         next_mend: segment::MEND,
     };
     let kept = Kept { identity: identity.clone(), log, synced: 0, aside: 0 };
-    let (mut log, recovered) = start(new, kept, recovery)?;
+    let (mut log, recovered) = start(new, kept, synced_file, recovery)?;
     log.mark_opening()?;
     log.identify(&identity)?;
     let snapshots = Snapshots::new(Arc::clone(log.directory()));
@@ -173,7 +189,9 @@ fn create<D: Disk>(
 fn reopen<D: Disk>(
     new: New<D>,
     opening: &Opening,
-    kept: Kept,
+    kept: &Kept,
+    format: u32,
+    view: &Glass<D>,
     files: &Files,
 ) -> Result<Opened<D>, StoreError> {
     let disk = new.directory.disk().clone();
@@ -185,18 +203,29 @@ fn reopen<D: Disk>(
     if planted(Mutant::BootNotCounted) {
         identity.boot = kept.identity.boot;
     }
-    let recovery = recovery::recover(&disk, &kept, files)?;
+    let watermark = Watermark::read(view, kept, format)?;
+    let recovery = recovery::recover(view, kept, watermark, files)?;
     if opening.on_lost_data == OnLostData::Refuse {
         recovery.check_whole()?;
     }
-    recovery::check_snapshot(&disk, &kept, &recovery, files)?;
-    make_sure(&disk, &recovery, files)?;
-    let synced = recovery.last.number;
+    recovery::check_snapshot(&disk, kept, &recovery, files)?;
+    for name in &files.unfinished {
+        drop(disk.remove(name));
+    }
+    let synced_file = match format {
+        FORMAT => SyncedFile::open(&disk, kept.log, watermark.batch)?,
+        _ => upgrade(&disk, kept, watermark)?,
+    };
+    make_durable(&disk, view.copy(), &recovery.last, watermark.batch)?;
+    let synced = recovery.link.number.max(recovery.last.number).max(watermark.batch);
     let kept = Kept { identity: identity.clone(), log: kept.log, synced, aside: 0 };
     identity::write(&disk, &kept)?;
     let (end, pieces) = (recovery.end, recovery.pieces);
-    let (mut log, recovered) = start(new, kept, recovery)?;
+    let (mut log, recovered) = start(new, kept, synced_file, recovery)?;
     log.mark_opening()?;
+    // The mark holds no data. Leaving it unrecorded lets an operator put back an intact copy of the
+    // segment from before this start.
+    log.directory.has_synced(synced);
     if let Some(to) = pieces.filter(|_| log.current.number == end.segment) {
         wipe(&log, to)?;
     }
@@ -204,46 +233,40 @@ fn reopen<D: Disk>(
     Ok(Opened { identity, recovered, log, snapshots })
 }
 
-/// Writes the last batch once more, byte for byte, and syncs it: if its sync failed in the process
-/// before, it is perhaps seen although it is not on the medium.
-fn make_sure<D: Disk>(disk: &D, recovery: &Recovery, files: &Files) -> Result<(), StoreError> {
-    for name in &files.unfinished {
-        drop(disk.remove(name));
-    }
-    let last = &recovery.last;
-    let again = || {
-        let file = disk.open(&segment::name(last.place.segment))?;
-        let bytes = batch_again(&file, last)?;
-        if !planted(Mutant::LastBatchNotMadeSure) {
-            file.write_at(&bytes, last.place.offset)?;
-        }
-        file.sync()?;
-        disk.sync_dir()
-    };
-    let name = segment::name(last.place.segment);
-    again().map_err(|error| StoreError::io("write again the end of", disk.path(&name), error))
+/// Upgrades a directory of format 1. From here on earlier versions refuse it; they would misread
+/// what is written next. Existing batches stay where they are.
+fn upgrade<D: Disk>(
+    disk: &D,
+    kept: &Kept,
+    watermark: Watermark,
+) -> Result<SyncedFile<D>, StoreError> {
+    let synced_file = SyncedFile::create(disk, kept.log, watermark.batch)?;
+    identity::write(disk, kept)?;
+    Ok(synced_file)
 }
 
-/// The bytes of a batch that is good. What would be written over it must be as good.
-fn batch_again(file: &impl DiskFile, header: &BatchHeader) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; usize::try_from(header.span()).unwrap_or(usize::MAX)];
-    for _ in 0..2 {
-        disk::read_at(file, &mut bytes, header.place.offset)?;
-        let end = HEADER + header.length as usize;
-        let is_good = BatchHeader::decode(&bytes, header.log, header.place) == Ok(*header)
-            && bytes.get(HEADER..end).is_some_and(|payload| header.records(payload).is_ok());
-        if is_good {
-            return Ok(bytes);
-        }
+/// Makes sure that the last batch is on the disk: the kernel shows it even if its sync failed in
+/// the previous process.
+fn make_durable<D: Disk>(
+    disk: &D,
+    interrupted: Option<&TailCopy>,
+    last: &BatchHeader,
+    synced: u64,
+) -> Result<(), StoreError> {
+    if let Some(copy) = interrupted {
+        copy.resume(disk)?;
     }
-    Err(io::Error::other("it is not read as it was a moment ago"))
+    if last.number > synced {
+        tail_copy::rewrite(disk, last)?;
+    }
+    disk.sync_dir().map_err(|error| StoreError::io("sync", disk.path(""), error))
 }
 
 /// Wipes the pieces of a batch that was dropped: they could never be taken for anything, but they
 /// would be remarked upon again.
 fn wipe<D: Disk>(log: &Log<D>, to: u64) -> Result<(), StoreError> {
     let disk = log.directory.disk();
-    let wiped = segment::fill(&log.current.file, log.offset, to);
+    let wiped = segment::fill(&*log.current.file, log.offset, to);
     let name = segment::name(log.current.number);
     wiped.map_err(|error| StoreError::io("wipe the end of", disk.path(&name), error))
 }
@@ -251,21 +274,24 @@ fn wipe<D: Disk>(log: &Log<D>, to: u64) -> Result<(), StoreError> {
 fn start<D: Disk>(
     new: New<D>,
     kept: Kept,
+    synced_file: SyncedFile<D>,
     recovery: Recovery,
 ) -> Result<(Log<D>, Recovered), StoreError> {
     let New { directory, options, supply } = new;
     let disk = directory.disk();
-    let Recovery { mut recovered, tail, extents, last, end, begins, .. } = recovery;
+    let Recovery { mut recovered, tail, mut extents, last, end, begins, .. } = recovery;
+    let offset = Alignment::of_appends().round_up(end.offset);
+    extents.split();
     let name = segment::name(end.segment);
     let Some(size) = recovery.segments.get(&end.segment).copied() else {
         return Err(StoreError::Lost { path: disk.path(""), reason: format!("{name} is missing") });
     };
     let opened = disk.open(&name);
     let file = opened.map_err(|error| StoreError::io("open", disk.path(&name), error))?;
-    let current = Segment { number: end.segment, size, file };
+    let current = Segment { number: end.segment, size, file: Arc::new(file) };
     let segments = recovery.segments;
     let (span, step) = (tail.span(), options.segment_size());
-    let left = size.saturating_sub(end.offset);
+    let left = size.saturating_sub(offset);
     let visible = Visible { span, extents, segments, cuts: 0, left, step };
     let shared = Arc::new(Shared::new(visible));
     let next_mend = recovery.next_mend;
@@ -281,8 +307,9 @@ fn start<D: Disk>(
         shared,
         hard_state: recovered.hard_state,
         current,
-        offset: end.offset,
-        link: Link::after(&last),
+        offset,
+        is_segment_empty: recovery.is_segment_empty,
+        link: recovery.link,
         highest: recovery.highest,
         first_segment: last.first_segment,
         begins,
@@ -293,6 +320,9 @@ fn start<D: Disk>(
         tail,
     };
     directory.is_of(kept);
+    directory.presence().watch_log(&log.shared, &synced_file.file);
+    directory.presence().watch_segment(&log.current);
+    directory.set_synced_file(synced_file);
     log.supply.remove(recovery.left_over);
     if recovery.needs_time {
         log.find_time(&mut recovered)?;
@@ -313,7 +343,7 @@ impl<D: Disk> Log<D> {
     ///
     /// If the entries have gaps; or as the disk has it.
     pub fn mend(&mut self, prev: Position, entries: &[Entry]) -> Result<(), StoreError> {
-        self.directory.check()?;
+        self.directory.check_writable()?;
         let follows = |(before, entry): (u64, &Entry)| Some(entry.index.0) == before.checked_add(1);
         let is_within = prev.index >= self.tail.base.index;
         if entries.is_empty() || !is_within || !(prev.index.0..).zip(entries).all(follows) {
@@ -351,7 +381,8 @@ impl<D: Disk> Log<D> {
         self.directory.check()?;
         let disk = self.directory.disk();
         let files = Files::find(disk)?;
-        let recovery = recovery::recover(disk, &self.directory.kept(), &files)?;
+        let kept = self.directory.kept();
+        let recovery = recovery::recover(disk, &kept, Watermark::of(&kept), &files)?;
         let Recovery { mut recovered, tail, extents, segments, needs_time, begins, .. } = recovery;
         let mut visible = self.shared.write();
         (visible.span, visible.extents) = (tail.span(), extents);

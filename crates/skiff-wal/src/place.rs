@@ -2,8 +2,13 @@
 
 use std::fmt;
 
-/// Everything of any size begins on a boundary of so many bytes.
+use skiff_core::mutants::{Mutant, planted};
+
+/// The alignment of batches in format 1.
 pub(crate) const SECTOR: u64 = 512;
+/// The unit that an interrupted write can destroy, and the alignment of batches since format 2.
+pub(crate) const PAGE: u64 = 4_096;
+pub(crate) static ZERO_PAGE: [u8; 4_096] = [0; 4_096];
 
 /// A byte in the log's files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,6 +28,38 @@ impl fmt::Display for Place {
 /// `length` rounded up to whole sectors.
 pub(crate) const fn whole_sectors(length: u64) -> u64 {
     length.div_ceil(SECTOR).saturating_mul(SECTOR)
+}
+
+/// `length` rounded up to whole pages.
+pub(crate) const fn whole_pages(length: u64) -> u64 {
+    length.div_ceil(PAGE).saturating_mul(PAGE)
+}
+
+/// What a batch is padded to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Alignment {
+    /// Segments of format 1, and repair files, which are never appended to.
+    Sector,
+    Page,
+}
+
+impl Alignment {
+    /// The alignment of batches that are appended to a log.
+    pub(crate) fn of_appends() -> Self {
+        if planted(Mutant::BatchesSharePages) { Self::Sector } else { Self::Page }
+    }
+
+    pub(crate) const fn round_up(self, length: u64) -> u64 {
+        match self {
+            Self::Sector => whole_sectors(length),
+            Self::Page => whole_pages(length),
+        }
+    }
+
+    /// The offset of the first batch in a segment, which follows the padded segment header.
+    pub(crate) const fn first_batch(self) -> u64 {
+        self.round_up(1)
+    }
 }
 
 /// Names one log: 128 random bits drawn with it. Its bytes are not taken for another's.

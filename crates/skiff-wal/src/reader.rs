@@ -10,9 +10,10 @@ use skiff_core::{Entry, Index};
 use skiff_storage::{LogReader, Room, Span, StoreError};
 
 use crate::{
-    batch::{BatchHeader, HEADER},
+    batch::{self, BatchHeader, HEADER},
     disk::{self, Disk, DiskFile},
     place::{LogId, Place},
+    presence::Presence,
     record::Record,
     segment,
     tail::{Extent, Extents, HOLE},
@@ -44,7 +45,7 @@ impl Shared {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Visible> {
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Visible> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -54,11 +55,14 @@ pub struct Reader<D: Disk> {
     disk: D,
     log: LogId,
     shared: Arc<Shared>,
+    /// `None` if the log is not open for writing.
+    presence: Option<Arc<Presence<D>>>,
 }
 
 impl<D: Disk> Clone for Reader<D> {
     fn clone(&self) -> Self {
-        Self { disk: self.disk.clone(), log: self.log, shared: Arc::clone(&self.shared) }
+        let (shared, presence) = (Arc::clone(&self.shared), self.presence.clone());
+        Self { disk: self.disk.clone(), log: self.log, shared, presence }
     }
 }
 
@@ -79,10 +83,17 @@ impl<D: Disk> LogReader for Reader<D> {
             match self.try_read(from, to, bytes_max, cuts) {
                 Ok(Some(entries)) => return Ok(entries),
                 // What went wrong may be that a segment was written anew meanwhile.
-                Err(error) if self.shared.read().cuts == cuts => return Err(error),
+                Err(error) if self.shared.read().cuts == cuts => {
+                    let Some(presence) = &self.presence else { return Err(error) };
+                    return Err(presence.explain(error));
+                }
                 Ok(None) | Err(_) => {}
             }
         }
+    }
+
+    fn check_present(&self) -> Result<(), StoreError> {
+        self.presence.as_ref().map_or(Ok(()), |presence| presence.probe())
     }
 
     /// What is free on the disk, the rest of the segment that is written, and the files that were made
@@ -108,7 +119,11 @@ impl<D: Disk> LogReader for Reader<D> {
 
 impl<D: Disk> Reader<D> {
     pub(crate) const fn new(disk: D, log: LogId, shared: Arc<Shared>) -> Self {
-        Self { disk, log, shared }
+        Self { disk, log, shared, presence: None }
+    }
+
+    pub(crate) fn with_presence(self, presence: &Arc<Presence<D>>) -> Self {
+        Self { presence: Some(Arc::clone(presence)), ..self }
     }
 
     /// `None` if entries were cut off between two looks.
@@ -165,8 +180,8 @@ impl<D: Disk> Reader<D> {
             let failed =
                 |error| disk::failed("read", self.disk.path(&segment::name(place.segment)), error);
             let batch = batch_at(window, size, self.log, place).map_err(failed)?;
-            let (header, payload) = batch.map_err(|reason| self.damaged(place, next, reason))?;
-            let records = header.records(payload).map_err(|flaw| {
+            let (header, bytes) = batch.map_err(|reason| self.damaged(place, next, reason))?;
+            let records = header.records(&bytes[HEADER..]).map_err(|flaw| {
                 let offset = place.offset + HEADER as u64 + u64::from(flaw.at);
                 self.damaged(Place { offset, ..place }, next, flaw.reason)
             })?;
@@ -189,7 +204,7 @@ impl<D: Disk> Reader<D> {
                     return Ok(Progress::Full);
                 }
             }
-            (place, skip) = (header.end(), 0);
+            (place, skip) = (header.end(batch::alignment(bytes)), 0);
         }
         Ok(Progress::GoesOn)
     }
@@ -255,5 +270,5 @@ fn batch_at<D: Disk>(
     if bytes.len() < length {
         return Ok(Err("a batch is cut short"));
     }
-    Ok(Ok((header, &bytes[HEADER..])))
+    Ok(Ok((header, bytes)))
 }

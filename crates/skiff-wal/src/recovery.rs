@@ -3,8 +3,8 @@
 //! The one hard question is what a damaged batch means. If the power went while it was written, it
 //! was never acknowledged and is dropped. If it was synced before, it was perhaps acknowledged, and
 //! to drop it would lose data. A batch is only written once the one before it is synced. So damage
-//! is a torn end only if no batch behind it is newer, and if IDENTITY does not say that it was
-//! synced. What else of the same batch is good or bad proves nothing.
+//! is a torn end only if no batch behind it is newer, and if neither IDENTITY nor SYNCED says that it
+//! was synced. What else of the same batch is good or bad proves nothing.
 //!
 //! Behind damage that is no torn end, the log is read on from the next good batch. What cannot be made
 //! up for is a hole.
@@ -21,15 +21,15 @@ use crate::{
     batch::BatchHeader,
     begins::Begins,
     disk::Disk,
-    files::{Files, Found},
+    files::{self, Files, Found},
     identity::Kept,
     mend::Mends,
     place::{LogId, Place},
     replay::{self, Damage, Nonsense, Replay},
-    segment::{self, FIRST_BATCH},
-    snapshot,
+    segment, snapshot,
+    synced::{self, Watermark},
     tail::{Extents, Tail},
-    walk::{self, End, Reason, Step, Walk},
+    walk::{self, End, Link, Reason, Step, Walk},
     window::Window,
 };
 
@@ -41,8 +41,12 @@ pub(crate) struct Recovery {
     pub(crate) extents: Extents,
     /// The last good batch.
     pub(crate) last: BatchHeader,
-    /// Where the next one goes.
+    /// The last synced batch. It is newer than `last` if corruption precedes a torn batch.
+    pub(crate) link: Link,
+    /// Where the batches end.
     pub(crate) end: Place,
+    /// Whether the next batch is the first of its segment.
+    pub(crate) is_segment_empty: bool,
     /// The highest number of any batch that was seen.
     pub(crate) highest: u64,
     /// The segments of the log, with the bytes that batches can take in each.
@@ -75,13 +79,14 @@ impl Recovery {
 pub(crate) fn recover<D: Disk>(
     disk: &D,
     kept: &Kept,
+    watermark: Watermark,
     files: &Files,
 ) -> Result<Recovery, StoreError> {
     let search = Search { disk, log: kept.log, segments: &files.segments, mends: &files.mends };
     let first = search.first_segment()?;
     let mends = Mends::load(disk, kept.log, files).map_err(|error| search.unreadable(error))?;
     let mut replay = Replay::new(&mends);
-    let place = Place { segment: first, offset: FIRST_BATCH };
+    let place = files::first_batch(&files.segments, first);
     let mut walk = Walk::from(disk, &files.segments, kept.log, place);
     // What is no batch is read twice: a read that is wrong once would drop what was acknowledged.
     let mut is_read_twice = false;
@@ -125,13 +130,15 @@ pub(crate) fn recover<D: Disk>(
             return Err(search.corrupt(&end, Index::ZERO, proof));
         }
         // A torn batch that is newer than what is known to be synced tells all that was before it.
-        let is_told = end.header.is_some_and(|torn| torn.number > kept.synced);
-        let synced = if is_told { last.number } else { kept.synced };
+        let is_told = end.header.is_some_and(|torn| torn.number > watermark.batch);
+        let synced =
+            if is_told { Watermark { batch: last.number, ..watermark } } else { watermark };
         search.judge(&end, &last, synced, replay.recovered.last.index)?;
         replay.recovered.remarks.extend(unread);
         break (end, last, behind);
     };
-    if let Some(torn) = end.header.filter(|torn| torn.number > last.number)
+    let torn = end.header.filter(|torn| torn.number > last.number);
+    if let Some(torn) = torn
         && replay.end_before(&torn).is_none()
     {
         return Err(search.corrupt(&end, torn.synced.index, "the log ended before it began"));
@@ -144,9 +151,18 @@ pub(crate) fn recover<D: Disk>(
         return Err(search.corrupt(&end, Index::ZERO, "the log begins in its middle"));
     }
     let pieces = behind.bytes_to.filter(|_| !search.is_recycled(end.place.segment));
-    let remarks = search.remarks(&end, pieces);
+    let mut remarks = search.remarks(&end, pieces);
+    if watermark.is_degraded {
+        remarks.push(format!(
+            "{} is missing or corrupt, so a loss of entries after index {} cannot be ruled out; \
+             starting the node recreates the file",
+            synced::NAME,
+            replay.recovered.last.index
+        ));
+    }
     let mut recovery = search.gather(replay, last, end.place, behind.highest, remarks);
     recovery.pieces = pieces;
+    recovery.link = torn.as_ref().map_or(recovery.link, Link::before);
     Ok(recovery)
 }
 
@@ -193,7 +209,7 @@ impl<D: Disk> Search<'_, D> {
         match self.segments.keys().next() {
             None => Err(self.lost("the log is missing beside IDENTITY".to_owned())),
             Some(number) => {
-                let place = Place { segment: *number, offset: FIRST_BATCH };
+                let place = files::first_batch(self.segments, *number);
                 let end = End { place, reason: Reason::NoBatch("no batch is left"), header: None };
                 Err(self.corrupt(&end, Index::ZERO, "nor in any other segment"))
             }
@@ -204,7 +220,7 @@ impl<D: Disk> Search<'_, D> {
     /// anew and did not.
     fn newest_batch(&self, number: u64, found: &Found) -> io::Result<Option<BatchHeader>> {
         let mut headers = Vec::new();
-        let start = Place { segment: number, offset: FIRST_BATCH };
+        let start = files::first_batch(self.segments, number);
         walk::headers(self.disk, found, self.log, start, |place, header, _| {
             headers.extend(header.map(|header| (header.number, place)));
         })?;
@@ -224,7 +240,7 @@ impl<D: Disk> Search<'_, D> {
         &self,
         end: &End,
         last: &BatchHeader,
-        synced: u64,
+        synced: Watermark,
         index: Index,
     ) -> Result<(), StoreError> {
         match end.reason {
@@ -246,8 +262,11 @@ impl<D: Disk> Search<'_, D> {
             return Err(self.corrupt(end, index, "it was begun"));
         }
         self.check_length(end.place.segment)?;
-        if last.number < synced && !planted(Mutant::WatermarkIgnored) {
-            let proof = format!("but IDENTITY says that batch {synced} was synced");
+        if last.number < synced.batch && !planted(Mutant::WatermarkIgnored) {
+            let proof = format!(
+                "but {} says that batch {} was synced: the tail of the log after batch {} is missing",
+                synced.source, synced.batch, last.number
+            );
             return Err(self.corrupt(end, index, &proof));
         }
         Ok(())
@@ -299,18 +318,20 @@ impl<D: Disk> Search<'_, D> {
 
     fn remarks(&self, end: &End, pieces: Option<u64>) -> Vec<String> {
         let name = self.name(end.place.segment);
+        let cause = "this is expected after a crash during a write; if the disk corrupted it \
+                     instead, it may have been acknowledged";
         let mut remarks = Vec::new();
         if let Some(torn) = end.header {
             remarks.push(format!(
-                "the last write, batch {} at byte {} of {name}, was torn ({}) and is dropped: it \
-                 was never acknowledged",
+                "the last write, batch {} at byte {} of {name}, looks torn ({}) and is dropped: \
+                 {cause}",
                 torn.number,
                 end.place.offset,
                 end.reason.text(),
             ));
         } else if pieces.is_some() {
             remarks.push(format!(
-                "pieces of a last write at byte {} of {name} are dropped: it was never acknowledged",
+                "pieces of a last write at byte {} of {name} are dropped: {cause}",
                 end.place.offset
             ));
         }
@@ -370,7 +391,10 @@ impl<D: Disk> Search<'_, D> {
             extents: replay.extents,
             begins: replay.begins,
             last,
+            link: Link::after(&last),
             end,
+            is_segment_empty: end.offset == segment::FIRST_BATCH
+                && end == files::first_batch(self.segments, end.segment),
             highest: highest.max(last.number),
             segments,
             left_over,

@@ -121,7 +121,12 @@ impl<'a> Replay<'a> {
             self.start_at(&header);
         }
         self.given_up = self.given_up.max(header.base.index);
-        self.begins.batch(&header);
+        if batch.is_first {
+            self.begins.first_batch(&header);
+        }
+        if matches!(batch.records.first(), Some((_, Record::Opened { .. }))) {
+            self.extents.split();
+        }
         for (at, record) in &batch.records {
             let forgets = |change: &Change| {
                 matches!(change, Change::TruncateFrom(_)) && planted(Mutant::CutForgotten)

@@ -1,6 +1,6 @@
 //! A segment: one of the files that the log is kept in, filled with zeros before it is used.
 
-use std::io;
+use std::{io, sync::Arc};
 
 use bytes::{Buf, BufMut};
 use crc32c::crc32c;
@@ -9,12 +9,12 @@ use skiff_storage::StoreError;
 
 use crate::{
     disk::{Disk, DiskFile, shortage},
-    place::{LogId, SECTOR, whole_sectors},
+    place::{Alignment, LogId, PAGE, whole_pages},
 };
 
 const MAGIC: &[u8; 8] = b"SKIFFSEG";
-/// The version of all that stands in the folder: batches, segments, identity, snapshots.
-pub const FORMAT: u32 = 1;
+/// The format version of a data directory. Snapshots and backups are versioned separately.
+pub const FORMAT: u32 = 2;
 const HEADER: usize = 64;
 const CHECKED_FROM: usize = 12;
 const RECYCLED: u64 = 1;
@@ -23,12 +23,12 @@ const PREFIX: &str = "log-";
 /// log's own files.
 pub(crate) const MEND: u64 = 1 << 63;
 const MEND_PREFIX: &str = "mend-";
-/// The first batch stands behind the header.
-pub(crate) const FIRST_BATCH: u64 = SECTOR;
+/// The offset of the first batch in a new segment.
+pub(crate) const FIRST_BATCH: u64 = Alignment::Page.first_batch();
 /// What a segment keeps free for the batch that names the next one.
-pub(crate) const RESERVE: u64 = SECTOR;
+pub(crate) const RESERVE: u64 = PAGE;
 /// Header, one batch, and the one that names the next segment, with a little room.
-pub(crate) const SIZE_MIN: u64 = 4 * SECTOR;
+pub(crate) const SIZE_MIN: u64 = 4 * PAGE;
 
 /// The header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,11 +52,11 @@ pub(crate) enum BadHeader {
 }
 
 impl SegmentHeader {
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self, alignment: Alignment) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEADER);
         out.put_slice(MAGIC);
         out.put_u32_le(0);
-        out.put_u32_le(FORMAT);
+        out.put_u32_le(if alignment == Alignment::Page { FORMAT } else { 1 });
         out.put_u128_le(self.log.0);
         out.put_u64_le(self.number);
         out.put_u64_le(self.size);
@@ -67,7 +67,7 @@ impl SegmentHeader {
         out
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadHeader> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, Alignment), BadHeader> {
         let bytes = bytes.get(..HEADER).ok_or(BadHeader::Damaged("the file is cut short"))?;
         let (magic, mut rest) = bytes.split_at(MAGIC.len());
         if magic != MAGIC {
@@ -82,7 +82,8 @@ impl SegmentHeader {
         }
         let log = LogId(rest.get_u128_le());
         let (number, size) = (rest.get_u64_le(), rest.get_u64_le());
-        Ok(Self { log, number, size, recycled: rest.get_u64_le() & RECYCLED != 0 })
+        let alignment = if format > 1 { Alignment::Page } else { Alignment::Sector };
+        Ok((Self { log, number, size, recycled: rest.get_u64_le() & RECYCLED != 0 }, alignment))
     }
 }
 
@@ -117,7 +118,7 @@ fn parse(file_name: &str, prefix: &str, kind: u64) -> Option<u64> {
 pub(crate) struct Segment<F> {
     pub(crate) number: u64,
     pub(crate) size: u64,
-    pub(crate) file: F,
+    pub(crate) file: Arc<F>,
 }
 
 /// A segment to be made.
@@ -157,7 +158,7 @@ fn recycle<D: Disk>(
         renamed => renamed?,
     }
     let file = disk.open(name)?;
-    let size = file.size()? / SECTOR * SECTOR;
+    let size = file.size()? / PAGE * PAGE;
     if size < order.size {
         return create(disk, order, name);
     }
@@ -166,7 +167,7 @@ fn recycle<D: Disk>(
 
 fn create<D: Disk>(disk: &D, order: &Order, name: &str) -> io::Result<Segment<D::File>> {
     let file = disk.create(name)?;
-    let size = whole_sectors(order.size);
+    let size = whole_pages(order.size);
     fill(&file, 0, size)?;
     finish(disk, order, file, size, false)
 }
@@ -179,12 +180,12 @@ fn finish<D: Disk>(
     recycled: bool,
 ) -> io::Result<Segment<D::File>> {
     let header = SegmentHeader { log: order.log, number: order.number, size, recycled };
-    file.write_at(&header.encode(), 0)?;
+    file.write_at(&header.encode(Alignment::Page), 0)?;
     file.sync()?;
     if !planted(Mutant::SegmentNameNotSynced) {
         disk.sync_dir()?;
     }
-    Ok(Segment { number: order.number, size, file })
+    Ok(Segment { number: order.number, size, file: Arc::new(file) })
 }
 
 /// Writes zeros from `from` to `to`. Syncs between, so that a log that is being written meanwhile

@@ -87,7 +87,8 @@ impl<D: Disk> SnapshotStore for Snapshots<D> {
     }
 
     fn open(&self, position: Position) -> Result<Box<dyn SnapshotSource>, StoreError> {
-        Ok(Box::new(Source::open(self.directory.disk(), Name::of(position))?))
+        let source = Source::open(self.directory.disk(), Name::of(position));
+        Ok(Box::new(source.map_err(|error| self.directory.presence().explain(error))?))
     }
 
     fn positions(&self) -> Result<Vec<Position>, StoreError> {

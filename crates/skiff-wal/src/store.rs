@@ -18,6 +18,7 @@ use crate::{
     disk::{Disk, files::FileDisk},
     log::{self, Log, Options},
     lost::Lost,
+    monitor::Monitor,
     place::LogId,
     reader::Reader,
     supply::Ahead,
@@ -60,7 +61,7 @@ impl<D: Disk> Persistence for DiskPersistence<D> {
         let opened = Log::open_with(disk.clone(), opening, options(segment_size)?, supply);
         match opened {
             Ok(opened) => {
-                let log = DiskLog::new(opened.log, opened.recovered, segment_size);
+                let log = DiskLog::new(opened.log, opened.recovered, segment_size)?;
                 let snapshots = Arc::new(opened.snapshots);
                 Ok(Store { identity: opened.identity, log: Box::new(log), snapshots })
             }
@@ -89,6 +90,7 @@ struct DiskLog<D: Disk> {
     /// There until the first write, for whoever mends it; never, if it is lost.
     log: Option<Box<Log<D>>>,
     writer: Option<JoinHandle<()>>,
+    monitor: Option<Monitor>,
     segment_size: u64,
 }
 
@@ -110,17 +112,18 @@ struct Waiting {
 }
 
 impl<D: Disk> DiskLog<D> {
-    fn new(log: Log<D>, recovered: Recovered, segment_size: u64) -> Self {
+    fn new(log: Log<D>, recovered: Recovered, segment_size: u64) -> Result<Self, StoreError> {
+        let monitor = Some(Monitor::start(Arc::clone(log.directory()))?);
         let queue = Queue::new(Arc::clone(log.directory()), log.tail().span());
         let reader = log.reader();
         let (recovered, log) = (Some(recovered), Some(Box::new(log)));
-        Self { queue, reader, recovered, log, writer: None, segment_size }
+        Ok(Self { queue, reader, recovered, log, writer: None, monitor, segment_size })
     }
 
     fn lost(lost: &Lost<D>, segment_size: u64) -> Self {
         let queue = Queue::new(Arc::clone(lost.directory()), Span::default());
         let (reader, recovered) = (lost.reader(), Some(lost.recovered()));
-        Self { queue, reader, recovered, log: None, writer: None, segment_size }
+        Self { queue, reader, recovered, log: None, writer: None, monitor: None, segment_size }
     }
 
     /// The log, if nothing was written yet.
@@ -196,18 +199,20 @@ impl<D: Disk> LogStore for DiskLog<D> {
             let reason = "a log that is written cannot be set aside".to_owned();
             return Err(StoreError::Misuse(reason));
         }
-        drop(self.log.take());
+        (self.monitor, self.log) = (None, None);
         let directory = &self.queue.directory;
         let supply = Box::new(Ahead::new(directory.disk().clone())?);
         let options = options(self.segment_size)?;
         let opened = Lost::of(directory).begin_anew_with(identity, options, supply)?;
-        *self = Self::new(opened.log, opened.recovered, self.segment_size);
+        *self = Self::new(opened.log, opened.recovered, self.segment_size)?;
         self.load()
     }
 }
 
 impl<D: Disk> Drop for DiskLog<D> {
     fn drop(&mut self) {
+        // First, so that the close mark is never recorded: losing it must stay harmless.
+        self.monitor = None;
         if let Some(log) = self.log.take() {
             log.close();
         }

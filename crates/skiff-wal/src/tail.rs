@@ -157,6 +157,12 @@ impl Extents {
         }
     }
 
+    /// Makes the next entry begin an extent. Opening a log of format 1 leaves a gap up to the next
+    /// page, and an extent must not span it.
+    pub(crate) const fn split(&mut self) {
+        self.is_cut = true;
+    }
+
     /// Damage has taken the entries from `first` on.
     pub(crate) fn open_hole(&mut self, first: Index) {
         self.make(Place::default(), Change::TruncateFrom(first));

@@ -4,12 +4,12 @@
 use std::{collections::BTreeMap, io};
 
 use crate::{
-    batch::{BatchHeader, HEADER, MAGIC},
+    batch::{self, BatchHeader, HEADER, MAGIC},
     disk::Disk,
-    files::Found,
-    place::{LogId, Place, SECTOR},
+    files::{self, Found},
+    place::{Alignment, LogId, Place, SECTOR, ZERO_PAGE, whole_pages},
     record::Record,
-    segment::{BadHeader, FIRST_BATCH},
+    segment::BadHeader,
     window::Window,
 };
 
@@ -24,12 +24,18 @@ impl Link {
     pub(crate) const fn after(header: &BatchHeader) -> Self {
         Self { number: header.number, chain: header.chain_out }
     }
+
+    pub(crate) const fn before(header: &BatchHeader) -> Self {
+        Self { number: header.previous, chain: header.chain_in }
+    }
 }
 
 /// A batch of which everything is well.
 #[derive(Debug)]
 pub(crate) struct Batch<'a> {
     pub(crate) header: BatchHeader,
+    /// Whether it is known to be the first of its segment.
+    pub(crate) is_first: bool,
     /// With the byte of the payload at which each begins.
     pub(crate) records: Vec<(u32, Record<'a>)>,
 }
@@ -124,8 +130,28 @@ impl<'a, D: Disk> Walk<'a, D> {
         self.window.clear();
     }
 
+    /// Skips the rest of the page if the batches of format 1 end here and the log continues on the
+    /// next page. The skipped bytes may hold a torn batch: erasing it would endanger the page.
+    fn skip_upgrade_gap(&mut self) -> io::Result<()> {
+        let next = Place { offset: whole_pages(self.place.offset), ..self.place };
+        let Some(found) = self.segments.get(&next.segment).filter(|_| next != self.place) else {
+            return Ok(());
+        };
+        let gap = usize::try_from(next.offset - self.place.offset).unwrap_or_default();
+        let bytes = self.window.get(self.place, found.end(), gap + HEADER)?;
+        let bytes = bytes.get(gap..).unwrap_or_default();
+        if batch::alignment(bytes) == Alignment::Page
+            && let Ok(header) = BatchHeader::decode(bytes, self.log, next)
+            && self.link == Some(Link::before(&header))
+        {
+            self.place = next;
+        }
+        Ok(())
+    }
+
     /// The next batch, or where they end; in the latter case it stays there.
     pub(crate) fn step(&mut self) -> io::Result<Step<'_>> {
+        self.skip_upgrade_gap()?;
         let place = self.place;
         let end = |reason, header| Ok(Step::End(End { place, reason, header }));
         let Some(found) = self.segments.get(&place.segment) else {
@@ -146,7 +172,7 @@ impl<'a, D: Disk> Walk<'a, D> {
             Some(link) if header.number <= link.number => {
                 return end(Reason::NoBatch("an older batch stands here"), None);
             }
-            Some(link) if (header.previous, header.chain_in) != (link.number, link.chain) => {
+            Some(link) if Link::before(&header) != link => {
                 return end(Reason::Unlinked, Some(header));
             }
             _ => {}
@@ -165,11 +191,12 @@ impl<'a, D: Disk> Walk<'a, D> {
                     _ => None,
                 });
                 self.place = match next {
-                    Some(segment) => Place { segment, offset: FIRST_BATCH },
-                    None => header.end(),
+                    Some(segment) => files::first_batch(self.segments, segment),
+                    None => header.end(batch::alignment(bytes)),
                 };
                 self.link = Some(Link::after(&header));
-                Ok(Step::Batch(Batch { header, records }))
+                let is_first = place.offset == found.alignment.first_batch();
+                Ok(Step::Batch(Batch { header, is_first, records }))
             }
             Err(flaw) => {
                 let offset = place.offset + HEADER as u64 + u64::from(flaw.at);
@@ -219,11 +246,11 @@ pub(crate) fn look_behind<D: Disk>(
     };
     for (number, found) in segments.range(place.segment..) {
         let is_same = *number == place.segment;
-        let from = if is_same { place.offset } else { FIRST_BATCH };
+        let from = if is_same { place.offset } else { found.alignment.first_batch() };
         let from = Place { segment: *number, offset: from };
         let failure = headers(disk, found, log, from, |at, header, is_zero| {
             if is_same && !is_zero {
-                behind.bytes_to = Some(at.offset + SECTOR);
+                behind.bytes_to = Some(whole_pages(at.offset + SECTOR).min(found.size));
             }
             if let Some(header) = header {
                 behind.highest = behind.highest.max(header.number);
@@ -237,7 +264,8 @@ pub(crate) fn look_behind<D: Disk>(
     Ok(behind)
 }
 
-/// Shows each sector of a segment, with the header that begins there and whether it is all zeros.
+/// Shows each page of a segment (each sector in format 1), with the header that begins there and
+/// whether it is all zeros.
 /// Returns what the disk did not give.
 pub(crate) fn headers<D: Disk>(
     disk: &D,
@@ -246,17 +274,18 @@ pub(crate) fn headers<D: Disk>(
     from: Place,
     mut show: impl FnMut(Place, Option<BatchHeader>, bool),
 ) -> io::Result<Option<io::Error>> {
-    const ZEROS: [u8; 512] = [0; 512];
+    let step = found.alignment.round_up(1).min(Alignment::of_appends().round_up(1));
+    let zeros = &ZERO_PAGE[..usize::try_from(step).unwrap_or_default()];
     let mut window = Window::new(disk.clone());
     // Also behind the designed end: bytes there are not expected, and all the more telling.
     let size = found.size;
     let mut place = from;
     while place.offset < size {
-        let bytes = window.get(place, size, ZEROS.len())?;
+        let bytes = window.get(place, size, zeros.len())?;
         let is_batch = bytes.starts_with(MAGIC);
         let header = if is_batch { BatchHeader::decode(bytes, log, place).ok() } else { None };
-        show(place, header, bytes == &ZEROS[..bytes.len()]);
-        place.offset += SECTOR;
+        show(place, header, bytes == &zeros[..bytes.len()]);
+        place.offset += step;
     }
     Ok(window.failure())
 }

@@ -145,7 +145,6 @@ impl Outlook {
     /// What a start would do, in the order in which it looks.
     pub(super) fn start(&self) -> Start {
         let refuses = |why: String, advice: String| Start::Refuses { why, advice };
-        let dir = self.dir.display();
         if let Some(pid) = self.holder {
             let advice = if self.check().is_ok() {
                 format!(
@@ -153,7 +152,8 @@ impl Outlook {
                 )
             } else {
                 format!(
-                    "stop process {pid} and look again: what is damaged is only mended at a start"
+                    "take a backup first, since process {pid} may hold the only intact copy in \
+                     memory; then stop process {pid} and look again: repairs happen only at a start"
                 )
             };
             return refuses(format!("it is in use by process {pid}"), advice);
@@ -205,16 +205,17 @@ impl Outlook {
                 "this node is the only voter of its cluster, so that nobody else has what is damaged"
                     .to_owned(),
                 format!(
-                    "put {} back as it was when the node last ran; `skiff log export {dir}` writes \
-                     what can still be read",
-                    hole.path.display()
+                    "put {} back as it was when the node last ran; {}",
+                    hole.path.display(), self.salvage()
                 ),
             ),
         }
     }
 
-    /// One sentence about what to do.
+    /// What the operator can do.
     pub(super) fn advice(&self) -> String {
+        let no_quorum = "If a majority is lost for good, run `skiff recover DIR` on the most \
+                         complete directory that is left";
         match self.start() {
             Start::Refuses { advice, .. } => advice,
             Start::New => {
@@ -224,16 +225,25 @@ impl Outlook {
             }
             Start::Mends => format!(
                 "start the node and see that {} run: it gets back by itself what is damaged, and \
-                 neither votes nor acknowledges anything until then; remove nothing",
+                 neither votes nor acknowledges anything until then; remove nothing. {no_quorum}",
                 names(&self.others())
             ),
             Start::Waits { .. } => format!(
                 "start the node and see that {} run: once a majority has all that this node had, it sets what \
-                 is here aside, under other names in the same directory, and begins anew; remove nothing",
+                 is here aside, under other names in the same directory, and begins anew; remove nothing. {no_quorum}",
                 names(&self.others())
             ),
             Start::GoesOn => "start the node: there is nothing else to do".to_owned(),
         }
+    }
+
+    /// What is left to do without an intact copy.
+    fn salvage(&self) -> String {
+        let dir = self.dir.display();
+        format!(
+            "`skiff log export {dir}` writes what can still be read, and `skiff recover {dir} \
+             --dry-run` shows whether a new cluster can be made from it"
+        )
     }
 
     /// What can be done against what keeps the log from being opened.
@@ -241,7 +251,7 @@ impl Outlook {
         const AS_IT_WAS: &str = "as it was when the node last ran, and leave the node off until then \
                                  (an older copy lacks what was acknowledged since)";
         let dir = self.dir.display();
-        let export = format!("`skiff log export {dir}` writes what can still be read");
+        let export = self.salvage();
         match error {
             StoreError::NewerFormat { .. } => {
                 "start the node with the version of skiff that wrote this, or a newer one: nothing is \
@@ -269,8 +279,8 @@ impl Outlook {
     /// What a start must be able to write to and is not.
     fn not_writable(&self) -> Option<PathBuf> {
         let segments = self.inspection.segments().into_iter().map(|segment| segment.path);
-        // Both are made if they are not there.
-        let own = ["LOCK", "IDENTITY.tmp"].map(|name| self.dir.join(name));
+        // These are made if they are not there.
+        let own = ["LOCK", "IDENTITY.tmp", "SYNCED"].map(|name| self.dir.join(name));
         let is_no_file = own.iter().find(|path| path.is_dir()).cloned();
         let mut all = std::iter::once(self.dir.clone()).chain(own).chain(segments);
         is_no_file.or_else(|| all.find(|path| platform::is_write_denied(path)))

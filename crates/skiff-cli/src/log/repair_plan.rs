@@ -67,6 +67,20 @@ fn in_words(outlook: &Outlook, torn: Option<&Torn>) {
         },
     );
     row("advice", outlook.advice());
+    if let Some(hint) = skip_hint(outlook) {
+        row("hint", hint);
+    }
+}
+
+/// A node with a sound log may still fail to start, on an entry that it cannot apply.
+fn skip_hint(outlook: &Outlook) -> Option<String> {
+    (outlook.start() == Start::GoesOn).then(|| {
+        format!(
+            "if an entry crashes the state machine, skip it on every node with \
+             `skiff log skip {} --index N`",
+            outlook.dir.display()
+        )
+    })
 }
 
 fn drops(torn: &Torn) -> String {
@@ -74,7 +88,7 @@ fn drops(torn: &Torn) -> String {
     let records = words::count(usize::try_from(*records).unwrap_or(usize::MAX), "record");
     format!(
         "the last write, batch {batch} at byte {offset} of {}, of {records} behind entry {after}, is \
-         not whole ({reason}): nobody was told that it was durable",
+         not whole ({reason}): nothing shows that it was synced",
         path.display()
     )
 }
@@ -125,6 +139,7 @@ fn as_json(outlook: &Outlook, torn: Option<&Torn>) -> Value {
         },
         "refused": refused,
         "advice": outlook.advice(),
+        "hint": skip_hint(outlook),
     })
 }
 

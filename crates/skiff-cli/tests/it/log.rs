@@ -8,14 +8,17 @@ use crate::common::{Server, free_address, path, said, segments, skiff};
 struct Written {
     folder: tempfile::TempDir,
     listen: String,
+    /// The file SYNCED before the last write.
+    synced_before: Vec<u8>,
 }
 
 impl Written {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let written = Self { folder, listen: free_address() };
+        let mut written = Self { folder, listen: free_address(), synced_before: Vec::new() };
         let mut server = written.serve();
         for (key, value) in [("first", "one"), ("second", "two-of-two")] {
+            written.synced_before = fs::read(written.dir().join("SYNCED")).unwrap();
             let put = skiff(&["put", key, value, "--nodes", &written.listen]);
             assert!(put.status.success(), "{}", said(&put));
         }
@@ -75,15 +78,17 @@ fn a_torn_last_record_is_dropped_and_told() {
     fs::write(&file, &bytes[..last + 3]).unwrap();
     let (code, text) = written.verify();
     assert!(code == Some(5) && text.contains("has lost data"), "{text}");
+    // A write that is torn was never recorded as synced.
+    fs::write(written.dir().join("SYNCED"), &written.synced_before).unwrap();
     bytes[last + 3..].fill(0);
     fs::write(&file, &bytes).unwrap();
     let (code, text) = written.verify();
     assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("was torn"), "{text}");
+    assert!(text.contains("looks torn"), "{text}");
 
     // The node starts without it, says so, and goes on.
     let mut server = written.serve();
-    server.hear("was torn");
+    server.hear("looks torn");
     let get = |key| said(&skiff(&["get", key, "--nodes", &written.listen]));
     assert_eq!(get("first"), "one\n");
     assert!(get("second").contains("is not there"));

@@ -147,7 +147,7 @@ fn open(dir: &Path) -> Result<(Store, Recovered), StoreError> {
         on_lost_data: OnLostData::Mend,
         rejoin: false,
     };
-    let mut store = DiskPersistence::new(dir).segment_size(4 << 10).open(&opening)?;
+    let mut store = DiskPersistence::new(dir).segment_size(32 << 10).open(&opening)?;
     let recovered = store.log.load()?;
     Ok((store, recovered))
 }
@@ -375,7 +375,8 @@ fn a_torn_write_is_told_and_is_no_damage() {
     fs::write(&file, bytes).unwrap();
     assert_eq!(look_in_every_way(copy.path()), [SOUND; 7]);
     let plan = said(&look(copy.path(), &["repair-plan"]));
-    says(&plan, &["dropped    the last write, batch ", "nobody was told", "goes on"]);
+    says(&plan, &["dropped    the last write, batch ", "nothing shows that it was synced"]);
+    says(&plan, &["goes on", "skiff log skip"]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Damaged directories of real processes: the nodes get back from each other what damage took.
 
+mod missing_tail;
+
 use std::fs;
 
 use crate::common::{Cluster, Server, free_address, path, said, segments, skiff};

@@ -11,7 +11,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 use skiff::{Client, CommandError, Consistency, Status};
-use skiff_kv::{self as kv, Answer, Kv, MAX_PAGE, Query};
+use skiff_kv::{Answer, Kv, MAX_PAGE, Query};
 use tokio::runtime::{self, Runtime};
 
 use crate::{
@@ -126,18 +126,12 @@ impl Nodes {
         self.runtime.block_on(history.put(&self.client(ATTEMPT), key))
     }
 
-    /// Has something written to the log that changes nothing.
-    pub(crate) fn write_nothing(&self) {
-        let command = self.client(PATIENCE);
-        self.runtime.block_on(command.command(kv::Command::delete("nothing"))).unwrap();
-    }
-
-    /// The sector behind the last one of a node's first segment that was written.
+    /// The page behind the last one of a node's first segment that was written.
     pub(crate) fn end_of_log(&self, node: usize) -> u64 {
-        const SECTOR: u64 = 512;
+        const PAGE: u64 = 4_096;
         let log = fs::read(self.segment(node)).unwrap();
         let last = log.iter().rposition(|byte| *byte != 0).unwrap();
-        (u64::try_from(last).unwrap() / SECTOR + 1) * SECTOR
+        (u64::try_from(last).unwrap() / PAGE + 1) * PAGE
     }
 
     /// Writes to one new key after the other until the node ends by itself.

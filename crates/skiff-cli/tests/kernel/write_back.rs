@@ -28,11 +28,9 @@ fn what_write_back_lost_was_not_acknowledged_or_is_written_again() {
     for number in 0..3 {
         nodes.put(&history, &format!("before-{number}")).unwrap();
     }
-    // A loop device takes a write of which only the beginning has room for one that went well. So the
-    // next one begins where there is none.
-    while !nodes.end_of_log(0).is_multiple_of(PAGE) {
-        nodes.write_nothing();
-    }
+    // A loop device reports success for a write of which only the beginning has room, so the next
+    // one must begin where there is none.
+    assert!(nodes.end_of_log(0).is_multiple_of(PAGE));
     // The zeros of the segment, which was all written and synced, need room again.
     disk.sync();
     dig_holes(&image);
@@ -44,10 +42,11 @@ fn what_write_back_lost_was_not_acknowledged_or_is_written_again() {
     server.hear("cannot sync");
     assert_eq!(server.ended().code(), Some(1));
 
-    // As long as what is there only seems to be there, the node does not start.
+    // As long as what is there only seems to be there, the node does not start: it cannot save
+    // the copy that it needs to write the batch again.
     nodes.start(0);
     let server = nodes.server(0);
-    server.hear("cannot write again the end of");
+    server.hear("TAIL");
     assert_eq!(server.ended().code(), Some(1));
 
     ballast.remove();

@@ -103,7 +103,7 @@ impl Cluster {
 
     pub(super) fn new(nodes: usize, since: u64, until: u64, expects: &'static [Expected]) -> Self {
         let knobs = Knobs {
-            segment_bytes: 8 << 10,
+            segment_bytes: 32 << 10,
             latency_min: 500_000,
             latency_max: 500_000,
             disk_min: 300_000,

@@ -88,7 +88,7 @@ impl Alone {
     /// A segment holds one batch, or two.
     pub(crate) const TINY: Self = Self { segment_size: 2 << 10, recycled: 4 };
     /// A segment holds a few.
-    pub(crate) const SMALL: Self = Self { segment_size: 8 << 10, recycled: 2 };
+    pub(crate) const SMALL: Self = Self { segment_size: 24 << 10, recycled: 2 };
 
     /// Runs it, with a power cut or none.
     pub(crate) fn play(&self, cut: Option<&PowerCut>, tracer: Option<Tracer<'_>>) -> Played {

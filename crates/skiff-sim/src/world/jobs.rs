@@ -9,7 +9,7 @@ use skiff_replica::{
     transport::{Body, Envelope, wire},
 };
 
-use skiff_wal::disk::sim::{SimDisk, Unsynced};
+use skiff_wal::disk::sim::SimDisk;
 
 use super::{
     Step, World,
@@ -550,5 +550,5 @@ impl World<'_, '_> {
 
 /// How many writes no sync has covered. Some are left over from processes that are gone.
 fn unsynced_writes(disk: &SimDisk) -> usize {
-    disk.unsynced().iter().filter(|one| matches!(one, Unsynced::Write { .. })).count()
+    disk.unsynced_count().writes
 }

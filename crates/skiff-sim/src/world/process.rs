@@ -11,7 +11,7 @@ use skiff_wal::{
     Log, LogId, Opened, Options,
     disk::{
         Disk,
-        sim::{Fate, SimDisk, Unsynced},
+        sim::{Fate, PAGE, SimDisk, Unsynced},
     },
 };
 
@@ -29,8 +29,8 @@ use crate::{
 
 /// One in so many recoveries is done twice, to see whether it comes to the same.
 const TWICE_IN: u32 = 8;
-/// The batch that says that a log was opened fills a sector.
-const MARK: usize = 512;
+/// The batch that says that a log was opened fills a page.
+const MARK: usize = PAGE;
 /// So many of the newest entries are read back after a recovery. All others are when they are applied.
 const READ_BACK: u64 = 16;
 
@@ -452,6 +452,9 @@ fn changed<'f>(
     let mut left = MARK;
     let mut is_same = |name: &String, old: &Vec<u8>| {
         let Some(new) = after.get(name).filter(|new| new.len() == old.len()) else { return false };
+        if new == old {
+            return true;
+        }
         let differ = |at: &usize| old[*at] != new[*at];
         let mut places = (0..old.len()).filter(differ);
         let Some(first) = places.next() else { return true };

@@ -25,7 +25,7 @@ const fn elected(met: &Reached) -> u64 {
 #[test]
 fn a_leader_that_knows_of_it_keeps_its_office_and_goes_on_when_there_is_room() {
     let (runs, met) = met(32, |seed| {
-        let mut plan = plan(seed, 3, Who::Node(0), 1 << 20);
+        let mut plan = plan(seed, 3, Who::Node(0), 2 << 20);
         let full = |who| (3 * SECOND, Fault::FullDisk { who, nanos: 4 * SECOND });
         plan.faults.extend([full(Who::Node(1)), full(Who::Node(2))]);
         plan
@@ -42,7 +42,7 @@ fn a_leader_that_knows_of_it_keeps_its_office_and_goes_on_when_there_is_room() {
 /// The others have room: one of them leads as soon as it is known, and nobody else notices.
 #[test]
 fn a_leader_without_room_lets_another_lead() {
-    let (runs, met) = met(32, |seed| plan(seed, 3, Who::Leader, 1 << 20));
+    let (runs, met) = met(32, |seed| plan(seed, 3, Who::Leader, 2 << 20));
     assert_eq!((met.full_disks, met.unknown), (0, 0), "{met:?}");
     // In the end a minority is left dead in some runs, and may have led.
     let wanted = 2 * runs..=2 * runs + met.power_cuts;

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, Read},
-    path::{Path, PathBuf},
+    path::{self, Path, PathBuf},
     process,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
@@ -31,6 +31,8 @@ pub struct FileDisk {
 #[derive(Debug)]
 struct Folder {
     directory: Directory,
+    /// Absolute, since the process may change its working directory.
+    path: PathBuf,
     /// Whether everything that was synced is durable.
     is_sound: Mutex<bool>,
 }
@@ -64,7 +66,8 @@ impl FileDisk {
 
 impl Folder {
     fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self { directory: Directory::open(path)?, is_sound: Mutex::new(true) })
+        let directory = Directory::open(path)?;
+        Ok(Self { directory, path: path::absolute(path)?, is_sound: Mutex::new(true) })
     }
 
     /// The system tells a failure once. What was to be synced then is in doubt for good, also if another thread asks.
@@ -146,9 +149,25 @@ impl Disk for FileDisk {
         Ok((space.total > 0).then_some(space))
     }
 
+    fn is_in_place(&self) -> io::Result<bool> {
+        let Some(folder) = self.pinned() else { return Ok(true) };
+        false_if_absent(folder.directory.is_at(&folder.path))
+    }
+
+    fn is_same_file(&self, name: &str, file: &OpenFile) -> io::Result<bool> {
+        false_if_absent(self.folder()?.directory.is_same_file(name, &file.0))
+    }
+
     fn path(&self, name: &str) -> PathBuf {
         if name.is_empty() { self.path.clone() } else { self.path.join(name) }
     }
+}
+
+fn false_if_absent(result: io::Result<bool>) -> io::Result<bool> {
+    result.or_else(|error| match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Ok(false),
+        _ => Err(error),
+    })
 }
 
 fn may_be_read_only(error: &io::Error) -> bool {

@@ -53,16 +53,32 @@ impl SimDisk {
     /// Cuts the power: whatever was synced stays, and `fate` decides on the rest, which lands in the
     /// order in which it was done. Files that are open fail from now on, the lock is given back,
     /// planned faults are forgotten.
-    pub fn crash(&self, mut fate: impl FnMut(&Unsynced) -> Fate) {
+    pub fn crash(&self, fate: impl FnMut(&Unsynced) -> Fate) {
+        self.crash_destroying_pages(fate, |_, _| None);
+    }
+
+    /// Like [`crash`](Self::crash), on a drive without power-loss protection. `destroy` is called for
+    /// each [page](PAGE) that an unsynced write touches, counted from the write's first. If it
+    /// returns a byte, the whole page is filled with it, including data that was synced earlier.
+    pub fn crash_destroying_pages(
+        &self,
+        mut fate: impl FnMut(&Unsynced) -> Fate,
+        mut destroy: impl FnMut(&Unsynced, usize) -> Option<u8>,
+    ) {
         let mut state = self.state();
         for pending in state.pending() {
-            let fate = fate(&pending.describe());
-            state.settle(&pending, &fate);
+            let described = pending.describe();
+            state.settle(&pending, &fate(&described));
+            if let Pending::Written(file, written) = &pending
+                && let Some(content) = state.files.get_mut(file)
+            {
+                content.destroy_pages(written, |page| destroy(&described, page));
+            }
         }
         state.lose_memory();
     }
 
-    /// Likewise, but what was not synced lands in another order: `order` is shown all of it and
+    /// Like [`crash`](Self::crash), but in another order: `order` is shown all unsynced operations and
     /// gives the places of what comes first, second and so on. What it does not name is dropped.
     pub fn crash_in_order(
         &self,
@@ -182,6 +198,14 @@ impl Disk for SimDisk {
         let used = state.used();
         let space = |limit: u64| Space { free: limit.saturating_sub(used), total: limit.max(used) };
         Ok(state.faults.room.map(space))
+    }
+
+    fn is_in_place(&self) -> io::Result<bool> {
+        Ok(!self.state().is_gone)
+    }
+
+    fn is_same_file(&self, name: &str, file: &SimFile) -> io::Result<bool> {
+        Ok(self.state().names.get(name) == Some(&file.file))
     }
 
     fn path(&self, name: &str) -> PathBuf {

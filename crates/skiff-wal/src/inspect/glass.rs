@@ -1,8 +1,12 @@
 //! A disk that is only looked at: whatever is asked of it, nothing on it changes.
 
-use std::{convert::Infallible, io, path::PathBuf};
+use std::{convert::Infallible, io, path::PathBuf, sync::Arc};
 
-use crate::disk::{Disk, DiskFile, LockError};
+use crate::{
+    disk::{Disk, DiskFile, LockError},
+    segment,
+    tail_copy::TailCopy,
+};
 
 /// Shows what is on a disk, and refuses everything else.
 #[derive(Clone, Debug)]
@@ -11,12 +15,22 @@ pub(crate) struct Glass<D> {
     /// Whether a file that cannot be opened is shown as one that cannot be read, so that the others
     /// can be looked at all the same.
     is_lenient: bool,
+    copy: Option<Arc<TailCopy>>,
 }
 
 impl<D: Disk> Glass<D> {
     /// What cannot be opened is an error, as it is for a log that is opened.
-    pub(super) const fn before(disk: D) -> Self {
-        Self { disk, is_lenient: false }
+    pub(crate) const fn before(disk: D) -> Self {
+        Self { disk, is_lenient: false, copy: None }
+    }
+
+    /// Shows the log as it will be once an interrupted rewrite of its tail is complete.
+    pub(crate) fn with_copy(self, copy: Option<TailCopy>) -> Self {
+        Self { copy: copy.map(Arc::new), ..self }
+    }
+
+    pub(crate) fn copy(&self) -> Option<&TailCopy> {
+        self.copy.as_deref()
     }
 
     /// The same disk, of which one file that cannot be opened hides no other.
@@ -29,6 +43,8 @@ impl<D: Disk> Glass<D> {
 #[derive(Debug)]
 pub(crate) enum Shown<F> {
     Open(F),
+    /// Part of it is read from the copy.
+    Overlaid(F, Arc<TailCopy>),
     /// It cannot be opened, for this reason.
     Shut(io::ErrorKind, String),
 }
@@ -47,7 +63,12 @@ impl<D: Disk> Disk for Glass<D> {
 
     fn open(&self, name: &str) -> io::Result<Self::File> {
         match self.disk.open(name) {
-            Ok(file) => Ok(Shown::Open(file)),
+            Ok(file) => Ok(match &self.copy {
+                Some(copy) if segment::name(copy.place.segment) == name => {
+                    Shown::Overlaid(file, Arc::clone(copy))
+                }
+                _ => Shown::Open(file),
+            }),
             Err(error) if self.is_lenient && error.kind() != io::ErrorKind::NotFound => {
                 Ok(Shown::Shut(error.kind(), error.to_string()))
             }
@@ -79,7 +100,7 @@ impl<D: Disk> Disk for Glass<D> {
 impl<F: DiskFile> DiskFile for Shown<F> {
     fn size(&self) -> io::Result<u64> {
         match self {
-            Self::Open(file) => file.size(),
+            Self::Open(file) | Self::Overlaid(file, _) => file.size(),
             Self::Shut(..) => Ok(0),
         }
     }
@@ -87,6 +108,12 @@ impl<F: DiskFile> DiskFile for Shown<F> {
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize> {
         match self {
             Self::Open(file) => file.read_at(into, at),
+            Self::Overlaid(file, copy) => {
+                let read = file.read_at(into, at);
+                // A destroyed page may be unreadable.
+                let is_covered = copy.overlay(into, at) == into.len();
+                read.or_else(|error| if is_covered { Ok(into.len()) } else { Err(error) })
+            }
             Self::Shut(kind, reason) => Err(io::Error::new(*kind, reason.clone())),
         }
     }

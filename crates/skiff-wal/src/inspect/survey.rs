@@ -39,8 +39,8 @@ pub struct Survey<D: Disk> {
     lost_end: Option<String>,
 }
 
-/// The last write, which is not whole, and which the next start drops: nobody was told that it was
-/// durable.
+/// The last write, which is not whole, and which the next start drops: nothing shows that it was
+/// synced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Torn {
     /// The file.

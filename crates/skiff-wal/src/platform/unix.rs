@@ -13,8 +13,8 @@ use std::{
 
 use rustix::{
     fs::{
-        AtFlags, CWD, Dir, FlockOperation, Mode, OFlags, flock, fstatvfs, openat, renameat,
-        unlinkat,
+        AtFlags, CWD, Dir, FlockOperation, Mode, OFlags, flock, fstat, fstatvfs, openat, renameat,
+        statat, unlinkat,
     },
     io::{Errno, retry_on_intr},
 };
@@ -40,14 +40,30 @@ impl Directory {
         open_at(&self.0, Path::new(name), flags(access))
     }
 
-    /// Creates and locks the file `name`. Returns `None` if it is locked already.
+    /// Locks the directory, then creates and locks the file `name`. Returns `None` if either is
+    /// locked already.
+    ///
+    /// The directory's lock holds if the file is deleted. The file's lock excludes earlier versions
+    /// and works on network file systems, which may be unable to lock a directory.
     pub(crate) fn try_lock(&self, name: &str) -> io::Result<Option<Lock>> {
+        let directory = DirectoryLock(open_at(&self.0, Path::new("."), OFlags::RDONLY)?);
+        if flock(&directory.0, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+            return Ok(None);
+        }
         let file = open_at(&self.0, Path::new(name), OFlags::RDWR | OFlags::CREATE)?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Some(Lock { file })),
+            Ok(()) => Ok(Some(Lock { file, _directory: directory })),
             Err(Errno::WOULDBLOCK) => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    pub(crate) fn is_at(&self, path: &Path) -> io::Result<bool> {
+        is_same_inode(CWD, path, &self.0)
+    }
+
+    pub(crate) fn is_same_file(&self, name: &str, file: &File) -> io::Result<bool> {
+        is_same_inode(&self.0, Path::new(name), file)
     }
 
     pub(crate) fn list(&self) -> io::Result<Vec<String>> {
@@ -84,6 +100,16 @@ impl Directory {
 #[derive(Debug)]
 pub(crate) struct Lock {
     pub(crate) file: File,
+    _directory: DirectoryLock,
+}
+
+#[derive(Debug)]
+struct DirectoryLock(File);
+
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        let _closed_anyway = flock(&self.0, FlockOperation::Unlock);
+    }
 }
 
 impl Drop for Lock {
@@ -107,6 +133,11 @@ pub(crate) fn write_all_at(file: &File, bytes: &[u8], at: u64) -> io::Result<()>
 
 pub(crate) fn is_too_many_files(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+}
+
+fn is_same_inode(directory: impl AsFd, path: &Path, file: &File) -> io::Result<bool> {
+    let (named, open) = (statat(directory, path, AtFlags::empty())?, fstat(file)?);
+    Ok((named.st_dev, named.st_ino) == (open.st_dev, open.st_ino))
 }
 
 fn open_at(directory: impl AsFd, path: &Path, flags: OFlags) -> io::Result<File> {

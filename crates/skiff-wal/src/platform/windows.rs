@@ -64,6 +64,14 @@ impl Directory {
         }
     }
 
+    pub(crate) fn is_at(&self, path: &Path) -> io::Result<bool> {
+        has_same_creation_time(path, &self.handle)
+    }
+
+    pub(crate) fn is_same_file(&self, name: &str, file: &File) -> io::Result<bool> {
+        has_same_creation_time(&self.path.join(name), file)
+    }
+
     pub(crate) fn list(&self) -> io::Result<Vec<String>> {
         let entries = fs::read_dir(&self.path)?;
         entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
@@ -116,6 +124,12 @@ pub(crate) fn write_all_at(file: &File, bytes: &[u8], at: u64) -> io::Result<()>
 
 pub(crate) fn is_too_many_files(error: &io::Error) -> bool {
     has_code(error, ERROR_TOO_MANY_OPEN_FILES)
+}
+
+/// The standard library does not expose file IDs. This misses a replacement that inherits the
+/// creation time of the original.
+fn has_same_creation_time(path: &Path, file: &File) -> io::Result<bool> {
+    Ok(fs::metadata(path)?.created()? == file.metadata()?.created()?)
 }
 
 fn has_code(error: &io::Error, code: u32) -> bool {

@@ -7,11 +7,10 @@ use crc32c::crc32c;
 use skiff_core::{Index, LogTime, Membership, Position, Term};
 use skiff_storage::{InstanceId, SnapshotInfo, SnapshotMeta, StoreError};
 
-use crate::{
-    disk::{self, DiskFile},
-    segment::FORMAT,
-};
+use crate::disk::{self, DiskFile};
 
+/// The format version of snapshots and backups.
+const FORMAT: u32 = 1;
 const MAGIC: &[u8; 8] = b"SKIFFSNA";
 /// Magic, checksum of the head, format, checksum of the content, its length, length of the rest of
 /// the head.

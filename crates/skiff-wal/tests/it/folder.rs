@@ -9,14 +9,17 @@ use std::{
 use bytes::Bytes;
 use skiff_core::{Entry, Index, LogTime, NodeId, Payload, Term, Write};
 use skiff_storage::{
-    Done, OnLostData, Opening, Persistence, SnapshotMeta, Standing, Store, StoreError,
+    Done, OnLostData, Opening, Persistence, SnapshotMeta, SnapshotStore, Standing, Store,
+    StoreError,
 };
 use skiff_wal::{
-    DiskPersistence, FORMAT,
+    DiskPersistence, FORMAT, Log,
     disk::{Disk, files::FileDisk},
     inspect::inspect,
 };
 use tempfile::TempDir;
+
+use crate::common::{TINY, append, options};
 
 fn opening() -> Opening {
     Opening {
@@ -212,8 +215,8 @@ fn a_log_stays_in_its_own_folder() {
     let mut other = persistence(&others).open(&opening).unwrap();
     write(&mut other, 1);
     drop(other);
-    let mut store = open(&data);
-    write(&mut store, 1);
+    // A bare log, which never notices the move and so keeps writing.
+    let mut opened = Log::open(FileDisk::new(&data), &self::opening(), options(TINY)).unwrap();
     fs::rename(&data, &moved).unwrap();
     fs::rename(&others, &data).unwrap();
     let names = || {
@@ -224,11 +227,13 @@ fn a_log_stays_in_its_own_folder() {
     };
     let before = names();
     // More than one segment holds.
-    (2..2_000).for_each(|index| write(&mut store, index));
-    store.snapshots.save(&SnapshotMeta::default(), b"content").unwrap();
-    drop(store);
+    assert!(opened.log.append(&[append(1, 1, 50)]).error.is_none());
+    opened.log.record_synced().unwrap();
+    opened.snapshots.save(&SnapshotMeta::default(), b"content").unwrap();
+    drop(opened.snapshots);
+    opened.log.close();
     assert!(names() == before, "the folder of another node was changed");
     let mut store = open(&moved);
-    assert_eq!(store.log.load().unwrap().last.index, Index(1_999));
+    assert_eq!(store.log.load().unwrap().last.index, Index(49));
     assert_eq!(open(&data).identity.node, NodeId(2));
 }

@@ -1,4 +1,4 @@
-//! The bytes of format 1, as they were released. If a test in here fails, folders that people have
+//! The bytes of each format. If a test in here fails, folders that people have
 //! can not be read any more: raise the format version and keep reading the old one.
 
 use std::fmt::Write as _;
@@ -6,14 +6,17 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use skiff_core::{Entry, Index, LogTime, Membership, NodeId, Payload, Position, Term};
 use skiff_storage::{Identity, InstanceId, SnapshotMeta, SnapshotStore, Standing};
-use skiff_wal::{FORMAT, disk::sim::SimDisk};
+use skiff_wal::{
+    FORMAT,
+    disk::{Disk, sim::SimDisk},
+};
 
-use crate::common::*;
+use crate::{common::*, upgrade::to_format_1};
 
 /// A folder with at least one of everything.
 fn folder() -> SimDisk {
     let disk = SimDisk::new();
-    let mut opened = open(&disk, 4_096);
+    let mut opened = open(&disk, 32 << 10);
     let mut membership = Membership::of([NodeId(7)]);
     let node = membership.nodes.get_mut(&NodeId(7)).unwrap();
     (node.name, node.address) = ("a".to_owned(), "localhost:1".to_owned());
@@ -65,21 +68,25 @@ fn dump(disk: &SimDisk, name: &str) -> String {
     out
 }
 
-#[test]
-fn what_is_written_is_format_1() {
-    assert_eq!(FORMAT, 1);
-    let disk = folder();
+fn dump_all(disk: &SimDisk) -> String {
     let mut all = String::new();
-    let names = [
-        "IDENTITY",
-        "log-00000000000000000001",
-        "snapshot-00000000000000000001-00000000000000000001",
-    ];
-    for name in names {
-        write!(all, "{name}\n{}", dump(&disk, name)).unwrap();
+    for name in disk.list().unwrap() {
+        write!(all, "{name}\n{}", dump(disk, &name)).unwrap();
     }
-    let released = include_str!("../format/1.txt");
-    assert_eq!(all, released, "\n{all}");
+    all
+}
+
+#[test]
+fn what_is_written_is_format_2() {
+    assert_eq!(FORMAT, 2);
+    let all = dump_all(&folder());
+    assert_eq!(all, include_str!("../format/2.txt"), "\n{all}");
+}
+
+/// The upgrade tests depend on this.
+#[test]
+fn the_conversion_to_format_1_gives_the_released_bytes() {
+    assert_eq!(dump_all(&to_format_1(&folder())), include_str!("../format/1.txt"));
 }
 
 /// Puts the files of a dump there.
@@ -126,13 +133,13 @@ const PIECE: &str = "mend-00000000000000000000";
 /// A log of three entries of which the second is damaged.
 fn damaged() -> SimDisk {
     let disk = SimDisk::new();
-    let mut opened = open(&disk, 4_096);
+    let mut opened = open(&disk, 32 << 10);
     (1..4).for_each(|index| put(&mut opened.log, append(1, index, index + 1)));
     close(opened);
     let name = "log-00000000000000000001";
     let mut content = disk.content(name).unwrap();
-    // The batches stand at 512 (it was opened), 1024, 1536, 2048.
-    content[1_536] ^= 1;
+    // The batches stand at page 1 (it was opened), 2, 3 and 4.
+    content[3 * 4_096] ^= 1;
     disk.put(name, content);
     disk
 }

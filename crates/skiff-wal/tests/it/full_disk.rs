@@ -15,9 +15,10 @@ use skiff_wal::{
 
 use crate::common::*;
 
-/// Each byte around the ends of sectors, and some of those between.
+/// Each byte around the ends of pages, and some of those between.
 fn rooms(to: u64) -> impl Iterator<Item = u64> {
-    (0..to).filter(|room| room % 11 == 0 || (room + 4) % 512 < 8)
+    let step = 11 * (to / 2_400).max(1);
+    (0..to).filter(move |room| room % step == 0 || (room + 4) % 4_096 < 8)
 }
 
 fn used(disk: &SimDisk) -> u64 {
@@ -65,7 +66,7 @@ fn assert_full<T>(result: Result<T, StoreError>, told: &str) {
 fn a_next_segment_that_does_not_fit() {
     let (disk, model) = nearly_full_segment();
     let (mut refused, mut taken) = (0, 0);
-    for room in rooms(TINY + 600) {
+    for room in rooms(SMALLEST + 600) {
         let told = format!("room for {room}");
         let (disk, mut opened) = with_room(&disk, room);
         let writes = [append(1, 2, 3), append(1, 3, 4)];
@@ -203,7 +204,7 @@ fn the_room_of_a_log_is_what_it_can_still_write() {
     assert_eq!(reader.room(), None, "there is no limit");
     disk.limit(Some(PLENTY));
     let room = reader.room().unwrap();
-    assert_eq!((room.total, room.step, room.path), (PLENTY, TINY, disk.path("")));
+    assert_eq!((room.total, room.step, room.path), (PLENTY, SMALLEST, disk.path("")));
     let mut before = room.free;
     let mut index = 1;
     while numbers(&disk).len() < 9 {
@@ -211,17 +212,17 @@ fn the_room_of_a_log_is_what_it_can_still_write() {
         index += 1;
         let free = reader.room().unwrap().free;
         // A batch, perhaps with the one that names the next segment; and the header of that.
-        assert!(free < before && before - free <= TINY, "{before}, then {free}");
+        assert!(free < before && before - free <= SMALLEST, "{before}, then {free}");
         before = free;
     }
     // All but the last segment becomes free or is used again.
     let last = index - 1;
     put(&mut opened.log, begin_after(1, last, append(1, index, index + 1)));
     let free = reader.room().unwrap().free;
-    assert!(free > before + 4 * TINY, "{before}, then {free}");
+    assert!(free > before + 4 * SMALLEST, "{before}, then {free}");
     disk.limit(Some(0));
     let room = reader.room().unwrap();
-    assert_eq!((room.total, room.free < 4 * TINY), (used(&disk), true), "{room:?}");
+    assert_eq!((room.total, room.free < 4 * SMALLEST), (used(&disk), true), "{room:?}");
     assert!(room.free > 0, "what was set aside is still there");
 }
 
@@ -234,7 +235,7 @@ fn an_opening_that_does_not_fit() {
         drop(opened);
         disk.kill();
         let mut refused = 0;
-        for room in rooms(TINY + 300) {
+        for room in rooms(SMALLEST + 8_500) {
             let told = format!("{index} entries, room for {room}");
             let disk = disk.fork();
             let before = used(&disk);
@@ -267,7 +268,7 @@ fn assert_holds_with_room(disk: &SimDisk, model: &Model, told: &str) {
 #[test]
 fn a_new_log_that_does_not_fit() {
     let mut refused = 0;
-    for room in rooms(TINY + 300) {
+    for room in rooms(SMALLEST + 8_500) {
         let told = format!("room for {room}");
         let disk = SimDisk::new();
         disk.limit(Some(room));

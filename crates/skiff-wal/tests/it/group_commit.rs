@@ -28,7 +28,7 @@ fn a_group_costs_one_write_and_one_sync() {
 #[test]
 fn a_long_log_takes_little_memory_and_few_extra_syncs() {
     let disk = SimDisk::new();
-    let mut opened = open(&disk, 64 << 10);
+    let mut opened = open(&disk, 512 << 10);
     let before = disk.counts();
     for index in 1..=1_000 {
         put(&mut opened.log, append(1, index, index + 1));
@@ -44,6 +44,7 @@ fn what_waits_is_written_at_once() {
     let disk = SimDisk::new();
     let mut store =
         DiskPersistence::on(disk.clone()).segment_size(64 << 10).open(&opening()).unwrap();
+    let before = disk.counts().syncs;
     let (go_on, held) = mpsc::channel::<()>();
     let (tell, told) = mpsc::channel();
     let first = Done::new(move |result| {
@@ -61,7 +62,7 @@ fn what_waits_is_written_at_once() {
     go_on.send(()).unwrap();
     let answers: Vec<(u64, bool)> = told.iter().take(98).collect();
     assert_eq!(answers, (2..100).map(|index| (index, true)).collect::<Vec<_>>());
-    let syncs = disk.counts().syncs;
+    let syncs = disk.counts().syncs - before;
     assert!(syncs < 20, "{syncs} syncs for 99 writes");
 }
 

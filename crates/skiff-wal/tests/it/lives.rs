@@ -123,7 +123,7 @@ impl Life {
             seen: Seen::default(),
             sizes: BTreeMap::new(),
         };
-        life.size = life.pick(&[2_048, 2_560, 4_096, 8_192, 40_000]);
+        life.size = life.pick(&[2_048, 4_096, 20_000, 32_768, 100_000]);
         life.identities = vec![life.identity.clone()];
         life.open();
         life
@@ -194,7 +194,7 @@ impl Life {
             Trouble::Write => self.disk.fail_write(nth + 1),
             Trouble::Full => {
                 let used: u64 = self.used();
-                let room = self.pick(&[0, 1, 100, 511, 512, 700, 2_047, 2_048, 3_000, 5_000]);
+                let room = self.pick(&[0, 1, 100, 511, 512, 700, 5_000, 16_383, 16_384, 40_000]);
                 self.disk.limit(Some(used + room));
             }
         }

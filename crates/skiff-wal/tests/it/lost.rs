@@ -172,9 +172,11 @@ fn a_lost_store_begins_anew_in_its_place() {
     store.log.identify(&identity).unwrap();
     drop(store);
     fs::write(folder.path().join("machine-own"), b"data").unwrap();
+    let foreign = ["lost+found", "backups", "log-archive"].map(|name| folder.path().join(name));
+    foreign.iter().for_each(|path| fs::create_dir(path).unwrap());
     for file in fs::read_dir(folder.path()).unwrap() {
         let path = file.unwrap().path();
-        if path.file_name().unwrap().to_string_lossy().starts_with("log-") {
+        if path.file_name().unwrap().to_string_lossy().starts_with("log-0") {
             fs::remove_file(path).unwrap();
         }
     }
@@ -194,6 +196,7 @@ fn a_lost_store_begins_anew_in_its_place() {
     assert!(begun.remarks[0].contains("aside-1-"), "{:?}", begun.remarks);
     assert_eq!(fs::read(folder.path().join("aside-1-machine-own")).unwrap(), b"data");
     assert!(folder.path().join("aside-1-IDENTITY").exists());
+    assert!(foreign.iter().all(|path| path.exists()), "a foreign file was renamed");
     write(&mut store).unwrap().unwrap();
     assert_eq!(
         store.log.reader().read(skiff_core::Index(2), skiff_core::Index(3), 0).unwrap().len(),

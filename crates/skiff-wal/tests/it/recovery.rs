@@ -101,7 +101,7 @@ fn with_unsynced(last: Write) -> (SimDisk, Model) {
 
 #[test]
 fn torn_and_zeroed_tails() {
-    let last = Write { entries: vec![entry(1, 4, 3_000)], ..append(1, 4, 4) };
+    let last = Write { entries: vec![entry(1, 4, 3_800)], ..append(1, 4, 4) };
     let (disk, model) = with_unsynced(last.clone());
     let [Unsynced::Write { name, at, .. }] = &disk.unsynced()[..] else {
         panic!("{:?}", disk.unsynced())
@@ -216,7 +216,7 @@ fn zeros_at_the_end_of_a_closed_log_are_damage() {
     let writes = [append(1, 1, 3), vote(2, 4), append(2, 3, 4)];
     writes.into_iter().for_each(|write| put(&mut opened.log, write));
     close(opened);
-    let [.., vote, entry, mark] = batches(&disk)[..] else { panic!("one is a sector") };
+    let [.., vote, entry, mark] = batches(&disk)[..] else { panic!("one is a page") };
     for lost in [&[entry, mark][..], &[vote, entry, mark]] {
         let disk = disk.fork();
         let zero = |at: &Place| disk.zero_sector(&segment(at.segment), at.offset);
@@ -249,7 +249,7 @@ fn cross_segment_truncation_crash() {
 fn suffix_cut_in_sealed_segment() {
     // One batch to a segment of this size, so each of these cuts at, before and behind a seal.
     for (count, cut_from) in [(1, 1), (2, 1), (2, 2), (3, 1), (3, 2), (3, 3), (4, 2), (4, 3)] {
-        for size in [TINY, TINY + 512, TINY + 1_024] {
+        for size in [SMALLEST, SMALLEST + 4_096, SMALLEST + 8_192] {
             let disk = SimDisk::new();
             let mut opened = open(&disk, size);
             let mut model = Model::default();
@@ -383,7 +383,7 @@ fn torn_batch_is_not_corruption() {
 
 #[test]
 fn pieces_of_a_dropped_batch_are_never_taken_for_good() {
-    let large = Write { entries: vec![entry(1, 4, 3_000)], ..append(1, 4, 4) };
+    let large = Write { entries: vec![entry(1, 4, 3_800)], ..append(1, 4, 4) };
     let (disk, model) = with_unsynced(large.clone());
     let sectors = disk.unsynced()[0].sectors();
     let torn = disk.fork();
@@ -505,7 +505,7 @@ fn what_identity_knows_to_be_synced_is_not_torn() {
 
 #[test]
 fn the_number_of_a_dropped_batch_is_not_used_again() {
-    let (disk, _) = with_unsynced(Write { entries: vec![entry(1, 4, 3_000)], ..append(1, 4, 4) });
+    let (disk, _) = with_unsynced(Write { entries: vec![entry(1, 4, 3_800)], ..append(1, 4, 4) });
     disk.crash(|_| Fate::Tear(vec![true]));
     drop(open(&disk, 64 << 10));
     let mut numbers = Vec::new();
@@ -544,7 +544,7 @@ fn a_batch_of_another_history_does_not_fit() {
     disk.put(&name, content);
     disk.kill();
     let (file, offset, index) = assert_corrupt(&disk, 64 << 10);
-    assert_eq!((file, offset, index), (name, end.next_multiple_of(512), Some(Index(2))));
+    assert_eq!((file, offset, index), (name, end.next_multiple_of(4_096), Some(Index(2))));
 }
 
 #[test]

@@ -215,19 +215,19 @@ impl DiskFile for SlowFile {
 #[test]
 fn a_folder_is_not_given_back_while_somebody_works_in_it() {
     let disk = SimDisk::new();
-    let mut opened = open(&disk, 4_096);
+    let mut opened = open(&disk, 32 << 10);
     (1..4).for_each(|index| put(&mut opened.log, append(1, index, index + 1)));
     // A torn write, whose pieces the next opening wipes after it has ordered a segment.
     disk.halt_after(1);
-    let large = Write { entries: vec![entry(1, 4, 700)], ..append(1, 4, 4) };
+    let large = Write { entries: vec![entry(1, 4, 5_000)], ..append(1, 4, 4) };
     assert!(try_put(&mut opened.log, large).is_err());
     drop(opened);
     disk.crash(|write| write.tear(512, |piece| piece > 0));
-    // The end of the log again, the identity, the mark of the opening; the fourth is the wiping.
-    disk.fail_write(4);
+    // Two writes copy the tail and one rewrites it; then the identity, the opening, the wiping.
+    disk.fail_write(6);
     let work = Arc::<Work>::default();
     let slow = Slow { disk, work: Arc::clone(&work) };
-    let error = DiskPersistence::on(slow).segment_size(4_096).open(&opening()).unwrap_err();
+    let error = DiskPersistence::on(slow).segment_size(32 << 10).open(&opening()).unwrap_err();
     assert!(error.to_string().contains("wipe"), "{error}");
     assert!(work.has_made.load(Ordering::SeqCst), "a segment was ordered");
     assert!(!work.left_working.load(Ordering::SeqCst));
@@ -237,11 +237,11 @@ fn a_folder_is_not_given_back_while_somebody_works_in_it() {
 #[test]
 fn a_log_that_was_covered_is_loaded_again() {
     let disk = SimDisk::new();
-    let mut opened = open(&disk, 4_096);
+    let mut opened = open(&disk, 32 << 10);
     (1..10).for_each(|index| put(&mut opened.log, append(1, index, index + 1)));
     close(opened);
-    // Behind the header of the file, one batch a sector; the first tells only that the log was opened.
-    flip(&disk, &segment(1), 512 * 5 + 40);
+    // Behind the header of the file, one batch a page; the first tells only that the log was opened.
+    flip(&disk, &segment(1), 4_096 * 5 + 40);
     let opening = Opening { on_lost_data: OnLostData::Mend, ..opening() };
     let persistence = DiskPersistence::on(disk).segment_size(4_096);
     let mut store = persistence.open(&opening).unwrap();

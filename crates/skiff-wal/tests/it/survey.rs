@@ -147,12 +147,7 @@ fn segments_that_are_missing_hide_no_other() {
         disk.remove(&segment(place.segment)).unwrap();
         shown(&disk).join(" ")
     });
-    let expected = [
-        // Nothing but the mark of the first opening stood there.
-        "1/t1 2/t1 3/t1 4/t2 5/t2 6/t2 7/t3 8/t3",
-        "-1..4/t2 5/t2 6/t2 7/t3 8/t3",
-        "1/t1? 2/t1? 3/t1? 4/t1? 5/t1? -6..",
-    ];
+    let expected = ["-1..4/t2 5/t2 6/t2 7/t3 8/t3", "1/t1? 2/t1? 3/t1? 4/t1? 5/t1? -6.."];
     assert_eq!(shown.collect::<Vec<_>>(), expected);
 }
 

@@ -9,7 +9,7 @@ use skiff_wal::{
     Opened,
     disk::{
         Disk,
-        sim::{Fate, SimDisk},
+        sim::{Fate, PAGE, SimDisk},
     },
 };
 
@@ -27,8 +27,10 @@ pub(crate) const SCENES: [(&str, Scene); 4] = [
 ];
 
 const SEGMENT: u64 = 4 << 10;
+/// A segment that holds a whole scene.
+const ROOMY: u64 = 64 << 10;
 const FIRST_SEGMENT: &str = "log-00000000000000000001";
-/// As much as three segments hold.
+/// More than one segment holds.
 const ENTRIES: u64 = 16;
 const ENTRY: usize = 700;
 
@@ -62,7 +64,7 @@ fn flip(disk: &SimDisk, at: usize) {
 /// There is room for a part of a write, every part in turn. Either the log is told to be unusable from
 /// then on, or nothing of that write is in it.
 fn full() -> Result<(), String> {
-    for room in (0..ENTRIES * ENTRY as u64 * 2).step_by(512) {
+    for room in (0..ENTRIES * 3 * PAGE as u64).step_by(PAGE) {
         let disk = SimDisk::new();
         let mut opened = open(&disk, SEGMENT).map_err(words)?;
         let mut before = Model::default();
@@ -99,7 +101,7 @@ fn full() -> Result<(), String> {
 fn damaged() -> Result<(), String> {
     let disk = SimDisk::new();
     let mut model = Model::default();
-    let mut opened = open(&disk, SEGMENT).map_err(words)?;
+    let mut opened = open(&disk, ROOMY).map_err(words)?;
     for _ in 0..3 {
         put(&mut opened, &mut model)?;
     }
@@ -112,7 +114,8 @@ fn damaged() -> Result<(), String> {
     for name in logs {
         let content = disk.content(name).unwrap_or_default();
         let end = content.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
-        for at in (end.saturating_sub(400)..end).step_by(7) {
+        let starts = [0, PAGE].map(|back| (end / PAGE * PAGE).saturating_sub(back));
+        for at in starts.into_iter().flat_map(|start| start..start + 300).step_by(7) {
             let mut flipped = content.clone();
             flipped[at] ^= 0x10;
             let mut ended = content.clone();
@@ -137,7 +140,7 @@ fn before_torn() -> Result<(), String> {
     for sectors in 1..4 {
         let disk = SimDisk::new();
         let mut model = Model::default();
-        let mut opened = open(&disk, 4 * SEGMENT).map_err(words)?;
+        let mut opened = open(&disk, ROOMY).map_err(words)?;
         put(&mut opened, &mut model)?;
         let sound = disk.content(FIRST_SEGMENT).unwrap_or_default();
         put(&mut opened, &mut model)?;
@@ -151,7 +154,7 @@ fn before_torn() -> Result<(), String> {
             Fate::Tear((0..unsynced.sectors()).map(|sector| sector < sectors).collect())
         });
         flip(&disk, at + 100);
-        if let Ok(opened) = open(&disk, 4 * SEGMENT) {
+        if let Ok(opened) = open(&disk, ROOMY) {
             let found = Model::of(&opened).map_err(words)?;
             return Err(format!("{found:?} is taken for all that there was, not {model:?}"));
         }
@@ -164,7 +167,7 @@ fn before_torn() -> Result<(), String> {
 fn cut_within() -> Result<(), String> {
     let disk = SimDisk::new();
     let mut model = Model::default();
-    let mut opened = open(&disk, 4 * SEGMENT).map_err(words)?;
+    let mut opened = open(&disk, ROOMY).map_err(words)?;
     for _ in 0..3 {
         put(&mut opened, &mut model)?;
     }
@@ -180,7 +183,7 @@ fn cut_within() -> Result<(), String> {
     drop(opened);
     disk.kill();
     flip(&disk, at + 200);
-    let opened = open_with(&disk, 4 * SEGMENT, OnLostData::Mend).map_err(words)?;
+    let opened = open_with(&disk, ROOMY, OnLostData::Mend).map_err(words)?;
     let holes: Vec<_> = opened.recovered.holes.iter().map(|hole| (hole.first, hole.last)).collect();
     if holes != [(Index(4), last)] {
         return Err(format!("{holes:?} is missing, not what ends with {last}"));

@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use super::unsynced::{Fate, SECTOR, sectors_of};
+use super::unsynced::{Fate, PAGE, SECTOR, sectors_of};
 
 /// A file. Both images are shared until one of them changes, so that a fork, an image or a crash
 /// costs nothing for a file that is only read.
@@ -83,6 +83,23 @@ impl Content {
                         write(synced, at + range.start as u64, &bytes[range]);
                     }
                 }
+            }
+        }
+    }
+
+    /// Fills each page that `written` touches with the byte that `destroy` returns for it, if any.
+    pub(super) fn destroy_pages(
+        &mut self,
+        written: &Written,
+        mut destroy: impl FnMut(usize) -> Option<u8>,
+    ) {
+        let at = usize::try_from(written.at).unwrap_or(usize::MAX);
+        let pages = at / PAGE..at.saturating_add(written.bytes.len()).div_ceil(PAGE);
+        for (nth, page) in pages.enumerate() {
+            if let Some(byte) = destroy(nth)
+                && let Some(page) = Arc::make_mut(&mut self.synced).chunks_mut(PAGE).nth(page)
+            {
+                page.fill(byte);
             }
         }
     }

@@ -12,7 +12,7 @@ use crate::disk::DiskFile;
 #[derive(Debug)]
 pub struct SimFile {
     disk: SimDisk,
-    file: u64,
+    pub(super) file: u64,
     name: Arc<str>,
     life: u64,
     /// As long as it is held, the file stays, whatever becomes of its name.

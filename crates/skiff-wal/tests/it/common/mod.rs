@@ -11,7 +11,9 @@ use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Position, Te
 use skiff_storage::{LogReader, OnLostData, Opening, StoreError};
 use skiff_wal::{Log, LogId, Opened, Options, disk::sim::SimDisk};
 
+/// Gives the smallest batches, and the smallest segments: `SMALLEST` bytes.
 pub const TINY: u64 = 2_048;
+pub const SMALLEST: u64 = 16 << 10;
 
 pub fn opening() -> Opening {
     Opening {

@@ -22,7 +22,7 @@ fn a_full_disk_keeps_what_is_there_and_goes_on_when_there_is_room() {
     let disk = SimDisk::new();
     let mut opened = open(&disk, TINY);
     let mut model = Model::default();
-    disk.limit(Some(3 * TINY));
+    disk.limit(Some(4 * SMALLEST));
     let mut next = 1;
     let error = loop {
         let write = append(1, next, next + 1);
@@ -49,7 +49,7 @@ fn a_full_disk_keeps_what_is_there_and_goes_on_when_there_is_room() {
 fn half_a_write_on_a_full_disk_is_final() {
     let disk = SimDisk::new();
     let mut opened = open(&disk, TINY);
-    disk.limit(Some(3 * TINY));
+    disk.limit(Some(4 * SMALLEST));
     let error = try_put(&mut opened.log, append(1, 1, 100)).unwrap_err();
     assert!(matches!(error, StoreError::Poisoned { .. }), "{error}");
     drop(opened);
