@@ -75,9 +75,16 @@ impl World<'_, '_> {
             };
             own.any(|other| self.has_whole(other, at) || runs_with(other) || may_forget(other))
         };
+        // An entry that this node never had was committed without it. Disks of that quorum may have
+        // been corrupted since, which no node can know; an intact copy must still exist.
+        let ledgers = &self.judges.ledgers;
+        let stored = |id| ledgers.iter().any(|ledger| ledger.node == id && ledger.holds(at));
+        let is_superseded = !ledgers[node].holds(at)
+            && members.has_quorum(stored)
+            && members.nodes.keys().any(|id| holds(*id));
         self.judges.if_honest(
             "set_aside",
-            must(members.has_quorum(holds), || {
+            must(is_superseded || members.has_quorum(holds), || {
                 format!("n{node} sets aside what it has of {at}, which no quorum has without it")
             }),
         )
