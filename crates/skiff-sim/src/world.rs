@@ -300,7 +300,7 @@ impl<'w, 't> World<'w, 't> {
             self.failure("wire", format!("an envelope cannot be read: {error}"))
         })?;
         self.note_arrival(node, from.node, &envelope);
-        self.nodes[node].offered_by_leader = self.is_offered(node, &envelope);
+        self.note_received_offer(node, &envelope);
         self.step(node, Input::Signal { link, signal: Signal::Received(envelope) });
         Ok(())
     }
@@ -322,6 +322,7 @@ impl<'w, 't> World<'w, 't> {
                 self.end_process(node, true, down);
             }
         }
+        self.nodes[node].offers.clear();
         self.look(node)?;
         self.arm(node);
         let turn = if self.calm { 0 } else { self.plan.knobs.turn_max };

@@ -227,7 +227,7 @@ impl World<'_, '_> {
             false
         };
         if let Body::Got(got) = &envelope.body {
-            self.judge_taken(node, **got)?;
+            self.judge_taken(node, envelope.to, **got)?;
         }
         let Some((connection, other)) = self.network.other(node, link) else { return Ok(()) };
         self.trace(node, |_| super::says::envelope(other.node, envelope));

@@ -9,7 +9,9 @@ use skiff_replica::{
 };
 use skiff_wal::{Log, Lost, Options, Reader, disk::sim::SimDisk};
 
-use super::{clock::Clock, orders::Leave, queue::Event, snapshots::SnapshotJob};
+use super::{
+    clock::Clock, orders::Leave, queue::Event, snapshots::SnapshotJob, supply::ReceivedOffer,
+};
 use crate::{erased::AnyApplier, kept::Store, plan::Point};
 
 pub(crate) struct Node {
@@ -19,8 +21,8 @@ pub(crate) struct Node {
     pub(crate) run: u32,
     /// How often a process was started.
     pub(crate) starts: u64,
-    /// What it was told last is that its leader has a snapshot for it, in this transfer.
-    pub(crate) offered_by_leader: Option<u64>,
+    /// The snapshot offers that it has received in this turn.
+    pub(crate) offers: Vec<ReceivedOffer>,
     /// It knows that it belongs to a cluster.
     pub(crate) belongs: bool,
     /// It has known that once.
@@ -110,7 +112,7 @@ impl Node {
             clock,
             run: 1,
             starts: 0,
-            offered_by_leader: None,
+            offers: Vec::new(),
             belongs: false,
             has_belonged: false,
             wiped: 0,

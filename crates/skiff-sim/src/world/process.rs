@@ -371,6 +371,7 @@ impl World<'_, '_> {
         state.run += 1;
         (state.paused, state.turn, state.busy_until) = (None, None, 0);
         state.leaves = None;
+        state.offers.clear();
         self.judges.ended(node, self.nodes[node].belongs);
         self.crash_machine(node);
         for end in self.network.drop_node(node) {

@@ -2,14 +2,21 @@
 
 use skiff_replica::{
     Index,
-    core::{Instant, PeerState},
-    transport::{Body, Envelope, Got, Progress},
+    core::{Instant, NodeId, PeerState},
+    transport::{Body, Envelope, Got, Offer, Progress},
 };
 
 use super::{Step, World};
 
 /// The log is kept for a member that was heard within so many nanoseconds; a leader has a second more of patience.
 const HEARD_WITHIN: u64 = 5_000_000_000;
+
+/// A snapshot offer that a node has received.
+pub(crate) struct ReceivedOffer {
+    from: NodeId,
+    transfer: u64,
+    must_be_accepted: bool,
+}
 
 impl World<'_, '_> {
     /// A leader gives up its log up to `base`: nothing that members need next, to whom a snapshot is on its way.
@@ -37,24 +44,38 @@ impl World<'_, '_> {
         Ok(())
     }
 
-    /// A node is about to be told this: whether its leader offers it a snapshot with entries that it lacks.
-    pub(super) fn is_offered(&self, node: usize, envelope: &Envelope) -> Option<u64> {
-        let Body::Offer(offer) = &envelope.body else { return None };
-        let replica = &self.nodes[node].process.as_ref()?.replica;
-        if replica.status().receiving.is_some_and(|other| other.node == envelope.from) {
-            return None; // This may be an older one that was overtaken.
-        }
-        let raft = replica.raft()?;
-        let lacks = offer.position.index > raft.committed().max(raft.snapshot().index);
-        let is_led = raft.leader() == Some(envelope.from) && offer.position.term <= raft.term();
-        (lacks && is_led).then_some(offer.transfer)
+    /// Notes a snapshot offer before the node handles it.
+    pub(super) fn note_received_offer(&mut self, node: usize, envelope: &Envelope) {
+        let Body::Offer(offer) = &envelope.body else { return };
+        let (from, transfer) = (envelope.from, offer.transfer);
+        let must_be_accepted = self.must_accept(node, from, offer);
+        self.nodes[node].offers.push(ReceivedOffer { from, transfer, must_be_accepted });
     }
 
-    /// A node says how far it is with a snapshot. It takes the one it was just offered, whatever else it waits
-    /// for.
-    pub(super) fn judge_taken(&self, node: usize, got: Got) -> Step {
-        let is_refused = got.progress == Progress::Refused;
-        if is_refused && self.nodes[node].offered_by_leader == Some(got.transfer) {
+    /// Whether the offer comes from the node's leader and has entries that the node lacks.
+    fn must_accept(&self, node: usize, from: NodeId, offer: &Offer) -> bool {
+        let Some(process) = &self.nodes[node].process else { return false };
+        if process.replica.status().receiving.is_some_and(|other| other.node == from) {
+            return false; // This may be an older one that was overtaken.
+        }
+        process.replica.raft().is_some_and(|raft| {
+            let lacks = offer.position.index > raft.committed().max(raft.snapshot().index);
+            lacks && raft.leader() == Some(from) && offer.position.term <= raft.term()
+        })
+    }
+
+    /// Each refusal must answer an offer that the node was allowed to refuse. The same offer can
+    /// arrive twice in one turn, before and after the node learns who leads.
+    pub(super) fn judge_taken(&mut self, node: usize, to: NodeId, got: Got) -> Step {
+        if got.progress != Progress::Refused {
+            return Ok(());
+        }
+        let offers = &mut self.nodes[node].offers;
+        let is_answered =
+            |offer: &ReceivedOffer| (offer.from, offer.transfer) == (to, got.transfer);
+        if let Some(at) = offers.iter().position(|one| is_answered(one) && !one.must_be_accepted) {
+            offers.remove(at);
+        } else if offers.iter().any(is_answered) {
             let text =
                 format!("n{node} refuses the snapshot of its leader, which has what it lacks");
             return Err(self.failure("snapshots", text));
