@@ -38,7 +38,8 @@ pub enum Change {
         id: NodeId,
     },
     /// A node is to take the place of a member, in one step: a learner first, and as soon as its log is
-    /// close and a quorum of those to come answers, the other's successor.
+    /// close and a quorum of those to come answers, the other's successor. A learner that was
+    /// to replace the same voter is removed.
     Replace {
         /// The member that goes.
         old: NodeId,
@@ -135,7 +136,7 @@ impl Change {
 
 /// Who knows less than is in use would meet what it does not know.
 fn must_know(level: u32, id: NodeId, node: &Node) -> Result<(), Reject> {
-    if node.level >= level { Ok(()) } else { Err(Reject::TooOld { node: id }) }
+    if node.feature_level() >= level { Ok(()) } else { Err(Reject::TooOld { node: id }) }
 }
 
 fn replace(
@@ -153,7 +154,12 @@ fn replace(
         return Err(Reject::AlreadyVoter { node: id });
     }
     if members.voters.contains(&old) {
-        let mut next = members.with_learner(id, node, &[old])?;
+        // A voter has one successor: this request supersedes any that is still pending.
+        let mut next = members.clone();
+        let pending =
+            members.wishes.iter().filter(|(one, wish)| **one != id && **wish == Some(old));
+        pending.for_each(|(superseded, _)| next.forget(*superseded));
+        let mut next = next.with_learner(id, node, &[old])?;
         next.wishes.insert(id, Some(old));
         return Ok(next);
     }
@@ -235,7 +241,8 @@ impl Membership {
         let mut next = self.joint(voters);
         next.wishes.remove(&id);
         if let Some(old) = replaced {
-            next.forget_wishes(old);
+            // A membership written by an older release may list other successors. They stay learners.
+            next.wishes.retain(|_, replaces| *replaces != Some(old));
         }
         next
     }

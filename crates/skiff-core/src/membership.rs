@@ -40,8 +40,38 @@ pub struct Node {
     pub name: String,
     /// Where it listens, in the transport's own notation; empty if it does not.
     pub address: String,
-    /// The feature level that it was last known to have; zero if that is not known.
+    /// The feature level that it was last known to have; zero if that is not known. The upper bits
+    /// hold the [state machine version](Self::machine_version).
     pub level: u32,
+}
+
+impl Node {
+    const LEVEL_BITS: u32 = 6;
+    /// Older releases compare all bits of `level` with a level below this one. For a node at this
+    /// level or above, the upper bits cannot change the result.
+    const VERSIONED_FROM: u32 = 3;
+
+    /// The feature level that the member last reported; zero if unknown.
+    #[must_use]
+    pub const fn feature_level(&self) -> u32 {
+        self.level % (1 << Self::LEVEL_BITS)
+    }
+
+    /// A lower bound of the state machine version that the member last reported.
+    #[must_use]
+    pub const fn machine_version(&self) -> u32 {
+        self.level >> Self::LEVEL_BITS
+    }
+
+    /// Records the member's state machine version, if its feature level allows that.
+    #[must_use]
+    pub fn with_machine_version(mut self, version: u32) -> Self {
+        if self.feature_level() >= Self::VERSIONED_FROM {
+            let version = version.min(u32::MAX >> Self::LEVEL_BITS);
+            self.level = self.feature_level() | version << Self::LEVEL_BITS;
+        }
+        self
+    }
 }
 
 impl Membership {
