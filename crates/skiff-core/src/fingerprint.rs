@@ -124,7 +124,7 @@ fn leader(role: &Leader, local: &Local, members: &[NodeId], to: &mut impl Hasher
     role.outdone.map(|(index, since)| (index, age(since, local, dead))).hash(to);
     role.reads.hash(to);
     transfer(role.transfer, local, to);
-    role.tried_to_hand_over.hash(to);
+    (role.tried_to_hand_over, role.released).hash(to);
     changes(&role.changes, local, to);
     members.iter().filter_map(|id| role.peers.get(id)).for_each(|peer| progress(peer, local, to));
 }

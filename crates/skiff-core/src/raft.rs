@@ -372,8 +372,9 @@ impl Raft {
                     return self.local.truncate(self.local.log.durable.next());
                 }
                 // What others were sent already cannot be taken back: this node must never put
-                // other entries in its place in this term.
-                if self.is_leader() {
+                // other entries in its place in this term. A sole voter has no successor, so it
+                // keeps serving reads while it retries the write.
+                if self.is_leader() && !self.membership().has_quorum(|id| id == self.id()) {
                     self.step_down();
                 }
             }

@@ -59,6 +59,16 @@ impl Raft {
         local.machine.restore.is_none().then_some((position, membership))
     }
 
+    /// Stops retaining all but the last `bytes` of the log for slow members, which then need a
+    /// newer snapshot. Returns the last index that is not retained.
+    pub fn limit_retained_log(&mut self, bytes: usize) -> Index {
+        let released = self.local.log.window_start(u64::MAX, bytes);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.released = released;
+        }
+        released
+    }
+
     /// A snapshot of the machine here is durable.
     pub(crate) fn snapshot_taken(&mut self, position: Position) {
         let local = &mut self.local;

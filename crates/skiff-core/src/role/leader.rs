@@ -55,6 +55,8 @@ pub(crate) struct Leader {
     /// It was tried already to hand over because of the own disk.
     pub(crate) tried_to_hand_over: bool,
     pub(crate) changes: Changes,
+    /// Entries up to this index are not retained for slow members.
+    pub(crate) released: Index,
 }
 
 impl Leader {

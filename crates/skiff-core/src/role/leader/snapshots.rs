@@ -41,8 +41,8 @@ impl Leader {
         let patience = PATIENCE * local.config.max_election_timeout;
         let least = local.log.window_start(u64::MAX, HELD_BYTES);
         let hold = |(id, peer): (&NodeId, &Progress)| match peer.supply.hold {
-            // All that comes while a snapshot travels is needed next, however much it is. Who gets one may have lost what
-            // it once had.
+            // All that comes while a snapshot travels is needed next. The receiver may have lost
+            // entries that it once had.
             Some(hold) if peer.state != PeerState::Replicate || peer.reverted => Some(hold),
             Some(hold) => Some(hold.max(peer.matched)),
             None if peer.state == PeerState::NeedsSnapshot => None,
@@ -50,6 +50,7 @@ impl Leader {
         };
         let heard = |peer: &(&NodeId, &Progress)| local.now.since(peer.1.heard) <= patience;
         let held = self.peers.iter().filter(heard).filter_map(hold).min();
+        let held = held.map(|held| held.max(self.released));
         held.filter(|_| !planted(Mutant::CompactsUnderTransfer)).unwrap_or(Index(u64::MAX))
     }
 
