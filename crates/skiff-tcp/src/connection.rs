@@ -2,7 +2,10 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use skiff_transport::{
@@ -26,6 +29,7 @@ pub(crate) struct State {
     /// Whom it leads to, for people.
     pub(crate) peer: String,
     pub(crate) stop: CancellationToken,
+    pub(crate) is_first_attempt: AtomicBool,
     link: Mutex<Option<Arc<Link>>>,
     inbox: Mutex<Option<oneshot::Sender<Inbox>>>,
     /// That of a client.
@@ -39,7 +43,8 @@ impl State {
         let stop = shared.stop.child_token();
         let inbox = Mutex::new(Some(sender));
         let (link, place) = (Mutex::default(), Mutex::default());
-        (Arc::new(Self { shared, peer, stop, link, inbox, place }), receiver)
+        let is_first_attempt = AtomicBool::new(true);
+        (Arc::new(Self { shared, peer, stop, is_first_attempt, link, inbox, place }), receiver)
     }
 
     fn link(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
@@ -171,6 +176,14 @@ impl Connection for TcpConnection {
     fn close(&self) {
         self.0.stop.cancel();
         self.0.detach();
+    }
+
+    fn queued_bytes(&self) -> usize {
+        self.0.link().as_ref().map_or(0, |link| link.queued_bytes())
+    }
+
+    fn is_first_attempt(&self) -> bool {
+        self.0.is_first_attempt.load(Ordering::Relaxed)
     }
 }
 

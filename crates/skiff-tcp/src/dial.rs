@@ -3,7 +3,7 @@
 use std::{
     io,
     net::SocketAddr,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -87,6 +87,7 @@ async fn dial_until_dropped(state: &Arc<State>, inbox: oneshot::Receiver<Inbox>)
                 }
             }
         }
+        state.is_first_attempt.store(false, Ordering::Relaxed);
         sleep(backoff.delay()).await;
     }
 }

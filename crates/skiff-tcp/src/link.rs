@@ -104,6 +104,10 @@ impl Link {
         self.strand(Lane::of(envelope)).outbox.send(envelope, settings)
     }
 
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.strands.iter().map(|strand| strand.outbox.queued_bytes()).sum()
+    }
+
     /// Carries what is sent and received until it ends. When this returns, or is dropped, nothing
     /// is told any more.
     pub(crate) async fn run(

@@ -11,13 +11,15 @@ use std::{
 };
 
 use bytes::BytesMut;
-use skiff_transport::{Envelope, NotSent};
+use skiff_transport::{Body, Envelope, NotSent};
 use tokio::sync::Notify;
 
 use crate::{frame, settings::Settings, socket::Socket};
 
 /// A buffer that has grown above this is not kept.
 const KEPT: usize = 1 << 20;
+/// The same limit for a socket that answers a client: there can be thousands.
+const KEPT_FOR_CLIENT: usize = 16 << 10;
 
 /// The bytes that wait to be sent on one socket.
 #[derive(Debug, Default)]
@@ -31,6 +33,10 @@ struct State {
     waiting: BytesMut,
     /// Bytes that the writer has taken and not written yet.
     writing: usize,
+    /// Size of the writer's buffer, which stays allocated until all of it is written.
+    batch: usize,
+    /// The last envelope was of a kind that clients receive.
+    answers: bool,
     /// The writer will look here again without being woken.
     busy: bool,
     /// All bytes that went out.
@@ -68,6 +74,7 @@ impl Outbox {
         if unsent >= settings.queue {
             return Err(NotSent::Full);
         }
+        state.answers = matches!(envelope.body, Body::Answer(_) | Body::Hello(_));
         let before = state.waiting.len();
         if !frame::put_envelope(envelope, settings.max_frame, &mut state.waiting) {
             return Err(NotSent::TooLarge);
@@ -134,10 +141,11 @@ impl Outbox {
     /// whoever puts something here wakes the writer: under this lock, so that none is missed.
     fn take(&self, mut spare: BytesMut) -> Result<BytesMut, BytesMut> {
         spare.clear();
-        if spare.capacity() > KEPT {
+        let mut state = self.state();
+        if spare.capacity() > if state.answers { KEPT_FOR_CLIENT } else { KEPT } {
             spare = BytesMut::new();
         }
-        let mut state = self.state();
+        state.batch = state.waiting.len();
         state.busy = !state.waiting.is_empty();
         if !state.busy {
             return Err(spare);
@@ -150,6 +158,11 @@ impl Outbox {
         let mut state = self.state();
         state.writing -= bytes;
         state.written += bytes as u64;
+    }
+
+    pub(crate) fn queued_bytes(&self) -> usize {
+        let state = self.state();
+        state.waiting.len() + state.batch
     }
 
     pub(crate) fn progress(&self) -> Progress {

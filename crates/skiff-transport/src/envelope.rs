@@ -428,6 +428,12 @@ pub enum Ask {
     Change(MemberChange),
 }
 
+impl Ask {
+    /// As the `offset` of a [`Backup`](Self::Backup) without a position: back up the state that the
+    /// node has applied, without consulting a quorum.
+    pub const LOCAL_BACKUP: u64 = u64::MAX;
+}
+
 /// What is asked for about a session (dissertation 6.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionAsk {

@@ -85,6 +85,18 @@ pub trait Connection: Send + Sync {
     /// Closes it for good. Idempotent; nothing is told afterwards, but what another thread is
     /// telling at this moment. Dropping the last handle closes it too.
     fn close(&self);
+
+    /// The bytes of memory that accepted envelopes still occupy. A node counts them against the
+    /// budget that all its clients share.
+    fn queued_bytes(&self) -> usize {
+        0
+    }
+
+    /// Whether the first attempt to connect has neither failed nor ended. A new client waits
+    /// briefly for such connections, to see whether all nodes belong to one instance.
+    fn is_first_attempt(&self) -> bool {
+        false
+    }
 }
 
 /// What a connection tells. [`Up`](Self::Up) and [`Down`](Self::Down) take turns, and everything
