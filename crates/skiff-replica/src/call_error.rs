@@ -99,6 +99,13 @@ pub enum CommandError {
     /// Another node refused, for a reason this version does not know.
     #[error("{}", .0.message)]
     Other(Box<wire::Refusal>),
+    /// A member is older than the command [requires](crate::StateMachine::required_version). The
+    /// command was not applied.
+    #[error("{reason}")]
+    UpgradeRequired {
+        /// Names the member and the versions.
+        reason: String,
+    },
 }
 
 /// Why a read got no answer. A read has no effect, so it can always be tried again.
@@ -142,6 +149,12 @@ pub enum ReadError {
     /// Another node refused, for a reason this version does not know.
     #[error("{}", .0.message)]
     Other(Box<wire::Refusal>),
+    /// The node has not replayed its log since it started, so its state may lack acknowledged data.
+    #[error(
+        "the node is not ready: it has not replayed its log since it started, which needs a leader; \
+         start a majority of the voters, or see `skiff recover --help` if they are lost for good"
+    )]
+    NotReplayed,
 }
 
 impl CommandError {
@@ -164,6 +177,7 @@ impl CommandError {
             Self::Acknowledged => code::ACKNOWLEDGED,
             Self::SessionsFull { .. } => code::SESSIONS_FULL,
             Self::ResponseLost => code::RESPONSE_LOST,
+            Self::UpgradeRequired { .. } => code::UPGRADE_REQUIRED,
             Self::Unsupported { .. } => code::UNSUPPORTED,
             Self::Other(refusal) => &refusal.code,
         }
@@ -178,6 +192,7 @@ impl CommandError {
             | Self::Full { .. }
             | Self::TooLarge { .. }
             | Self::SessionsFull { .. }
+            | Self::UpgradeRequired { .. }
             | Self::Unsupported { .. } => Outcome::NotApplied,
             Self::LeadershipLost { .. } | Self::Disconnected | Self::Acknowledged => {
                 Outcome::Unknown
@@ -225,6 +240,7 @@ impl ReadError {
             Self::Timeout => code::TIMEOUT,
             Self::Disconnected => code::DISCONNECTED,
             Self::Stopped => code::STOPPED,
+            Self::NotReplayed => code::NOT_REPLAYED,
             Self::Undecodable { .. } => code::UNDECODABLE,
             Self::Unsupported { .. } => code::UNSUPPORTED,
             Self::Other(refusal) => &refusal.code,
@@ -266,12 +282,14 @@ impl From<Refused> for CommandError {
             Refused::Acknowledged => Self::Acknowledged,
             Refused::SessionsFull { reason } => Self::SessionsFull { reason },
             Refused::ResponseLost => Self::ResponseLost,
+            Refused::UpgradeRequired { reason } => Self::UpgradeRequired { reason },
             Refused::Unsupported { what } => Self::Unsupported { what },
             // Nobody refuses a command for that.
             other @ Refused::NotTransferred { .. } => Self::Other(Box::new(other.into())),
             Refused::Other(refusal) => Self::Other(refusal),
             // Nobody refuses a command for that.
-            other @ (Refused::Change { .. } | Refused::NoSnapshot { .. }) => {
+            other
+            @ (Refused::Change { .. } | Refused::NoSnapshot { .. } | Refused::NotReplayed) => {
                 Self::Other(Box::new(other.into()))
             }
         }
@@ -292,6 +310,7 @@ impl From<Refused> for ReadError {
             | Refused::NoSnapshot { .. }
             | Refused::SessionExpired
             | Refused::Acknowledged
+            | Refused::UpgradeRequired { .. }
             | Refused::SessionsFull { .. }
             | Refused::ResponseLost) => Self::Other(Box::new(other.into())),
             Refused::TooLarge { size, limit } => Self::Undecodable {
@@ -300,6 +319,7 @@ impl From<Refused> for ReadError {
             Refused::Timeout { .. } => Self::Timeout,
             Refused::Disconnected => Self::Disconnected,
             Refused::Stopped { .. } => Self::Stopped,
+            Refused::NotReplayed => Self::NotReplayed,
             Refused::Undecodable { reason, .. } => Self::Undecodable { reason },
             Refused::Unsupported { what } => Self::Unsupported { what },
             Refused::Other(refusal) => Self::Other(refusal),

@@ -55,6 +55,13 @@ pub(crate) struct Copy {
     pub(crate) bytes_max: u32,
 }
 
+impl Copy {
+    /// Whether this starts a backup of the node's own state, which needs no quorum.
+    pub(crate) const fn is_local(&self) -> bool {
+        self.position.is_none() && self.offset == skiff_transport::Ask::LOCAL_BACKUP
+    }
+}
+
 /// How far a call is.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {

@@ -31,7 +31,7 @@ pub enum StartError {
     },
     /// Damage has taken entries from the log, and there is no other voter who could have them.
     #[error(
-        "entries {} to {} are lost: {} is damaged at byte {} ({}), and this node is the only voter of its cluster; put the file back from a copy, or, if others have joined since, start it with one of them as a peer",
+        "entries {} to {} are lost: {} is damaged at byte {} ({}), and this node is the only voter of its cluster; put the file back from a copy, or, if others have joined since, start it with one of them as a peer; otherwise `skiff recover` keeps the entries before the corruption",
         hole.first, hole.last.index, hole.path.display(), hole.offset, hole.reason
     )]
     Lost {
@@ -40,7 +40,7 @@ pub enum StartError {
     },
     /// More of a member's data is lost than can be mended, and nobody is known who could do without it.
     #[error(
-        "{reason}. If other members have all that this node had, name them as its peers: it then sets what is here aside and begins anew"
+        "{reason}. If other members have all that this node had, name them as its peers: it then sets what is here aside and begins anew. Otherwise `skiff recover` keeps the data that is still readable"
     )]
     Damaged {
         /// What is lost, in words.
@@ -164,7 +164,7 @@ pub enum ReplicaError {
     },
     /// The machine failed.
     #[error(
-        "the state machine failed at index {index}: {reason}; once that is mended, start the node again: it applies the entry anew"
+        "the state machine failed at index {index}: {reason}; fix the cause and restart the node to reapply the entry. If this entry stops every node, see `--skip` in `skiff recover --help`"
     )]
     Machine {
         /// The entry.
@@ -196,7 +196,7 @@ pub enum ReplicaError {
     },
     /// This node founded a cluster of its own while the one it belongs to still exists.
     #[error(
-        "this node founded instance {ours} of the cluster by itself, but {peer} belongs to instance {theirs}, which has a member `{name}` already: stop this node and start it on an empty directory without bootstrap"
+        "node `{name}` bootstrapped instance {ours} of the cluster by itself, but {peer} of instance {theirs} already lists its name or address as a member. Keep this data directory: it holds the only copy of any writes that this node accepted. To return to instance {theirs}, start the node without bootstrap, on its original directory or on a new one"
     )]
     SecondInstance {
         /// This node's name.

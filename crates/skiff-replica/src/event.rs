@@ -308,6 +308,21 @@ pub enum Event {
     Error(ReplicaError),
     /// The listener was too slow and missed so many events.
     Lagged(u64),
+    /// Another instance of the cluster uses the name or address of a member of this one.
+    #[non_exhaustive]
+    InstanceConflict {
+        /// The other instance.
+        instance: InstanceId,
+        /// Names both instances and the member.
+        description: String,
+    },
+    /// The store's files were deleted or replaced. The node refuses writes; its state machine may
+    /// hold the only copy of the data.
+    #[non_exhaustive]
+    Detached {
+        /// The store's description.
+        reason: String,
+    },
 }
 
 /// Why somebody at the other end of a connection was turned away.

@@ -181,6 +181,23 @@ impl Survey {
         self.waits.iter().any(is_of_one)
     }
 
+    /// This node neither creates a cluster nor agrees to a peer creating one.
+    pub(crate) fn forbid(&mut self) {
+        (self.closed, self.found) = (false, None);
+        self.waits.retain(|wait| {
+            !matches!(
+                wait,
+                Waiting::Peers
+                    | Waiting::OwnList
+                    | Waiting::PeerList { .. }
+                    | Waiting::Founder { .. }
+            )
+        });
+        if !self.sees_cluster() {
+            self.waits.insert(0, Waiting::BootstrapForbidden);
+        }
+    }
+
     fn has_peers(&self) -> bool {
         self.list.len() > 1 || !self.unresolved.is_empty()
     }
@@ -255,7 +272,8 @@ impl Survey {
             let Hello { name, address, feature_level, .. } = hello;
             let address = if address.is_empty() { &dial.address } else { address };
             let (name, address) = (name.clone(), address.clone());
-            Some((*node, Node { name, address, level: *feature_level }))
+            let member = Node { name, address, level: *feature_level };
+            Some((*node, member.with_machine_version(hello.machine_version)))
         });
         others.chain([(id, me.clone())]).collect()
     }

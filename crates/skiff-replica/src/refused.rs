@@ -8,7 +8,10 @@ use skiff_transport as wire;
 pub use skiff_transport::Outcome;
 
 use crate::{
-    call_error::CommandError, change_error::Why, snapshot_error::NoSnapshot, transfer_error,
+    call_error::{CommandError, ReadError},
+    change_error::Why,
+    snapshot_error::NoSnapshot,
+    transfer_error,
 };
 
 /// Who leads.
@@ -55,7 +58,7 @@ impl fmt::Display for EntryPosition {
     }
 }
 
-/// Why a call got no response: what [`CommandError`] and [`ReadError`](crate::ReadError) are made from.
+/// Why a call got no response: what [`CommandError`] and [`ReadError`] are made from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refused {
@@ -148,6 +151,13 @@ pub enum Refused {
     },
     /// Another node refused, for a reason this version does not know.
     Other(Box<wire::Refusal>),
+    /// A member is too old to apply the command.
+    UpgradeRequired {
+        /// Names the member and the versions.
+        reason: String,
+    },
+    /// The node has not replayed its log since it started.
+    NotReplayed,
 }
 
 impl Refused {
@@ -171,6 +181,8 @@ impl Refused {
             | Self::SessionExpired
             | Self::SessionsFull { .. }
             | Self::Unsupported { .. }
+            | Self::UpgradeRequired { .. }
+            | Self::NotReplayed
             | Self::Change { .. }
             | Self::NoSnapshot { .. } => Outcome::NotApplied,
         }
@@ -193,6 +205,8 @@ pub(crate) mod code {
     pub(crate) const SESSIONS_FULL: &str = "ESESSIONSFULL";
     pub(crate) const RESPONSE_LOST: &str = "ERESPONSELOST";
     pub(crate) const UNSUPPORTED: &str = "EUNSUPPORTED";
+    pub(crate) const UPGRADE_REQUIRED: &str = "EUPGRADE";
+    pub(crate) const NOT_REPLAYED: &str = "ENOTREPLAYED";
 }
 
 impl From<Refused> for wire::Refusal {
@@ -205,6 +219,10 @@ impl From<Refused> for wire::Refusal {
             }
             Refused::NoSnapshot { why, message } => {
                 return Self { code: why.code().to_owned(), message, ..Self::default() };
+            }
+            Refused::NotReplayed => {
+                let message = ReadError::NotReplayed.to_string();
+                return Self { code: code::NOT_REPLAYED.to_owned(), message, ..Self::default() };
             }
             refused => CommandError::from(refused),
         };
@@ -248,6 +266,8 @@ impl From<wire::Refusal> for Refused {
             (code::SESSIONS_FULL, _) => Self::SessionsFull { reason: refusal.message },
             (code::RESPONSE_LOST, _) => Self::ResponseLost,
             (code::UNSUPPORTED, _) => Self::Unsupported { what: refusal.message },
+            (code::UPGRADE_REQUIRED, _) => Self::UpgradeRequired { reason: refusal.message },
+            (code::NOT_REPLAYED, _) => Self::NotReplayed,
             (code, _) => {
                 if let Some(why) = transfer_error::failure(code) {
                     return Self::NotTransferred { why };

@@ -17,12 +17,17 @@ mod member;
 mod mending;
 mod moving;
 mod out;
+mod outsiders;
 mod peering;
 mod receiving;
+mod replay;
+mod requests;
 mod roster;
 mod sending;
 mod snapshots;
+mod space;
 mod transferring;
+mod validation;
 mod view;
 
 use std::{
@@ -35,13 +40,17 @@ use skiff_storage::{Identity, Standing};
 use skiff_transport::{Hello, MemberChange};
 
 pub use self::leaving::LEAVING_TIMEOUTS;
-use self::out::{Out, Reach};
 pub(crate) use self::{
     copying::Copies, fetching::Fetches, founding::Entering, genesis::GENESIS, leaving::Leaving,
     lost::Lost, member::Member, mending::Mending, receiving::Receiving, sending::Transfers,
 };
+use self::{
+    out::{Out, Reach},
+    replay::Replay,
+};
 use crate::{
     calls::{Calls, Copy, Stage, Wanted},
+    conflicts::Conflicts,
     error::{ReplicaError, StartError},
     event::Event,
     forming::Forming,
@@ -49,6 +58,7 @@ use crate::{
     job::Job,
     links::Links,
     machine::Opened,
+    policy::Policy,
     refusals::Refusals,
     refused::Leader,
     sessions::Proposal,
@@ -72,6 +82,10 @@ use crate::{
 #[derive(Debug)]
 pub struct Replica {
     settings: Settings,
+    policy: Policy,
+    conflicts: Conflicts,
+    /// Present until a restarted member has applied its log.
+    replay: Option<Replay>,
     identity: Identity,
     now: Instant,
     started_at: Instant,
@@ -141,6 +155,20 @@ impl Replica {
     ///
     /// If these do not belong together, data is missing, or the settings contradict each other.
     pub fn new(now: Instant, settings: Settings, start: Start) -> Result<Self, StartError> {
+        Self::with_policy(now, settings, Policy::default(), start)
+    }
+
+    /// As [`new`](Self::new), with a policy.
+    ///
+    /// # Errors
+    ///
+    /// As [`new`](Self::new).
+    pub fn with_policy(
+        now: Instant,
+        settings: Settings,
+        policy: Policy,
+        start: Start,
+    ) -> Result<Self, StartError> {
         settings.core.validate().map_err(core::StartError::from)?;
         if start.identity.standing == Standing::Member {
             start.begins()?;
@@ -150,6 +178,9 @@ impl Replica {
         let patience = settings.core.max_election_timeout;
         let mut replica = Self {
             settings,
+            policy,
+            conflicts: Conflicts::default(),
+            replay: (identity.standing == Standing::Member).then(|| Replay::up_to(log.last)),
             identity,
             now,
             started_at: now,
@@ -199,6 +230,7 @@ impl Replica {
             }
             Standing::Lost => replica.wait_to_return(log, snapshot)?,
         }
+        replica.check_replay();
         Ok(replica)
     }
 
@@ -213,6 +245,7 @@ impl Replica {
         if matches!(self.phase, Phase::Fresh) && !self.stopped {
             self.survey();
         }
+        self.check_replay();
         self.follow_members();
         self.leave_if_free();
         self.calls.trim();
@@ -252,19 +285,7 @@ impl Replica {
             Input::WriteFailed { write, recoverable, reason } => {
                 self.write_failed(write, recoverable, reason);
             }
-            Input::Room { mut room } => {
-                if let Some(room) = room.as_mut().filter(|_| self.settings.marks.kept) {
-                    // A machine that is durable by itself needs room there too.
-                    room.free = room.free.saturating_sub(room.own);
-                }
-                let had = self.vacancy.why_not().is_none();
-                let news = self.vacancy.measured(room.as_ref(), self.settings.reserve_bytes);
-                news.into_iter().for_each(|news| self.tell(news));
-                if had != self.vacancy.why_not().is_none() {
-                    self.say_hello_to_all();
-                }
-                self.give_way();
-            }
+            Input::Room { room } => self.space_measured(room),
             Input::Loaded { load, result } if Fetches::is_one(load) => {
                 self.fetch_loaded(load, result);
             }
@@ -384,6 +405,7 @@ impl Replica {
         }
         self.tend_links();
         self.mend_on();
+        self.limit_retained_log();
         self.tend_transfers();
         self.tend_copies();
         self.snapshot_if_due();

@@ -22,7 +22,10 @@ pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
 /// |---|---|
 /// | 1 | the first |
 /// | 2 | digests |
-pub const FEATURE_LEVEL: u32 = 2;
+/// | 3 | state machine versions in the membership; a new node can decline to replace a member |
+pub const FEATURE_LEVEL: u32 = 3;
+/// From this feature level on, a new node that names itself as its former self replaces no member.
+pub(crate) const DECLINED_REPLACEMENT: u32 = 3;
 /// From this feature level on there are digests in the log.
 pub(crate) const DIGESTS: u32 = 2;
 
@@ -57,7 +60,7 @@ pub struct Settings {
     pub fresh_node: NodeId,
     /// How the machine's data is written.
     pub machine: MachineFormat,
-    /// Judges commands from elsewhere.
+    /// Checks every command before it is forwarded or appended.
     pub check: CommandCheck,
     /// The largest state that a cluster begins with and that travels in one envelope, in bytes. A larger one
     /// travels piece by piece.

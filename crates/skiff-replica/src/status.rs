@@ -1,11 +1,11 @@
 //! What can be seen of a replica from outside.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use skiff_core::{self as core, Index, NodeId, Position, Term};
 use skiff_storage::{InstanceId, Room, Standing};
 
-use crate::{event::State, refused::Leader};
+use crate::{conflicts::Conflict, event::State, policy::Admission, refused::Leader};
 
 /// How a replica stands, as told by [`Replica::status`](crate::Replica::status).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +58,24 @@ pub struct Status {
     pub equal: Option<(Index, u64)>,
     /// The core's own view, once the node is a member.
     pub core: Option<core::Status>,
+}
+
+/// Complements [`Status`]; see [`Replica::health`](crate::Replica::health).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// See [`Replica::is_replaying`](crate::Replica::is_replaying).
+    pub replaying: bool,
+    /// Why the node refuses writes while it leads.
+    pub writes_refused: Option<String>,
+    /// Why the store's files are no longer in its directory.
+    pub detached: Option<String>,
+    /// Recent contacts with other instances of the cluster.
+    pub conflicts: Vec<Conflict>,
+    /// The admission policy in force on this node.
+    pub admission: Admission,
+    /// The state machine version that each member last reported.
+    pub machine_versions: BTreeMap<NodeId, u32>,
 }
 
 /// A snapshot on its way.
@@ -218,6 +236,8 @@ pub enum Waiting {
         /// The instance.
         instance: InstanceId,
     },
+    /// This node may not create a cluster, and has met no member of an existing one.
+    BootstrapForbidden,
 }
 
 impl fmt::Display for Waiting {
@@ -225,6 +245,10 @@ impl fmt::Display for Waiting {
         match self {
             Self::Peers => f.write_str(
                 "it was told of no peers: name them, or say that it is to be a cluster of its own",
+            ),
+            Self::BootstrapForbidden => f.write_str(
+                "it has no data and bootstrapping is forbidden: check that its volume is mounted, \
+                 or add it to a running cluster with `skiff member add`",
             ),
             Self::OwnList => f.write_str("peers may still be named: its list is not closed"),
             Self::Address { address } => write!(f, "nobody answers at {address}"),
@@ -281,7 +305,8 @@ impl fmt::Display for Waiting {
             Self::Lost { reason } => write!(
                 f,
                 "its data is lost ({reason}); once a majority of the others has agreed to do without, it sets \
-                 all it has aside and begins anew"
+                 all it has aside and begins anew. If no majority is left, keep the directory and see \
+                 `skiff recover --help`"
             ),
             Self::Return { instance } => {
                 write!(f, "it has begun anew, and returns to instance {instance} of the cluster")

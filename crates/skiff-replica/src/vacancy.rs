@@ -2,12 +2,17 @@
 
 use std::fmt;
 
+use skiff_core::Entry;
 use skiff_storage::Room;
 
 use crate::event::Event;
 
 /// A mark is never above this part of all there is: else a small disk could never be used.
 const PART: u64 = 20;
+/// A write occupies whole pages.
+const PAGE: u64 = 4096;
+/// Commands that free space leave this fraction of the reserve for elections.
+const LAST_RESERVE_DIVISOR: u64 = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Vacancy {
@@ -19,12 +24,110 @@ pub(crate) struct Vacancy {
     room: Option<Room>,
     /// That there is no room was told, and not yet that there is again.
     told: bool,
+    /// Why the store's files are no longer in its directory.
+    detached: Option<String>,
+    /// The measured space as the log can use it, and the part of it that is the reserve.
+    budget: Option<Budget>,
+    /// Estimated bytes of log: appended and not yet submitted, in the write in flight, and
+    /// written since the last measurement.
+    appended: u64,
+    writing: u64,
+    written: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Budget {
+    usable: u64,
+    reserve: u64,
+}
+
+impl Budget {
+    /// The log grows by whole segments, so it cannot use a remainder smaller than one.
+    fn of(room: &Room, mark: u64) -> Self {
+        let remainder = room.free.saturating_sub(room.own).checked_rem(room.step);
+        match remainder.filter(|_| room.own > 0) {
+            Some(remainder) => {
+                Self { usable: room.free - remainder, reserve: mark.min(room.step / 2) }
+            }
+            None => Self { usable: room.free, reserve: mark },
+        }
+    }
 }
 
 impl Vacancy {
     /// Why no commands are taken; `None` if they are.
     pub(crate) fn why_not(&self) -> Option<&str> {
-        self.refused.as_deref().or(self.low.as_deref())
+        self.detached.as_deref().or(self.refused.as_deref()).or(self.low.as_deref())
+    }
+
+    /// Why a command of this size is refused. Counts the log written since the last measurement,
+    /// because a second of writes can exceed the reserve. A command may reach into the first half
+    /// of the reserve, so that the next measurement reports the disk as full.
+    pub(crate) fn refuses(&self, size: usize) -> Option<String> {
+        if let Some(reason) = self.why_not() {
+            return Some(reason.to_owned());
+        }
+        let (budget, room) = self.budget.zip(self.room.as_ref())?;
+        let left = self.left(budget);
+        (left < budget.reserve || left < size as u64 + budget.reserve / 2).then(|| {
+            format!(
+                "no space left for the log in {}: {} are usable, of which {} are reserved; \
+                 delete data or enlarge the volume",
+                room.path.display(),
+                Bytes(left),
+                Bytes(budget.reserve)
+            )
+        })
+    }
+
+    /// Whether the reserve has space for a command of this size.
+    pub(crate) fn reserve_holds(&self, size: usize) -> bool {
+        let holds =
+            |budget| self.left(budget) >= size as u64 + budget.reserve / LAST_RESERVE_DIVISOR;
+        !self.is_unwritable() && self.budget.is_some_and(holds)
+    }
+
+    /// Whether a snapshot file of this size would leave the log its next segment and its reserve.
+    pub(crate) fn holds_snapshot(&self, size: u64) -> bool {
+        let holds =
+            |room: &Room| room.free.saturating_sub(room.own) >= size.saturating_add(2 * room.step);
+        self.why_not().is_none() && self.room.as_ref().is_none_or(holds)
+    }
+
+    const fn left(&self, budget: Budget) -> u64 {
+        budget.usable.saturating_sub(self.appended + self.writing + self.written)
+    }
+
+    pub(crate) const fn is_low(&self) -> bool {
+        self.low.is_some()
+    }
+
+    /// Whether the store takes no writes at all.
+    pub(crate) const fn is_unwritable(&self) -> bool {
+        self.refused.is_some() || self.detached.is_some()
+    }
+
+    pub(crate) fn detached(&self) -> Option<&str> {
+        self.detached.as_deref()
+    }
+
+    pub(crate) fn set_detached(&mut self, reason: Option<String>) -> Option<Event> {
+        let new = reason.clone().filter(|_| self.detached.is_none());
+        self.told |= new.is_some();
+        self.detached = reason;
+        new.map(|reason| Event::Detached { reason }).or_else(|| self.ended())
+    }
+
+    /// The leader appended a command of this size.
+    pub(crate) const fn append(&mut self, size: usize) {
+        self.appended += (size + Entry::OVERHEAD) as u64;
+    }
+
+    /// A write was submitted; `is_all` if it ends where the log does.
+    pub(crate) fn submit(&mut self, entries: &[Entry], is_all: bool) {
+        let bytes = entries.iter().map(Entry::size).sum::<usize>() as u64;
+        self.appended = if is_all { 0 } else { self.appended.saturating_sub(bytes) };
+        self.writing = bytes.next_multiple_of(PAGE);
     }
 
     /// The room, as the store last told it.
@@ -35,11 +138,15 @@ impl Vacancy {
     /// The store tells its room. Too little is less than the mark; enough, afterwards, is a quarter
     /// more, so that what is freed bit by bit does not turn it on and off.
     pub(crate) fn measured(&mut self, room: Option<&Room>, reserve: u64) -> Option<Event> {
-        let low = room.and_then(|room| {
+        self.written = 0;
+        self.budget = room.map(|room| Budget::of(room, mark(room, reserve)));
+        let low = room.zip(self.budget).and_then(|(room, budget)| {
             let mark = mark(room, reserve);
             let enough = mark.saturating_add(mark / 4);
             let is_low = room.free < if self.low.is_some() { enough } else { mark };
-            is_low.then(|| {
+            let needs_segment = room.own > 0 && budget.usable < budget.reserve;
+            let enough = enough.max(if needs_segment { room.own + room.step } else { 0 });
+            (is_low || needs_segment).then(|| {
                 let (free, enough) = (Bytes(room.free), Bytes(enough));
                 format!(
                     "no space left for the log in {}: make room, the node then goes on by itself \
@@ -63,6 +170,7 @@ impl Vacancy {
 
     /// A write went through.
     pub(crate) fn written(&mut self) -> Option<Event> {
+        self.written += std::mem::take(&mut self.writing);
         self.refused.take().and_then(|_| self.ended())
     }
 
@@ -130,6 +238,23 @@ mod tests {
         }
         assert_eq!(measure(120 * MEBI), (Some(Event::RoomAgain), None));
         assert_eq!(measure(96 * MEBI), (None, None));
+    }
+
+    #[test]
+    fn writes_between_measurements_leave_the_reserve_for_deletes() {
+        let mut vacancy = Vacancy::default();
+        // The 15 MiB outside the log's files are too few for another segment.
+        let small = |own| Room { own, ..room(own + 15 * MEBI, 64 * MEBI) };
+        assert_eq!(vacancy.measured(Some(&small(10 * MEBI)), RESERVE), None);
+        let mut accepted = 0;
+        while vacancy.refuses(1 << 20).is_none() {
+            vacancy.append(1 << 20);
+            accepted += 1;
+        }
+        assert_eq!(accepted, 7);
+        assert!(vacancy.reserve_holds(100) && !vacancy.reserve_holds(3 << 20));
+        let event = vacancy.measured(Some(&small(3 * MEBI)), RESERVE);
+        assert!(matches!(event, Some(Event::Full { .. })));
     }
 
     #[test]

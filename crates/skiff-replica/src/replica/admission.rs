@@ -8,7 +8,7 @@
 
 use skiff_core::{self as core, Change, Instant, Membership, Node, NodeId, Token, quorum};
 use skiff_storage::InstanceId;
-use skiff_transport::{Admission, Body, Joins, Newcomer, Standing};
+use skiff_transport::{Admission, Body, Hello, Joins, Newcomer, Standing};
 
 use super::{Phase, Replica};
 use crate::{
@@ -16,6 +16,9 @@ use crate::{
     event::Event,
     hello::{member_named, one_of},
     job::LinkId,
+    lineage::Lineage,
+    policy,
+    settings::DECLINED_REPLACEMENT,
 };
 
 /// A member that answers nobody for so many longest election timeouts and [`GONE_FOR`] may be replaced by
@@ -26,7 +29,7 @@ const GONE_FOR: u64 = 10_000_000_000;
 const REMOVED: &str =
     "it was removed from the cluster: to belong to it again, start it with --rejoin";
 const OF_ANOTHER: &str = "it has lost what told which cluster it belonged to, and no member here has its name or \
-     address: start it with peers of its own cluster, or, if it is to be new here, on an empty directory";
+     address: start it with peers of its own cluster, or, if it is to be new here, keep its directory and give it a new one";
 const FORGETFUL: &str = "it is a voter here, and so had data that it has lost, which may have held a vote: start it with --rejoin";
 const SECOND: u64 = 1_000_000_000;
 /// It may take so many of them to find out whether a node was removed.
@@ -42,6 +45,44 @@ impl Replica {
             _ if !is_fresh || !wants => Joins::Not,
             true => Joins::AsLearner,
             false => Joins::AsVoter,
+        }
+    }
+
+    /// Marks a hello as declining to replace a member, if the policy says so. An older release would
+    /// misread the mark, so the node asks for nothing until it knows the peer's feature level.
+    pub(super) fn decline_replacement(&self, link: LinkId, hello: &mut Hello) {
+        if self.policy.forbid_replacement && self.identity.instance.is_none() {
+            match self.links.peer(link).map(|peer| peer.hello.feature_level) {
+                Some(DECLINED_REPLACEMENT..) => hello.former = self.identity.node,
+                Some(_) => {}
+                None => hello.joins = Joins::Not,
+            }
+        }
+    }
+
+    pub(super) fn admission(&self) -> policy::Admission {
+        self.policy.admission.unwrap_or_else(|| Lineage::of(self.instance()).admission)
+    }
+
+    /// Why a node may not join at its own request; `None` if it may.
+    fn needs_invitation(&self, newcomer: &Newcomer, declines_replacement: bool) -> Option<String> {
+        let members = self.membership()?;
+        if members.contains(newcomer.node) || members.contains(newcomer.former) {
+            return None;
+        }
+        let address = &newcomer.address;
+        let replaced = predecessor(members, newcomer).and_then(|id| members.nodes.get(&id));
+        let is_closed = self.admission() == policy::Admission::Invitation;
+        match replaced {
+            Some(Node { name, .. }) if is_closed || declines_replacement => Some(format!(
+                "it has the name or address of member `{name}` but not its data, and does not \
+                 replace it automatically: check that its volume is mounted, or run \
+                 `skiff member replace {name} {address}`"
+            )),
+            None if is_closed => Some(format!(
+                "the cluster admits members by invitation only: run `skiff member add {address}`"
+            )),
+            _ => None,
         }
     }
 
@@ -65,7 +106,8 @@ impl Replica {
         } else if self.is_of_nobody_here(link, &newcomer) {
             Some(OF_ANOTHER.to_owned())
         } else {
-            self.consider(&newcomer)
+            let declines = self.links.peer(link).is_some_and(|peer| peer.hello.former == node);
+            self.needs_invitation(&newcomer, declines).or_else(|| self.consider(&newcomer))
         };
         if let Some(reason) = reason {
             self.put_off(link, newcomer, (reason, removed));
@@ -138,7 +180,7 @@ impl Replica {
             joins: hello.joins,
             named: hello.named,
             feature_level: hello.feature_level,
-            former: hello.former,
+            former: Some(hello.former).filter(|former| *former != peer.node).unwrap_or_default(),
         })
     }
 
@@ -155,7 +197,9 @@ impl Replica {
 
     /// Another member tells of a fresh node.
     pub(super) fn hear_of_newcomer(&mut self, newcomer: &Newcomer) {
-        if self.raft().is_some_and(core::Raft::is_leader) {
+        if self.raft().is_some_and(core::Raft::is_leader)
+            && self.needs_invitation(newcomer, false).is_none()
+        {
             self.consider(newcomer);
         }
     }
@@ -182,15 +226,12 @@ impl Replica {
     /// What would make this node a member, if it is none yet, or why it cannot be one.
     fn judge_newcomer(&self, newcomer: &Newcomer) -> Result<Option<Change>, String> {
         let Some(members) = self.membership() else { return Ok(None) };
-        let Newcomer { node: id, name, address, joins, named, feature_level, former } = newcomer;
+        let Newcomer { node: id, name, address, joins, feature_level, .. } = newcomer;
         if members.contains(*id) {
             return Ok(None);
         }
         let node = Node { name: name.clone(), address: address.clone(), level: *feature_level };
-        let at_address = |members: &Membership| member_at(members, address).filter(|_| !named);
-        let was = Some(*former).filter(|former| members.contains(*former));
-        let old = member_named(members, name).or(was).or_else(|| at_address(members));
-        let Some(old) = old else {
+        let Some(old) = predecessor(members, newcomer) else {
             return Ok(Some(match joins {
                 Joins::AsLearner => Change::AddLearner { id: *id, node },
                 Joins::Not | Joins::AsVoter => Change::AddVoter { id: *id, node },
@@ -284,6 +325,14 @@ impl Replica {
             self.removed();
         }
     }
+}
+
+/// The member that a new node would replace.
+fn predecessor(members: &Membership, newcomer: &Newcomer) -> Option<NodeId> {
+    let Newcomer { name, address, named, former, .. } = newcomer;
+    let former = Some(*former).filter(|former| members.contains(*former));
+    let at_address = || member_at(members, address).filter(|_| !named);
+    member_named(members, name).or(former).or_else(at_address)
 }
 
 /// Whether this leader knows that a node which has lost its data is a member no longer: then it stays out, as it

@@ -5,22 +5,18 @@ use skiff_core::{
     self as core, Index, Instant, Token,
     mutants::{Mutant, planted},
 };
-use skiff_storage::InstanceId;
-use skiff_transport::{Answer, Ask, Body, Consistency, Request, SessionAsk};
+use skiff_transport::{Answer, Body, Consistency, Request, SessionAsk};
 
-use super::{Out, Phase, Replica, copying::PIECE_MAX};
+use super::{Out, Phase, Replica};
 use crate::{
-    calls::{Copy, Origin, Stage, Wanted},
+    calls::{Origin, Stage, Wanted},
     input::Input,
     job::{Job, LinkId, is_remote},
     refused::{EntryPosition, Outcome, Refused},
     sessions::Proposal,
-    settings::DIGESTS,
 };
 
-/// The longest a request from elsewhere may wait, in milliseconds: an hour.
-const LONGEST_MS: u64 = 3_600_000;
-const MILLISECOND: u64 = 1_000_000;
+pub(super) const MILLISECOND: u64 = 1_000_000;
 
 impl Replica {
     /// Somebody wants something: the one way in.
@@ -32,6 +28,13 @@ impl Replica {
         if self.takes_no_more(&wanted) {
             return self.refuse_leaving(token);
         }
+        if self.needs_replay(&wanted) {
+            return self.await_replay(token, wanted);
+        }
+        self.dispatch(token, wanted);
+    }
+
+    pub(super) fn dispatch(&mut self, token: Token, wanted: Wanted) {
         match &wanted {
             Wanted::Transfer(to) => {
                 let to = to.clone();
@@ -52,9 +55,9 @@ impl Replica {
                 self.jobs.push_back(Job::Describe { token });
             }
             Wanted::Change(_) => self.route(token, wanted),
-            Wanted::Command(command) => match self.judge_command(token, command) {
-                Ok(()) => self.route(token, wanted),
-                Err(refused) => self.refuse(token, *refused),
+            Wanted::Command(command) => match self.validate(command) {
+                None => self.route(token, wanted),
+                Some(refused) => self.refuse(token, refused),
             },
             Wanted::Read(Consistency::Linearizable | Consistency::Local)
             | Wanted::Query {
@@ -67,22 +70,6 @@ impl Replica {
                 self.refuse(token, Refused::Unsupported { what });
             }
         }
-    }
-
-    /// Whether a command may go on, before anybody appends it.
-    fn judge_command(&self, token: Token, proposal: &Proposal) -> Result<(), Box<Refused>> {
-        let (size, limit) = (proposal.size(), self.settings.core.command_bytes);
-        if size > limit {
-            return Err(Box::new(Refused::TooLarge { size, limit }));
-        }
-        if is_remote(token)
-            && let Some(command) = proposal.command()
-        {
-            (self.settings.check)(command).map_err(|reason| {
-                Box::new(Refused::Undecodable { reason, outcome: Outcome::NotApplied })
-            })?;
-        }
-        Ok(())
     }
 
     /// Where a call goes on: to the core, to the leader, or nowhere yet.
@@ -101,6 +88,11 @@ impl Replica {
         if let Wanted::Change(change) = wanted {
             return self.route_change(token, change);
         }
+        if let Wanted::Command(proposal) = &wanted
+            && let Some(refused) = self.refusal_of(token, proposal)
+        {
+            return self.refuse(token, refused);
+        }
         let Phase::Member(member) = &mut self.phase else {
             return self.hold_or_refuse(token, wanted);
         };
@@ -110,22 +102,36 @@ impl Replica {
         match wanted {
             // What is not in the log goes to whoever leads afterwards.
             Wanted::Command(_) if member.raft.holds_proposals() => self.hold(token, wanted),
-            Wanted::Command(_) if self.vacancy.why_not().is_some() => self.refuse_for_room(token),
             Wanted::Command(Proposal::Digest) => self.compare(token),
             Wanted::Command(proposal) => {
                 let time = member.log_time(self.now);
                 let in_session = matches!(proposal, Proposal::Session(_));
+                let size = proposal.size();
                 let input = proposal.into_input(token, time, &self.settings);
                 let before = member.raft.last();
                 member.raft.step(self.now, input);
                 let position = member.raft.last();
                 // If it was not appended the core says so next.
                 if position != before {
+                    self.vacancy.append(size);
                     self.calls.advance(token, Stage::Appended { position, in_session });
                 }
             }
             wanted => self.read_by_core(token, wanted),
         }
+    }
+
+    /// Why a proposal that this node would now append or forward must be refused.
+    fn refusal_of(&self, token: Token, proposal: &Proposal) -> Option<Refused> {
+        let raft = self.raft()?;
+        if !raft.is_leader() {
+            raft.leader().filter(|_| self.may_forward(token))?;
+        } else if !raft.holds_proposals()
+            && let Some(reason) = self.lacks_space(proposal)
+        {
+            return Some(Refused::Full { reason });
+        }
+        self.validate_version(proposal.command()?)
     }
 
     /// A member that does not lead.
@@ -138,11 +144,14 @@ impl Replica {
                 Some(link) => self.forward(token, link, command),
                 None => self.hold(token, Wanted::Command(command)),
             },
-            Wanted::Command(_) => {
+            // A follower that cannot store entries would never reach the read index.
+            Wanted::Read(_) | Wanted::Query { .. } if !self.vacancy.is_unwritable() => {
+                self.read_by_core(token, wanted);
+            }
+            _ => {
                 let leader = self.leader_named(leader);
                 self.refuse(token, Refused::NotLeader { leader });
             }
-            wanted => self.read_by_core(token, wanted),
         }
     }
 
@@ -268,7 +277,7 @@ impl Replica {
     /// Lets a call wait here until there is a leader, or its deadline.
     pub(super) fn hold(&mut self, token: Token, wanted: Wanted) {
         let is_command = matches!(wanted, Wanted::Command(_));
-        if is_command && self.vacancy.why_not().is_some() && self.is_sole_voter() {
+        if is_command && self.vacancy.is_unwritable() && self.is_sole_voter() {
             return self.refuse_for_room(token);
         }
         let waiting = self.calls.waiting_bytes();
@@ -320,61 +329,6 @@ impl Replica {
                 self.route(token, wanted);
             }
         }
-    }
-
-    /// Another node or a client asks for something.
-    pub(super) fn request(&mut self, link: LinkId, request: Request) {
-        let Request { id, mut timeout_ms, hops, ask } = request;
-        let (wanted, bytes) = match ask {
-            Ask::Command(command) => {
-                let bytes = command.len();
-                (Wanted::Command(Proposal::Command(command)), bytes)
-            }
-            Ask::Session(ask) => {
-                let proposal = Proposal::Session(ask);
-                let bytes = proposal.size();
-                (Wanted::Command(proposal), bytes)
-            }
-            Ask::Query { query, consistency } => {
-                let bytes = query.len();
-                (Wanted::Query { query, consistency }, bytes)
-            }
-            Ask::Transfer { to } => {
-                let bytes = to.as_ref().map_or(0, String::len);
-                (Wanted::Transfer(to), bytes)
-            }
-            Ask::Fate { instance, position } => {
-                let position = EntryPosition::new(InstanceId(instance), position);
-                (Wanted::Fate(position), 0)
-            }
-            Ask::Snapshot => (Wanted::Snapshot, 0),
-            Ask::Compare if self.settings.feature_level >= DIGESTS => {
-                (Wanted::Command(Proposal::Digest), 0)
-            }
-            Ask::Time => (Wanted::Time, 0),
-            Ask::Backup { position, offset, bytes_max } => {
-                // It is read at once.
-                let most = usize::try_from(bytes_max).unwrap_or(usize::MAX).min(PIECE_MAX);
-                let bytes = if position.is_some() { most } else { 0 };
-                (Wanted::Backup(Copy { position, offset, bytes_max }), bytes)
-            }
-            Ask::Status => (Wanted::Describe, 0),
-            Ask::Change(change) => {
-                // At its end there is more to say than that the time is up: that is to arrive before.
-                timeout_ms -= timeout_ms / 16;
-                (Wanted::Change(change), 0)
-            }
-            _ => return self.refusals.count_one(),
-        };
-        let under_way = self.calls.remote_bytes();
-        let token = self.calls.name_remote(Origin { link, id, hops, bytes });
-        let deadline = self.now.after(timeout_ms.min(LONGEST_MS) * MILLISECOND);
-        if under_way > self.settings.remote_bytes {
-            // Whoever is to be answered must have called.
-            self.calls.open(token, deadline);
-            return self.refuse(token, Refused::Busy { bytes: under_way });
-        }
-        self.call(token, wanted, deadline);
     }
 
     /// The node a call was passed on to answers.
@@ -500,6 +454,9 @@ impl Replica {
         if let Stage::Inviting(change) = stage {
             let refused = self.nobody_there(change);
             return self.refuse(token, refused);
+        }
+        if matches!(stage, Stage::Held(wanted) if self.needs_replay(wanted)) {
+            return self.refuse(token, Refused::NotReplayed);
         }
         let (outcome, position) = self.effect(token, stage);
         if stage.is_in_core() {

@@ -14,6 +14,7 @@ use skiff_transport::{Body, wire};
 use super::{Phase, Replica, sending::offer};
 use crate::{
     calls::{Copy, Stage},
+    input::NotKept,
     job::Job,
     refused::Refused,
     snapshot_error::NoSnapshot,
@@ -37,6 +38,8 @@ pub(crate) struct Copies {
     reads: BTreeMap<u64, (Token, Position)>,
     /// Those who asked for a piece before it may be sent.
     held: Vec<(Token, Copy)>,
+    /// The snapshot being taken is streamed to a backup instead of stored.
+    pub(super) streaming: bool,
 }
 
 /// Somebody waits for a snapshot.
@@ -55,18 +58,24 @@ struct Pin {
     until: Instant,
     /// When the next piece may be sent.
     piece_at: Instant,
+    /// The content comes from the driver's stream, not from a file.
+    is_stream: bool,
 }
 
 impl Copies {
     /// Those whose files must stay.
     pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
         let pins = self.pins.values().filter(|_| !planted(Mutant::BackupLosesItsFile));
-        pins.map(|pin| pin.info.meta.position)
+        pins.filter(|pin| !pin.is_stream).map(|pin| pin.info.meta.position)
+    }
+
+    pub(super) fn awaits_backup(&self) -> bool {
+        self.wishes.iter().any(|wish| wish.is_copied)
     }
 
     /// The files of older snapshots need not stay.
     pub(super) fn give_up_before(&mut self, newest: Index) {
-        self.pins.retain(|index, _| *index >= newest);
+        self.pins.retain(|index, pin| *index >= newest || pin.is_stream);
     }
 
     /// When the next file may go, if somebody waits for that; or the next piece.
@@ -104,6 +113,13 @@ impl Replica {
         let Phase::Member(member) = &self.phase else { return self.refuse_snapshot(token) };
         if copy.position.is_some() {
             return self.copy_piece(token, copy);
+        }
+        if copy.is_local() {
+            let upto = member.given.max(member.marks.stored());
+            return self.await_snapshot(token, upto, true);
+        }
+        if self.vacancy.is_unwritable() && !member.raft.is_leader() {
+            return self.refuse(token, Refused::NotLeader { leader: self.leader() });
         }
         if planted(Mutant::BackupWithoutRound) {
             let applied = member.applied;
@@ -151,11 +167,11 @@ impl Replica {
             if !matches!(self.calls.stage(wish.token), Some(Stage::Snapshot)) {
                 continue; // Its caller is gone.
             }
-            if wish.upto > position.index {
+            if wish.upto > position.index || self.vacancy.detached().is_some() {
                 self.copies.wishes.push(wish);
             } else if wish.is_copied {
                 let offer = wire_offer(self, &newest);
-                self.pin(newest.clone());
+                self.pin(newest.clone(), false);
                 self.respond(wish.token, offer);
             } else {
                 self.respond(wish.token, Taken::new(position, size, was_there).encode());
@@ -164,6 +180,40 @@ impl Replica {
         if !self.copies.wishes.is_empty() {
             self.take_snapshot(true);
         }
+    }
+
+    /// Whether this [`Job::ReadPiece`] reads a [stream](Self::is_streaming).
+    #[must_use]
+    pub fn reads_stream(&self, transfer: u64) -> bool {
+        let pin =
+            self.copies.reads.get(&transfer).and_then(|(_, at)| self.copies.pins.get(&at.index));
+        pin.is_some_and(|pin| pin.is_stream)
+    }
+
+    /// Gives a stream to one waiting backup: it can be read only once.
+    pub(super) fn stream_ready(&mut self, result: Result<Box<SnapshotInfo>, NotKept>) {
+        self.copies.streaming = false;
+        let info = match result {
+            Ok(info) => *info,
+            Err(error) => return self.refuse_wishes(&error.reason),
+        };
+        let is_served = |wish: &Wish| wish.is_copied && wish.upto <= info.meta.position.index;
+        if let Some(at) = self.copies.wishes.iter().position(is_served) {
+            let (token, offer) = (self.copies.wishes.remove(at).token, wire_offer(self, &info));
+            self.pin(info, true);
+            self.respond(token, offer);
+        }
+        self.grant_wishes(false);
+    }
+
+    /// A snapshot could not be stored. Backups fall back to a stream if the driver can serve one.
+    pub(super) fn snapshot_failed(&mut self, reason: &str) {
+        let can_stream = self.policy.stream_backups;
+        let backups =
+            self.copies.wishes.extract_if(.., |wish| wish.is_copied && can_stream).collect();
+        self.refuse_wishes(reason);
+        self.copies.wishes = backups;
+        self.grant_wishes(false);
     }
 
     /// The snapshot that somebody waits for could not be taken.
@@ -178,12 +228,12 @@ impl Replica {
     }
 
     /// The file stays for a while. When the next piece of it may be sent.
-    fn pin(&mut self, info: SnapshotInfo) -> Instant {
+    fn pin(&mut self, info: SnapshotInfo, is_stream: bool) -> Instant {
         let until = self.now.after(PATIENCE * self.settings.core.max_election_timeout);
         let index = info.meta.position.index;
         let before = self.copies.pins.get(&index).map_or(self.now, |pin| pin.piece_at);
         let piece_at = before.max(self.now);
-        self.copies.pins.insert(index, Pin { info, until, piece_at });
+        self.copies.pins.insert(index, Pin { info, until, piece_at, is_stream });
         piece_at
     }
 
@@ -214,7 +264,8 @@ impl Replica {
             return self.refuse(token, Refused::NoSnapshot { why, message });
         };
         let left = info.size.saturating_sub(copy.offset);
-        let piece_at = self.pin(info);
+        let is_stream = self.copies.pins.get(&position.index).is_some_and(|pin| pin.is_stream);
+        let piece_at = self.pin(info, is_stream);
         if left == 0 {
             return self.respond(token, Bytes::new());
         }

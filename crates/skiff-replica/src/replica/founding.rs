@@ -83,7 +83,10 @@ impl Replica {
             return;
         }
         let me = (self.identity.node, &self.as_member());
-        let survey = self.forming.survey(self.now, me, &self.links, self.returns());
+        let mut survey = self.forming.survey(self.now, me, &self.links, self.returns());
+        if self.policy.forbid_bootstrap && self.returns().is_none() {
+            survey.forbid();
+        }
         let said = Hello {
             list_closed: survey.closed && !survey.sees_cluster(),
             list: survey.list.into_iter().collect(),
@@ -109,7 +112,10 @@ impl Replica {
     /// Whether this node belongs to no cluster and there is nobody it could form one with.
     pub(super) fn is_lone(&self) -> bool {
         let named = self.links.dials().iter().any(|dial| dial.listed);
-        matches!(self.phase, Phase::Fresh) && self.settings.lone && !named
+        matches!(self.phase, Phase::Fresh)
+            && self.settings.lone
+            && !named
+            && !self.policy.forbid_bootstrap
     }
 
     const fn lone_at(&self) -> Instant {
@@ -117,7 +123,10 @@ impl Replica {
     }
 
     pub(super) fn bootstrap(&mut self) {
-        if matches!(self.phase, Phase::Fresh) && self.returns().is_none() {
+        if matches!(self.phase, Phase::Fresh)
+            && self.returns().is_none()
+            && !self.policy.forbid_bootstrap
+        {
             self.found_alone();
         }
     }
@@ -130,6 +139,7 @@ impl Replica {
     pub(super) fn as_member(&self) -> Node {
         let (name, address) = (self.identity.name.clone(), self.settings.address.clone());
         Node { name, address, level: self.settings.feature_level }
+            .with_machine_version(self.settings.machine.version)
     }
 
     fn found(&mut self, members: Vec<(NodeId, Node)>) {
@@ -429,12 +439,6 @@ impl Replica {
             Phase::Member(member) => &member.genesis,
         };
         genesis.position == GENESIS && genesis.membership.members().eq([self.identity.node])
-    }
-
-    pub(super) fn fail_of_second_instance(&mut self, theirs: InstanceId, peer: String) {
-        let name = self.identity.name.clone();
-        let ours = self.identity.instance.unwrap_or_default();
-        self.fail(ReplicaError::SecondInstance { name, ours, theirs, peer });
     }
 }
 

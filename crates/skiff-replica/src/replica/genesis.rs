@@ -102,10 +102,16 @@ impl Replica {
         }
     }
 
-    /// Shows a node of another instance which cluster it belonged to. It is not to begin with that.
-    pub(super) fn show_genesis(&mut self, link: LinkId) {
+    /// Sends the current membership to a node of another instance, in a genesis without content.
+    pub(super) fn show_membership(&mut self, link: LinkId) {
         let Phase::Member(member) = &self.phase else { return };
-        let shown = Genesis { position: NOT_HERE, content: Bytes::new(), ..member.genesis.clone() };
+        let membership = Membership::clone(member.raft.membership());
+        let shown = Genesis {
+            position: NOT_HERE,
+            content: Bytes::new(),
+            membership,
+            ..member.genesis.clone()
+        };
         if self.may_send_genesis(link) {
             self.send(link, Body::Genesis(Box::new(shown)));
         }

@@ -122,6 +122,8 @@ impl Replica {
         match output {
             Output::Persist(write) => {
                 self.trail.note(&write, self.now);
+                let end = write.entries.last().map(Entry::position);
+                self.vacancy.submit(&write.entries, end == self.raft().map(Raft::last));
                 Some(Job::Write(write))
             }
             Output::Load { load, from, to, bytes_max } => {

@@ -7,7 +7,7 @@ use skiff_transport::{self as wire, Body, Envelope, Hello, Signal};
 use super::{Out, Phase, Reach, Replica};
 use crate::{
     event::{Event, Refusal},
-    hello::{Judge, Verdict, both_vote, member_named},
+    hello::{Judge, Verdict, both_vote},
     job::{Job, LinkId},
     links::Peer,
     status::{PeerStatus, Waiting},
@@ -111,7 +111,10 @@ impl Replica {
         let Some(found) = self.links.get_mut(link).filter(|link| link.up) else { return };
         found.heard = now;
         if found.close_at.is_some() {
-            return self.hear_last_word(link, envelope.body);
+            if let Body::Genesis(shown) = &envelope.body {
+                self.other_instance_shown(link, shown);
+            }
+            return;
         }
         let Envelope { group, from, to, boot, body } = envelope;
         if group != GROUP {
@@ -136,7 +139,7 @@ impl Replica {
             return self.turn_away(link, &address, Refusal::Protocol { what });
         };
         let is_for_me = to == self.identity.node || to == NodeId::default();
-        if (peer.node, peer.boot) != (from, boot) || !is_for_me {
+        if (peer.node, peer.boot) != (from, boot) || !is_for_me || self.ignores(from, &body) {
             return self.refusals.count_one();
         }
         let is_member = peer.hello.standing == wire::Standing::Member;
@@ -148,12 +151,14 @@ impl Replica {
                 self.step_core(core::Input::Message { from, term, message });
             }
             Body::Genesis(genesis) if is_member && !is_ours && self.founded_alone() => {
-                self.hear_last_word(link, Body::Genesis(genesis));
+                self.other_instance_shown(link, &genesis);
             }
             Body::Genesis(genesis) if is_member => self.take_genesis(link, *genesis),
             Body::Admission(admission) if is_member => self.take_admission(link, *admission),
             Body::Newcomer(newcomer) if is_member && is_ours => self.hear_of_newcomer(&newcomer),
-            Body::OldCopy { reason } if is_member && is_ours => self.hear_old_copy(link, reason),
+            Body::OldCopy { reason } if is_member && is_ours && self.knows_member(from) => {
+                self.hear_old_copy(link, reason)
+            }
             Body::NotYet { reason, removed }
                 if is_member && (is_ours || matches!(self.phase, Phase::Fresh)) =>
             {
@@ -197,7 +202,7 @@ impl Replica {
                 }
             }
             Verdict::Refused(reason @ Refusal::OtherInstance { .. }) => {
-                self.show_instance(link, peer, reason);
+                self.reject_other_instance(link, peer, reason);
             }
             Verdict::Refused(reason) => {
                 let address = self.address_said(link, &peer.hello);
@@ -281,7 +286,7 @@ impl Replica {
     }
 
     /// Turns somebody away, who is to hear why before.
-    fn see_off(&mut self, link: LinkId, peer: Peer, reason: &Refusal) {
+    pub(super) fn see_off(&mut self, link: LinkId, peer: Peer, reason: &Refusal) {
         self.lose(link, "it was turned away");
         if let Some(dial) = self.links.dial_of(link) {
             dial.refused = Some(reason.to_string());
@@ -290,31 +295,6 @@ impl Replica {
             found.up = true;
             found.peer = Some(peer);
             found.close_at = Some(self.now.after(self.settings.core.max_election_timeout));
-        }
-    }
-
-    /// Somebody belongs to another instance of the cluster. If it has the name of a member here, it
-    /// founded a cluster beside the one it belonged to, and is shown what it must not ignore.
-    fn show_instance(&mut self, link: LinkId, peer: Peer, reason: Refusal) {
-        let address = self.address_said(link, &peer.hello);
-        let named = self.membership().and_then(|all| member_named(all, &peer.hello.name));
-        self.see_off(link, peer, &reason);
-        if named.is_some() {
-            self.show_genesis(link);
-        }
-        self.tell_refused(&address, reason);
-    }
-
-    /// Somebody of another instance shows where it comes from.
-    fn hear_last_word(&mut self, link: LinkId, body: Body) {
-        let Body::Genesis(genesis) = body else { return };
-        let Some(ours) = self.identity.instance.filter(|_| self.founded_alone()) else { return };
-        let names_me = member_named(&genesis.membership, &self.identity.name).is_some();
-        let theirs = InstanceId(genesis.instance);
-        if genesis.cluster == self.identity.cluster && theirs != ours && names_me {
-            let peer = self.links.get(link).and_then(|link| link.peer.as_ref());
-            let peer = peer.map(|peer| format!("`{}`", peer.hello.name)).unwrap_or_default();
-            self.fail_of_second_instance(theirs, peer);
         }
     }
 
@@ -352,7 +332,8 @@ impl Replica {
     }
 
     pub(super) fn say_hello(&mut self, link: LinkId) {
-        let hello = Hello { farewell: self.says_farewell(link), ..self.hello() };
+        let mut hello = Hello { farewell: self.says_farewell(link), ..self.hello() };
+        self.decline_replacement(link, &mut hello);
         self.send(link, Body::Hello(Box::new(hello)));
     }
 
@@ -408,7 +389,7 @@ impl Replica {
     }
 
     /// Where somebody is who was not let in.
-    fn address_said(&self, link: LinkId, hello: &Hello) -> String {
+    pub(super) fn address_said(&self, link: LinkId, hello: &Hello) -> String {
         match link {
             LinkId::Accepted(_) if !hello.address.is_empty() => hello.address.clone(),
             _ => self.links.address(link),

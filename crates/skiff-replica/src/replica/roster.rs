@@ -90,6 +90,7 @@ impl Replica {
             let known = nodes.get(&id)?;
             let address = if address.is_empty() { &known.address } else { address };
             let node = Node { name: known.name.clone(), address: address.clone(), level };
+            let node = node.with_machine_version(self.version_of(id, known));
             (node != *known).then_some((id, node))
         });
         if let Some((id, node)) = found {

@@ -152,6 +152,23 @@ impl Replica {
         }
     }
 
+    /// Abandons transfers of snapshots that end before `index`, since the log after them exceeds
+    /// `limit` bytes.
+    pub(super) fn abandon_transfers_before(&mut self, index: core::Index, limit: u64) {
+        let late = self.transfers.list().filter(|transfer| transfer.position.index < index);
+        for TransferStatus { node, position, .. } in late.collect::<Vec<_>>() {
+            self.transfers.under_way.remove(&node);
+            let reason = format!(
+                "the log retained for {} exceeds the limit of {limit} bytes; the transfer restarts \
+                 with a newer snapshot. If this repeats, raise the snapshot rate or the retained \
+                 log limit",
+                self.name_of(node)
+            );
+            self.tell(Event::SnapshotAborted { position, reason });
+            self.transfer_ended(node, position, false);
+        }
+    }
+
     fn tend_transfer(&mut self, node: NodeId) {
         let (now, patience) = (self.now, self.settings.core.max_election_timeout);
         let Some(transfer) = self.transfers.under_way.get_mut(&node) else { return };

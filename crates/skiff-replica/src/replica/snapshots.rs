@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use skiff_core::{self as core, Entry, Instant, Position};
+use skiff_core::{self as core, Entry, Index, Instant, LogTime, Payload, Position, Token};
 use skiff_storage::{SnapshotInfo, SnapshotMeta};
 
 use super::{GENESIS, Phase, Replica};
@@ -27,6 +27,8 @@ pub(crate) struct Shelf {
     failures: u32,
     /// Those that the machine is being given, in order.
     restoring: VecDeque<Position>,
+    /// While the disk is full: the index and time of the last attempt to reclaim space.
+    reclaimed: Option<(Index, Instant)>,
 }
 
 impl Shelf {
@@ -69,6 +71,33 @@ impl Replica {
         if count > 0 && self.settings.snapshots.is_time(count, *bytes, newest.size) {
             self.take_snapshot(false);
         }
+        self.reclaim_space();
+    }
+
+    /// Deleted data leaves the disk only through a snapshot, so a full node tries one whenever it
+    /// has applied further entries.
+    fn reclaim_space(&mut self) {
+        let Phase::Member(member) = &mut self.phase else { return };
+        let policy = &self.settings.snapshots;
+        if !self.vacancy.is_low() || policy.entries.or(policy.bytes).is_none() {
+            member.shelf.reclaimed = None;
+            return;
+        }
+        let attempt = (member.given, self.now);
+        let (index, at) = *member.shelf.reclaimed.get_or_insert(attempt);
+        let is_due = self.now.since(at) >= PAUSE * self.settings.core.max_election_timeout;
+        if is_due && member.given > index && member.shelf.taking.is_none() {
+            (member.shelf.reclaimed, member.shelf.again_at) = (Some(attempt), None);
+            self.take_snapshot(false);
+        }
+    }
+
+    /// Whether the [`Job::TakeSnapshot`] in progress serves a backup and must not be stored. The
+    /// driver reports its size and checksum as usual, and produces its content on demand for each
+    /// [`Job::ReadPiece`] that [reads a stream](Self::reads_stream).
+    #[must_use]
+    pub const fn is_streaming(&self) -> bool {
+        self.copies.streaming
     }
 
     /// A snapshot cannot be read. Members may need the newest: another is taken in its place. For that the files of
@@ -97,7 +126,11 @@ impl Replica {
             .is_some_and(|(at, _)| member.marks.stands_at(at.index) && at.index == member.given);
         let is_old = |position: Position| position.index < newest.index;
         let is_sent = self.transfers.positions().any(is_old) || self.copies.positions().any(is_old);
-        if waits || !stands || is_sent || member.shelf.taking.is_some() {
+        let size = member.shelf.newest.size.saturating_add(member.shelf.bytes);
+        let streams = self.policy.stream_backups
+            && self.copies.awaits_backup()
+            && (member.shelf.failures > 0 || !self.vacancy.holds_snapshot(size));
+        if waits || !stands || (is_sent && !streams) || member.shelf.taking.is_some() {
             return;
         }
         let Some(time) = member.latest_time() else {
@@ -122,6 +155,10 @@ impl Replica {
             codec: format.codec.clone(),
         };
         member.shelf.taking = Some((point.position, member.shelf.bytes));
+        self.copies.streaming = streams;
+        if streams {
+            return self.jobs.push_back(Job::TakeSnapshot { meta: Box::new(meta) });
+        }
         self.tell(Event::SnapshotStarted { position: point.position });
         self.jobs.push_back(Job::TakeSnapshot { meta: Box::new(meta) });
         // The log is compacted only as far as the machine has a mark.
@@ -141,13 +178,21 @@ impl Replica {
             return;
         };
         match result {
+            result if self.copies.streaming => self.stream_ready(result),
             Ok(info) => {
+                let shrank = info.size < shelf.newest.size / 2;
                 shelf.bytes = shelf.bytes.saturating_sub(bytes);
                 (shelf.again_at, shelf.failures) = (None, 0);
                 let size = info.size;
                 shelf.has(*info);
                 self.tell(Event::SnapshotTaken { position, size });
                 self.step_core(core::Input::SnapshotTaken { position });
+                if shrank && self.vacancy.is_low() {
+                    // The store keeps two snapshots. A further entry allows a second small one,
+                    // which displaces the large one. Only a leader appends it.
+                    let (token, payload, time) = (Token::ZERO, Payload::Noop, LogTime::ZERO);
+                    self.step_core(core::Input::Propose { token, payload, time });
+                }
                 self.grant_wishes(false);
                 self.snapshot_if_due();
             }
@@ -155,7 +200,7 @@ impl Replica {
                 let pause = (PAUSE * patience) << shelf.failures.min(DOUBLINGS_MAX);
                 shelf.again_at = Some(now.after(pause));
                 shelf.failures = shelf.failures.saturating_add(1);
-                self.refuse_wishes(&reason);
+                self.snapshot_failed(&reason);
                 self.tell(Event::SnapshotAborted { position, reason });
             }
             Err(NotKept { reason, .. }) => {

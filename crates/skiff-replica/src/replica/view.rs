@@ -7,7 +7,7 @@ use skiff_core::{self as core, Index, NodeId, Raft, quorum};
 use super::Replica;
 use crate::{
     event::State,
-    status::{PeerProgress, PeerStatus, Status, TrailsBy},
+    status::{Health, PeerProgress, PeerStatus, Status, TrailsBy},
 };
 
 impl Replica {
@@ -40,6 +40,20 @@ impl Replica {
             equal: self.equal(),
             receiving: self.receiving.as_ref().map(super::Receiving::status),
             core,
+        }
+    }
+
+    /// Conditions that restrict what the node serves.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let members = self.membership().into_iter().flat_map(|members| &members.nodes);
+        Health {
+            replaying: self.is_replaying(),
+            writes_refused: self.vacancy.refuses(0),
+            detached: self.vacancy.detached().map(str::to_owned),
+            conflicts: self.conflicts.current(self.now),
+            admission: self.admission(),
+            machine_versions: members.map(|(id, node)| (*id, self.version_of(*id, node))).collect(),
         }
     }
 

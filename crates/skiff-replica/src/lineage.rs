@@ -1,0 +1,126 @@
+//! Permanent properties of a cluster instance, kept in its ID.
+//!
+//! Every node, snapshot and backup carries the instance ID, and every release passes it on
+//! unchanged, so these properties need no replication of their own. The lower half of a tagged ID:
+//!
+//! | bits | content |
+//! |---|---|
+//! | 63 to 36 | random |
+//! | 35 to 31 | generation |
+//! | 30 to 1 | [`TAG`] |
+//! | 0 | 1 if new members need an invitation |
+//!
+//! The XOR of both halves is the instance's *family*. [`At::random`](crate::At::random) depends on
+//! the family alone, so a recovered instance replays its predecessor's log with the same results.
+
+use skiff_storage::InstanceId;
+
+use crate::policy::Admission;
+
+/// Distinguishes a tagged ID from a purely random one.
+const TAG: u128 = 0x5c1f_f1d0;
+const TAG_MASK: u128 = 0x7fff_fffe;
+const GENERATION_SHIFT: u32 = 31;
+const GENERATION_MAX: u128 = 31;
+const RANDOM_MASK: u128 = 0xffff_fff0_0000_0000;
+
+/// How an instance was created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lineage {
+    /// The admission policy of nodes that configure none.
+    pub admission: Admission,
+    /// The number of recoveries and restores that led to this instance.
+    generation: u128,
+    family: u128,
+}
+
+impl Lineage {
+    /// Reads the properties of an instance.
+    #[must_use]
+    pub const fn of(InstanceId(id): InstanceId) -> Self {
+        let tagged = if id & TAG_MASK == TAG { id } else { 0 };
+        Self {
+            admission: if tagged & 1 == 1 { Admission::Invitation } else { Admission::Open },
+            generation: (tagged >> GENERATION_SHIFT) & GENERATION_MAX,
+            family: family(id),
+        }
+    }
+
+    /// The ID of a new cluster with this admission policy.
+    #[must_use]
+    pub fn initial(admission: Admission, random: u128) -> InstanceId {
+        Self { admission, generation: 0, family: family(random) }.id(random)
+    }
+
+    /// The ID of an instance that continues this one's log.
+    #[must_use]
+    pub fn recovered(self, random: u128) -> InstanceId {
+        Self { generation: GENERATION_MAX.min(self.generation + 1), ..self }.id(random)
+    }
+
+    /// The ID of an instance that starts from a backup of this one.
+    #[must_use]
+    pub fn restored(self, random: u128) -> InstanceId {
+        Self { family: family(random), ..self }.recovered(random)
+    }
+
+    /// Whether this instance went through more recoveries and restores than `other`.
+    pub(crate) const fn is_later_than(self, other: Self) -> bool {
+        self.generation > other.generation
+    }
+
+    /// Whether this instance was recovered from `other`, directly or not.
+    pub(crate) const fn supersedes(self, other: Self) -> bool {
+        self.family == other.family && self.is_later_than(other)
+    }
+
+    /// Whether this instance began without another instance's data.
+    pub(crate) const fn is_initial(self) -> bool {
+        self.generation == 0
+    }
+
+    fn id(self, random: u128) -> InstanceId {
+        let invitation = u128::from(self.admission == Admission::Invitation);
+        let low = random & RANDOM_MASK | self.generation << GENERATION_SHIFT | TAG | invitation;
+        InstanceId((low ^ self.family) << 64 | low)
+    }
+}
+
+const fn family(id: u128) -> u128 {
+    (id >> 64 ^ id) & u64::MAX as u128
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_core::{LogTime, Position};
+
+    use super::*;
+    use crate::At;
+
+    const RANDOM: [u128; 2] =
+        [0x9f86_d081_884c_7d65_9a2f_eaa0_c55a_d015, 0x2c26_b46b_68ff_c68f_f99b_453c_1d30_4134];
+
+    #[test]
+    fn a_recovered_instance_replays_commands_with_the_same_random_numbers() {
+        let old = InstanceId(RANDOM[0]);
+        let new = Lineage::of(old).recovered(RANDOM[1]);
+        assert_ne!(old.to_string(), new.to_string());
+        assert!(Lineage::of(new).supersedes(Lineage::of(old)));
+        let at = |instance| At::new(instance, Position::new(3, 70), LogTime::ZERO);
+        assert_eq!(at(old), at(new));
+        assert_ne!(at(old), at(Lineage::of(old).restored(RANDOM[1])));
+    }
+
+    #[test]
+    fn the_admission_policy_is_inherited() {
+        assert_eq!(Lineage::of(InstanceId(RANDOM[0])).admission, Admission::Open);
+        for admission in [Admission::Open, Admission::Invitation] {
+            let mut id = Lineage::initial(admission, RANDOM[0]);
+            for _ in 0..40 {
+                id = Lineage::of(Lineage::of(id).recovered(RANDOM[1])).restored(RANDOM[0]);
+                assert_eq!(Lineage::of(id).admission, admission);
+            }
+        }
+    }
+}

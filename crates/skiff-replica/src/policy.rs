@@ -1,0 +1,80 @@
+//! Rules that protect a cluster from operator mistakes and resource exhaustion.
+
+use bytes::Bytes;
+
+use crate::{
+    applier::catch,
+    machine::{Encoded, StateMachine},
+};
+
+/// How a node with an empty data directory becomes a member of an existing cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Admission {
+    /// Any node that names a member as its peer joins by itself.
+    #[default]
+    Open,
+    /// A node joins only when a membership change names its address. A current member that
+    /// rejoins because its data is corrupt needs no invitation.
+    Invitation,
+}
+
+impl Admission {
+    /// `open` or `invitation`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Invitation => "invitation",
+        }
+    }
+}
+
+/// Complements [`Settings`](crate::Settings); see
+/// [`Replica::with_policy`](crate::Replica::with_policy).
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Policy {
+    /// Overrides the admission policy that the cluster was created with.
+    pub admission: Option<Admission>,
+    /// The node never creates a cluster, alone or with its peers.
+    pub forbid_bootstrap: bool,
+    /// An empty node does not ask to replace the member that has its name or address.
+    pub forbid_replacement: bool,
+    /// The most log, in bytes, retained for a slow member. `None`: 128 MiB or twice the newest
+    /// snapshot, whichever is more.
+    pub retained_log_bytes: Option<u64>,
+    /// The driver can serve a backup without a snapshot file; see
+    /// [`Replica::is_streaming`](crate::Replica::is_streaming).
+    pub stream_backups: bool,
+    classify: Option<fn(&Bytes) -> CommandClass>,
+}
+
+/// The state machine's description of a command.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CommandClass {
+    pub(crate) required_version: u32,
+    pub(crate) frees_space: bool,
+}
+
+impl Policy {
+    /// The defaults for state machine `M`.
+    #[must_use]
+    pub fn new<M: StateMachine>() -> Self {
+        Self { classify: Some(classify::<M>), ..Self::default() }
+    }
+
+    /// Decodes the command, so callers avoid it on the common path.
+    pub(crate) fn classify(&self, command: &Bytes) -> CommandClass {
+        self.classify.map(|classify| classify(command)).unwrap_or_default()
+    }
+}
+
+fn classify<M: StateMachine>(bytes: &Bytes) -> CommandClass {
+    let class = catch(|| {
+        let command = M::Command::decode(bytes)?;
+        let required_version = M::required_version(&command);
+        Ok(CommandClass { required_version, frees_space: M::frees_space(&command) })
+    });
+    class.unwrap_or(CommandClass { required_version: M::VERSION, frees_space: false })
+}
