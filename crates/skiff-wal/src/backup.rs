@@ -3,7 +3,10 @@
 //!
 //! The file is that of a [snapshot](crate::Snapshots) with the cluster's name in its head.
 
+mod recover;
 mod restore;
+mod staging;
+mod survivor;
 
 use std::{
     fmt, io,
@@ -13,7 +16,11 @@ use std::{
 use bytes::Bytes;
 use skiff_storage::{SnapshotInfo, SnapshotSource, StoreError, measure};
 
-pub use self::restore::{Restore, RestoreError, restore};
+pub use self::{
+    recover::{LockedDirectory, is_recovery_interrupted},
+    restore::{Restore, RestoreError, is_in_empty_directory, restore},
+    survivor::Survivor,
+};
 use crate::{
     disk::{self, Disk, DiskFile, files::FileDisk},
     snapshot::{

@@ -10,10 +10,28 @@ use super::{Backup, PIECE};
 use crate::{
     disk::Disk,
     log::{Log, Options},
+    open::Opened,
 };
 
-/// The folder may hold this beside nothing.
-const LOCK: &str = "LOCK";
+/// Whether a directory that holds this name still counts as empty: the lock file, and the entries
+/// that file systems put in the root of a new volume.
+#[must_use]
+pub fn is_in_empty_directory(name: &str) -> bool {
+    const NAMES: [&str; 11] = [
+        "LOCK",
+        "lost+found",
+        ".snapshot",
+        ".snapshots",
+        ".zfs",
+        ".fseventsd",
+        ".Spotlight-V100",
+        ".Trashes",
+        ".DS_Store",
+        "$RECYCLE.BIN",
+        "System Volume Information",
+    ];
+    NAMES.contains(&name)
+}
 
 /// Whose folder is to be made.
 #[derive(Clone, Debug)]
@@ -66,10 +84,23 @@ pub fn restore<D: Disk>(
     let listed = disk.list().map_err(|error| StoreError::io("list", disk.path(""), error))?;
     let not_empty =
         |found: &str| RestoreError::NotEmpty { path: disk.path(""), found: found.to_owned() };
-    if let Some(found) = listed.iter().find(|name| *name != LOCK) {
+    if let Some(found) = listed.iter().find(|name| !is_in_empty_directory(name)) {
         return Err(not_empty(found));
     }
     backup.verify()?;
+    let created = create_member(disk.clone(), backup, restore)?;
+    let opened = created.ok_or_else(|| not_empty("IDENTITY"))?;
+    opened.log.close();
+    Ok(opened.identity)
+}
+
+/// Creates the directory of a sole member with this snapshot. `None` if another process created a
+/// directory there first.
+pub(super) fn create_member<D: Disk>(
+    disk: D,
+    backup: &dyn SnapshotSource,
+    restore: &Restore,
+) -> Result<Option<Opened<D>>, StoreError> {
     let opening = Opening {
         cluster: restore.cluster.clone(),
         name: Some(restore.name.clone()),
@@ -77,11 +108,10 @@ pub fn restore<D: Disk>(
         ..Opening::default()
     };
     let options = restore.options;
-    let opened = Log::open(disk.clone(), &opening, options)?;
+    let opened = Log::open(disk, &opening, options)?;
     let is_ours = opened.identity == opening.fresh() && opened.identity.node == restore.node;
     if !is_ours {
-        // Somebody else has made it meanwhile.
-        return Err(not_empty("IDENTITY"));
+        return Ok(None);
     }
     // A member without a snapshot is refused. Were it a fresh node until the end, one that is started after this was
     // interrupted would found a cluster with nothing in it.
@@ -102,8 +132,7 @@ pub fn restore<D: Disk>(
     sink.complete(Some((info.size, info.checksum)))?;
     sink.place()?;
     drop(sink);
-    opened.log.close();
-    Ok(identity)
+    Ok(Some(Opened { identity, ..opened }))
 }
 
 /// The same state, with nobody but the new member. The terms of the old instance mean nothing in this one.

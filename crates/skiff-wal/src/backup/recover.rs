@@ -1,0 +1,199 @@
+//! Turns a survivor's directory into that of the only member of a new instance.
+//!
+//! 1. The new files are written under staged names. A crash leaves the directory as it was.
+//! 2. `IDENTITY` is copied aside and replaced by the new identity, marked as lost. From here on no
+//!    node serves from the directory, and a second run continues the recovery.
+//! 3. The original files are quarantined. Moving the report to join them records that.
+//! 4. The staged files get their real names, `IDENTITY` last.
+
+use std::{fmt, io, mem};
+
+use skiff_core::{HardState, Index, Payload, Position, Write};
+use skiff_storage::{Identity, Standing, StoreError};
+
+use super::{Restore, Survivor, restore::create_member, staging::Staging};
+use crate::{
+    aside::{self, ASIDE},
+    directory::Directory,
+    disk::{self, Disk, files::FileDisk},
+    identity::{self, Kept},
+    log::Log,
+};
+
+/// Describes the recovery. It is kept with the original files.
+const REPORT: &str = "RECOVERY";
+/// The log is copied in writes of about this size.
+const WRITE_BYTES: usize = 1 << 20;
+
+/// A data directory that no node can open meanwhile.
+pub struct LockedDirectory<D: Disk = FileDisk>(Directory<D>);
+
+impl<D: Disk> fmt::Debug for LockedDirectory<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl<D: Disk> LockedDirectory<D> {
+    /// Locks the directory.
+    ///
+    /// # Errors
+    ///
+    /// If a node uses it.
+    pub fn lock(disk: D) -> Result<Self, StoreError> {
+        Directory::take(disk).map(Self)
+    }
+
+    /// Makes `member` the only member of a new instance with the survivor's data. Membership
+    /// entries and the entries in `skip` become no-ops. The log must be readable up to `last`.
+    /// Returns the prefix under which the original files and `report` are kept.
+    ///
+    /// # Errors
+    ///
+    /// If the disk fails. The directory is then unchanged, or
+    /// [interrupted](is_recovery_interrupted).
+    pub fn recover(
+        &self,
+        survivor: &Survivor<D>,
+        last: Position,
+        skip: &[Index],
+        member: &Restore,
+        report: &str,
+    ) -> Result<String, StoreError> {
+        let (disk, staging) = (self.0.disk(), Staging(self.0.disk().clone()));
+        if is_recovery_interrupted(disk) {
+            return Err(StoreError::Misuse("an interrupted recovery must be finished".to_owned()));
+        }
+        staging.clear().map_err(|error| self.failed(error))?;
+        let staged = stage(&staging, survivor, last, skip, member).inspect_err(|_| {
+            let _cleared_by_the_next_run = staging.clear();
+        })?;
+        identity::replace(&staging, REPORT, &[report.as_bytes()])?;
+        let number = self.last_quarantine()? + 1;
+        // Written even if empty: its name reserves the number.
+        let original = identity::content(disk).unwrap_or_default();
+        identity::replace(disk, &format!("{ASIDE}{number}-{}", identity::NAME), &[&original])?;
+        let identity = Identity { standing: Standing::Lost, ..staged };
+        identity::write(
+            disk,
+            &Kept { identity, log: member.options.fresh_log, ..Kept::default() },
+        )?;
+        self.finish_recovery()
+    }
+
+    /// Completes an [interrupted](is_recovery_interrupted) recovery. Returns the prefix of the
+    /// original files.
+    ///
+    /// # Errors
+    ///
+    /// If there is none, or the disk fails.
+    pub fn finish_recovery(&self) -> Result<String, StoreError> {
+        let (disk, staging) = (self.0.disk(), Staging(self.0.disk().clone()));
+        if !is_recovery_interrupted(disk) {
+            return Err(StoreError::Misuse("no recovery was interrupted".to_owned()));
+        }
+        let number = self.last_quarantine()?;
+        let prefix = format!("{ASIDE}{number}-");
+        // A process that was killed may have left its last step unsynced.
+        let staged = disk.sync_dir().and_then(|()| staging.list());
+        let staged = staged.map_err(|error| self.failed(error))?;
+        let has_originals = staged.iter().any(|name| name == REPORT);
+        if has_originals {
+            aside::finish(disk, number)?;
+        }
+        let publish = || {
+            if has_originals {
+                staging.publish(REPORT, &format!("{prefix}{REPORT}"))?;
+                disk.sync_dir()?;
+            }
+            for name in staged.iter().filter(|name| *name != REPORT && *name != identity::NAME) {
+                staging.publish(name, name)?;
+            }
+            disk.sync_dir()?;
+            staging.publish(identity::NAME, identity::NAME)?;
+            disk.sync_dir()
+        };
+        publish().map_err(|error| self.failed(error))?;
+        Ok(prefix)
+    }
+
+    /// Clears the mark that a node sets when a peer reports its data as stale. Returns whether the
+    /// directory had the mark.
+    ///
+    /// # Errors
+    ///
+    /// If `IDENTITY` cannot be read or written, or a recovery was interrupted.
+    pub fn clear_lost_mark(&self) -> Result<bool, StoreError> {
+        let disk = self.0.disk();
+        if is_recovery_interrupted(disk) {
+            return Err(StoreError::Misuse("an interrupted recovery must be finished".to_owned()));
+        }
+        let kept = identity::read(disk)?.filter(|kept| kept.identity.standing == Standing::Lost);
+        let Some(mut kept) = kept else { return Ok(false) };
+        kept.identity.standing = Standing::Member;
+        identity::write(disk, &kept).map(|()| true)
+    }
+
+    fn last_quarantine(&self) -> Result<u64, StoreError> {
+        let number =
+            |name: &String| name.strip_prefix(ASIDE)?.split_once('-')?.0.parse::<u32>().ok();
+        let names = self.0.disk().list().map_err(|error| self.failed(error))?;
+        Ok(names.iter().filter_map(number).max().map_or(0, u64::from))
+    }
+
+    fn failed(&self, error: io::Error) -> StoreError {
+        disk::failed("recover", self.0.disk().path(""), error)
+    }
+}
+
+/// Whether a recovery began to replace the directory's files and did not finish.
+pub fn is_recovery_interrupted<D: Disk>(disk: &D) -> bool {
+    match (identity::read(disk), identity::read(&Staging(disk.clone()))) {
+        (Ok(Some(current)), Ok(Some(staged))) => current.log == staged.log,
+        _ => false,
+    }
+}
+
+/// Writes the new directory under staged names. Returns its identity.
+fn stage<D: Disk>(
+    staging: &Staging<D>,
+    survivor: &Survivor<D>,
+    last: Position,
+    skip: &[Index],
+    member: &Restore,
+) -> Result<Identity, StoreError> {
+    let changed = || StoreError::Other("the directory changed during the recovery".to_owned());
+    let mut opened =
+        create_member(staging.clone(), survivor.snapshot(), member)?.ok_or_else(changed)?;
+    let hard_state = HardState { term: last.term, vote: None };
+    let mut copied = survivor.snapshot().info().meta.position;
+    append(&mut opened.log, Write { hard_state, begin_after: Some(copied), ..Write::default() })?;
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    survivor.entries(|mut entry| {
+        // A digest needs a feature level, which the new membership has yet to raise.
+        let is_obsolete = matches!(entry.payload, Payload::Membership(_) | Payload::Digest);
+        if is_obsolete || skip.contains(&entry.index) {
+            entry.payload = Payload::Noop;
+        }
+        copied = entry.position();
+        bytes += entry.size();
+        entries.push(entry);
+        if bytes < WRITE_BYTES && copied != last {
+            return Ok(());
+        }
+        bytes = 0;
+        append(
+            &mut opened.log,
+            Write { hard_state, entries: mem::take(&mut entries), ..Write::default() },
+        )
+    })?;
+    if copied != last {
+        return Err(changed());
+    }
+    opened.log.close();
+    Ok(opened.identity)
+}
+
+fn append<D: Disk>(log: &mut Log<D>, write: Write) -> Result<(), StoreError> {
+    log.append(&[write]).error.map_or(Ok(()), Err)
+}

@@ -1,0 +1,136 @@
+//! Reads the usable data of a directory, corrupt or not, without changing it.
+
+use std::fmt;
+
+use skiff_core::{Entry, Position};
+use skiff_storage::{Identity, SnapshotSource, StoreError};
+
+use super::Backup;
+use crate::{
+    disk::{Disk, files::FileDisk},
+    files::Files,
+    inspect::{Inspection, Part, Survey},
+};
+
+/// The newest intact snapshot of a directory, and the readable log that continues it.
+pub struct Survivor<D: Disk = FileDisk> {
+    identity: Option<Identity>,
+    snapshot: Backup<D>,
+    survey: Survey<D>,
+    corruption: Vec<String>,
+}
+
+impl<D: Disk> fmt::Debug for Survivor<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Survivor").field("identity", &self.identity).finish_non_exhaustive()
+    }
+}
+
+impl<D: Disk> Survivor<D> {
+    /// Reads the directory. `None` if it never held a member's data.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be read, has a newer format, or has no intact snapshot.
+    pub fn read(disk: &D) -> Result<Option<Self>, StoreError> {
+        let mut files = Files::find(disk)?;
+        files.check_format(disk)?;
+        let inspection = Inspection::of(disk.clone())?;
+        let mut corruption = Vec::new();
+        let identity = tolerate(inspection.identity(), &mut corruption)?.flatten().cloned();
+        let instance = identity.as_ref().and_then(|identity| identity.instance);
+        if instance.is_none() && files.snapshots.is_empty() {
+            return Ok(None);
+        }
+        files.snapshots.sort_unstable();
+        for name in files.snapshots.iter().rev() {
+            let verified = Backup::of(disk.clone(), &name.file())
+                .and_then(|file| file.verify().map(|()| file));
+            if let Some(snapshot) = tolerate(verified, &mut corruption)?
+                && instance.is_none_or(|instance| instance.may_be(snapshot.info().meta.instance))
+            {
+                return Ok(Some(Self {
+                    identity,
+                    snapshot,
+                    survey: inspection.survey(),
+                    corruption,
+                }));
+            }
+        }
+        corruption.push("it has no intact snapshot".to_owned());
+        Err(StoreError::Lost { path: disk.path(""), reason: corruption.join("; ") })
+    }
+
+    /// The directory's owner, if `IDENTITY` is readable.
+    pub const fn identity(&self) -> Option<&Identity> {
+        self.identity.as_ref()
+    }
+
+    /// The verified snapshot.
+    pub fn snapshot(&self) -> &dyn SnapshotSource {
+        &self.snapshot
+    }
+
+    /// The last entry that the log is known to have held.
+    pub const fn log_end(&self) -> Position {
+        self.survey.last()
+    }
+
+    /// Visits the entries after the snapshot, in order, up to the first gap. Returns a description
+    /// of each corruption that may have cost data.
+    ///
+    /// # Errors
+    ///
+    /// The first error of `visit`.
+    pub fn entries<E>(
+        &self,
+        mut visit: impl FnMut(Entry) -> Result<(), E>,
+    ) -> Result<Vec<String>, E> {
+        let mut last = self.snapshot.info().meta.position;
+        let (mut corruption, mut result) = (self.corruption.clone(), Ok(()));
+        let base = self.survey.base();
+        let mut ended = base.index > last.index;
+        if ended {
+            corruption
+                .push(format!("the snapshot ends at {last}, but the log begins after {base}"));
+        }
+        self.survey.parts(|part| match part {
+            _ if ended || result.is_err() => {}
+            Part::Missing { last: Some(missing), .. } if missing <= last.index => {}
+            Part::Missing { reason, .. } => {
+                corruption.push(reason);
+                ended = true;
+            }
+            Part::Entry { entry, .. } if entry.index < last.index => {}
+            Part::Entry { entry, .. } if entry.position() == last => {}
+            Part::Entry { entry, .. }
+                if entry.index == last.index.next() && entry.term >= last.term =>
+            {
+                last = entry.position();
+                result = visit(entry);
+            }
+            // A snapshot or a later leader replaced the log from here on.
+            Part::Entry { entry, is_certain } => {
+                if !is_certain {
+                    corruption.push(format!("entry {} does not follow {last}", entry.position()));
+                }
+                ended = true;
+            }
+        });
+        result.map(|()| corruption)
+    }
+}
+
+/// Notes corruption and goes on; any other error is final.
+fn tolerate<T>(
+    result: Result<T, StoreError>,
+    corruption: &mut Vec<String>,
+) -> Result<Option<T>, StoreError> {
+    match result {
+        Err(error) if error.is_damage() => {
+            corruption.push(error.to_string());
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
