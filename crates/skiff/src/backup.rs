@@ -8,7 +8,8 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, Index, InstanceId, MachineFormat, NoSnapshot, Outcome, SnapshotError, Snapshots, Term,
+    Call, Index, InstanceId, Lineage, MachineFormat, NoSnapshot, Outcome, SnapshotError, Snapshots,
+    Term,
     core::NodeId,
     storage::{SnapshotInfo, SnapshotMeta, SnapshotSource, StoreError},
     transport::{Ask, Body, Offer, wire},
@@ -42,6 +43,13 @@ pub struct BackedUp {
     pub size: u64,
     /// The checksum of these.
     pub checksum: u32,
+}
+
+impl BackedUp {
+    pub(crate) const fn of(SnapshotInfo { meta, size, checksum }: &SnapshotInfo) -> Self {
+        let (index, term) = (meta.position.index, meta.position.term);
+        Self { index, term, instance: meta.instance, size: *size, checksum: *checksum }
+    }
 }
 
 /// Why there is no backup. Nothing is under its name that was not there before.
@@ -86,6 +94,8 @@ pub(crate) struct Copying<'a, G> {
     pub(crate) to: &'a Path,
     pub(crate) cluster: &'a str,
     pub(crate) instance: InstanceId,
+    /// Whether to copy the node's own state without consulting a quorum.
+    pub(crate) is_local: bool,
     /// How long the snapshot may take.
     pub(crate) until_taken: Duration,
     /// How long to wait for a piece before it counts as lost.
@@ -115,9 +125,7 @@ impl Copied {
         let Self { backup, info, unfinished } = self;
         blocking(move || backup.place()).await?;
         drop(unfinished);
-        let SnapshotInfo { meta, size, checksum } = info;
-        let (index, term) = (meta.position.index, meta.position.term);
-        Ok(BackedUp { index, term, instance: meta.instance, size, checksum })
+        Ok(BackedUp::of(&info))
     }
 }
 
@@ -127,7 +135,8 @@ impl<G: Gives> Copying<'_, G> {
         &self,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<Copied, BackupError> {
-        let begin = Ask::Backup { position: None, offset: 0, bytes_max: 0 };
+        let offset = if self.is_local { Ask::LOCAL_BACKUP } else { 0 };
+        let begin = Ask::Backup { position: None, offset, bytes_max: 0 };
         let told = self.from.ask(begin, self.until_taken).await?;
         let info = info_of(told, self.instance)?;
         let (path, cluster, meant) = (self.to.to_owned(), self.cluster.to_owned(), info.clone());
@@ -219,14 +228,32 @@ impl<M: Snapshots> Node<M> {
     /// If there is such a file; if no leader can be asked what was acknowledged; or if the snapshot cannot be
     /// taken, read or written.
     pub async fn backup(&self, to: &Path) -> Result<BackedUp, BackupError> {
+        self.write_backup(to, false).await
+    }
+
+    /// As [`backup`](Self::backup), without a quorum: the file holds the commands that this node has
+    /// applied, and may lack acknowledged ones.
+    ///
+    /// # Errors
+    ///
+    /// As [`backup`](Self::backup). A node that restarted without a quorum has not replayed its log;
+    /// use [`recover::backup`](crate::recover::backup) then.
+    pub async fn backup_local(&self, to: &Path) -> Result<BackedUp, BackupError> {
+        let deadline =
+            tokio::time::Instant::now() + self.options().command_timeout.min(crate::clock::FAR);
+        self.shared().replayed(deadline).await.map_err(SnapshotError::from)?;
+        self.write_backup(to, true).await
+    }
+
+    async fn write_backup(&self, to: &Path, is_local: bool) -> Result<BackedUp, BackupError> {
         check_target(to, false)?;
-        let digits = self.status().await.instance;
-        let instance = digits.and_then(|digits| u128::from_str_radix(&digits, 16).ok());
+        let instance = self.status().await.instance_id();
         let copying = Copying {
             from: self,
             to,
+            is_local,
             cluster: self.cluster(),
-            instance: InstanceId(instance.unwrap_or_default()),
+            instance,
             until_taken: self.options().backup_timeout,
             patience: self.options().command_timeout,
         };
@@ -328,7 +355,7 @@ pub fn restore<M: Snapshots>(
     judge_machine(&MachineFormat::of::<M>(), &info.meta)?;
     let cluster = restore.cluster.as_deref().or_else(|| backup.cluster());
     let cluster = cluster.ok_or(RestoreError::NoCluster)?.to_owned();
-    let instance = InstanceId(random()?);
+    let instance = Lineage::of(info.meta.instance).restored(random()?);
     let made = skiff_wal::backup::Restore {
         cluster: cluster.clone(),
         name: restore.name.clone(),
@@ -349,7 +376,10 @@ pub fn restore<M: Snapshots>(
     Ok(Restored { cluster, instance, backed_up: info.meta.instance, index, term, size })
 }
 
-fn judge_machine(known: &MachineFormat, meta: &SnapshotMeta) -> Result<(), RestoreError> {
+pub(crate) fn judge_machine(
+    known: &MachineFormat,
+    meta: &SnapshotMeta,
+) -> Result<(), RestoreError> {
     let (codec, version) = (&meta.codec, meta.machine_version);
     if *codec != known.codec {
         let reason = format!(
@@ -370,7 +400,7 @@ fn judge_machine(known: &MachineFormat, meta: &SnapshotMeta) -> Result<(), Resto
     Ok(())
 }
 
-fn random() -> Result<u128, StoreError> {
+pub(crate) fn random() -> Result<u128, StoreError> {
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|error| {
         StoreError::Other(format!("the system gives no random numbers: {error}"))

@@ -3,7 +3,7 @@
 use std::{fmt, marker::PhantomData, path::PathBuf, sync::Arc, time::Duration};
 
 use skiff_replica::{
-    KeepsNothing, MachineError, Queries, Snapshots,
+    Admission, InstanceId, KeepsNothing, MachineError, Queries, Snapshots,
     storage::{OnLostData, Persistence},
     transport::Transport,
 };
@@ -161,7 +161,43 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// Founds a cluster of one, unless the node is a member already.
+    /// Never creates a cluster, alone or with the peers. A node whose data is gone then waits for
+    /// the existing cluster instead of starting a second one. Set it once the cluster exists.
+    #[must_use]
+    pub const fn forbid_bootstrap(mut self) -> Self {
+        self.options.forbid_bootstrap = true;
+        self
+    }
+
+    /// Whether new nodes need an invitation ([`Node::add_voter`] and its siblings). Set it on every
+    /// member. Default: as the cluster was created, which is [`Admission::Invitation`] for
+    /// [`init`](Self::init) and [`Admission::Open`] otherwise.
+    #[must_use]
+    pub const fn admission(mut self, admission: Admission) -> Self {
+        self.options.admission = Some(admission);
+        self
+    }
+
+    /// The most log that is retained for a slow member. Beyond it, the member starts over with a
+    /// newer snapshot. Default: 128 MiB or twice the snapshot, whichever is more. It never exceeds
+    /// half of the disk space available to the log.
+    #[must_use]
+    pub const fn max_retained_log_bytes(mut self, bytes: u64) -> Self {
+        self.options.max_retained_log_bytes = Some(bytes);
+        self
+    }
+
+    /// The memory that unsent answers and waiting requests of all remote clients share. From half
+    /// of it, requests with large answers wait; at the limit, the slowest client is disconnected.
+    /// Default: 96 MiB.
+    #[must_use]
+    pub const fn max_client_queue_bytes(mut self, bytes: usize) -> Self {
+        self.options.max_client_queue_bytes = bytes;
+        self
+    }
+
+    /// Creates a cluster of one, unless the node is a member already. On an emptied directory this
+    /// creates a second cluster, so a deployment should use [`init`](Self::init) instead.
     #[must_use]
     pub const fn bootstrap(mut self) -> Self {
         self.options.bootstrap = true;
@@ -179,7 +215,7 @@ impl<M: Snapshots> Builder<M> {
     /// its log it gets back from the other members. If more is lost, or its data proves to be an old copy, it waits
     /// until the others have agreed to do without it, by a majority that has all that was committed; then it sets
     /// all it has aside, in the same directory and never deleted, and begins anew under its name. Or it does not
-    /// start, and its data is left as it is.
+    /// start, and its data is left as it is; on an empty directory it then does not replace its former self either.
     #[must_use]
     pub const fn on_lost_data(mut self, what: OnLostData) -> Self {
         self.options.on_lost_data = what;
@@ -365,6 +401,28 @@ impl<M: Snapshots> Builder<M> {
             return Err(OptionsError::Both("persistence", "data_dir"));
         }
         Ok(Idle::new(self))
+    }
+
+    /// Stores a new cluster whose only member is this node, and returns its instance. Opens no
+    /// socket and leaves no node running. Call it once, from a setup command; start the node with
+    /// [`forbid_bootstrap`](Self::forbid_bootstrap), and invite the others.
+    ///
+    /// The state machine's current state becomes the cluster's first state.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError::AlreadyInitialised`] if the storage holds a cluster's data; otherwise as
+    /// [`start`](Self::start).
+    pub async fn init(self) -> Result<InstanceId, StartError> {
+        if self.persistence.is_none() && self.options.data_dir.is_none() {
+            return Err(OptionsError::InitWithoutStorage.into());
+        }
+        let node = Node::<M>::new(self.build()?.into_startup().for_init().start().await?);
+        let failed = |error| StartError::Init(Box::new(error));
+        node.ready().await.map_err(failed)?;
+        let instance = node.status().await.instance_id();
+        node.stop().await.map_err(failed)?;
+        Ok(instance)
     }
 
     /// [Builds](Self::build) the node and [starts](Idle::start) it.

@@ -1,6 +1,9 @@
 //! For programs that are not members of a cluster: finds the leader, retries what is safe.
 
 mod backing_up;
+mod commands;
+mod hedging;
+mod instances;
 mod link;
 mod orders;
 mod pool;
@@ -9,20 +12,22 @@ use std::{
     collections::HashMap,
     fmt,
     marker::PhantomData,
-    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicU64},
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
     time::Duration,
 };
 
 use bytes::Bytes;
 use skiff_replica::{
-    ChangeError, CommandError, Encoded, InstanceId, Malformed, MemberChange, Outcome, Queries,
-    ReadError, Refused, StateMachine, Why,
+    ChangeError, CommandError, Encoded, Malformed, MemberChange, Outcome, Queries, ReadError,
+    Refused, StateMachine, Why,
     transport::{Ask, Consistency, Transport, TransportError},
 };
 use skiff_tcp::TcpTransport;
 use tokio::{sync::watch, time::Instant};
 
 use self::{
+    commands::Command,
+    instances::Instances,
     link::{Asked, Link, refusal},
     pool::Pool,
 };
@@ -38,8 +43,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// answer, its outcome is [unknown](CommandError::outcome) and the caller decides. Queries and status have no effect and
 /// are retried until the deadline.
 ///
-/// A client keeps to the instance of the cluster that it meets first: of a node that belongs to another,
-/// founded apart under the same name, it takes nothing but its status.
+/// A client keeps to the instance of the cluster that it meets first. While one of its addresses
+/// leads to another instance, calls fail with the code `EOTHERINSTANCE`, except those that name a
+/// node.
 pub struct Client<M> {
     cluster: Arc<Cluster>,
     timeout: Duration,
@@ -54,8 +60,7 @@ struct Cluster {
     transport: Box<dyn Transport>,
     addresses: Vec<String>,
     links: Mutex<HashMap<String, Arc<Link>>>,
-    /// The instance of the cluster that was met first; no other is served.
-    instance: Arc<OnceLock<InstanceId>>,
+    instances: Arc<Instances>,
     /// Told each time a link comes up.
     up: watch::Sender<()>,
     /// Whom to ask first: the leader, as last heard, or the next in turn.
@@ -115,7 +120,7 @@ impl<M> Client<M> {
             transport: Box::new(transport),
             addresses,
             links: Mutex::default(),
-            instance: Arc::default(),
+            instances: Arc::default(),
             up: watch::channel(()).0,
             first: Mutex::new(first),
             keys: AtomicU64::new(startup::random()?),
@@ -236,38 +241,16 @@ impl<M: StateMachine> Client<M> {
         &self,
         command: impl Into<M::Command>,
     ) -> Result<M::Response, CommandError> {
-        let bytes = command.into().encode().map_err(undecodable(Outcome::NotApplied))?;
+        let command = Command::of::<M>(&command.into())?;
         let deadline = Instant::now() + self.timeout;
-        if let Some(sessions) = &self.sessions {
-            return response_of::<M>(&sessions.command(&self.cluster, &bytes, deadline).await?);
-        }
-        loop {
-            let (address, link) = self.cluster.pick(deadline).await?;
-            match link.ask(Ask::Command(bytes.clone()), deadline).await {
-                Asked::Answered(Ok(response)) => return response_of::<M>(&response),
-                Asked::Answered(Err(refused)) => {
-                    if !self.cluster.try_elsewhere(&address, &refused, deadline).await {
-                        return Err(refused.into());
-                    }
-                }
-                Asked::NotSent => {
-                    let refused = Refused::NotLeader { leader: None };
-                    if !self.cluster.try_elsewhere(&address, &refused, deadline).await {
-                        let outcome = Outcome::NotApplied;
-                        return Err(CommandError::Timeout { outcome, position: None });
-                    }
-                }
-                Asked::Lost => {
-                    self.cluster.turn(&address);
-                    return Err(CommandError::Disconnected);
-                }
-                Asked::Late => {
-                    self.cluster.turn(&address);
-                    let outcome = Outcome::Unknown;
-                    return Err(CommandError::Timeout { outcome, position: None });
-                }
+        let response = match &self.sessions {
+            Some(sessions) => {
+                let result = sessions.command(&self.cluster, &command, deadline).await;
+                self.cluster.or_without_session(result, &command, deadline).await
             }
-        }
+            None => self.cluster.command(&command, deadline).await,
+        };
+        response_of::<M>(&response?)
     }
 
     /// As [`command`](Self::command), but tried until the deadline, whatever goes wrong, and still executed
@@ -277,13 +260,17 @@ impl<M: StateMachine> Client<M> {
     ///
     /// # Errors
     ///
-    /// As [`command`](Self::command). The outcome is unknown only if the time was up.
+    /// As [`command`](Self::command). The outcome is unknown only if the time was up, or if a
+    /// command that [frees space](StateMachine::frees_space) had to be sent without a session
+    /// because the leader's disk is full.
     pub async fn command_once(
         &self,
         command: impl Into<M::Command>,
     ) -> Result<M::Response, CommandError> {
-        let bytes = command.into().encode().map_err(undecodable(Outcome::NotApplied))?;
-        response_of::<M>(&self.cluster.single(&bytes, Instant::now() + self.timeout).await?)
+        let command = Command::of::<M>(&command.into())?;
+        let deadline = Instant::now() + self.timeout;
+        let result = self.cluster.single(&command, deadline).await;
+        response_of::<M>(&self.cluster.or_without_session(result, &command, deadline).await?)
     }
 
     /// Puts a question to the machine of the node that leads.
@@ -328,7 +315,8 @@ impl<M: StateMachine> Client<M> {
                 }
                 None => {
                     let (address, link) = self.cluster.pick(deadline).await?;
-                    (address, link.ask(ask, deadline).await)
+                    let asked = self.cluster.hedged(&address, &link, ask, deadline).await;
+                    (address, asked)
                 }
             };
             let refused = match asked {
@@ -350,10 +338,6 @@ impl<M: StateMachine> Client<M> {
             }
         }
     }
-}
-
-fn undecodable(outcome: Outcome) -> impl Fn(Malformed) -> CommandError {
-    move |error| CommandError::Undecodable { reason: error.to_string(), outcome }
 }
 
 impl Cluster {
@@ -402,6 +386,7 @@ impl Cluster {
     /// Whom to ask now: the one to be asked first if it is connected, or else the next that is.
     /// Waits until one is, unless it is certain that none will ever be.
     async fn pick(&self, deadline: Instant) -> Result<(String, Arc<Link>), Refused> {
+        self.check_instances(deadline).await?;
         // Nearly every call ends here, and need not listen for connections.
         let first = self.first();
         if let Some(link) = self.open(&first).ok().filter(|link| link.is_up()) {
@@ -473,7 +458,7 @@ impl Cluster {
             }
             stays
         });
-        let (instance, told) = (Arc::clone(&self.instance), self.up.clone());
+        let (instance, told) = (Arc::clone(&self.instances), self.up.clone());
         let link = Link::open(&*self.transport, address, &self.name, instance, told)
             .map_err(|error| refusal("EADDRESS", error.to_string()))?;
         links.insert(address.to_owned(), Arc::clone(&link));

@@ -26,6 +26,7 @@ use tokio::{
 
 use crate::{
     callers::{Caller, Callers},
+    client_queues::ClientQueues,
     clock::Clock,
     ending::{MACHINE_END, SNAPSHOTS_END},
     error::NodeError,
@@ -70,6 +71,7 @@ pub(crate) struct Driver {
     pub(crate) in_machine: VecDeque<(Index, Waiting)>,
     pub(crate) links: BTreeMap<LinkId, Arc<dyn Connection>>,
     pub(crate) unsent: Unsent,
+    pub(crate) clients: ClientQueues,
     pub(crate) accepted: u64,
     pub(crate) now: Instant,
     /// When the transport was last told the time.
@@ -100,11 +102,14 @@ impl Driver {
         loop {
             self.do_jobs();
             self.send_waiting();
+            if self.serve_clients() {
+                self.do_jobs();
+            }
             if let Some(ended) = self.ended.take() {
                 return ended.and(self.end(inbox).await);
             }
             self.tell_status(false);
-            let tick = self.tick().min(self.unsent.due());
+            let tick = self.tick().min(self.unsent.due()).min(self.clients.due());
             let deadline = self.replica.deadline().map_or(tick, |at| at.min(tick));
             arm(timer.as_mut(), self.clock, deadline);
             tokio::select! {
@@ -172,11 +177,15 @@ impl Driver {
             Input::Room { .. } => self.is_looking = false,
             Input::Cancel { token } => drop(self.callers.leave(*token)),
             Input::Signal { link, signal: Signal::Up | Signal::Down(_) } => {
-                self.unsent.forget(*link)
+                self.forget_queues(*link);
             }
             _ => {}
         }
+        let was_replaying = self.replica.is_replaying();
         self.replica.step(self.now, input);
+        if was_replaying && !self.replica.is_replaying() {
+            self.tell_status(true);
+        }
     }
 
     /// Looks how much room the log has, elsewhere: it may block.
@@ -188,6 +197,8 @@ impl Driver {
         let (reader, mailbox) = (self.log.reader(), self.mailbox.clone());
         tokio::task::spawn_blocking(move || {
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
+            let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
+            mailbox.put(Note::Detached(present.ok().and_then(Result::err).map(|e| e.to_string())));
             mailbox.input(Input::Room { room });
         });
     }
@@ -221,7 +232,11 @@ impl Driver {
 
     fn take(&mut self, note: Note) {
         match note {
+            Note::Input(Input::Signal { link, signal: Signal::Received(envelope) }) => {
+                self.receive(link, envelope)
+            }
             Note::Input(input) => self.step(input),
+            Note::Detached(reason) => self.replica.set_detached(reason),
             Note::Command { command, deadline, reply } => {
                 self.mailbox.taken(command.len());
                 self.call(Caller::Command(reply), Call::Command(command), deadline);
@@ -284,7 +299,7 @@ impl Driver {
             },
             Job::Send { link, envelope } => self.send(link, envelope),
             Job::Close { link } => {
-                self.unsent.forget(link);
+                self.forget_queues(link);
                 if let Some(connection) = self.links.remove(&link) {
                     connection.close();
                 }
@@ -382,7 +397,7 @@ impl Driver {
                 }
             }
             Job::Describe { token } => {
-                let status = Status::from(self.replica.status());
+                let status = Status::of(&self.replica);
                 let result = serde_json::to_vec(&status).map(Bytes::from).map_err(|error| {
                     Refused::Undecodable { reason: error.to_string(), outcome: Outcome::NotApplied }
                 });
@@ -512,12 +527,11 @@ impl Driver {
     fn tell_status(&mut self, at_once: bool) {
         if at_once || self.now.since(self.told_at) >= crate::clock::nanos(STATUS_EVERY) {
             self.told_at = self.now;
-            let status = self.replica.status();
-            let removed = status.standing == Standing::Removed;
-            if status.core.is_none() && self.status.borrow().last > 0 && !removed {
+            let removed = self.replica.identity().standing == Standing::Removed;
+            if self.replica.raft().is_none() && self.status.borrow().last > 0 && !removed {
                 return; // The replica has ended, and its core is gone.
             }
-            let status = Status::from(status);
+            let status = Status::of(&self.replica);
             self.meters.measure_transport(&self.transport.counts());
             self.meters.measure(&status, self.mailbox.queued(), self.in_machine.len());
             self.status.send_replace(status);

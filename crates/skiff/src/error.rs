@@ -30,6 +30,18 @@ pub enum StartError {
     /// There is no tokio runtime.
     #[error("a node must be started inside a tokio runtime with time enabled")]
     NoRuntime,
+    /// [`init`](crate::Builder::init) found a node that belongs or belonged to a cluster.
+    #[error(
+        "the data directory is already initialised, for node `{name}`: start that node instead; a cluster is initialised only once"
+    )]
+    #[non_exhaustive]
+    AlreadyInitialised {
+        /// The node's name.
+        name: String,
+    },
+    /// [`init`](crate::Builder::init) could not store the new cluster.
+    #[error("cannot initialise the cluster: {0}")]
+    Init(#[source] Box<NodeError>),
 }
 
 /// Why a node stopped although nobody asked it to.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use skiff_replica::{Event, Snapshots, State};
+use skiff_replica::{Event, Policy, Snapshots, State};
 use tokio::sync::broadcast;
 
 use crate::{
@@ -64,9 +64,23 @@ impl<M: Snapshots> Idle<M> {
     /// If the data cannot be opened or is somebody else's, if the address cannot be listened on, or
     /// outside of a tokio runtime.
     pub async fn start(self) -> Result<Node<M>, StartError> {
+        self.into_startup().start().await.map(Node::new)
+    }
+
+    pub(crate) fn into_startup(self) -> Startup {
         let Self { builder, events, joined } = self;
         let Builder { options, machine, transport, persistence, query, .. } = builder;
-        let startup = Startup { options, machine, transport, persistence, query, events, joined };
-        startup.start().await.map(Node::new)
+        let policy = Policy::new::<M>();
+        Startup {
+            options,
+            machine,
+            transport,
+            persistence,
+            query,
+            events,
+            joined,
+            policy,
+            is_init: false,
+        }
     }
 }

@@ -46,6 +46,8 @@ pub(crate) enum Note {
         reply: OrderReply,
     },
     Accepted(Arc<dyn Connection>),
+    /// Why the store's files are gone; `None` if they are in place.
+    Detached(Option<String>),
     Status(oneshot::Sender<Status>),
 }
 

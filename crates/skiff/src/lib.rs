@@ -5,6 +5,7 @@ pub mod backup;
 mod builder;
 mod callers;
 pub mod client;
+mod client_queues;
 mod clock;
 mod driver;
 mod ending;
@@ -20,6 +21,7 @@ mod membership;
 mod meters;
 mod node;
 mod options;
+pub mod recover;
 mod reply;
 mod sending;
 mod session;
@@ -27,6 +29,7 @@ mod snapshot_task;
 mod startup;
 mod status;
 mod story;
+mod view_stream;
 
 pub use builder::Builder;
 pub use client::Client;
@@ -40,11 +43,11 @@ pub use session::Session;
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
-    At, Batch, ChangeError, CommandError, Comparison, Consistency, Encoded, EntryPosition, Event,
-    Fate, Index, InstanceId, KeepsNothing, Leader, LogTime, MachineError, Malformed, Mark,
-    MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw, ReadError, Refusal, SessionAsk,
-    SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter, Snapshots, Standing, State,
-    StateMachine, Taken, Term, TransferError, Waiting, Why,
+    Admission, At, Batch, ChangeError, CommandError, Comparison, Consistency, Encoded,
+    EntryPosition, Event, Fate, Index, InstanceId, KeepsNothing, Leader, LogTime, MachineError,
+    Malformed, Mark, MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw, ReadError, Refusal,
+    SessionAsk, SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter, Snapshots,
+    Standing, State, StateMachine, Taken, Term, TransferError, Waiting, Why,
 };
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;

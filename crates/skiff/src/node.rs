@@ -64,6 +64,21 @@ impl<M: Snapshots> fmt::Debug for Node<M> {
     }
 }
 
+impl Shared {
+    /// Waits until the state machine holds the log that the node started with.
+    pub(crate) async fn replayed(&self, deadline: tokio::time::Instant) -> Result<(), Refused> {
+        if !self.status.borrow().replaying {
+            return Ok(());
+        }
+        let mut status = self.status.clone();
+        match timeout_at(deadline, status.wait_for(|status| !status.replaying)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(Refused::Stopped { outcome: Outcome::NotApplied, position: None }),
+            Err(_) => Err(Refused::NotReplayed),
+        }
+    }
+}
+
 impl Node {
     /// Begins to put a node together.
     #[must_use]
@@ -167,7 +182,8 @@ impl<M: Snapshots> Node<M> {
         match tokio::time::timeout(timeout, self.ready()).await {
             Ok(ready) => ready,
             Err(_) => {
-                let waiting_for = self.status().await.waiting_for;
+                let Status { mut waiting_for, unready, .. } = self.status().await;
+                waiting_for.extend(unready);
                 Err(NodeError::NotReady { timeout, waiting_for })
             }
         }
@@ -235,7 +251,8 @@ impl<M: Snapshots> Node<M> {
     ///
     /// [`Consistency::Linearizable`] sees everything that was acknowledged to anyone before this
     /// was called; it asks a majority, by way of the leader. [`Consistency::Local`] sees what this
-    /// node has applied so far, at once. Takes at most the
+    /// node has applied so far; after a restart it first waits until the node has replayed its
+    /// log, and fails with [`ReadError::NotReplayed`] otherwise. Takes at most the
     /// [command timeout](crate::Options::command_timeout).
     ///
     /// # Errors
@@ -255,6 +272,9 @@ impl<M: Snapshots> Node<M> {
         }
         // A machine that is slow at applying is waited for no longer.
         let until = self.shared.clock.runtime_instant(deadline);
+        if consistency == Consistency::Local {
+            self.shared.replayed(until).await?;
+        }
         let Some(machine) = self.shared.machine.get() else {
             let away = ReadError::NotLeader { leader: None };
             return Err(if self.shared.mailbox.is_closed() { ReadError::Stopped } else { away });

@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
-use skiff_replica::storage::OnLostData;
+use skiff_replica::{Admission, storage::OnLostData};
 use thiserror::Error;
 
 /// A command must fit into one envelope of the transport, with so many bytes that go around it.
@@ -120,6 +120,14 @@ pub struct Options {
     pub checkpoint_after_bytes: u64,
     /// It also does so when nothing has come for so long. Default: a second.
     pub checkpoint_when_idle: Duration,
+    /// See [`Builder::forbid_bootstrap`](crate::Builder::forbid_bootstrap).
+    pub forbid_bootstrap: bool,
+    /// See [`Builder::admission`](crate::Builder::admission).
+    pub admission: Option<Admission>,
+    /// See [`Builder::max_retained_log_bytes`](crate::Builder::max_retained_log_bytes).
+    pub max_retained_log_bytes: Option<u64>,
+    /// See [`Builder::max_client_queue_bytes`](crate::Builder::max_client_queue_bytes).
+    pub max_client_queue_bytes: usize,
 }
 
 impl Default for Options {
@@ -160,6 +168,10 @@ impl Default for Options {
             checkpoint_after_entries: 65_536,
             checkpoint_after_bytes: 16 << 20,
             checkpoint_when_idle: Duration::from_secs(1),
+            forbid_bootstrap: false,
+            admission: None,
+            max_retained_log_bytes: None,
+            max_client_queue_bytes: 96 << 20,
         }
     }
 }
@@ -213,6 +225,9 @@ pub enum OptionsError {
     /// Two settings name the same thing.
     #[error("{0} and {1} cannot both be given")]
     Both(&'static str, &'static str),
+    /// [`init`](crate::Builder::init) was called on a node that keeps its data in memory.
+    #[error("`init` stores the new cluster, so it needs `data_dir` or `persistence`")]
+    InitWithoutStorage,
 }
 
 impl Options {
@@ -229,6 +244,9 @@ impl Options {
             return Err(OptionsError::EmptyCluster);
         }
         self.validate_peers()?;
+        if self.bootstrap && self.forbid_bootstrap {
+            return Err(OptionsError::Both("bootstrap", "forbid_bootstrap"));
+        }
         let zero = [
             ("the heartbeat interval", self.heartbeat_interval.is_zero()),
             ("the command timeout", self.command_timeout.is_zero()),
@@ -238,6 +256,8 @@ impl Options {
             ("the change timeout", self.change_timeout.is_zero()),
             ("the backup timeout", self.backup_timeout.is_zero()),
             ("the largest command", self.max_command_bytes == 0),
+            ("the retained log limit", self.max_retained_log_bytes == Some(0)),
+            ("the budget for client queues", self.max_client_queue_bytes == 0),
             ("the queue", self.max_queue_bytes == 0),
             ("the number of entries before a snapshot", self.snapshot_after_entries == Some(0)),
             ("the bytes of entries before a snapshot", self.snapshot_after_bytes == Some(0)),

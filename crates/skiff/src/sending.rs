@@ -8,10 +8,11 @@ use std::{
 
 use skiff_replica::{
     Input, Instant, LinkId, Outcome, Refused, Token,
+    core::NodeId,
     transport::{Answer, Body, Connection, Envelope, NotSent, Signal},
 };
 
-use crate::{clock::nanos, driver::Driver};
+use crate::{client_queues::Decision, clock::nanos, driver::Driver};
 
 /// So many bytes may wait for room on their connections.
 const WAITING_MAX: usize = 64 << 20;
@@ -67,6 +68,11 @@ impl Unsent {
         }
     }
 
+    fn bytes_of(&self, link: LinkId) -> usize {
+        let lanes = [false, true].into_iter().filter_map(|bulk| self.lanes.get(&(link, bulk)));
+        lanes.map(|waiting| waiting.bytes).sum()
+    }
+
     /// When it is to be tried again.
     pub(crate) fn due(&self) -> Instant {
         if self.lanes.is_empty() {
@@ -92,15 +98,72 @@ impl Driver {
                 Ok(_) => self.meters.remote.done.increment(1),
                 Err(refusal) => self.meters.remote.refused(refusal.outcome),
             }
+            self.clients.answered(link, size_of(&envelope), self.now);
         }
+        self.enqueue(link, envelope);
+    }
+
+    fn enqueue(&mut self, link: LinkId, envelope: Envelope) {
         let lane = (link, envelope.is_bulk());
         let waits = is_sent_once(&envelope) && self.unsent.lanes.contains_key(&lane);
         let left = if waits { Some(envelope) } else { self.try_to_send(link, envelope) };
-        let Some(envelope) = left else { return };
-        self.unsent.keep(lane, envelope);
-        if let Some(link) = self.unsent.clogged() {
+        if let Some(envelope) = left {
+            self.unsent.keep(lane, envelope);
+            if let Some(link) = self.unsent.clogged() {
+                self.hang_up(link);
+            }
+        }
+        if self.clients.is_over_budget() {
+            self.measure_clients();
+        }
+    }
+
+    /// Passes a message to the replica, unless it is a client's request that has to wait.
+    pub(crate) fn receive(&mut self, link: LinkId, envelope: Envelope) {
+        if let Some(decision) = self.clients.received(link, envelope, self.now) {
+            self.execute(link, decision);
+        }
+    }
+
+    /// Admits waiting requests as far as the budget allows. Returns whether it handled any.
+    pub(crate) fn serve_clients(&mut self) -> bool {
+        if self.clients.due() <= self.now {
+            self.measure_clients();
+        }
+        let decisions = self.clients.admit(self.now);
+        let handled = !decisions.is_empty();
+        decisions.into_iter().for_each(|(link, decision)| self.execute(link, decision));
+        handled
+    }
+
+    fn measure_clients(&mut self) {
+        let (links, unsent) = (&self.links, &self.unsent);
+        let queued =
+            |link| unsent.bytes_of(link) + links.get(&link).map_or(0, |one| one.queued_bytes());
+        for link in self.clients.measure(self.now, queued) {
             self.hang_up(link);
         }
+    }
+
+    fn execute(&mut self, link: LinkId, decision: Decision) {
+        match decision {
+            Decision::Admit(envelope) => {
+                self.replica
+                    .step(self.now, Input::Signal { link, signal: Signal::Received(envelope) });
+            }
+            Decision::Refuse { id, reason } => {
+                let identity = self.replica.identity();
+                let (from, to, boot) = (identity.node, NodeId::default(), identity.boot);
+                let body = Body::Answer(Box::new(Answer { id, result: Err(reason.into()) }));
+                self.meters.remote.refused(Outcome::NotApplied);
+                self.enqueue(link, Envelope { group: 0, from, to, boot, body });
+            }
+        }
+    }
+
+    pub(crate) fn forget_queues(&mut self, link: LinkId) {
+        self.unsent.forget(link);
+        self.clients.forget(link);
     }
 
     /// Sends what found no room before, as far as there is some now.
@@ -149,9 +212,9 @@ impl Driver {
 
     /// Ends a connection whose other side does not take what it asked for: whoever waits there learns it now.
     fn hang_up(&mut self, link: LinkId) {
-        let reason = "it does not take what it asked for";
-        tracing::warn!(parent: &self.span(), %link, "a connection is ended: {reason}");
-        self.unsent.forget(link);
+        let reason = "the client reads its answers too slowly";
+        tracing::warn!(parent: &self.span(), %link, "closing a connection: {reason}");
+        self.forget_queues(link);
         if let Some(connection) = self.links.remove(&link) {
             connection.close();
         }

@@ -8,10 +8,10 @@ use std::{
 };
 
 use skiff_replica::{
-    Event, Input, Opened, Replica, Standing, Start,
+    Admission, Event, Input, Lineage, Opened, Policy, Replica, Standing, Start,
     core::{Config, NodeId},
-    storage::{MemoryPersistence, Opening, Persistence, Store, StoreError},
-    transport::{Accepted, Local, MemoryTransport, Transport},
+    storage::{MemoryPersistence, OnLostData, Opening, Persistence, Store, StoreError},
+    transport::{Accepted, Local, MemoryNetwork, MemoryTransport, Transport},
 };
 use skiff_tcp::TcpTransport;
 use skiff_wal::DiskPersistence;
@@ -19,6 +19,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use crate::{
     callers::Callers,
+    client_queues::ClientQueues,
     clock::{Clock, nanos},
     driver::Driver,
     error::StartError,
@@ -46,9 +47,25 @@ pub(crate) struct Startup {
     pub(crate) query: Option<QueryFn>,
     pub(crate) events: broadcast::Sender<Event>,
     pub(crate) joined: Vec<String>,
+    pub(crate) policy: Policy,
+    pub(crate) is_init: bool,
 }
 
 impl Startup {
+    /// Makes the node bootstrap on a private network, and refuse storage that holds a cluster.
+    pub(crate) fn for_init(self) -> Self {
+        let options = Options {
+            bootstrap: true,
+            forbid_bootstrap: false,
+            peers: None,
+            rejoin: false,
+            on_lost_data: OnLostData::Refuse,
+            ..self.options
+        };
+        let transport = Some(Arc::new(MemoryNetwork::new().transport()) as _);
+        Self { options, transport, is_init: true, ..self }
+    }
+
     /// Boxed because an unboxed future is compiled again in every crate that awaits it.
     #[inline(never)]
     pub(crate) fn start(self) -> Pin<Box<dyn Future<Output = Result<Shared, StartError>> + Send>> {
@@ -59,13 +76,28 @@ impl Startup {
         if tokio::runtime::Handle::try_current().is_err() {
             return Err(StartError::NoRuntime);
         }
-        let Self { options, machine, transport, persistence, query, events, joined } = self;
+        let Self {
+            options,
+            machine,
+            transport,
+            persistence,
+            query,
+            events,
+            joined,
+            mut policy,
+            is_init,
+        } = self;
         let MachineType { own_thread, keeps_marks, settings } = machine.machine_type;
         let lone = transport.is_none()
             && options.listen.is_none()
             && persistence.is_none()
             && options.data_dir.is_none();
         let (store, mut start) = open(&options, persistence).await?;
+        if is_init
+            && (start.identity.standing != Standing::Fresh || start.identity.instance.is_some())
+        {
+            return Err(StartError::AlreadyInitialised { name: start.identity.name });
+        }
         // Only now: until here its files may be another node's, or have been set aside. Where they may have to
         // be, it is opened later.
         let is_lost = start.identity.standing == Standing::Lost;
@@ -87,6 +119,19 @@ impl Startup {
 
         let mut settings = settings(core_config(&options)?, random()?, random_u128()?);
         settings.address = address.unwrap_or_default();
+        if is_init {
+            settings.address =
+                options.advertise.clone().or_else(|| options.listen.clone()).unwrap_or_default();
+        }
+        if let Some(admission) =
+            options.admission.or_else(|| is_init.then_some(Admission::Invitation))
+        {
+            settings.instance_seed = Lineage::initial(admission, settings.instance_seed).0;
+        }
+        policy.admission = options.admission;
+        policy.forbid_bootstrap = options.forbid_bootstrap;
+        policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
+        policy.retained_log_bytes = options.max_retained_log_bytes;
         settings.lone = lone;
         settings.learner = options.learner;
         settings.named = options.id.is_some();
@@ -108,7 +153,7 @@ impl Startup {
         settings.marks.bytes = options.checkpoint_after_bytes;
         settings.marks.idle = nanos(options.checkpoint_when_idle);
         let clock = Clock::start();
-        let mut replica = match Replica::new(clock.now(), settings, start) {
+        let mut replica = match Replica::with_policy(clock.now(), settings, policy, start) {
             Ok(replica) => replica,
             Err(error) => {
                 transport.shutdown();
@@ -152,7 +197,7 @@ impl Startup {
                 (tokio::spawn(later.open(machine_task)), Some(opens))
             }
         };
-        let (status, watched) = watch::channel(Status::from(replica.status()));
+        let (status, watched) = watch::channel(Status::of(&replica));
         let calls = meters.local.clone();
         let driver = Driver {
             replica,
@@ -179,6 +224,7 @@ impl Startup {
             machine_since: None,
             patience: options.max_election_timeout,
             unsent: Unsent::default(),
+            clients: ClientQueues::new(options.max_client_queue_bytes),
             is_looking: false,
             told_at: clock.now(),
             meters,

@@ -74,6 +74,17 @@ pub struct Status {
     pub waiting_calls: usize,
     /// How many bytes of them wait for a leader, or for its answer.
     pub waiting_bytes: usize,
+    /// Whether the node has yet to replay the log that it started with. Local reads wait meanwhile.
+    pub replaying: bool,
+    /// Why the node refuses writes while it leads: its disk is full or its files are gone.
+    pub writes_refused: Option<String>,
+    /// Other instances of the cluster that recently used a member's name or address.
+    pub conflicts: Vec<String>,
+    /// Why the node should receive no traffic even if it has a leader: its files are gone, or it may
+    /// belong to the wrong instance.
+    pub unready: Option<String>,
+    /// `open` or `invitation`; see [`Admission`](crate::Admission).
+    pub admission: String,
 }
 
 const MILLISECOND: u64 = 1_000_000;
@@ -91,6 +102,9 @@ pub struct MemberStatus {
     /// `voter`; `learner`; `joining`, a learner that is to be a voter; or `leaving`, a voter whose removal
     /// is under way.
     pub role: String,
+    /// The [state machine version](crate::StateMachine::VERSION) that it last reported.
+    #[serde(default)]
+    pub machine_version: u32,
 }
 
 /// A node that this one knows of.
@@ -134,10 +148,32 @@ pub struct SnapshotTransfer {
 }
 
 impl Status {
-    /// Whether the node is a member of a cluster and knows a leader.
+    pub(crate) fn of(replica: &replica::Replica) -> Self {
+        let (mut status, health) = (Self::from(replica.status()), replica.health());
+        for member in &mut status.members {
+            let node = replica::core::NodeId(u128::from_str_radix(&member.node, 16).unwrap_or(0));
+            member.machine_version = health.machine_versions.get(&node).copied().unwrap_or(0);
+        }
+        let conflict = health.conflicts.iter().find(|conflict| conflict.fails_readiness);
+        Self {
+            replaying: health.replaying,
+            writes_refused: health.writes_refused,
+            unready: health.detached.or_else(|| conflict.map(|one| one.description.clone())),
+            conflicts: health.conflicts.into_iter().map(|one| one.description).collect(),
+            admission: health.admission.as_str().to_owned(),
+            ..status
+        }
+    }
+
+    pub(crate) fn instance_id(&self) -> replica::InstanceId {
+        let digits = self.instance.as_deref().unwrap_or_default();
+        replica::InstanceId(u128::from_str_radix(digits, 16).unwrap_or(0))
+    }
+
+    /// Whether the node is a member of a cluster, knows a leader and is not [unready](Self::unready).
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.standing == "member" && self.leader.is_some()
+        self.standing == "member" && self.leader.is_some() && self.unready.is_none()
     }
 }
 
@@ -184,6 +220,7 @@ impl From<replica::Status> for Status {
             id: from.name,
             cluster: from.cluster,
             address: from.address,
+            ..Self::default()
         }
     }
 }
@@ -199,6 +236,7 @@ fn members(core: &replica::core::Status) -> Vec<MemberStatus> {
     let member = |id: replica::core::NodeId| {
         let node = all.nodes.get(&id).cloned().unwrap_or_default();
         MemberStatus {
+            machine_version: node.machine_version(),
             name: node.name,
             node: format!("{:032x}", id.0),
             address: node.address,

@@ -44,6 +44,10 @@ pub(crate) fn log(event: &Event) {
         Event::MemberLeft { name, .. } => {
             tracing::info!(member = name, "left the cluster")
         }
+        Event::InstanceConflict { description, .. } => {
+            tracing::error!(description, "two instances of the cluster are running");
+        }
+        Event::Detached { reason, .. } => tracing::error!("refusing writes: {reason}"),
         Event::Remark(remark) => tracing::warn!("{remark}"),
         Event::Hole(hole) => tracing::warn!(
             "entries {} to {} are damaged and will be asked of other members: {} at byte {}: {}",

@@ -65,10 +65,14 @@ impl<M> Client<M> {
         mut progress: impl FnMut(u64, u64) + Send,
     ) -> Result<BackedUp, BackupError> {
         check_target(to, replaces)?;
+        self.cluster
+            .check_instances(Instant::now() + self.timeout)
+            .await
+            .map_err(SnapshotError::from)?;
         let mut failed = BackupError::Snapshot(SnapshotError::Disconnected);
         for _ in 0..TRIES {
             for address in &self.cluster.addresses {
-                match self.backup_from(address, (to, replaces), &mut progress).await {
+                match self.backup_from(address, (to, replaces), false, &mut progress).await {
                     Ok(done) => return Ok(done),
                     Err(error @ (BackupError::Store(_) | BackupError::Exists { .. })) => {
                         return Err(error);
@@ -87,10 +91,28 @@ impl<M> Client<M> {
         Err(failed)
     }
 
+    /// As [`backup`](Self::backup), without a quorum: the file holds the commands that the node at
+    /// `address` has applied, and may lack acknowledged ones.
+    ///
+    /// # Errors
+    ///
+    /// As [`backup`](Self::backup); also if the node has not replayed its log since it started.
+    pub async fn backup_local(
+        &self,
+        address: &str,
+        to: &Path,
+        replaces: bool,
+        mut progress: impl FnMut(u64, u64) + Send,
+    ) -> Result<BackedUp, BackupError> {
+        check_target(to, replaces)?;
+        self.backup_from(address, (to, replaces), true, &mut progress).await
+    }
+
     async fn backup_from(
         &self,
         address: &str,
         (to, replaces): (&Path, bool),
+        is_local: bool,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<BackedUp, BackupError> {
         let giver = Giver { cluster: &self.cluster, address, patience: self.timeout };
@@ -99,11 +121,12 @@ impl<M> Client<M> {
         if !link.wait_up(Instant::now() + self.timeout).await {
             return Err(SnapshotError::Disconnected.into());
         }
-        let instance = self.cluster.instance.get().copied().unwrap_or_default();
+        let instance = self.cluster.instances.first().unwrap_or_default();
         let cluster = &*self.cluster.name;
         let patience = self.timeout;
         let until_taken = SNAPSHOT_PATIENCE.max(patience);
-        let copying = Copying { from: &giver, to, cluster, instance, until_taken, patience };
+        let copying =
+            Copying { from: &giver, to, cluster, instance, is_local, until_taken, patience };
         copying.run(progress).await?.place(to, replaces).await
     }
 }

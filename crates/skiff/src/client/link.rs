@@ -2,7 +2,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU32, Ordering},
+    },
 };
 
 use skiff_replica::{
@@ -18,7 +21,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::Answer;
+use super::{Answer, instances::Instances};
 
 /// What came of asking a node.
 pub(super) enum Asked {
@@ -41,8 +44,10 @@ pub(super) struct Link {
 struct State {
     address: String,
     cluster: String,
-    /// The instance of the cluster that the client met first.
-    instance: Arc<OnceLock<InstanceId>>,
+    instances: Arc<Instances>,
+    /// The node's state machine version.
+    version: AtomicU32,
+    connected: AtomicBool,
     node: watch::Sender<Node>,
     /// Told when the node has said who it is.
     told: watch::Sender<()>,
@@ -75,14 +80,16 @@ impl Link {
         transport: &dyn Transport,
         address: &str,
         cluster: &str,
-        instance: Arc<OnceLock<InstanceId>>,
+        instances: Arc<Instances>,
         told: watch::Sender<()>,
     ) -> Result<Arc<Self>, TransportError> {
         let connection = transport.connect(address)?;
         let state = Arc::new(State {
             address: address.to_owned(),
             cluster: cluster.to_owned(),
-            instance,
+            instances,
+            version: AtomicU32::new(0),
+            connected: AtomicBool::new(false),
             node: watch::channel(Node::Silent).0,
             told,
             waiting: Mutex::default(),
@@ -121,6 +128,32 @@ impl Link {
         matches!(*self.state.node.borrow(), Node::Apart(_) | Node::Leaving)
     }
 
+    /// Whether the node's hello can be expected shortly.
+    pub(super) fn is_expected(&self) -> bool {
+        matches!(*self.state.node.borrow(), Node::Silent)
+            && (self.state.connected.load(Ordering::Relaxed) || self.connection.is_first_attempt())
+    }
+
+    /// The error to report if the node belongs to another instance.
+    pub(super) fn conflict(&self) -> Option<Refused> {
+        let is_other = matches!(*self.state.node.borrow(), Node::Apart(_));
+        self.refused().filter(|_| is_other)
+    }
+
+    /// Sends a command that requires this state machine version. An older node could not tell, and
+    /// might silently ignore the fields that it does not know.
+    pub(super) async fn submit(&self, ask: Ask, required: u32, deadline: Instant) -> Asked {
+        let (address, version) = (&self.state.address, self.state.version.load(Ordering::Relaxed));
+        if version < required {
+            let reason = format!(
+                "the command requires state machine version {required}, but the node at {address} \
+                 has version {version}: upgrade all members first"
+            );
+            return Asked::Answered(Err(Refused::UpgradeRequired { reason }));
+        }
+        self.ask(ask, deadline).await
+    }
+
     /// Why this node is not to be asked, if that is so.
     pub(super) fn refused(&self) -> Option<Refused> {
         let (address, ours) = (&self.state.address, &self.state.cluster);
@@ -131,16 +164,10 @@ impl Link {
                     "the node at {address} belongs to cluster `{theirs}`, this client to `{ours}`"
                 ),
             )),
-            Node::Apart(theirs) => {
-                let ours = self.state.instance.get().copied().unwrap_or_default();
-                Some(refusal(
-                    "EOTHERINSTANCE",
-                    format!(
-                        "the node at {address} belongs to instance {theirs} of the cluster, others \
-                         that this client met to {ours}: they were founded apart"
-                    ),
-                ))
-            }
+            Node::Apart(theirs) => Some(refusal(
+                "EOTHERINSTANCE",
+                self.state.instances.describe_conflict(*theirs, address),
+            )),
             Node::Silent | Node::Up(_) | Node::Leaving => None,
         }
     }
@@ -202,7 +229,7 @@ impl State {
         }
         // A node that has lost its data may not know which it belonged to.
         match hello.instance.map(InstanceId).filter(|one| *one != InstanceId::UNKNOWN) {
-            Some(theirs) if *self.instance.get_or_init(|| theirs) != theirs => Node::Apart(theirs),
+            Some(theirs) if self.instances.is_other(theirs, &self.address) => Node::Apart(theirs),
             _ if hello.leaving => Node::Leaving,
             _ => Node::Up(hello.address),
         }
@@ -231,8 +258,12 @@ impl State {
 
     fn hear(&self, connection: &dyn Connection, signal: Signal) {
         match signal {
-            Signal::Up => self.say_hello(connection, false),
+            Signal::Up => {
+                self.connected.store(true, Ordering::Relaxed);
+                self.say_hello(connection, false);
+            }
             Signal::Received(Envelope { body: Body::Hello(hello), .. }) => {
+                self.version.store(hello.machine_version, Ordering::Relaxed);
                 self.node.send_replace(self.judge(*hello));
                 self.told.send_replace(());
                 self.say_farewell(connection);
@@ -251,6 +282,7 @@ impl State {
             }
             Signal::Received(_) => {}
             Signal::Down(_) => {
+                self.connected.store(false, Ordering::Relaxed);
                 // One of another cluster hangs up: it is still known who it is.
                 self.node.send_if_modified(|node| {
                     let was_up = matches!(node, Node::Up(_) | Node::Apart(_) | Node::Leaving);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use skiff_replica::{CommandError, Outcome, Refused, SessionAsk, SessionId, transport::Ask};
 use tokio::time::Instant;
 
-use super::{Cluster, PAUSE, link::Asked};
+use super::{Cluster, PAUSE, commands::Command, link::Asked};
 use crate::{
     clock::nanos,
     session::{note, number_in},
@@ -55,7 +55,7 @@ impl Pool {
     pub(super) async fn command(
         &self,
         cluster: &Cluster,
-        command: &Bytes,
+        command: &Command,
         deadline: Instant,
     ) -> Result<Bytes, CommandError> {
         loop {
@@ -69,8 +69,8 @@ impl Pool {
             // Its next command gives this one up if it is not known to have been executed, also if nobody waits for
             // it any more.
             let lent = Lent { pool: self, seat: Some(seat) };
-            let ask = SessionAsk::Command { session, number, command: command.clone() };
-            match cluster.try_on(&Ask::Session(ask), deadline).await {
+            let ask = SessionAsk::Command { session, number, command: command.bytes.clone() };
+            match cluster.try_on(&Ask::Session(ask), command.required_version, deadline).await {
                 Err(CommandError::SessionExpired { outcome }) => {
                     lent.discard();
                     // So have all that were not used since.
@@ -99,7 +99,7 @@ impl Pool {
     pub(super) async fn end(&self, cluster: &Cluster, deadline: Instant) {
         while let Some(seat) = self.take() {
             let ask = SessionAsk::End { session: seat.id.0 };
-            if cluster.try_once(Ask::Session(ask), deadline).await.is_err() {
+            if cluster.try_once(Ask::Session(ask), 0, deadline).await.is_err() {
                 return; // They expire.
             }
         }
@@ -143,7 +143,7 @@ impl Cluster {
     /// Has a command executed that is a session by itself; tries it until the deadline, whatever goes wrong.
     pub(super) async fn single(
         &self,
-        command: &Bytes,
+        command: &Command,
         deadline: Instant,
     ) -> Result<Bytes, CommandError> {
         loop {
@@ -151,8 +151,8 @@ impl Cluster {
             let left = nanos(deadline.saturating_duration_since(Instant::now()).min(LONGEST));
             let until = now.saturating_add(left).max(1);
             let key = self.keys.fetch_add(1, Ordering::Relaxed).max(1);
-            let ask = SessionAsk::Single { key, until, command: command.clone() };
-            match self.try_on(&Ask::Session(ask), deadline).await {
+            let ask = SessionAsk::Single { key, until, command: command.bytes.clone() };
+            match self.try_on(&Ask::Session(ask), command.required_version, deadline).await {
                 // Another leads, whose time is ahead. It was not executed, and never will be.
                 Err(CommandError::SessionExpired { outcome: Outcome::NotApplied })
                     if Instant::now() < deadline =>
@@ -168,17 +168,22 @@ impl Cluster {
     /// itself was not even sent.
     async fn before_the_command(&self, ask: Ask, deadline: Instant) -> Result<Bytes, CommandError> {
         let outcome = Outcome::NotApplied;
-        self.try_on(&ask, deadline).await.map_err(|error| match error.outcome() {
+        self.try_on(&ask, 0, deadline).await.map_err(|error| match error.outcome() {
             Outcome::NotApplied => error,
             _ => CommandError::Timeout { outcome, position: None },
         })
     }
 
     /// Asks until there is an answer, or the deadline: for what does no harm if it is asked twice.
-    async fn try_on(&self, ask: &Ask, deadline: Instant) -> Result<Bytes, CommandError> {
+    async fn try_on(
+        &self,
+        ask: &Ask,
+        version: u32,
+        deadline: Instant,
+    ) -> Result<Bytes, CommandError> {
         let mut doubt = None;
         loop {
-            let error = match self.try_once(ask.clone(), deadline).await {
+            let error = match self.try_once(ask.clone(), version, deadline).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -192,9 +197,14 @@ impl Cluster {
     }
 
     /// Asks whoever is believed to lead, once.
-    async fn try_once(&self, ask: Ask, deadline: Instant) -> Result<Bytes, CommandError> {
+    async fn try_once(
+        &self,
+        ask: Ask,
+        version: u32,
+        deadline: Instant,
+    ) -> Result<Bytes, CommandError> {
         let (address, link) = self.pick(deadline).await?;
-        match link.ask(ask, deadline).await {
+        match link.submit(ask, version, deadline).await {
             Asked::Answered(Ok(answer)) => Ok(answer),
             Asked::Answered(Err(refused)) => {
                 self.try_elsewhere(&address, &refused, deadline).await;

@@ -1,0 +1,84 @@
+//! Encodes a command, and sends it outside a session.
+
+use bytes::Bytes;
+use skiff_replica::{CommandError, Encoded, Outcome, Refused, StateMachine, transport::Ask};
+use tokio::time::Instant;
+
+use super::{Cluster, link::Asked};
+
+/// An encoded command, with the state machine's description of it.
+pub(super) struct Command {
+    pub(super) bytes: Bytes,
+    pub(super) required_version: u32,
+    frees_space: bool,
+}
+
+impl Command {
+    pub(super) fn of<M: StateMachine>(command: &M::Command) -> Result<Self, CommandError> {
+        let bytes = command.encode().map_err(|error| CommandError::Undecodable {
+            reason: error.reason,
+            outcome: Outcome::NotApplied,
+        })?;
+        Ok(Self {
+            bytes,
+            required_version: M::required_version(command),
+            frees_space: M::frees_space(command),
+        })
+    }
+}
+
+impl Cluster {
+    /// Sends the command again only after an explicit refusal.
+    pub(super) async fn command(
+        &self,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Bytes, CommandError> {
+        loop {
+            let (address, link) = self.pick(deadline).await?;
+            match link
+                .submit(Ask::Command(command.bytes.clone()), command.required_version, deadline)
+                .await
+            {
+                Asked::Answered(Ok(response)) => return Ok(response),
+                Asked::Answered(Err(refused)) => {
+                    if !self.try_elsewhere(&address, &refused, deadline).await {
+                        return Err(refused.into());
+                    }
+                }
+                Asked::NotSent => {
+                    let refused = Refused::NotLeader { leader: None };
+                    if !self.try_elsewhere(&address, &refused, deadline).await {
+                        let outcome = Outcome::NotApplied;
+                        return Err(CommandError::Timeout { outcome, position: None });
+                    }
+                }
+                Asked::Lost => {
+                    self.turn(&address);
+                    return Err(CommandError::Disconnected);
+                }
+                Asked::Late => {
+                    self.turn(&address);
+                    let outcome = Outcome::Unknown;
+                    return Err(CommandError::Timeout { outcome, position: None });
+                }
+            }
+        }
+    }
+
+    /// A leader with a full disk opens no session, or clients that retry writes would use up its
+    /// reserve. A command that frees space is then sent without one.
+    pub(super) async fn or_without_session(
+        &self,
+        result: Result<Bytes, CommandError>,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Bytes, CommandError> {
+        match result {
+            Err(CommandError::Full { .. }) if command.frees_space => {
+                self.command(command, deadline).await
+            }
+            result => result,
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Sends a read to further nodes while the first one is slow to answer.
+
+use std::{future::pending, time::Duration};
+
+use bytes::Bytes;
+use skiff_replica::transport::Ask;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    Cluster,
+    link::{Asked, Link},
+};
+
+/// The longest wait for one node before the next is tried.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+
+impl Cluster {
+    /// Asks the node at `address`. That request stays open meanwhile, so a query that is slow on
+    /// every node still has its whole deadline.
+    pub(super) async fn hedged(
+        &self,
+        address: &str,
+        link: &Link,
+        ask: Ask,
+        deadline: Instant,
+    ) -> Asked {
+        tokio::select! {
+            biased;
+            asked = link.ask(ask.clone(), deadline) => asked,
+            answer = self.ask_others(address, &ask, deadline) => Asked::Answered(Ok(answer)),
+        }
+    }
+
+    /// Completes only with an answer.
+    async fn ask_others(&self, slow: &str, ask: &Ask, deadline: Instant) -> Bytes {
+        let delay = DELAY_MAX.min(deadline.saturating_duration_since(Instant::now()) / 5);
+        sleep(delay).await;
+        for address in self.addresses.iter().filter(|address| *address != slow) {
+            if let Some(link) = self.link(address).ok().filter(|link| link.is_up())
+                && let Asked::Answered(Ok(answer)) =
+                    link.ask(ask.clone(), Instant::now() + delay).await
+            {
+                self.ask_first(address.clone());
+                return answer;
+            }
+        }
+        pending().await
+    }
+}

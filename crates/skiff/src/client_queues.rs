@@ -1,0 +1,286 @@
+//! One memory budget for the requests and answers of all remote clients.
+//!
+//! A small request can have a large answer, so the budget is enforced before a request runs. Each
+//! admitted request reserves the size of its client's recent answers. A request waits while its
+//! client has too much unsent, or while all clients together have. Slow readers get the smallest
+//! share, which leaves space for the others. If the estimates prove wrong and the budget is
+//! exceeded, the client with the oldest unsent answers is disconnected.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque},
+};
+
+use skiff_replica::{
+    Instant, LinkId, Outcome, Refused,
+    transport::{Ask, Body, Envelope},
+};
+
+const MILLISECOND: u64 = 1_000_000;
+/// The assumed size of a new client's answers.
+const FIRST_ESTIMATE: usize = 1 << 20;
+/// A client may always have this much unsent or reserved.
+const ALLOWANCE: usize = 16 << 10;
+/// The limit for one client while the budget is mostly unused, and otherwise.
+const WIDE_WINDOW: usize = 12 << 20;
+const NARROW_WINDOW: usize = 256 << 10;
+/// The memory of a waiting request besides its content.
+const REQUEST_OVERHEAD: usize = 256;
+/// A slow client with more waiting requests is disconnected.
+const WAITING_MAX: usize = 4096;
+/// A client is slow once answers have been unsent for this long.
+const SLOW_AFTER: u64 = 1_000 * MILLISECOND;
+/// Reservations lapse after this long without an answer, so that requests that wait for a leader
+/// do not block others.
+const RESERVATION_LIFETIME: u64 = 250 * MILLISECOND;
+/// Interval between measurements while no request waits.
+const IDLE_INTERVAL: u64 = 50 * MILLISECOND;
+
+pub(crate) enum Decision {
+    Admit(Envelope),
+    Refuse { id: u64, reason: Refused },
+}
+
+/// How a client reads its answers, in order of priority.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Pace {
+    Fast,
+    #[default]
+    Unknown,
+    Slow,
+}
+
+#[derive(Default)]
+struct Client {
+    waiting: VecDeque<(Instant, Envelope)>,
+    in_flight: usize,
+    estimate: Option<usize>,
+    /// Bytes of unsent answers: the last measurement plus the answers since.
+    unsent: usize,
+    /// Since when `unsent` has exceeded the allowance.
+    behind_since: Option<Instant>,
+    /// The time of the last admission or answer.
+    active_at: Instant,
+    pace: Pace,
+}
+
+impl Client {
+    fn estimate(&self) -> usize {
+        self.estimate.unwrap_or(FIRST_ESTIMATE)
+    }
+
+    fn committed(&self) -> usize {
+        self.unsent + self.in_flight * self.estimate()
+    }
+
+    fn is_slow(&self, now: Instant) -> bool {
+        self.behind_since.is_some_and(|since| now.since(since) >= SLOW_AFTER)
+    }
+}
+
+/// Sums over all clients, in bytes.
+#[derive(Default)]
+struct Usage {
+    budget: usize,
+    waiting: usize,
+    unsent: usize,
+    /// Unsent answers and reservations.
+    committed: usize,
+}
+
+impl Usage {
+    const fn share(&self, pace: Pace) -> usize {
+        match pace {
+            Pace::Unknown => self.budget / 2,
+            Pace::Fast => self.budget / 8 * 3,
+            Pace::Slow => self.budget / 4,
+        }
+    }
+
+    /// Reserves space for one more answer. Returns whether there was any.
+    fn reserve(&mut self, client: &mut Client, now: Instant) -> bool {
+        let (own, estimate) = (client.committed(), client.estimate());
+        let window = if self.committed < self.budget / 8 { WIDE_WINDOW } else { NARROW_WINDOW };
+        let fits = own + estimate <= ALLOWANCE
+            || ((own <= ALLOWANCE || own + estimate <= window)
+                && self.committed <= self.share(client.pace));
+        if fits {
+            (client.in_flight, client.active_at) = (client.in_flight + 1, now);
+            self.committed += estimate;
+        }
+        fits
+    }
+
+    fn update(&mut self, client: &mut Client, change: impl FnOnce(&mut Client)) {
+        self.unsent -= client.unsent;
+        self.committed -= client.committed();
+        change(client);
+        self.unsent += client.unsent;
+        self.committed += client.committed();
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct ClientQueues {
+    clients: BTreeMap<LinkId, Client>,
+    usage: Usage,
+    measured_at: Instant,
+    /// Space may have become free since waiting requests were last considered.
+    may_admit: bool,
+}
+
+impl ClientQueues {
+    pub(crate) fn new(budget: usize) -> Self {
+        Self { usage: Usage { budget, ..Usage::default() }, ..Self::default() }
+    }
+
+    /// Decides on a received message; `None` if it waits. Only clients' requests ever do.
+    pub(crate) fn received(
+        &mut self,
+        link: LinkId,
+        envelope: Envelope,
+        now: Instant,
+    ) -> Option<Decision> {
+        let request = match &envelope.body {
+            Body::Request(request) if request.hops == 0 => request,
+            _ => return Some(Decision::Admit(envelope)),
+        };
+        let (client, usage) = (self.clients.entry(link).or_default(), &mut self.usage);
+        // Operators need the status most when a node is overloaded.
+        if matches!(request.ask, Ask::Status)
+            || (client.waiting.is_empty() && usage.reserve(client, now))
+        {
+            return Some(Decision::Admit(envelope));
+        }
+        let size = size_of(&envelope);
+        let is_within_allowance = client.waiting.is_empty() && size <= ALLOWANCE;
+        if usage.waiting + size > usage.budget / 4 && !is_within_allowance {
+            let reason = Refused::Busy { bytes: usage.waiting + usage.unsent };
+            return Some(Decision::Refuse { id: request.id, reason });
+        }
+        usage.waiting += size;
+        client.waiting.push_back((now, envelope));
+        None
+    }
+
+    /// The replica answered a request.
+    pub(crate) fn answered(&mut self, link: LinkId, size: usize, now: Instant) {
+        let Some(client) = self.clients.get_mut(&link) else { return };
+        self.may_admit |= client.estimate.is_none();
+        self.usage.update(client, |client| {
+            client.in_flight = client.in_flight.saturating_sub(1);
+            client.estimate = Some(size.max(client.estimate.unwrap_or(0) / 4 * 3));
+            client.unsent += size;
+        });
+        client.active_at = now;
+        if client.unsent > ALLOWANCE {
+            client.behind_since.get_or_insert(now);
+        }
+    }
+
+    pub(crate) fn forget(&mut self, link: LinkId) {
+        let Some(mut client) = self.clients.remove(&link) else { return };
+        self.usage.waiting -= client.waiting.iter().map(|(_, one)| size_of(one)).sum::<usize>();
+        self.usage.update(&mut client, |client| *client = Client::default());
+    }
+
+    pub(crate) const fn is_over_budget(&self) -> bool {
+        self.usage.waiting + self.usage.unsent > self.usage.budget
+    }
+
+    /// When to [`measure`](Self::measure) next. A measurement visits every client, so the interval
+    /// grows with their number.
+    pub(crate) fn due(&self) -> Instant {
+        if self.clients.is_empty() {
+            return Instant(u64::MAX);
+        }
+        let busy_interval = MILLISECOND + MILLISECOND / 50 * self.clients.len() as u64;
+        self.measured_at.after(if self.usage.waiting > 0 { busy_interval } else { IDLE_INTERVAL })
+    }
+
+    /// Updates each client's unsent bytes. Returns the clients to disconnect.
+    pub(crate) fn measure(
+        &mut self,
+        now: Instant,
+        unsent: impl Fn(LinkId) -> usize,
+    ) -> Vec<LinkId> {
+        (self.measured_at, self.may_admit) = (now, true);
+        let (mut behind, mut starved) = (Vec::new(), None);
+        for (link, client) in &mut self.clients {
+            self.usage.update(client, |client| {
+                client.unsent = unsent(*link);
+                if now.since(client.active_at) >= RESERVATION_LIFETIME {
+                    client.in_flight = 0;
+                }
+            });
+            if client.is_slow(now) {
+                client.pace = Pace::Slow;
+            }
+            if client.unsent > ALLOWANCE {
+                behind.push((*client.behind_since.get_or_insert(now), *link));
+                continue;
+            }
+            if client.behind_since.is_some() && !client.is_slow(now) {
+                client.pace = Pace::Fast;
+            }
+            client.behind_since = None;
+            if client.pace != Pace::Slow && !client.waiting.is_empty() {
+                starved = Some(starved.unwrap_or(client.pace).min(client.pace));
+            }
+        }
+        behind.sort_unstable();
+        let mut evicted = Vec::new();
+        for (_, link) in behind {
+            let Some(client) = self.clients.get(&link) else { continue };
+            let starves_others =
+                starved.is_some_and(|pace| self.usage.unsent > self.usage.share(pace));
+            let floods = client.waiting.len() > WAITING_MAX;
+            if self.is_over_budget() || (client.is_slow(now) && (starves_others || floods)) {
+                self.forget(link);
+                evicted.push(link);
+            }
+        }
+        evicted
+    }
+
+    /// Takes the waiting requests that now fit or have expired, each client's in order.
+    pub(crate) fn admit(&mut self, now: Instant) -> Vec<(LinkId, Decision)> {
+        let mut decisions = Vec::new();
+        if !std::mem::take(&mut self.may_admit) || self.usage.waiting == 0 {
+            return decisions;
+        }
+        let mut queue: Vec<_> =
+            self.clients.iter_mut().filter(|(_, client)| !client.waiting.is_empty()).collect();
+        // Known clients take turns. Among new ones the least demanding and newest is first, so
+        // that a crowd of slow readers does not delay a client that connects after them.
+        queue.sort_by_cached_key(|(link, client)| match client.pace {
+            Pace::Unknown => (client.pace, client.waiting.len() as u64, Reverse(**link)),
+            Pace::Fast | Pace::Slow => (client.pace, client.active_at.0, Reverse(**link)),
+        });
+        for (link, client) in queue {
+            while let Some((since, mut envelope)) = client.waiting.pop_front() {
+                let size = size_of(&envelope);
+                let Body::Request(request) = &mut envelope.body else { continue };
+                let left = request.timeout_ms.saturating_sub(now.since(since) / MILLISECOND);
+                let decision = if left == 0 {
+                    let reason = Refused::Timeout { outcome: Outcome::NotApplied, position: None };
+                    Decision::Refuse { id: request.id, reason }
+                } else if self.usage.reserve(client, now) {
+                    request.timeout_ms = left;
+                    Decision::Admit(envelope)
+                } else {
+                    client.waiting.push_front((since, envelope));
+                    break;
+                };
+                self.usage.waiting -= size;
+                decisions.push((*link, decision));
+            }
+            client.waiting.shrink_to(2 * client.waiting.len());
+        }
+        decisions
+    }
+}
+
+fn size_of(request: &Envelope) -> usize {
+    REQUEST_OVERHEAD + request.content_len()
+}

@@ -1,0 +1,345 @@
+//! Recovery from a quorum that is lost for good, or from an entry that stops every node.
+//!
+//! Recovery turns one stopped node's data directory into the only member of a new instance of the
+//! cluster. It copies the snapshot and the log without decoding them, so it works for every state
+//! machine. Members of the old instance can neither join nor disturb the new one.
+//!
+//! ```no_run
+//! # fn main() -> Result<(), skiff::recover::RecoverError> {
+//! let plan = skiff::recover::Recovery::new("data").plan()?; // changes nothing
+//! println!("{plan}");
+//! let recovered = plan.execute()?;
+//! println!("start a node on the directory: it leads instance {}", recovered.instance);
+//! # Ok(()) }
+//! ```
+//!
+//! All calls block. A state machine that stores data outside the directory must start empty
+//! afterwards; the node rebuilds it.
+
+mod export;
+
+use std::{
+    convert::Infallible,
+    fmt,
+    path::{Path, PathBuf},
+};
+
+use skiff_replica::{
+    Index, InstanceId, Lineage, Position, Standing,
+    core::{Membership, NodeId, Payload},
+    storage::StoreError,
+};
+use skiff_wal::{
+    LogId, Options,
+    backup::{LockedDirectory, Restore, Survivor, is_recovery_interrupted},
+    disk::files::FileDisk,
+};
+use thiserror::Error;
+
+pub use self::export::backup;
+use crate::backup::{BackupError, random};
+
+/// Why a directory was not recovered or backed up. No error deletes an original file.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum RecoverError {
+    /// The directory does not exist, or its node never was a member.
+    #[error("{} holds no cluster data: name the data directory of a member", .0.display())]
+    NoData(PathBuf),
+    /// An entry to skip is not a command in the log after the snapshot.
+    #[error(
+        "cannot skip entry {index}: it is not a command in this log, which continues the snapshot at {snapshot} up to {last}; use the index from the node's error, on a node that stopped at it"
+    )]
+    #[non_exhaustive]
+    NotSkippable {
+        /// The entry.
+        index: Index,
+        /// The end of the snapshot.
+        snapshot: Index,
+        /// The end of the log.
+        last: Index,
+    },
+    /// The name of the node or of the cluster is empty, or cannot be read from the directory.
+    #[error("the {0} name is empty or cannot be read from the directory: give it explicitly")]
+    NoName(&'static str),
+    /// The directory no longer matches the plan.
+    #[error("{} changed after the recovery was planned: stop its node and try again", .0.display())]
+    Changed(PathBuf),
+    /// An earlier recovery must be completed with [`finish`].
+    #[error("a recovery of {} was interrupted: run `skiff recover` again to finish it", .0.display())]
+    Interrupted(PathBuf),
+    /// The state machine could not replay the directory for a backup.
+    #[error("cannot replay the directory: {0}")]
+    Replay(String),
+    /// The backup file could not be written.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// The directory is in use, unreadable, or has no intact snapshot, or the disk failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// The options of a recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct Recovery {
+    dir: PathBuf,
+    skip: Vec<Index>,
+    id: Option<String>,
+    cluster: Option<String>,
+}
+
+impl Recovery {
+    /// A recovery of this data directory.
+    pub fn new(dir: impl Into<PathBuf>) -> Self {
+        Self { dir: dir.into(), skip: Vec::new(), id: None, cluster: None }
+    }
+
+    /// Replaces the command at `index` by a no-op. All later members get their log from this
+    /// directory, so every node skips it.
+    pub fn skip(mut self, index: Index) -> Self {
+        if let Err(at) = self.skip.binary_search(&index) {
+            self.skip.insert(at, index);
+        }
+        self
+    }
+
+    /// The node's name afterwards. Default: its current name.
+    pub fn id(mut self, id: impl Into<String>) -> Self {
+        self.id = Some(id.into());
+        self
+    }
+
+    /// The cluster's name afterwards. Default: its current name.
+    pub fn cluster(mut self, cluster: impl Into<String>) -> Self {
+        self.cluster = Some(cluster.into());
+        self
+    }
+
+    /// Reads the directory and describes the recovery. Changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// If the directory holds no usable data, or an option does not fit it.
+    pub fn plan(&self) -> Result<Plan, RecoverError> {
+        self.plan_for(&read(&self.dir)?)
+    }
+
+    fn plan_for(&self, survivor: &Survivor) -> Result<Plan, RecoverError> {
+        let (meta, identity) = (&survivor.snapshot().info().meta, survivor.identity());
+        let (mut last, mut membership) = (meta.position, meta.membership.clone());
+        let mut not_found = self.skip.clone();
+        let Ok(mut warnings) = survivor.entries(|entry| {
+            last = entry.position();
+            match entry.payload {
+                Payload::Membership(members) => membership = *members,
+                Payload::Command(_) | Payload::Session(_) => {
+                    not_found.retain(|index| *index != entry.index)
+                }
+                _ => {}
+            }
+            Ok::<(), Infallible>(())
+        });
+        if let Some(&index) = not_found.first() {
+            return Err(RecoverError::NotSkippable {
+                index,
+                snapshot: meta.position.index,
+                last: last.index,
+            });
+        }
+        let end = survivor.log_end().index;
+        if end > last.index {
+            warnings.push(format!("entries {} to {end} are dropped", last.index.next()));
+        }
+        warnings.extend(
+            identity.and_then(|identity| standing_warning(identity.standing)).map(String::from),
+        );
+        let name = |given: &Option<String>, stored: Option<&String>, what| {
+            let name = given.as_ref().or(stored).filter(|name| !name.is_empty());
+            name.cloned().ok_or(RecoverError::NoName(what))
+        };
+        let id = name(&self.id, identity.map(|identity| &identity.name), "node")?;
+        let named = || membership.nodes.iter().find(|(_, node)| node.name == id).map(|(id, _)| *id);
+        let node = identity.map(|identity| identity.node).or_else(named).unwrap_or_default();
+        let old_cluster = identity.map(|identity| &identity.cluster);
+        let cluster = name(&self.cluster, old_cluster, "cluster")?;
+        Ok(Plan {
+            old_cluster: old_cluster.unwrap_or(&cluster).clone(),
+            cluster,
+            id,
+            address: membership
+                .nodes
+                .get(&node)
+                .map(|node| node.address.clone())
+                .unwrap_or_default(),
+            instance: meta.instance,
+            snapshot: meta.position,
+            last,
+            skipped: self.skip.clone(),
+            other_members: others(membership, node),
+            warnings,
+            recovery: self.clone(),
+        })
+    }
+}
+
+fn others(mut membership: Membership, node: NodeId) -> Vec<(String, String)> {
+    membership.nodes.remove(&node);
+    let mut others: Vec<_> =
+        membership.nodes.into_values().map(|node| (node.name, node.address)).collect();
+    others.sort();
+    others
+}
+
+const fn standing_warning(standing: Standing) -> Option<&'static str> {
+    match standing {
+        Standing::Member => None,
+        Standing::Fresh => Some("this node never finished joining the cluster"),
+        Standing::Removed => Some("this node was removed from the cluster and lacks later writes"),
+        Standing::Differs => {
+            Some("this node's state diverged from the majority; its snapshot may be wrong")
+        }
+        Standing::Lost => Some("a peer reported this directory as a stale copy"),
+    }
+}
+
+/// The effect that a recovery would have. Its [`Display`](fmt::Display) form is for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The cluster's name afterwards.
+    pub cluster: String,
+    /// The cluster's name so far.
+    pub old_cluster: String,
+    /// The node's name afterwards.
+    pub id: String,
+    /// The node's last known address. The node records a new one when it starts.
+    pub address: String,
+    /// The instance that the directory belongs to.
+    pub instance: InstanceId,
+    /// The end of the snapshot. Entries up to here are known to be committed.
+    pub snapshot: Position,
+    /// The last entry kept. Of several survivors, recover the one with the highest term here, then
+    /// the highest index.
+    pub last: Position,
+    /// The commands that become no-ops.
+    pub skipped: Vec<Index>,
+    /// Name and address of each member that is fenced out.
+    pub other_members: Vec<(String, String)>,
+    /// Corruption, and other reasons to prefer another survivor.
+    pub warnings: Vec<String>,
+    recovery: Recovery,
+}
+
+impl Plan {
+    /// Performs the recovery. It needs free space for a copy of the snapshot and of the log.
+    ///
+    /// The caller must ensure that the old instance has no quorum and will not regain one.
+    ///
+    /// # Errors
+    ///
+    /// If a node uses the directory, the directory has changed, or the disk fails.
+    pub fn execute(&self) -> Result<Recovered, RecoverError> {
+        let dir = &self.recovery.dir;
+        let locked = lock(dir)?;
+        let survivor = read(dir)?;
+        if self.recovery.plan_for(&survivor)? != *self {
+            return Err(RecoverError::Changed(dir.clone()));
+        }
+        let instance = Lineage::of(self.instance).recovered(random()?);
+        let member = Restore {
+            cluster: self.cluster.clone(),
+            name: self.id.clone(),
+            address: self.address.clone(),
+            node: NodeId(random()?),
+            instance,
+            options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random()?) },
+        };
+        let report = format!("{self}\nnew instance: {:032x}\n", instance.0);
+        let originals = locked.recover(&survivor, self.last, &self.skipped, &member, &report)?;
+        Ok(Recovered { instance, originals })
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { snapshot, last, instance, .. } = self;
+        let (id, cluster) = (self.id.escape_debug(), self.cluster.escape_debug());
+        writeln!(f, "node `{id}` of cluster `{cluster}`, instance {instance}")?;
+        write!(f, "kept:        the snapshot up to entry {snapshot}, which is committed")?;
+        if last.index > snapshot.index {
+            write!(
+                f,
+                "\nkept:        the log up to entry {last}; its last commands may never have been acknowledged, and now take effect"
+            )?;
+        }
+        for index in &self.skipped {
+            write!(f, "\nskipped:     the command in entry {index}")?;
+        }
+        if !self.other_members.is_empty() {
+            write!(f, "\nmay be lost: acknowledged writes that reached only the other members")?;
+        }
+        for (name, address) in &self.other_members {
+            write!(f, "\nfenced out:  `{}` at {}", name.escape_debug(), address.escape_debug())?;
+        }
+        self.warnings.iter().try_for_each(|warning| write!(f, "\nmay be lost: {warning}"))
+    }
+}
+
+/// A completed recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovered {
+    /// The new instance.
+    pub instance: InstanceId,
+    /// The original files remain in the directory, with this prefix on their names.
+    pub originals: String,
+}
+
+/// Completes a recovery that was [interrupted](RecoverError::Interrupted).
+///
+/// # Errors
+///
+/// If there is none, a node uses the directory, or the disk fails.
+pub fn finish(dir: &Path) -> Result<Recovered, RecoverError> {
+    let locked = lock(dir)?;
+    let originals = locked.finish_recovery()?;
+    Ok(Recovered { instance: read(dir)?.snapshot().info().meta.instance, originals })
+}
+
+/// Lets a stopped node take part again after a peer wrongly reported its data as a stale copy.
+/// Returns whether the directory had that mark.
+///
+/// If the directory really is a stale copy, the node may vote twice in a term, and the cluster may
+/// lose acknowledged writes.
+///
+/// # Errors
+///
+/// If a node uses the directory, or the disk fails.
+pub fn clear_lost_mark(dir: &Path) -> Result<bool, RecoverError> {
+    read(dir)?;
+    Ok(lock(dir)?.clear_lost_mark()?)
+}
+
+/// Locking would create a directory that does not exist.
+fn existing(dir: &Path) -> Result<FileDisk, RecoverError> {
+    match dir.metadata() {
+        Ok(found) if found.is_dir() => Ok(FileDisk::new(dir)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(StoreError::io("read", dir, error).into())
+        }
+        _ => Err(RecoverError::NoData(dir.to_owned())),
+    }
+}
+
+fn lock(dir: &Path) -> Result<LockedDirectory, RecoverError> {
+    Ok(LockedDirectory::lock(existing(dir)?)?)
+}
+
+fn read(dir: &Path) -> Result<Survivor, RecoverError> {
+    let disk = existing(dir)?;
+    if is_recovery_interrupted(&disk) {
+        return Err(RecoverError::Interrupted(dir.to_owned()));
+    }
+    Survivor::read(&disk)?.ok_or_else(|| RecoverError::NoData(dir.to_owned()))
+}

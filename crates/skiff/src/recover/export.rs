@@ -1,0 +1,104 @@
+//! A backup made from a data directory, without a running node.
+
+use std::{mem, path::Path};
+
+use skiff_replica::{
+    Applier, Apply, MachineFormat, Mark, Snapshots,
+    core::{NodeId, Payload},
+    storage::{SnapshotInfo, SnapshotMeta, SnapshotStream, measure},
+};
+use skiff_wal::backup::BackupWriter;
+
+use super::{RecoverError, Recovery, read};
+use crate::{
+    backup::{BackedUp, BackupError, check_target, judge_machine},
+    view_stream::ViewStream,
+};
+
+/// Entries are applied in batches of about this size.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// Writes a backup of a node's data directory to the file `to`, without a quorum and without
+/// changing the directory. The snapshot and the whole log are replayed into `machine`, which must
+/// be a scratch instance. The backup holds the data that a [recovery](super::Plan) would keep.
+///
+/// # Errors
+///
+/// If the directory is corrupt, `machine` cannot replay it, or the file cannot be written or
+/// exists and `replaces` is false.
+pub fn backup<M: Snapshots>(
+    machine: M,
+    dir: &Path,
+    to: &Path,
+    replaces: bool,
+) -> Result<BackedUp, RecoverError> {
+    check_target(to, replaces)?;
+    let survivor = read(dir)?;
+    let plan = Recovery::new(dir).plan_for(&survivor)?;
+    let mut meta = survivor.snapshot().info().meta.clone();
+    judge_machine(&MachineFormat::of::<M>(), &meta).map_err(replay)?;
+    let mut applier = Applier::new(machine);
+    let mark = Mark::new(meta.instance, NodeId::default(), meta.position, meta.membership.clone());
+    let mut content = SnapshotStream::new(survivor.snapshot());
+    applier.restore_from(&mut content, mark.with_version(meta.machine_version)).map_err(replay)?;
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let corruption = survivor.entries(|entry| {
+        if entry.term != meta.position.term {
+            meta.terms.push((entry.index, entry.term));
+        }
+        (meta.position, meta.time) = (entry.position(), entry.time);
+        if let Payload::Membership(members) = &entry.payload {
+            meta.membership.clone_from(members);
+        }
+        bytes += entry.size();
+        entries.push(entry);
+        if bytes >= BATCH_BYTES || meta.position == plan.last {
+            bytes = 0;
+            let apply = Apply { entries: mem::take(&mut entries), tokens: Vec::new() };
+            applier.apply(&apply, &mut Vec::new()).map_err(replay)?;
+            applier.take_answers();
+        }
+        Ok::<(), RecoverError>(())
+    })?;
+    if !corruption.is_empty() {
+        return Err(replay(format_args!(
+            "{}. `skiff recover` keeps the data that is still readable",
+            corruption.join("; ")
+        )));
+    }
+    let index = meta.position.index;
+    // The first state of a cluster has no session table.
+    let stream = || {
+        let view = if index.0 > 1 { applier.view(index) } else { applier.machine().snapshot() };
+        ViewStream::spawn(view.map_err(replay)?).map_err(replay)
+    };
+    let mut first_pass = stream()?;
+    let (size, checksum) = measure(|at| first_pass.read_at(at, usize::MAX)).map_err(replay)?;
+    let info =
+        SnapshotInfo { meta: SnapshotMeta { machine_version: M::VERSION, ..meta }, size, checksum };
+    write(stream()?, to, &plan.cluster, &info)?;
+    Ok(BackedUp::of(&info))
+}
+
+fn write(
+    mut content: ViewStream,
+    to: &Path,
+    cluster: &str,
+    info: &SnapshotInfo,
+) -> Result<(), RecoverError> {
+    let mut writer = BackupWriter::create(to, cluster, info).map_err(BackupError::from)?;
+    loop {
+        let chunk = content.read_at(writer.size(), usize::MAX).map_err(replay)?;
+        if chunk.is_empty() {
+            return Ok(writer
+                .complete()
+                .and_then(|file| file.place())
+                .map_err(BackupError::from)?);
+        }
+        writer.write(&chunk).map_err(BackupError::from)?;
+    }
+}
+
+fn replay(error: impl ToString) -> RecoverError {
+    RecoverError::Replay(error.to_string())
+}
