@@ -2,18 +2,20 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
+use clap::{ArgGroup, Args, Parser, Subcommand};
 use skiff::core::Position;
 
 use crate::{
     backup::{Backup, Restore},
     failure::EXIT_CODES,
+    init::Init,
     log::Log,
     nodes::Nodes,
     orders,
-    serve::engine::Engine,
+    recover::Recover,
+    serve::args::Serve,
     sim::args::Sim,
-    sizes::{self, Amount},
+    sizes,
     snapshot::Snapshot,
     spans,
 };
@@ -38,6 +40,18 @@ pub(crate) const LOG: &str = "warn";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Create a new cluster in an empty data directory; run it once, on one node
+    #[command(after_help = "\
+Starts nothing. The directory becomes the cluster's only member; further nodes need an invitation.
+Keep this command out of service files. Exit code 2 if the directory is already initialised.
+
+Example:
+  skiff init --data-dir n1 --id n1
+  skiff serve --data-dir n1 --listen 127.0.0.1:7001 --no-bootstrap
+  skiff serve --data-dir n2 --listen 127.0.0.1:7002 --no-bootstrap --id n2
+  skiff member add 127.0.0.1:7002")]
+    Init(Init),
+
     /// Run one node of the key-value store, until Ctrl-C
     #[command(after_help = "\
 Example, three nodes on one machine, each in a terminal of its own:
@@ -46,9 +60,10 @@ Example, three nodes on one machine, each in a terminal of its own:
   skiff serve --data-dir n3 --listen 127.0.0.1:7003 --peers 127.0.0.1:7001,127.0.0.1:7002
 
 One node by itself, durable:
-  skiff serve --data-dir n1 --bootstrap
+  skiff init --data-dir n1
+  skiff serve --data-dir n1
 The same with more data than fits into memory:
-  skiff serve --data-dir n1 --bootstrap --engine redb
+  skiff serve --data-dir n1 --engine redb
 One node by itself, in memory, to try things out:
   skiff serve --dev")]
     Serve(Serve),
@@ -87,7 +102,7 @@ Example:
 
     /// Show how nodes stand
     #[command(after_help = "\
-Exit code 1 if none of them answers.
+Exit code 1 if none of them answers, or if two instances of the cluster are running.
 
 Example:
   skiff status --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
@@ -160,7 +175,8 @@ Example:
 Whoever is added must run already, on an empty directory, and listen where it is added:
   skiff serve --listen 127.0.0.1:7004 --data-dir n4 --wait
   skiff member add 127.0.0.1:7004
-A node that is started with --peers, some of them members, is added at its own request.
+A node that is started with --peers, some of them members, is added at its own request, unless the
+cluster admits by invitation only.
 
 Example:
   skiff member list
@@ -180,7 +196,8 @@ Example:
 A node takes a snapshot of everything that was acknowledged until now, and gives a copy of it.
 The file appears under its name once it is complete, durable, and was read back; until then it
 is called FILE.….unfinished, and an interrupted backup takes that away. --timeout is how long a
-node may be silent; the backup as a whole may take as long as it needs.
+node may be silent; the backup as a whole may take as long as it needs. Without a quorum, use
+--local or --data-dir.
 
 Example:
   skiff backup orders.backup --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
@@ -204,6 +221,27 @@ Example:
   skiff serve --data-dir r1 --id r1 --listen 127.0.0.1:7011")]
     Restore(Restore),
 
+    /// Make a new cluster from one stopped node's data, after the quorum is lost for good
+    #[command(after_help = "\
+Prints which data is kept and which may be lost, and asks for confirmation. The node becomes the
+only member of a new instance, which rejects the old members. The original files stay in the
+directory as aside-N-*. Works for any state machine, and needs free space for a copy of the data.
+
+With several survivors, run --dry-run on each and recover the one whose last entry (INDEX/tTERM)
+has the highest term, then the highest index.
+
+Exit codes:
+  0  recovered, or a dry run
+  1  failed or not confirmed; also if the node runs or the cluster has a leader
+  2  the directory holds no cluster data, or an option does not fit it
+  5  no intact snapshot is left
+
+Example:
+  skiff recover n1 --dry-run
+  skiff recover n1
+  skiff recover n1 --skip 1204 --yes")]
+    Recover(Recover),
+
     /// Look into the log of a node that is not running, and change nothing
     #[command(after_help = "\
 Example:
@@ -212,136 +250,6 @@ Example:
   skiff log export n1 --json
   skiff log dump n1 --json")]
     Log(Log),
-}
-
-/// One node.
-#[derive(Args, Debug)]
-pub(crate) struct Serve {
-    /// Where to listen
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
-    pub(crate) listen: String,
-
-    /// Where others reach this node, if that is not where it listens: behind a proxy, say
-    #[arg(long, conflicts_with = "dev", value_name = "ADDRESS")]
-    pub(crate) advertise: Option<String>,
-
-    /// Where to keep the data; made if it is not there
-    #[arg(long, required_unless_present = "dev", conflicts_with = "dev", value_name = "DIR")]
-    pub(crate) data_dir: Option<PathBuf>,
-
-    /// All nodes of the cluster, separated by commas; the own address may be among them
-    #[arg(long, value_delimiter = ',', conflicts_with = "dev", value_name = "ADDRESSES")]
-    pub(crate) peers: Option<Vec<String>>,
-
-    /// The node's name; one is made if it is left out, and kept with the data
-    #[arg(long, value_name = "NAME")]
-    pub(crate) id: Option<String>,
-
-    /// The cluster's name
-    #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
-    pub(crate) cluster: String,
-
-    /// Found a cluster of this one node, unless it is a member already
-    #[arg(long, conflicts_with_all = ["peers", "dev"])]
-    pub(crate) bootstrap: bool,
-
-    /// One node by itself that keeps everything in memory
-    #[arg(long)]
-    pub(crate) dev: bool,
-
-    /// Belong to no cluster until `skiff member add` invites this node
-    #[arg(long, conflicts_with_all = ["peers", "bootstrap", "dev"])]
-    pub(crate) wait: bool,
-
-    /// In a cluster that exists, only receive the log: be no voter, ever
-    #[arg(long)]
-    pub(crate) learner: bool,
-
-    /// If this node was removed from its cluster, set its data aside and begin anew
-    #[arg(long)]
-    pub(crate) rejoin: bool,
-
-    /// Allow listening where other machines can connect, without encryption or passwords
-    #[arg(long)]
-    pub(crate) insecure: bool,
-
-    /// What to do if damage has taken entries from the log
-    #[arg(long, value_enum, default_value_t = OnLostData::Mend, value_name = "WHAT")]
-    pub(crate) on_lost_data: OnLostData,
-
-    /// Where to show metrics for Prometheus at /metrics, and health at /livez and /readyz, over HTTP
-    #[arg(long, value_name = "ADDRESS")]
-    pub(crate) metrics: Option<String>,
-
-    /// After how much in the log to take a snapshot: a number of entries, a size of them, or both with a
-    /// comma between, whichever comes first; `never` for only on request. The log grows until then
-    #[arg(long, default_value = "1000000,64MiB", value_parser = sizes::parse_snapshot_after, value_name = "AMOUNT")]
-    pub(crate) snapshot_after: Amount,
-
-    /// How much of the log to keep behind a snapshot, so that nodes that are a little behind need none: at
-    /// most so many entries, so large a part, or both
-    #[arg(long, default_value = "100000,16MiB", value_parser = sizes::parse_amount, value_name = "AMOUNT")]
-    pub(crate) log_keep: Amount,
-
-    /// How much of a snapshot to send to one node in a second, as in 20MiB; as much as it takes if left out
-    #[arg(long, value_parser = sizes::parse_rate, value_name = "SIZE")]
-    pub(crate) snapshot_rate: Option<u64>,
-
-    /// After how many entries all nodes compare what they hold; `never` for only by `skiff compare`. What the
-    /// leader was given counts
-    #[arg(long, default_value = "1048576", value_parser = sizes::parse_compare_after, value_name = "ENTRIES")]
-    pub(crate) compare_after: Amount,
-
-    /// What keeps the keys and their values
-    #[arg(long, value_enum, default_value_t = Engine::Memory, value_name = "ENGINE")]
-    pub(crate) engine: Engine,
-
-    /// How much memory the engine on disk may use for its cache
-    #[arg(long, default_value = "64MiB", value_parser = sizes::parse, value_name = "SIZE")]
-    pub(crate) engine_cache: u64,
-
-    /// After how much the engine on disk makes its data durable: a number of entries, a size of them, or
-    /// both. As much is applied again after a crash
-    #[arg(long, default_value = "65536,16MiB", value_parser = sizes::parse_amount, value_name = "AMOUNT")]
-    pub(crate) checkpoint_after: Amount,
-
-    /// It does so too when nothing has come for so long, in milliseconds
-    #[arg(long, default_value_t = 1000, value_name = "MS")]
-    pub(crate) checkpoint_idle_ms: u64,
-
-    /// How often a leader gives a sign of life, in milliseconds
-    #[arg(long, default_value_t = 50, value_name = "MS")]
-    pub(crate) heartbeat_ms: u64,
-
-    /// The shortest time without a leader after which a node campaigns, in milliseconds
-    #[arg(long, default_value_t = 150, value_name = "MS")]
-    pub(crate) min_election_timeout_ms: u64,
-
-    /// The longest such time, in milliseconds
-    #[arg(long, default_value_t = 300, value_name = "MS")]
-    pub(crate) max_election_timeout_ms: u64,
-
-    /// End when stdin ends: for a parent that must not leave its children behind
-    #[arg(long, hide = true)]
-    pub(crate) stop_with_stdin: bool,
-}
-
-/// What a node does whose log has lost entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OnLostData {
-    /// Abstain, and get them back from the other members
-    Mend,
-    /// End with exit code 5, and leave the data as it is
-    Refuse,
-}
-
-impl From<OnLostData> for skiff::OnLostData {
-    fn from(what: OnLostData) -> Self {
-        match what {
-            OnLostData::Mend => Self::Mend,
-            OnLostData::Refuse => Self::Refuse,
-        }
-    }
 }
 
 #[derive(Args, Debug)]

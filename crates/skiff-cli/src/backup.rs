@@ -7,7 +7,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use skiff::{
     SnapshotError,
-    backup::{self, BackupError, Restore as Wish, RestoreError},
+    backup::{self, BackedUp, BackupError, Restore as Wish, RestoreError},
+    recover::{self, RecoverError},
     storage::StoreError,
 };
 use skiff_kv::Kv;
@@ -26,6 +27,13 @@ pub(crate) struct Backup {
     /// Replace the file if it is there, once the new one is complete
     #[arg(long)]
     force: bool,
+    /// Without a quorum: back up the writes that the first of --nodes has applied
+    #[arg(long, conflicts_with = "data_dir")]
+    local: bool,
+    /// Without a running node: back up the snapshot and log in this data directory. The data must
+    /// fit in memory
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     #[command(flatten)]
     nodes: Nodes,
     /// Print a JSON object
@@ -55,12 +63,19 @@ pub(crate) struct Restore {
     json: bool,
 }
 
-pub(crate) async fn run(args: Backup) -> Result<(), Failure> {
+async fn copy_from_nodes(args: &Backup) -> Result<BackedUp, Failure> {
     let client = args.nodes.client()?;
     let mut progress = Progress::new();
     let interrupted = signals::asked_to_end()?;
+    let copy = async {
+        let progress = |done, of| progress.at(done, of);
+        match args.nodes.nodes.first().filter(|_| args.local) {
+            Some(node) => client.backup_local(node, &args.file, args.force, progress).await,
+            None => client.backup(&args.file, args.force, progress).await,
+        }
+    };
     let copied = tokio::select! {
-        copied = client.backup(&args.file, args.force, |done, of| progress.at(done, of)) => copied,
+        copied = copy => copied,
         () = interrupted => {
             progress.end();
             return Err(Failure::new(
@@ -70,7 +85,22 @@ pub(crate) async fn run(args: Backup) -> Result<(), Failure> {
         }
     };
     progress.end();
-    let done = copied.map_err(|error| not_backed_up(&args, &error))?;
+    copied.map_err(|error| not_backed_up(args, &error))
+}
+
+pub(crate) async fn run(args: Backup) -> Result<(), Failure> {
+    let done = match &args.data_dir {
+        Some(dir) => match recover::backup(Kv::new(), dir, &args.file, args.force) {
+            Err(RecoverError::Backup(error)) => return Err(not_backed_up(&args, &error)),
+            done => done?,
+        },
+        None => copy_from_nodes(&args).await?,
+    };
+    let content = if args.local || args.data_dir.is_some() {
+        "one node's data, which may lack acknowledged writes"
+    } else {
+        "all that was acknowledged"
+    };
     let name = args.file.display().to_string();
     if args.json {
         return say::json(&json!({
@@ -80,7 +110,7 @@ pub(crate) async fn run(args: Backup) -> Result<(), Failure> {
         }));
     }
     say::line(format_args!(
-        "{name}: all that was acknowledged, up to {}/t{}, {}; read back and found whole",
+        "{name}: {content}, up to {}/t{}, {}; read back and found whole",
         done.index,
         done.term,
         sizes::show(done.size)
@@ -100,7 +130,8 @@ fn not_backed_up(args: &Backup, error: &BackupError) -> Failure {
         }
         BackupError::Snapshot(error) => Failure::failed(format!(
             "no node gave a snapshot, and {name} was not written: {error}. See how the nodes stand with \
-             `skiff status --nodes {names}`"
+             `skiff status --nodes {names}`. Without a quorum, use --local, or --data-dir for a node \
+             that was restarted or is stopped"
         )),
         BackupError::Store(StoreError::Full { .. }) => {
             Failure::failed(format!("{name} was not written: there is no room for it on its disk"))

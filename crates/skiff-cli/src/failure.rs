@@ -73,7 +73,7 @@ impl Failure {
     pub(crate) fn start(error: StartError) -> Self {
         let exit = match error {
             _ if error.is_damage() => Exit::Damaged,
-            StartError::Options(_) => Exit::Usage,
+            StartError::Options(_) | StartError::AlreadyInitialised { .. } => Exit::Usage,
             StartError::Transport(TransportError::Listen { .. }) => Exit::Listen,
             _ => Exit::Failed,
         };

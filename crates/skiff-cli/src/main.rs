@@ -7,13 +7,16 @@ mod cluster;
 mod demo;
 mod failure;
 mod filesystem;
+mod init;
 mod keys;
 mod log;
 mod member;
+mod next_steps;
 mod nodes;
 mod orders;
 mod platform;
 mod random;
+mod recover;
 mod say;
 mod serve;
 mod signals;
@@ -55,6 +58,8 @@ fn main() -> ExitCode {
 fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(args) => finish(serve::run(args)),
+        Command::Init(args) => finish(init::run(args)),
+        Command::Recover(args) => finish(recover::run(args)),
         Command::Put(args) => finish(keys::put(args)),
         Command::Get(args) => finish(keys::get(args)),
         Command::Delete(args) => finish(keys::delete(args)),

@@ -1,5 +1,6 @@
 //! `skiff serve`: one node, until it is asked to end.
 
+pub(crate) mod args;
 mod door;
 pub(crate) mod engine;
 mod story;
@@ -8,23 +9,25 @@ use std::{
     cell::Cell,
     convert::Infallible,
     fs, io,
-    path::{Path, PathBuf},
+    path::Path,
     pin::{Pin, pin},
     time::Duration,
 };
 
 use skiff::{Builder, Node, NodeError, StartError};
+use skiff_wal::backup::is_in_empty_directory;
 use tokio::{
     sync::{oneshot, watch},
     time::sleep,
 };
 
 use self::{
+    args::Serve,
     door::Door,
     engine::{Engine, Store},
     story::Story,
 };
-use crate::{args::Serve, failure::Failure, filesystem, platform, say, signals};
+use crate::{failure::Failure, filesystem, platform, say, signals};
 
 /// So often it is looked whether there is room again.
 const ROOM_EVERY: Duration = Duration::from_secs(2);
@@ -195,6 +198,7 @@ fn builder<M: Store>(args: &Serve, machine: Builder<M>) -> Builder<M> {
             checkpoint.bytes.unwrap_or(u64::MAX),
             millis(args.checkpoint_idle_ms),
         )
+        .max_client_queue_bytes(args.max_client_queue.try_into().unwrap_or(usize::MAX))
         .compare_after(args.compare_after.entries)
         .heartbeat_interval(millis(args.heartbeat_ms))
         .min_election_timeout(millis(args.min_election_timeout_ms))
@@ -214,6 +218,15 @@ fn builder<M: Store>(args: &Serve, machine: Builder<M>) -> Builder<M> {
     if let Some(peers) = &args.peers {
         builder = builder.peers(peers);
     }
+    if let Some(admission) = args.admission {
+        builder = builder.admission(admission.into());
+    }
+    if let Some(bytes) = args.max_retained_log {
+        builder = builder.max_retained_log_bytes(bytes);
+    }
+    if args.no_bootstrap {
+        builder = builder.forbid_bootstrap();
+    }
     if args.learner {
         builder = builder.learner();
     }
@@ -229,11 +242,12 @@ fn place(args: &Serve) -> Result<String, Failure> {
         return Ok("it keeps its data in memory, and alone".to_owned());
     };
     let alone = args.peers.as_ref().is_none_or(Vec::is_empty);
-    if alone && !args.bootstrap && !args.wait && is_empty(dir) {
+    if alone && !args.bootstrap && !args.wait && !args.no_bootstrap && is_empty(dir) {
         return Err(Failure::usage(format!(
-            "{} is empty, and no peers are named: there is nobody to form a cluster with. Either\n  \
+            "{} is empty, and no peers are named: there is nobody to form a cluster with. If this \
+             node had data, check that its volume is mounted. Otherwise\n  \
              name the nodes of the cluster:    --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003\n  \
-             or found one of this node alone:  --bootstrap\n  \
+             or create one of this node alone: `skiff init` once, or --bootstrap\n  \
              or wait until a cluster invites it:  --wait\n  \
              or keep everything in memory:     --dev, without --data-dir",
             dir.display()
@@ -246,11 +260,9 @@ fn place(args: &Serve) -> Result<String, Failure> {
 /// why it cannot be used.
 fn is_empty(dir: &Path) -> bool {
     match fs::read_dir(dir) {
-        Ok(entries) => {
-            let mut names =
-                entries.map(|entry| entry.map(|entry| PathBuf::from(entry.file_name())));
-            names.all(|name| name.is_ok_and(|name| name == Path::new("LOCK")))
-        }
+        Ok(mut entries) => entries.all(|entry| {
+            entry.is_ok_and(|entry| is_in_empty_directory(&entry.file_name().to_string_lossy()))
+        }),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
     }
 }

@@ -1,6 +1,6 @@
 //! `skiff status`: how the nodes stand, side by side.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
@@ -31,11 +31,42 @@ pub(crate) async fn run(args: args::Status) -> Result<(), Failure> {
     if answers.iter().all(|(_, answer)| answer.is_err()) {
         return Err(Failure::failed(args.nodes.silent()));
     }
-    Ok(())
+    check_instances(&answers)
+}
+
+/// Fails if the members that answered belong to different instances, or have met another one.
+fn check_instances(answers: &[Answer]) -> Result<(), Failure> {
+    let mut instances = BTreeMap::<&str, Vec<&str>>::new();
+    let mut conflicts = Vec::new();
+    for (address, status) in answers.iter().filter_map(|(at, one)| Some((at, one.as_ref().ok()?))) {
+        // A node that lost its identity reports instance zero.
+        if let Some(instance) = status.instance.as_deref().filter(|id| id.contains(|c| c != '0')) {
+            instances.entry(instance).or_default().push(address);
+        }
+        conflicts.extend(
+            status
+                .conflicts
+                .iter()
+                .map(|conflict| format!("{address}: {}", conflict.replace(char::is_control, "?"))),
+        );
+    }
+    if instances.len() > 1 {
+        let lines =
+            instances.iter().map(|(id, nodes)| format!("instance {id:.8} at {}", nodes.join(", ")));
+        conflicts.splice(..0, lines);
+    }
+    if conflicts.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::failed(format!(
+        "two instances of the cluster are running, with separate data:\n  {}\nStop the nodes of \
+         the wrong one and keep their data directories, which may hold the only copy of some writes",
+        conflicts.join("\n  ")
+    )))
 }
 
 /// Asks all nodes at once, so that one that is down delays the others only once.
-async fn ask_all(client: &Client<Kv>, nodes: &[String]) -> Vec<Answer> {
+pub(crate) async fn ask_all(client: &Client<Kv>, nodes: &[String]) -> Vec<Answer> {
     let mut asked = JoinSet::new();
     for (place, address) in nodes.iter().cloned().enumerate() {
         let client = client.clone();
@@ -172,6 +203,12 @@ fn remarks(answers: &[Answer]) -> Vec<String> {
             Ok(status) => {
                 let waits = status.waiting_for.iter();
                 remarks.extend(waits.map(|reason| format!("`{}` waits: {reason}", status.id)));
+                let refused = status.writes_refused.iter();
+                remarks.extend(refused.map(|why| format!("`{}` refuses writes: {why}", status.id)));
+                if status.replaying {
+                    remarks
+                        .push(format!("`{}` has not replayed its log since it started", status.id));
+                }
             }
             // It was tried for all the time there was.
             Err(ReadError::Disconnected) => {

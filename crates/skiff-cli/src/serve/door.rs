@@ -193,7 +193,7 @@ async fn is_ready<M: Store>(node: Option<Node<M>>) -> Result<(), String> {
     let node = node.ok_or("the node is starting")?;
     let read = node.read(Consistency::Linearizable, |_| ());
     match timeout(ANSWER_WITHIN, read).await {
-        Ok(Ok(())) => Ok(()),
+        Ok(Ok(())) => node.status().await.unready.map_or(Ok(()), Err),
         Ok(Err(error)) => Err(format!("no linearizable read is served: {error}")),
         Err(_) => Err(format!("no linearizable read was served within {ANSWER_WITHIN:?}")),
     }

@@ -1,0 +1,61 @@
+//! `skiff init`: creates a cluster, once.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::{
+    failure::Failure,
+    filesystem,
+    next_steps::NextSteps,
+    say,
+    serve::{args::Admission, engine},
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Init {
+    /// The first node's data directory; created if it does not exist
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The node's name; generated if left out
+    #[arg(long, value_name = "NAME")]
+    id: Option<String>,
+    /// Where the node will listen; `skiff serve` may give another address
+    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
+    listen: String,
+    /// The cluster's name
+    #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
+    cluster: String,
+    /// How further nodes join
+    #[arg(long, value_enum, default_value_t = Admission::Invitation, value_name = "POLICY")]
+    admission: Admission,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn run(args: Init) -> Result<(), Failure> {
+    let Init { data_dir: dir, listen: address, cluster, .. } = &args;
+    filesystem::kind(dir)?;
+    // Both engines read the same snapshots, so `serve` may choose either.
+    let mut builder = engine::memory().data_dir(dir).listen(address).cluster(cluster);
+    if let Some(id) = &args.id {
+        builder = builder.id(id);
+    }
+    let admission = skiff::Admission::from(args.admission);
+    let instance = builder.admission(admission).init().await.map_err(Failure::start)?;
+    if args.json {
+        return say::json(&json!({
+            "data_dir": dir.to_string_lossy(), "cluster": cluster,
+            "instance": format!("{:032x}", instance.0), "admission": admission.as_str(),
+        }));
+    }
+    say::line(format_args!(
+        "{}: created instance {instance} of cluster `{}`, with this node as its only member",
+        dir.display(),
+        cluster.escape_debug()
+    ));
+    say::line(NextSteps { dir, address, cluster });
+    Ok(())
+}
