@@ -125,6 +125,9 @@ impl StateMachine for Kv {
     type Command = Command;
     type Response = Response;
 
+    /// A map from strings to bytes always decodes, so a snapshot needs no second copy of the store.
+    const VERIFY_SNAPSHOTS: bool = false;
+
     fn apply(&mut self, command: Command, _: At) -> Response {
         if let Err(refusal) = command.within_limits() {
             return refusal.into();

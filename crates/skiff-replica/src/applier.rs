@@ -141,6 +141,11 @@ impl<M: Snapshots> Applier<M> {
         Ok(digest.map(|digest| self.sessions.digest(digest)))
     }
 
+    /// Calls [`Snapshots::on_corruption`].
+    pub fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>) {
+        self.machine.on_corruption(report);
+    }
+
     /// Lets nobody read the machine any more, nor apply anything: what it holds is wrong.
     pub fn close(&mut self, index: Index, reason: String) {
         self.failed = Some(ApplyError { index, reason });
@@ -365,8 +370,11 @@ impl<M: Snapshots> Applier<M> {
         if let Some(failed) = &self.failed {
             return Err(unanswered(failed.to_string()));
         }
-        catch(|| Ok(self.machine.query(M::Query::decode(query)?).encode()?))
-            .map_err(|error| unanswered(error.reason))
+        catch(|| {
+            M::Query::check(query)?;
+            Ok(self.machine.query(M::Query::decode(query)?).encode()?)
+        })
+        .map_err(|error| unanswered(error.reason))
     }
 }
 
@@ -386,7 +394,10 @@ fn last_command(entries: &[Entry]) -> Index {
 /// What it leaves behind half done is never looked at: after an error the applier refuses all.
 pub(crate) fn catch<T>(run: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-        Err(MachineError::new(format!("panicked: {}", words_of(panic.as_ref()))))
+        Err(match panic.downcast::<MachineError>() {
+            Ok(error) => *error,
+            Err(panic) => MachineError::new(format!("panicked: {}", words_of(panic.as_ref()))),
+        })
     })
 }
 

@@ -1,10 +1,13 @@
 //! The state machine: what a user writes, and what an engine may write besides.
 
 mod batch;
+mod codec;
 mod encoded;
 mod keeps_nothing;
 mod mark;
 mod snapshots;
+
+use std::fmt::Display;
 
 pub use batch::Batch;
 pub(crate) use batch::Progress;
@@ -26,7 +29,7 @@ use thiserror::Error;
 /// keeps its data elsewhere implements [`Snapshots`] besides.
 #[doc(alias = "applyLog")]
 pub trait StateMachine: Send + Sync + 'static {
-    /// What changes it: any serde type, [`Raw`] bytes, or a type with an encoding of its own.
+    /// What changes it: a serde type, [`Raw`] bytes, or a type with an encoding of its own.
     type Command: Encoded;
     /// What a command answers. Refusals that follow from the data belong in here.
     type Response: Encoded;
@@ -38,6 +41,14 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// The version of the data, kept in snapshots and [marks](Mark::version). Data of a newer version is refused.
     const VERSION: u32 = 0;
+
+    /// Whether each snapshot of a serde state is decoded before it is stored. That temporarily takes
+    /// memory for the encoded snapshot and for a second copy of the state.
+    ///
+    /// With `false`, the state is streamed as plain MessagePack, unchecked. That is safe only if its
+    /// type guarantees a round trip for every value, as a map from strings to bytes does. Has no
+    /// effect on a state machine that implements [`Snapshots`] itself.
+    const VERIFY_SNAPSHOTS: bool = true;
 
     /// Brings a state up to date that was read from a snapshot which a machine of this older version had written. For
     /// machines in memory: those that implement [`Snapshots`] are told the version where they read.
@@ -79,6 +90,9 @@ pub trait Queries: StateMachine {
     type Answer: Encoded;
 
     /// Answers a question. Changes nothing.
+    ///
+    /// An engine that cannot answer because its data is [corrupt](Snapshots::on_corruption) passes
+    /// the [`MachineError`] to [`std::panic::resume_unwind`].
     fn query(&self, query: Self::Query) -> Self::Answer;
 }
 
@@ -134,10 +148,30 @@ pub struct MachineError {
     pub reason: String,
 }
 
+/// The start of the reason of every corruption error.
+const CORRUPTION: &str = "corrupt data in ";
+
 impl MachineError {
     /// An error with this reason.
     pub fn new(reason: impl ToString) -> Self {
         Self { reason: reason.to_string() }
+    }
+
+    /// An error for stored data that fails verification, for [`Snapshots::on_corruption`].
+    pub fn corruption(file: impl Display, problem: impl Display, remedy: impl Display) -> Self {
+        Self { reason: format!("{CORRUPTION}{file}: {problem}; {remedy}") }
+    }
+
+    /// Whether `reason` comes from [`corruption`](Self::corruption). The released types that carry
+    /// a state machine's error have room only for its text.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_corruption(reason: &str) -> bool {
+        const PREFIX: &[u8] = CORRUPTION.as_bytes();
+        match reason.as_bytes().split_at_checked(PREFIX.len()) {
+            Some((start, _)) => matches!(start, PREFIX),
+            None => false,
+        }
     }
 }
 

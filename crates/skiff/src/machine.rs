@@ -21,6 +21,9 @@ pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
 /// Answers an encoded query from a remote client.
 pub(crate) type QueryFn = fn(&dyn Machine, &Bytes) -> Result<Bytes, Refused>;
 
+/// The job that [`Snapshots::scrub`] returns.
+pub(crate) type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
+
 /// The properties of a state machine type, known before the state machine is opened.
 #[derive(Clone, Copy)]
 pub(crate) struct MachineType {
@@ -48,6 +51,8 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn capture(&self) -> Result<Bytes, MachineError>;
     fn view(&self, upto: Index) -> Result<SnapshotWriter, MachineError>;
     fn digest(&self, index: Index) -> Result<Option<u64>, MachineError>;
+    fn scrub(&self) -> Option<Scrub>;
+    fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>);
     fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError>;
     fn restore(&mut self, content: &[u8], mark: Mark) -> Result<(), MachineError>;
     fn restore_snapshot(
@@ -92,6 +97,14 @@ impl<M: Snapshots> Machine for Applier<M> {
 
     fn digest(&self, index: Index) -> Result<Option<u64>, MachineError> {
         self.digest(index)
+    }
+
+    fn scrub(&self) -> Option<Scrub> {
+        self.machine().scrub()
+    }
+
+    fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>) {
+        self.on_corruption(report);
     }
 
     fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {

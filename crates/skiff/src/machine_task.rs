@@ -9,8 +9,8 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
-    Apply, CommandError, Event, Index, Input, Mark, NotKept, Outcome, Position, Refused, Sessions,
-    Token,
+    Apply, CommandError, Event, Index, Input, MachineError, Mark, NotKept, Outcome, Position,
+    Refused, Sessions, Token,
     core::{NodeId, Payload},
     is_remote,
     storage::{SnapshotMeta, SnapshotStore},
@@ -120,7 +120,9 @@ impl MachineTask {
     }
 
     async fn run(self, mut work: mpsc::UnboundedReceiver<Work>) -> Result<(), String> {
+        self.stop_on_corruption().await;
         let mut last = Ok(());
+        let mut scrubbing = None;
         while let Some(one) = work.recv().await {
             match one {
                 Work::Apply { apply, callers } => self.apply(&apply, &callers).await,
@@ -131,7 +133,7 @@ impl MachineTask {
                 }
                 Work::Checkpoint { mark } => last = self.checkpoint(*mark).await,
                 Work::TakeSnapshot { meta } => self.take_snapshot(meta).await,
-                Work::Digest { index } => self.digest(index).await,
+                Work::Digest { index } => self.digest(index, &mut scrubbing).await,
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
                 // What comes too late to be answered would only hold up the others.
                 Work::Query { token, until, .. } if until < tokio::time::Instant::now() => {
@@ -146,6 +148,14 @@ impl MachineTask {
             }
         }
         last
+    }
+
+    async fn stop_on_corruption(&self) {
+        let mut machine = self.machine.write().await;
+        let (index, mailbox) = (machine.applied(), self.mailbox.clone());
+        machine.on_corruption(Box::new(move |MachineError { reason }| {
+            mailbox.input(Input::MachineFailed { index, reason });
+        }));
     }
 
     async fn apply(&self, apply: &Apply, callers: &Waiting) {
@@ -267,15 +277,26 @@ impl MachineTask {
         }
     }
 
-    /// Works a digest out elsewhere, since that may take long: meanwhile the machine can be read, and commands wait.
-    async fn digest(&self, index: Index) {
+    /// Computes a digest on a blocking thread, while reads continue and commands wait. A scrub delays
+    /// only the result. `scrubbing` is the latest scrub, which the next one waits for.
+    async fn digest(&self, index: Index, scrubbing: &mut Option<JoinHandle<()>>) {
         let machine = Arc::clone(&self.machine).read_owned().await;
-        let done = tokio::task::spawn_blocking(move || machine.digest(index)).await;
-        let result = match done {
-            Ok(result) => result.map_err(|error| error.to_string()),
-            Err(error) => Err(format!("it panicked: {error}")),
-        };
-        self.mailbox.input(Input::Digested { index, result });
+        match blocking(move || Ok((machine.digest(index)?, machine.scrub()))).await {
+            Ok((digest, Some(scrub))) => {
+                let (previous, mailbox) = (scrubbing.take(), self.mailbox.clone());
+                *scrubbing = Some(tokio::spawn(async move {
+                    if let Some(previous) = previous {
+                        let _ended = previous.await;
+                    }
+                    let result = blocking(scrub).await.map(|()| digest);
+                    mailbox.input(Input::Digested { index, result });
+                }));
+            }
+            result => {
+                let result = result.map(|(digest, _)| digest);
+                self.mailbox.input(Input::Digested { index, result });
+            }
+        }
     }
 
     async fn answer(&self, token: Token, query: &Bytes) {
@@ -289,6 +310,15 @@ impl MachineTask {
 
     fn respond(&self, token: Token, result: Result<Bytes, Refused>) {
         self.mailbox.input(Input::Responded { token, result });
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, MachineError> + Send + 'static,
+) -> Result<T, String> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result.map_err(|error| error.reason),
+        Err(error) => Err(format!("it panicked: {error}")),
     }
 }
 

@@ -4,17 +4,23 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
+use super::{MachineError, codec};
+use crate::applier::catch;
+
 /// Something that can travel and be kept as bytes.
 ///
 /// Every serde type has this: as MessagePack with the names of its fields, so that a struct may
 /// grow (new fields want `#[serde(default)]`). A type that is not a serde type may implement it to
 /// have an encoding of its own, as [`Raw`] does.
+///
+/// A serde value is decoded once while it is encoded. It is refused if it does not read back, if the
+/// encoding would change it, or if it is nested more than 1,023 levels deep.
 pub trait Encoded: Sized + Send + 'static {
     /// Its bytes.
     ///
     /// # Errors
     ///
-    /// If it cannot be encoded, for example a map whose keys serde refuses.
+    /// If it cannot be encoded, or its bytes would not decode to the same value.
     fn encode(&self) -> Result<Bytes, Malformed>;
 
     /// What these bytes are.
@@ -31,6 +37,13 @@ pub trait Encoded: Sized + Send + 'static {
     /// If they are not.
     fn check(bytes: &Bytes) -> Result<(), Malformed> {
         Self::decode(bytes).map(drop)
+    }
+
+    /// Whether these bytes use an extended form, which nodes of release 0.1.0 fail to decode.
+    #[doc(hidden)]
+    fn is_extended(bytes: &Bytes) -> bool {
+        let _ = bytes;
+        false
     }
 }
 
@@ -51,20 +64,21 @@ impl Malformed {
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
     fn encode(&self) -> Result<Bytes, Malformed> {
-        rmp_serde::to_vec_named(self).map(Bytes::from).map_err(Malformed::new)
+        // Encoding runs `Deserialize` too, whose panic must not stop the node that responds.
+        let bytes = catch(|| codec::encode(self).map_err(MachineError::new));
+        bytes.map(Bytes::from).map_err(Malformed::new)
     }
 
     fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
-        rmp_serde::from_slice(bytes).map_err(Malformed::new)
+        codec::decode(bytes).map_err(Malformed::new)
     }
 
     fn check(bytes: &Bytes) -> Result<(), Malformed> {
-        let mut from = rmp_serde::Deserializer::new(&bytes[..]);
-        Self::deserialize(&mut from).map_err(Malformed::new)?;
-        match from.get_ref().len() {
-            0 => Ok(()),
-            left => Err(Malformed::new(format!("{left} bytes are left over at the end"))),
-        }
+        codec::check::<Self>(bytes).map_err(Malformed::new)
+    }
+
+    fn is_extended(bytes: &Bytes) -> bool {
+        codec::is_extended(bytes)
     }
 }
 

@@ -4,10 +4,16 @@ use std::io::{self, Read, Write};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Batch, MachineError, Mark, Opened, StateMachine};
+use super::{Batch, MachineError, Mark, Opened, StateMachine, codec};
+
+/// An encoded state is written in chunks of this size, because the destination may copy each one.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// Writes a machine's state, as it was when this was made, somewhere else.
 pub type SnapshotWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
+
+/// Reads and verifies all stored data of a state machine.
+type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 
 /// A machine whose state can be given away and taken.
 ///
@@ -86,6 +92,20 @@ pub trait Snapshots: StateMachine {
         let _ = mark;
         Ok(())
     }
+
+    /// Receives the function that stops the node, once, after the state machine is opened. An engine
+    /// calls it with a [`MachineError::corruption`], from any thread, when stored data fails
+    /// verification. An error from a query or a snapshot does not stop the node by itself.
+    fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>) {
+        let _ = report;
+    }
+
+    /// Returns a job that reads and verifies all stored data, for an engine whose
+    /// [`digest`](StateMachine::digest) does not read it. The job runs for each comparison, on another
+    /// thread while commands are applied. The node publishes its digest only if the job succeeds.
+    fn scrub(&self) -> Option<Scrub> {
+        None
+    }
 }
 
 impl<M: StateMachine + Clone + Serialize + DeserializeOwned> Snapshots for M {
@@ -96,12 +116,25 @@ impl<M: StateMachine + Clone + Serialize + DeserializeOwned> Snapshots for M {
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
         let state = self.clone();
         Ok(Box::new(move |mut to| {
-            rmp_serde::encode::write_named(&mut to, &state).map_err(io::Error::other)
+            if Self::VERIFY_SNAPSHOTS {
+                let bytes = codec::encode_state(&state).map_err(io::Error::other)?;
+                drop(state);
+                bytes.chunks(CHUNK_BYTES).try_for_each(|chunk| to.write_all(chunk))
+            } else {
+                rmp_serde::encode::write_named(&mut to, &state).map_err(io::Error::other)
+            }
         }))
     }
 
     fn restore(&mut self, from: &mut dyn Read, version: u32, _: Mark) -> Result<(), MachineError> {
-        *self = rmp_serde::from_read(from).map_err(MachineError::new)?;
+        let mut bytes = Vec::new();
+        from.take(1).read_to_end(&mut bytes)?;
+        *self = if Self::VERIFY_SNAPSHOTS || codec::is_extended(&bytes) {
+            from.read_to_end(&mut bytes)?;
+            codec::decode_state(&bytes).map_err(MachineError::new)?
+        } else {
+            rmp_serde::from_read(bytes.chain(from)).map_err(MachineError::new)?
+        };
         if version < Self::VERSION {
             self.upgrade(version);
         }

@@ -1,5 +1,9 @@
 //! Commands and responses that fail to encode or decode.
 
+mod depth;
+mod round_trips;
+mod values;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use skiff::{
