@@ -24,7 +24,7 @@ mod finding;
 mod laboratory;
 
 use bytes::Bytes;
-use skiff_replica::{Encoded, Snapshots, StateMachine};
+use skiff_replica::{Encoded, Malformed, Snapshots};
 
 pub use self::{
     dice::Dice,
@@ -43,6 +43,7 @@ use crate::{
 /// - a machine that does not answer the same commands alike, because it iterates a hash map, or looks
 ///   at a clock or anything else that is not in its commands;
 /// - a machine whose snapshot forgets something;
+/// - a machine whose snapshot shares mutable state with it, as a shallow clone does;
 /// - a machine that panics, or fails;
 /// - whatever goes wrong only in a cluster, among crashes, restarts and partitions.
 ///
@@ -96,7 +97,7 @@ where
     ///
     /// The first thing found.
     pub fn run(&self) -> Result<Totals, Finding> {
-        laboratory::examine(self)?;
+        laboratory::examine(&self.machine, &|seed| generate(&self.command, seed))?;
         let campaign = Campaign {
             first: 0,
             count: Some(self.seeds),
@@ -122,6 +123,10 @@ where
     }
 }
 
+fn generate<T: Encoded>(command: impl Fn(&mut Dice) -> T, seed: u64) -> Result<Bytes, Malformed> {
+    command(&mut Dice(stream(seed, 30))).encode()
+}
+
 impl<S, M, C> Workload for Check<M, C>
 where
     S: Snapshots,
@@ -135,10 +140,8 @@ where
     }
 
     fn command(&self, seed: u64) -> Bytes {
-        let mut dice = Dice(stream(seed, 30));
-        let command: <S as StateMachine>::Command = (self.command)(&mut dice);
-        // What cannot be encoded cannot be asked for either: an empty command says so soon enough.
-        command.encode().unwrap_or_default()
+        // A node refuses an empty command, as it would refuse the one that cannot be encoded.
+        generate(&self.command, seed).unwrap_or_default()
     }
 
     fn read(&self, _: u64, _: &S) -> Bytes {

@@ -62,6 +62,17 @@ pub enum Finding {
         /// What was seen.
         failure: Failure,
     },
+    /// A snapshot contains the effects of commands that were applied after it was captured.
+    #[error(
+        "the snapshot shares state with the running state machine: captured after command {captured}, it had changed when it was written after command {written}, so a restart would apply commands twice; look for a shallow clone (a Mutex, RwLock or atomic inside an Arc) and use plain data or `Arc::make_mut` instead"
+    )]
+    #[non_exhaustive]
+    SharedState {
+        /// The last command before the snapshot was captured, counted from one.
+        captured: u64,
+        /// The last command before it was written.
+        written: u64,
+    },
 }
 
 /// What a difference looks like.

@@ -1,26 +1,34 @@
 //! The machine by itself: twins that must not differ, and one that lives on from a snapshot.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use bytes::Bytes;
 use skiff_replica::{
-    Applier, Apply, Encoded, Index, LogTime, Mark, Position, Sessions, Snapshots, Term, Token,
+    Applier, Apply, Encoded, Index, LogTime, Malformed, Mark, Position, Sessions, SnapshotWriter,
+    Snapshots, Term, Token,
     core::{Entry, Membership, NodeId, Payload},
     storage::InstanceId,
 };
 
 use super::finding::{Cause, Finding};
-use crate::{random::mix, workload::Workload, world::is_same_content};
+use crate::{random::mix, world::is_same_content};
 
 /// So many commands are tried.
 const COMMANDS: u64 = 300;
 /// Snapshots are taken and restored this often.
 const EVERY: u64 = 25;
 
-/// Looks at the machine of a workload without any cluster.
-pub(super) fn examine<W: Workload>(workload: &W) -> Result<(), Finding> {
-    let [mut one, mut twin, mut heir] = [(); 3].map(|()| Subject::new(workload.machine()));
+/// Checks a state machine without a cluster. `command` makes an encoded command from a seed.
+pub(super) fn examine<M: Snapshots>(
+    machine: &dyn Fn() -> M,
+    command: &dyn Fn(u64) -> Result<Bytes, Malformed>,
+) -> Result<(), Finding> {
+    let [mut one, mut twin, mut heir] = [(); 3].map(|()| Subject::new(machine()));
     let mut restored = 0;
+    let mut delayed = one.delayed_snapshot(0)?;
     for number in 1..=COMMANDS {
-        let command = workload.command(mix(number));
+        let command = command(mix(number))
+            .map_err(|error| Finding::Fails { number, reason: error.reason })?;
         let first = one.apply(number, &command)?;
         let second = twin.apply(number, &command)?;
         if first != second {
@@ -43,7 +51,9 @@ pub(super) fn examine<W: Workload>(workload: &W) -> Result<(), Finding> {
             if !is_same_content(&first, &second) {
                 return Err(Finding::StatesDiffer { number, cause: Cause::of(&first, &second) });
             }
-            heir = Subject::new(workload.machine());
+            delayed.verify(number)?;
+            delayed = one.delayed_snapshot(number)?;
+            heir = Subject::new(machine());
             heir.restore(number, &first)?;
             restored = number;
         }
@@ -55,6 +65,33 @@ pub(super) fn examine<W: Workload>(workload: &W) -> Result<(), Finding> {
 fn words(answer: &Bytes) -> String {
     let shown = &answer[..answer.len().min(40)];
     format!("{:?}", Bytes::copy_from_slice(shown))
+}
+
+/// A snapshot that is written after further commands, as on a busy node.
+struct Delayed {
+    captured: u64,
+    writer: SnapshotWriter,
+    /// What a snapshot of the same state wrote at once.
+    expected: Vec<u8>,
+}
+
+impl Delayed {
+    fn verify(self, written: u64) -> Result<(), Finding> {
+        if is_same_content(&write(self.writer, written)?, &self.expected) {
+            return Ok(());
+        }
+        Err(Finding::SharedState { captured: self.captured, written })
+    }
+}
+
+fn write(writer: SnapshotWriter, number: u64) -> Result<Vec<u8>, Finding> {
+    let mut content = Vec::new();
+    let reason = match catch_unwind(AssertUnwindSafe(|| writer(&mut content))) {
+        Ok(Ok(())) => return Ok(content),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "panicked while writing a snapshot".to_owned(),
+    };
+    Err(Finding::Fails { number, reason })
 }
 
 struct Subject<M>(Applier<M>);
@@ -83,6 +120,13 @@ impl<M: Snapshots> Subject<M> {
 
     fn capture(&self, number: u64) -> Result<Bytes, Finding> {
         self.0.capture().map_err(|error| Finding::Fails { number, reason: error.reason })
+    }
+
+    fn delayed_snapshot(&self, number: u64) -> Result<Delayed, Finding> {
+        let expected = [&self.0.sessions().head()[..], &self.capture(number)?].concat();
+        let writer = self.0.view(Index(number));
+        let writer = writer.map_err(|error| Finding::Fails { number, reason: error.reason })?;
+        Ok(Delayed { captured: number, writer, expected })
     }
 
     fn restore(&mut self, number: u64, content: &Bytes) -> Result<(), Finding> {

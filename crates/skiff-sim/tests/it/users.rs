@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     process::Command,
+    sync::{Arc, Mutex},
     time::Instant,
 };
 
@@ -152,6 +153,60 @@ impl StateMachine for Forgetful {
 fn a_snapshot_that_forgets_a_field_is_found() {
     let found = Check::new(Forgetful::default, number).run().unwrap_err();
     assert!(matches!(found, Finding::SnapshotForgets { .. }), "{found}");
+}
+
+/// Its clones share the counter.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(from = "u64", into = "u64")]
+struct Shallow(Arc<Mutex<u64>>);
+
+impl From<u64> for Shallow {
+    fn from(count: u64) -> Self {
+        Self(Arc::new(Mutex::new(count)))
+    }
+}
+
+impl From<Shallow> for u64 {
+    fn from(shallow: Shallow) -> Self {
+        *shallow.0.lock().unwrap()
+    }
+}
+
+impl StateMachine for Shallow {
+    type Command = u64;
+    type Response = ();
+
+    fn apply(&mut self, by: u64, _: At) {
+        *self.0.lock().unwrap() += by;
+    }
+}
+
+#[test]
+fn state_shared_by_a_shallow_clone_is_found() {
+    let found = Check::new(Shallow::default, number).seeds(1).run().unwrap_err();
+    assert!(found.to_string().contains("shallow clone"), "{found}");
+}
+
+#[derive(Serialize, Deserialize)]
+struct Job {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    name: String,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Jobs;
+
+impl StateMachine for Jobs {
+    type Command = Job;
+    type Response = ();
+
+    fn apply(&mut self, _: Job, _: At) {}
+}
+
+#[test]
+fn an_undecodable_command_is_found_with_its_cause() {
+    let found = Check::new(|| Jobs, |_| Job { name: String::new() }).run().unwrap_err();
+    assert!(found.to_string().contains("missing field `name`"), "{found}");
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
