@@ -1,6 +1,9 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 
+mod health;
+mod open;
+mod pages;
 mod platform;
 mod stream;
 mod tables;
@@ -8,17 +11,22 @@ mod tables;
 use std::{
     fmt,
     io::{self, Read},
+    panic::resume_unwind,
     path::Path,
+    sync::Arc,
 };
 
-use bytes::Bytes;
 use redb::{Database, Durability, ReadableDatabase, WriteTransaction};
 use skiff::{
     At, Batch, MachineError, Mark, Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
 };
 use skiff_kv::{Answer, Command, Kv, Query, Response, content};
 
-use crate::tables::{MARK, PAIRS, Pairs, STORED, SUM};
+use crate::{
+    health::Health,
+    pages::Pages,
+    tables::{MARK, PAIRS, Pairs, STORED, SUM},
+};
 
 /// How much memory the database may use for its cache, if nothing else is said.
 const CACHE_BYTES: usize = 64 << 20;
@@ -27,13 +35,9 @@ const CACHE_BYTES: usize = 64 << 20;
 pub struct RedbKv {
     database: Database,
     opened: Opened,
+    pages: Arc<Pages>,
+    health: Arc<Health>,
 }
-
-/// A database that was just made has no more bytes than this, and none but zeros behind its head, which begins with the
-/// magic number.
-const NEW_MAX: u64 = 2 << 20;
-const HEAD: usize = 512;
-const MAGIC: usize = 9;
 
 /// What any part of it may fail with.
 type Told<T> = Result<T, redb::Error>;
@@ -45,11 +49,11 @@ impl fmt::Debug for RedbKv {
 }
 
 impl RedbKv {
-    /// Opens the file, or makes it.
+    /// Opens or creates the file, and verifies all data in it.
     ///
     /// # Errors
     ///
-    /// If that cannot be done, another process has it open, or it is something else.
+    /// If that cannot be done, another process has it open, or it is corrupt or not a database.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, MachineError> {
         Self::open_with_cache(path, CACHE_BYTES)
     }
@@ -60,11 +64,7 @@ impl RedbKv {
     ///
     /// As there.
     pub fn open_with_cache(path: impl AsRef<Path>, bytes: usize) -> Result<Self, MachineError> {
-        prepare(path.as_ref()).map_err(MachineError::new)?;
-        let database = Database::builder().set_cache_size(bytes).create(path);
-        let database = database.map_err(MachineError::new)?;
-        let opened = look(&database)?;
-        Ok(Self { database, opened })
+        open::open(path.as_ref(), bytes)
     }
 
     /// One transaction for the whole batch. It need not be durable: what it did is lost all together or not
@@ -86,7 +86,7 @@ impl RedbKv {
 
     fn keep(&self, mark: &Mark) -> Told<()> {
         let mut transaction = self.database.begin_write()?;
-        // A start after a crash need not read the whole file then.
+        // Implies a two-phase commit, so redb does not take corruption for an interrupted commit.
         transaction.set_quick_repair(true);
         note(&transaction, mark)?;
         Ok(transaction.commit()?)
@@ -144,7 +144,7 @@ impl StateMachine for RedbKv {
     }
 
     fn digest(&self) -> Option<u64> {
-        self.sum().ok()
+        self.health.guard(|| self.sum()).ok()
     }
 }
 
@@ -153,17 +153,20 @@ impl Snapshots for RedbKv {
     const CODEC: &'static str = Kv::CODEC;
 
     fn apply_batch(&mut self, batch: Batch<'_, Self>) -> Result<(), MachineError> {
-        self.apply_all(batch)
+        self.health.guard(|| self.apply_all(batch))
     }
 
     /// A transaction that reads: it costs nothing, and sees the state as it is now for as long as it lives.
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
-        let transaction = self.database.begin_read().map_err(MachineError::new)?;
-        Ok(Box::new(move |to| stream::write(&transaction, to)))
+        let transaction = self.health.guard(|| self.database.begin_read())?;
+        let health = Arc::clone(&self.health);
+        Ok(Box::new(move |to| {
+            health.guard(|| stream::write(&transaction, &health, to)).map_err(io::Error::other)
+        }))
     }
 
     fn restore(&mut self, from: &mut dyn Read, _: u32, mark: Mark) -> Result<(), MachineError> {
-        self.replace(from, &mark)
+        self.health.guard(|| self.replace(from, &mark))
     }
 
     fn opened_at(&self) -> Opened {
@@ -171,7 +174,16 @@ impl Snapshots for RedbKv {
     }
 
     fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
-        self.keep(&mark).map_err(MachineError::new)
+        self.health.guard(|| self.keep(&mark))
+    }
+
+    fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>) {
+        self.health.on_corruption(report);
+    }
+
+    fn scrub(&self) -> Option<Box<dyn FnOnce() -> Result<(), MachineError> + Send>> {
+        let pages = Arc::downgrade(&self.pages);
+        Some(Box::new(move || Pages::scrub(&pages)))
     }
 }
 
@@ -179,54 +191,15 @@ impl Queries for RedbKv {
     type Query = Query;
     type Answer = Answer;
 
-    /// A file that cannot be read panics: whoever asked is told so, and the machine is as it was.
+    /// Unwinds if the file cannot be read, which the node turns into an error for the client.
     fn query(&self, query: Query) -> Answer {
-        match self.ask(query) {
+        match self.health.guard(|| self.ask(query)) {
             Ok(Some(answer)) => answer,
             Ok(None) => panic!("this question is not known here: upgrade this node"),
+            Err(error) if self.health.check().is_err() => resume_unwind(Box::new(error)),
             Err(error) => panic!("the database cannot be read: {error}"),
         }
     }
-}
-
-/// Makes the file, for its owner's eyes only. One that was being made when the process was killed has no magic number
-/// yet, and nothing in it: it is made anew.
-fn prepare(path: &Path) -> io::Result<()> {
-    let file = platform::private_file().open(path)?;
-    if file.metadata()?.len() > NEW_MAX {
-        return Ok(());
-    }
-    let mut content = Vec::new();
-    (&file).read_to_end(&mut content)?;
-    let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
-    let (head, rest) = content.split_at(content.len().min(HEAD));
-    if is_zero(&head[..head.len().min(MAGIC)]) && is_zero(rest) {
-        file.set_len(0)?;
-    }
-    Ok(())
-}
-
-/// Looks where a database stands in the log, and makes the tables. Nothing is changed in one that a newer version
-/// wrote, which may have others: the node does not start with it.
-fn look(database: &Database) -> Result<Opened, MachineError> {
-    let mut transaction = database.begin_write().map_err(MachineError::new)?;
-    transaction.set_quick_repair(true);
-    let (mark, stored) = notes(&transaction).map_err(MachineError::new)?;
-    let mark = mark.map(|mark| Mark::decode(&mark)).transpose()?;
-    let is_newer = |mark: &Mark| mark.version.cmp(&RedbKv::VERSION).is_gt();
-    if !mark.as_ref().is_some_and(is_newer) {
-        Pairs::open(&transaction)
-            .and_then(|mut pairs| pairs.keep_sum())
-            .map_err(MachineError::new)?;
-        transaction.commit().map_err(MachineError::new)?;
-    }
-    Ok(mark.map_or(Opened::Empty, |mark| Opened::At { mark: Box::new(mark), stored }))
-}
-
-/// The mark of the last checkpoint, and what was kept of each batch since.
-fn notes(transaction: &WriteTransaction) -> Told<(Option<Bytes>, Vec<Bytes>)> {
-    let (marks, stored) = (transaction.open_table(MARK)?, transaction.open_table(STORED)?);
-    Ok((tables::mark(&marks)?, tables::stored(&stored)?))
 }
 
 /// Notes how far a batch is, in its own transaction.

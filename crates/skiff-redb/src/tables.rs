@@ -38,6 +38,22 @@ impl<'t> Pairs<'t> {
         Ok(Self { sum: 0, ..Self::open(transaction)? })
     }
 
+    /// Checks that every pair can be found by its key, and that all match the stored count and sum.
+    /// Page checksums are not enough: earlier releases renewed them when writing to a corrupt page.
+    pub(crate) fn verify(&self) -> Told<()> {
+        let (mut count, mut sum) = (0, 0_u64);
+        for pair in self.pairs.iter()? {
+            let (key, value) = pair?;
+            count += u64::from(self.pairs.get(key.value())?.is_some());
+            sum = sum.wrapping_add(checksum(key.value(), value.value()));
+        }
+        let stored = self.pairs.len()?;
+        if count != stored {
+            return Err(redb::Error::Corrupted(format!("{count} of {stored} keys can be found")));
+        }
+        compare_sums(sum, self.sum).map_err(redb::Error::Corrupted)
+    }
+
     pub(crate) fn keep_sum(&mut self) -> Told<()> {
         self.sums.insert("sum", self.sum)?;
         Ok(())
@@ -93,6 +109,13 @@ impl<'t> Pairs<'t> {
         self.sum = self.sum.wrapping_sub(before).wrapping_add(checksum(key, value));
         Ok(previous)
     }
+}
+
+pub(crate) fn compare_sums(computed: u64, stored: u64) -> Result<(), String> {
+    if computed == stored {
+        return Ok(());
+    }
+    Err(format!("the keys and values have checksum {computed:016x}, but {stored:016x} is stored"))
 }
 
 /// What a key holds.

@@ -3,6 +3,9 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+#[path = "store/corruption.rs"]
+mod corruption;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 use skiff::{

@@ -1,5 +1,7 @@
 //! `skiff serve --engine`: nodes that keep their store in memory and in a database, in one cluster.
 
+mod corruption;
+
 use std::{fs, path::PathBuf};
 
 use serde_json::Value;

@@ -1,0 +1,93 @@
+//! Opens the file and verifies all of it.
+
+use std::{
+    fs::File,
+    io::{self, ErrorKind, Read},
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+    sync::Arc,
+};
+
+use redb::{Database, Error, backends::FileBackend};
+use skiff::{MachineError, Mark, Opened, StateMachine};
+
+use crate::{
+    RedbKv, Told,
+    health::Health,
+    pages::{Backend, Pages},
+    platform,
+    tables::{self, MARK, Pairs, STORED},
+};
+
+/// The largest size of a newly created database. It contains only zeros after its header.
+const NEW_MAX: u64 = 2 << 20;
+const HEADER: usize = 512;
+/// The length of the magic number at the start of the header.
+const MAGIC: usize = 9;
+
+pub(crate) fn open(path: &Path, cache_bytes: usize) -> Result<RedbKv, MachineError> {
+    let health = Arc::new(Health::new(path));
+    // redb can panic on a malformed page that an earlier release rewrote with a valid checksum.
+    let result = catch_unwind(AssertUnwindSafe(|| try_open(path, cache_bytes, &health)));
+    health.check()?;
+    match result.map_err(|_| health.corrupt("a page is malformed"))? {
+        Ok(store) => Ok(store),
+        Err(Error::Corrupted(problem)) => {
+            Err(health.corrupt(format_args!("the integrity check failed ({problem})")))
+        }
+        Err(Error::Io(error)) if error.kind() == ErrorKind::InvalidData => {
+            Err(health.corrupt(error))
+        }
+        // No release of Skiff wrote an older format of redb.
+        Err(Error::UpgradeRequired(format)) => {
+            Err(health.corrupt(format_args!("the header names the obsolete format {format}")))
+        }
+        Err(error) => Err(MachineError::new(format_args!("{}: {error}", path.display()))),
+    }
+}
+
+fn try_open(path: &Path, cache_bytes: usize, health: &Arc<Health>) -> Told<RedbKv> {
+    let pages = Arc::new(Pages::new(FileBackend::new(prepare(path)?)?, Arc::clone(health)));
+    let database = Database::builder()
+        .set_cache_size(cache_bytes)
+        .set_check_integrity_on_open(true)
+        .create_with_backend(Backend(Arc::clone(&pages)))?;
+    let opened = inspect(&database)?;
+    Ok(RedbKv { database, opened, pages, health: Arc::clone(health) })
+}
+
+/// Opens or creates the file, accessible only to its owner. A file whose creation was interrupted
+/// has no magic number and no data, and is emptied.
+fn prepare(path: &Path) -> io::Result<File> {
+    let file = platform::private_file().open(path)?;
+    if file.metadata()?.len() > NEW_MAX {
+        return Ok(file);
+    }
+    let mut content = Vec::new();
+    (&file).read_to_end(&mut content)?;
+    let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
+    let (header, rest) = content.split_at(content.len().min(HEADER));
+    if is_zero(&header[..header.len().min(MAGIC)]) && is_zero(rest) {
+        file.set_len(0)?;
+    }
+    Ok(file)
+}
+
+/// Reads the log position, creates missing tables and verifies the pairs. The tables of a newer
+/// version are left alone: the node refuses to start with them.
+fn inspect(database: &Database) -> Told<Opened> {
+    let mut transaction = database.begin_write()?;
+    transaction.set_quick_repair(true);
+    let mark = tables::mark(&transaction.open_table(MARK)?)?;
+    let mark = mark.map(|mark| Mark::decode(&mark)).transpose().map_err(io::Error::other)?;
+    let stored = tables::stored(&transaction.open_table(STORED)?)?;
+    let is_newer = |mark: &Mark| mark.version.cmp(&RedbKv::VERSION).is_gt();
+    if !mark.as_ref().is_some_and(is_newer) {
+        let mut pairs = Pairs::open(&transaction)?;
+        pairs.verify()?;
+        pairs.keep_sum()?;
+        drop(pairs);
+        transaction.commit()?;
+    }
+    Ok(mark.map_or(Opened::Empty, |mark| Opened::At { mark: Box::new(mark), stored }))
+}

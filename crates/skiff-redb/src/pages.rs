@@ -1,0 +1,171 @@
+//! A storage backend that verifies every page before redb sees it.
+//!
+//! redb verifies its checksums only in an integrity check, which reads all pages in use when the
+//! file is opened. This backend remembers a hash of each page as it was first read or last written,
+//! and so extends that check to all later reads: of values, keys, branch pages and metadata alike.
+
+use std::{
+    fmt, io,
+    ops::{Bound, Range},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+};
+
+use redb::{BackendError, StorageBackend, backends::FileBackend};
+use skiff::MachineError;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::health::Health;
+
+const PAGE: usize = 4096;
+/// A scrub reads this many pages at a time.
+const SCRUB_PAGES: usize = 64;
+/// In place of the hash of a page that was neither read nor written as a whole. The only such page
+/// in use is redb's header, which is read only when the file is opened.
+const UNKNOWN: u64 = 0;
+
+pub(crate) struct Pages {
+    file: FileBackend,
+    health: Arc<Health>,
+    /// By page number. Locked while the file changes, so that a scrub sees no partial write.
+    hashes: Mutex<Vec<u64>>,
+}
+
+fn hash(page: &[u8]) -> u64 {
+    xxh3_64(page).max(UNKNOWN + 1)
+}
+
+/// The numbers of the pages that a byte range overlaps.
+fn overlapped(offset: u64, length: usize) -> io::Result<Range<usize>> {
+    let end = offset.saturating_add(length as u64).div_ceil(PAGE as u64);
+    let number = |number| usize::try_from(number).map_err(io::Error::other);
+    Ok(number(offset / PAGE as u64)?..number(end)?)
+}
+
+/// The hashes of the whole pages at the start of `bytes`, which are at `offset` in the file.
+fn hashes_of(offset: u64, bytes: &[u8]) -> impl Iterator<Item = u64> {
+    let aligned = if offset.is_multiple_of(PAGE as u64) { bytes } else { &[] };
+    aligned.chunks(PAGE).filter(|page| page.len() == PAGE).map(hash)
+}
+
+fn slots(hashes: &mut Vec<u64>, pages: Range<usize>) -> &mut [u64] {
+    hashes.resize(hashes.len().max(pages.end), UNKNOWN);
+    &mut hashes[pages]
+}
+
+const fn offset_of(page: usize) -> u64 {
+    page as u64 * PAGE as u64
+}
+
+impl Pages {
+    pub(crate) fn new(file: FileBackend, health: Arc<Health>) -> Self {
+        Self { file, health, hashes: Mutex::default() }
+    }
+
+    fn hashes(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.hashes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), MachineError> {
+        self.file.read(offset, out).map_err(|error| {
+            self.health.corrupt(format_args!("the page at byte {offset} cannot be read ({error})"))
+        })
+    }
+
+    /// Compares the pages read at `offset` with their hashes, and fills in the unknown hashes.
+    fn verify(&self, offset: u64, bytes: &[u8], hashes: &mut [u64]) -> Result<(), MachineError> {
+        for (number, (found, expected)) in hashes_of(offset, bytes).zip(hashes).enumerate() {
+            if ![UNKNOWN, found].contains(expected) {
+                let at = offset + offset_of(number);
+                return Err(self
+                    .health
+                    .corrupt(format_args!("the page at byte {at} fails its checksum")));
+            }
+            *expected = found;
+        }
+        Ok(())
+    }
+
+    /// Verifies the whole file, bypassing redb's cache. Fails if the database is closed meanwhile.
+    pub(crate) fn scrub(pages: &Weak<Self>) -> Result<(), MachineError> {
+        let mut buffer = vec![0; SCRUB_PAGES * PAGE];
+        for chunk in 0.. {
+            let pages =
+                pages.upgrade().ok_or_else(|| MachineError::new("the database is closed"))?;
+            pages.health.check()?;
+            let hashes = pages.hashes();
+            let Some(mut expected) = hashes.chunks(SCRUB_PAGES).nth(chunk).map(Vec::from) else {
+                break;
+            };
+            let (offset, bytes) =
+                (offset_of(chunk * SCRUB_PAGES), &mut buffer[..expected.len() * PAGE]);
+            pages.read(offset, bytes)?;
+            drop(hashes);
+            pages.verify(offset, bytes, &mut expected)?;
+        }
+        Ok(())
+    }
+}
+
+/// The handle that redb owns.
+pub(crate) struct Backend(pub(crate) Arc<Pages>);
+
+impl fmt::Debug for Backend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.file.fmt(f)
+    }
+}
+
+macro_rules! forward_locks {
+    ($($method:ident -> $result:ty,)*) => {$(
+        fn $method(&self, start: Bound<u64>, end: Bound<u64>) -> Result<$result, BackendError> {
+            self.0.file.$method(start, end)
+        }
+    )*};
+}
+
+impl StorageBackend for Backend {
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, out).map_err(io::Error::other)?;
+        let pages = overlapped(offset, out.len())?;
+        self.0.verify(offset, out, slots(&mut self.0.hashes(), pages)).map_err(io::Error::other)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.health.check().map_err(io::Error::other)?;
+        let mut hashes = self.0.hashes();
+        let slots = slots(&mut hashes, overlapped(offset, data.len())?);
+        // A failed write leaves any content, and redb writes the page again before it reads it.
+        slots.fill(UNKNOWN);
+        self.0.file.write(offset, data)?;
+        slots.iter_mut().zip(hashes_of(offset, data)).for_each(|(slot, hash)| *slot = hash);
+        Ok(())
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.0.health.check().map_err(io::Error::other)?;
+        let mut hashes = self.0.hashes();
+        hashes.truncate(overlapped(length, 0)?.start);
+        self.0.file.set_len(length)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.file.len()
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.file.sync_data()
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.0.file.close()
+    }
+
+    forward_locks! {
+        try_lock_range -> bool,
+        try_lock_shared_range -> bool,
+        lock_range -> (),
+        lock_shared_range -> (),
+        unlock_range -> (),
+        query_lock_range -> bool,
+    }
+}
