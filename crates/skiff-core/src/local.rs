@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 
 use crate::{
-    config::Config,
+    config::{Config, Options},
     disk::Disk,
     entry::{Entry, Payload},
     error::Fatal,
@@ -58,15 +58,23 @@ impl Local {
     }
 
     /// Starts the election timer anew, with fresh jitter. After lost elections the range is wider
-    /// (up to eight times), so that slow disks and slow networks elect too.
+    /// (up to eight times), so that slow disks and slow networks elect too. With
+    /// [`Options::foreign`] the range is exactly the configured one, as the 2014 API promises.
     pub(crate) fn restart_election_timer(&mut self) {
+        let (min, max) = self.election_timeout_range();
+        self.election_at = Some(self.now.after(self.rng.between(min, max)));
+    }
+
+    fn election_timeout_range(&self) -> (u64, u64) {
+        if self.config.options == Options::foreign() {
+            return (self.config.min_election_timeout, self.config.max_election_timeout);
+        }
         let doublings = if planted(Mutant::NoBackOff) { 0 } else { DOUBLINGS_MAX };
         let factor = 1 << self.failed_rounds.min(doublings);
         let Config { min_election_timeout: min, heartbeat_interval, .. } = self.config;
         // Two nodes that always waited for the same time could split the votes for ever.
         let max = self.config.max_election_timeout.max(min.saturating_add(heartbeat_interval));
-        let (min, max) = (min.saturating_mul(factor), max.saturating_mul(factor));
-        self.election_at = Some(self.now.after(self.rng.between(min, max)));
+        (min.saturating_mul(factor), max.saturating_mul(factor))
     }
 
     /// Whether this node may try to become leader: it is a voter, or it is outside of a membership

@@ -5,6 +5,8 @@ use skiff_original::{
     Answer, AppendEntries, Entry, Event, Input, Node, Output, Question, Saved, Settings,
 };
 
+use crate::world::MS;
+
 fn node(saved: Saved) -> Node {
     let settings = Settings {
         id: "me".to_owned(),
@@ -93,5 +95,39 @@ fn a_log_from_before_the_start_is_applied_and_sent_in_pieces() {
             _ => continue,
         };
         node.step(now, input);
+    }
+}
+
+#[test]
+fn every_wait_between_failed_elections_is_within_the_configured_range() {
+    for (min, max) in [(150, 300), (150, 160), (200, 200)] {
+        let settings = Settings {
+            id: "me".to_owned(),
+            heartbeat_interval: 50 * MS,
+            min_election_timeout: min * MS,
+            max_election_timeout: max * MS,
+            calls_at_once: 1,
+            seed: 7,
+        };
+        let (mut now, mut previous, mut elections) = (Instant(0), Instant(0), 0);
+        let mut node = Node::new(now, settings, Saved::default()).unwrap();
+        node.step(now, Input::Joined { name: "silent".to_owned() });
+        while elections < 50 {
+            match node.poll() {
+                Some(Output::Save(save)) => {
+                    node.step(now, Input::Saved { save: save.save, done: true });
+                }
+                Some(Output::Event(Event::ElectionTimeout)) => {
+                    let wait = now.since(previous);
+                    assert!((min * MS..=max * MS).contains(&wait), "{wait} ns, {min}..={max} ms");
+                    (previous, elections) = (now, elections + 1);
+                }
+                Some(_) => {}
+                None => {
+                    now = node.deadline().unwrap().max(now);
+                    node.step(now, Input::Timeout);
+                }
+            }
+        }
     }
 }
