@@ -18,7 +18,11 @@ declare namespace Node {
     persistence?: Persistence<Command> | null;
     /** Applies a command, where there is no persistence. What it returns is what `command` resolves with. */
     apply?: ((command: Command, index: number) => Result | Promise<Result>) | null;
-    /** Gives the whole state away, as JSON. */
+    /** How commands and snapshots are stored. `v8` also keeps Map, Set, Date, BigInt and binary values. Default: `json`. */
+    encoding?: 'json' | 'v8' | null;
+    /** Returns a value that is equal on members with equal states, such as a checksum. Default: the snapshot. */
+    digest?: (() => unknown) | null;
+    /** Returns the whole state. The snapshot fails if `encoding` would change it. */
     snapshot?: (() => any) | null;
     /** Replaces the state by one that `snapshot` gave. */
     restore?: ((state: any) => void | Promise<void>) | null;
@@ -103,6 +107,39 @@ declare namespace Node {
     leaderAddress?: string;
   }
 
+  /** Thrown by `apply` when this node cannot apply a command now. The node emits it as `error` and retries. */
+  interface ApplyFailure extends Error {
+    code: 'EAPPLY';
+    /** The command's log index, set by the node. */
+    index?: number;
+  }
+
+  /** The IDs of the members, grouped by their state at `index`. */
+  interface Comparison {
+    index: number;
+    /** Members that agree with a majority. */
+    equal: string[];
+    different: string[];
+    /** Members that did not answer in time, or that use another encoding. */
+    silent: string[];
+  }
+
+  interface Backup {
+    /** The index of the last entry in the backup. */
+    index: number;
+    /** The term of that entry. */
+    term: number;
+    /** The size of the state in bytes. */
+    size: number;
+  }
+
+  interface Restored extends Backup {
+    /** The ID of the only member. */
+    id: string;
+    /** The `cluster` option to start it with. */
+    cluster: string;
+  }
+
   interface Limits {
     signal?: AbortSignal | null;
     /** In milliseconds. */
@@ -118,6 +155,8 @@ declare namespace Node {
     follower: [node: Self];
     candidate: [node: Self];
     leader: [node: Self];
+    /** The node failed, or was stopped while it led. */
+    stopped: [node: Self];
     'new leader': [leader?: string];
     'election timeout': [];
     'applied log': [index: number];
@@ -153,11 +192,17 @@ declare namespace Node {
     | { type: 'lagged'; missed: number };
 
   interface Peer extends EventEmitter {
+    /** The string that `join` takes. With `listen` or `dataDir`, this is the address. */
     readonly id: string;
+    /** With `listen` or `dataDir`: where the peer is reached. */
+    readonly address?: string;
+    /** With `listen` or `dataDir`: the peer's `node.id`, once the membership is known. */
+    readonly name?: string;
   }
 }
 
 interface Node<Command = any, Result = any> extends EventEmitter {
+  /** Without the `id` option, this is undefined until `loaded` if `dataDir` already holds data. */
   readonly id: string;
   readonly cluster: { id: string; options: object };
   readonly options: Node.Options<Command, Result>;
@@ -182,10 +227,14 @@ interface Node<Command = any, Result = any> extends EventEmitter {
     callback: (error?: Node.Failure | null, result?: Result) => void,
   ): void;
   command(command: Command, limits?: Node.Limits | null): Promise<Result>;
-  /** Resolves once this node has applied all that was acknowledged before. Needs `listen` or `dataDir`. */
+  /** Resolves once this node has applied all that was acknowledged before. `look` runs between two commands. Needs `listen` or `dataDir`. */
   read<T = void>(look?: () => T | Promise<T>): Promise<T>;
   /** How the node stands. Needs `listen` or `dataDir`. */
   status(): Promise<Record<string, any>>;
+  /** Compares the states of all members. A member that differs from the majority stops. Needs `listen` or `dataDir`. */
+  compare(): Promise<Node.Comparison>;
+  /** Writes a snapshot with every acknowledged command to a new file. Needs `listen` or `dataDir`. */
+  backup(file: string): Promise<Node.Backup>;
   /** Has this node removed from the cluster. Needs `listen` or `dataDir`. */
   leave(): Promise<void>;
   /** What the node tells from now on, until it is stopped. */
@@ -205,6 +254,9 @@ interface NodeConstructor {
   new <Command = any, Result = any>(options?: Node.Options<Command, Result> | null): Node<Command, Result>;
   <Command = any, Result = any>(options?: Node.Options<Command, Result> | null): Node<Command, Result>;
   readonly Node: NodeConstructor;
+  readonly ApplyFailure: new (message?: string, options?: { cause?: unknown }) => Node.ApplyFailure;
+  /** Creates the data directory of the only member of a new cluster instance from a backup. */
+  restore(file: string, options: Node.Options & { dataDir: string }): Promise<Node.Restored>;
 }
 
 declare const Node: NodeConstructor;

@@ -4,3 +4,5 @@ const Node = require('./lib/node');
 
 module.exports = Node;
 module.exports.Node = Node;
+module.exports.ApplyFailure = require('./lib/apply-failure');
+module.exports.restore = require('./lib/offline').restore;

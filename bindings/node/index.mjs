@@ -1,4 +1,5 @@
-import Node from './lib/node.js';
+import Node from './index.js';
 
 export default Node;
 export { Node };
+export const { ApplyFailure, restore } = Node;

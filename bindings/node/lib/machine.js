@@ -1,5 +1,6 @@
 'use strict';
 
+const { decode } = require('./encoding');
 const { judged } = require('./failure');
 const { call } = require('./provider');
 const spent = require('./turn');
@@ -36,8 +37,8 @@ module.exports = class Machine {
       let now = true;
       waits = true;
       const index = batch.first + batch.at;
-      const { node, persistence } = this.owner;
-      call(persistence, 'applyLog', [node.id, index, batch.entries[batch.at]], (error, result, refusal) => {
+      const { node } = this.owner;
+      call(this, 'applyLog', [node.id, index, batch.entries[batch.at]], (error, result, refusal) => {
         if (this.owner.stopped) return;
         if (error) return this.failed(batch, index, error);
         waits = false;
@@ -51,6 +52,13 @@ module.exports = class Machine {
       if (!waits && spent()) return setImmediate(() => this.next());
     }
     this.busy = waits;
+  }
+
+  // Each attempt gets its own copy of the entry, since a failed one may have modified it.
+  applyLog(id, index, stored, done) {
+    const entry = JSON.parse(JSON.stringify(stored));
+    if ('command' in entry) entry.command = decode(entry.command);
+    return this.owner.persistence.applyLog(id, index, entry, done);
   }
 
   // The command was agreed on, and nothing can be applied in its place: it is tried until it is done.

@@ -1,5 +1,6 @@
 'use strict';
 
+const ApplyFailure = require('./apply-failure');
 const { judged } = require('./failure');
 
 // The persistence of a node that is given none: its log is in the core, and ends with it. What `apply` returns is
@@ -9,7 +10,10 @@ module.exports = (apply = () => {}) => ({
   lastAppliedCommitIndex: (id, done) => done(),
   appendMeta: (id, change, done) => done(),
   applyLog: (id, index, entry, done) => {
-    const refused = (refusal) => done(null, undefined, judged(refusal, 'applied'));
+    const refused = (refusal) => {
+      if (refusal instanceof ApplyFailure) done(Object.assign(refusal, { index }));
+      else done(null, undefined, judged(refusal, 'applied'));
+    };
     let result;
     try {
       result = apply(entry.command, index);

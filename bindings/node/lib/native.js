@@ -1,9 +1,12 @@
 'use strict';
 
 const { Native: Core } = require('./addon');
+const { decode, explainVersion } = require('./encoding');
 const { failure, notLeader } = require('./failure');
+const initialId = require('./initial-id');
 const Jobs = require('./jobs');
-const spent = require('./turn');
+const NativeMachine = require('./native-machine');
+const NativePeers = require('./native-peers');
 
 // A node with Skiff's own transport and log. It runs on threads of its own and says what there is to do here: each
 // job has its method.
@@ -15,15 +18,28 @@ class Native {
     this.requests = new Map();
     this.tokens = 0;
     this.term = 0;
+    const freshId = node.id;
+    node.id = initialId(options, freshId);
+    this.peers = new NativePeers(node);
+    this.machine = new NativeMachine(options, {
+      applied: (index) => this.emit('applied log', index),
+      failed: (error) => {
+        if (!node.halted) node.report(error);
+        return !node.halted;
+      },
+      warn: (message, code) => node.warn(message, code),
+    });
     this.core = this.begin({
       // The addon takes no `null`.
       ...Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null)),
-      freshId: node.id,
+      freshId,
       insecure: Boolean(options.insecure),
       bootstrap: Boolean(options.bootstrap),
       forwardCommands: Boolean(options.forwardCommands),
       applies: Boolean(options.apply),
       keeps: Boolean(options.snapshot),
+      digests: typeof options.digest === 'function',
+      structured: options.encoding === 'v8',
     });
   }
 
@@ -51,16 +67,21 @@ class Native {
 
   // What its user wants.
 
+  hasJoined(id) {
+    return this.peers.given.has(id);
+  }
+
   join(id) {
-    this.node.peers.push({ id });
+    this.peers.join(id);
     this.core.join(id);
   }
 
   request(done, ask) {
-    if (this.stopped || this.over) {
+    if (this.node.halted || this.over) {
       done(failure('the node has stopped', 'ESTOPPED', { outcome: 'not applied' }));
       return () => {};
     }
+    this.machine.lock.releaseCurrentRead();
     const token = (this.tokens = (this.tokens + 1) >>> 0);
     this.requests.set(token, done);
     ask(token);
@@ -72,9 +93,15 @@ class Native {
       done(notLeader());
       return () => {};
     }
-    const answered = (error, answer) => {
-      if (error) done(error);
-      else done(answer?.refusal && revive(answer.refusal), answer?.value);
+    const answered = (error, stored) => {
+      if (error) return done(error);
+      let answer;
+      try {
+        answer = decode(stored);
+      } catch (cause) {
+        return done(failure(`the result cannot be read: ${cause.message}`, 'EUNDECODABLE', { cause, outcome: 'applied' }));
+      }
+      done(answer?.refusal && revive(answer.refusal), answer?.value);
     };
     return this.request(answered, (token) => this.core.command(token, text, timeout));
   }
@@ -87,6 +114,14 @@ class Native {
     this.request(done, (token) => this.core.status(token));
   }
 
+  compare(done) {
+    this.request(done, (token) => this.core.compare(token));
+  }
+
+  backup(file, done) {
+    this.request(done, (token) => this.core.backup(token, file));
+  }
+
   leave(done) {
     this.request(done, (token) => this.core.leave(token));
   }
@@ -96,12 +131,16 @@ class Native {
     this.stopping = done;
     if (this.over) return setImmediate(() => this.ended());
     this.core.stop();
+    this.limitShutdown();
+  }
+
+  limitShutdown() {
     // Whoever waited for an `apply` that takes longer has given up. After the next start it is called again.
     const giveUp = () => {
-      this.gaveUp = true;
+      this.machine.close();
       this.core.answer('failed: the node was stopped');
     };
-    this.patience = setTimeout(giveUp, this.node.options.commandTimeout);
+    this.patience ??= setTimeout(giveUp, this.node.options.commandTimeout);
   }
 
   // The jobs.
@@ -111,6 +150,7 @@ class Native {
     node.id = id;
     node.cluster.id = cluster;
     node.address = address ?? undefined;
+    this.peers.update();
     node.loaded = true;
     this.emit('loaded');
   }
@@ -122,33 +162,15 @@ class Native {
     if (!error) return done(null, result);
     const { code, message, outcome, leader, leaderAddress } = error;
     const more = { outcome: outcome ?? undefined, leaderAddress: leaderAddress || undefined };
-    const refusal = failure(message, code, more);
+    const refusal = failure(explainVersion(message), code, more);
     // To the original's users there is one word for both.
     const one = code === 'ENOTLEADER' || code === 'ELEADERSHIPLOST';
     done(one ? Object.assign(notLeader(leader), more, { cause: refusal }) : refusal);
   }
 
   // One after the other, also if they take their time.
-  async apply({ commands, indices }) {
-    const { node } = this;
-    const answers = [];
-    for (let at = 0; at < commands.length; at++) {
-      if (at > 0 && spent()) await new Promise(setImmediate);
-      // What `stop` no longer waits for may be closed by now.
-      if (this.gaveUp || this.over) return this.core.answer('failed: the node was stopped');
-      let answer;
-      try {
-        let value = node.options.apply(commands[at], indices[at]);
-        if (typeof value?.then === 'function') value = await value;
-        answer = JSON.stringify({ value });
-      } catch (error) {
-        const { name = 'Error', message = String(error), code } = error ?? {};
-        answer = JSON.stringify({ refusal: { name, message, code } });
-      }
-      answers.push(answer);
-      this.emit('applied log', indices[at]);
-    }
-    this.core.answer(`[${answers}]`);
+  apply(job) {
+    this.answer(this.machine.apply(job));
   }
 
   applied({ from, to }) {
@@ -156,26 +178,27 @@ class Native {
   }
 
   emit(...event) {
-    if (!this.stopped) this.node.tell(...event);
+    if (!this.node.halted) this.node.tell(...event);
   }
 
   snapshot() {
-    this.keep(async () => JSON.stringify((await this.node.options.snapshot()) ?? null));
+    this.answer(this.machine.snapshot());
   }
 
-  restore({ state }) {
-    this.keep(async () => {
-      await this.node.options.restore(state);
-      return 'null';
-    });
+  restore(job) {
+    this.answer(this.machine.restore(job));
+  }
+
+  digest() {
+    this.answer(this.machine.digest());
   }
 
   // An answer that is no JSON tells the machine that it failed, and why.
-  keep(act) {
-    act().then(
+  answer(promise) {
+    promise.then(
       (text) => this.core.answer(text),
       (error) => {
-        this.node.report(error);
+        if (!this.node.halted) this.node.report(error);
         this.core.answer(`failed: ${error?.message ?? error}`);
       },
     );
@@ -183,11 +206,18 @@ class Native {
 
   enter({ state, term }) {
     const { node } = this;
-    if (this.stopped) return;
+    if (node.halted || (this.removal && (state !== 'idle' || node.state.name === 'idle'))) return;
+    // A candidate's own increment follows the event, as does the first term of a new cluster.
+    if (state !== 'candidate' && term > 1) this.advance({ term });
+    const { leader } = this;
+    if (state === 'idle' || (state !== 'leader' && leader === node.id)) this.leader = undefined;
     this.emit('state', state, node);
+    if (node.halted) return;
+    if (state === 'leader') this.leader = node.id;
     node.state = { name: state };
-    this.term = term;
+    this.advance({ term });
     this.emit(state, node);
+    if (state === 'idle' && leader && !this.removal) this.emit('new leader', undefined);
     if (this.timedOut) this.electionTimeout();
   }
 
@@ -198,9 +228,39 @@ class Native {
   }
 
   follow({ leader, term }) {
+    if (this.removal) return;
     this.leader = leader ?? undefined;
-    this.term = term;
+    this.advance({ term });
     this.emit('new leader', this.leader);
+  }
+
+  advance({ term }) {
+    this.term = Math.max(this.term, term);
+  }
+
+  members({ members }) {
+    if (!this.removal) this.peers.update(members);
+  }
+
+  removed() {
+    if (this.removal) return;
+    const message = `node ${this.node.id} was removed from the cluster: stop it, and use another member`;
+    this.removal = failure(message, 'EREMOVED');
+    this.peers.update([]);
+    this.enter({ state: 'idle', term: this.term });
+    this.emit('new leader', undefined);
+  }
+
+  diverged({ comparison }) {
+    const problem = `the state of ${comparison.different.join(', ')} diverged by index ${comparison.index}`;
+    const remedy = 'make apply deterministic, and throw ApplyFailure for local failures';
+    if (!this.stopped) this.node.report(failure(`${problem}: ${remedy}`, 'EDIVERGED', { comparison }));
+  }
+
+  halted() {
+    this.machine.close();
+    this.limitShutdown();
+    this.node.enterStopped(true);
   }
 
   tell({ event, values }) {
@@ -211,13 +271,15 @@ class Native {
   }
 
   failed({ code, message, cause }) {
-    this.broken = failure(message, code, cause && { cause: new Error(cause) });
+    this.broken = failure(explainVersion(message), code, cause && { cause: new Error(cause) });
+    if (this.node.loaded) this.node.enterStopped(true);
     this.node.end();
     if (!this.stopped) this.node.report(this.broken);
   }
 
   ended() {
     this.over = true;
+    this.machine.close();
     clearTimeout(this.patience);
     for (const [token, done] of this.requests) {
       this.requests.delete(token);

@@ -1,8 +1,9 @@
 'use strict';
 
 const { EventEmitter } = require('node:events');
-const { inherits } = require('node:util');
+const { inherits, inspect } = require('node:util');
 
+const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
 const readOptions = require('./options');
 const { MILLISECONDS, check } = readOptions;
@@ -29,10 +30,17 @@ function Node(options) {
   Object.defineProperty(this, 'ended', { value: ended });
   const engine = native ? new Native(this) : new Original(this);
   Object.defineProperty(this, 'engine', { value: engine });
-  if (native) this.peers.push(...(this.options.peers ?? []).map((id) => ({ id })));
-  else for (const peer of this.options.peers ?? []) if (peer !== this.id) this.join(peer);
+  if (!native) for (const peer of this.options.peers ?? []) if (peer !== this.id) this.join(peer);
   if (!native && this.options.minElectionTimeout <= this.options.heartbeatInterval) {
     this.warn('minElectionTimeout is not above heartbeatInterval: leaders will not last', 'EOPTIONS');
+  }
+  // Warnings, because existing programs may use these names for options of their own.
+  const { encoding, digest } = this.options;
+  if (encoding != null && encoding !== encodingOf(this.options)) {
+    this.warn(`options.encoding is ${inspect(encoding)} and is ignored: use 'json' or 'v8'`, 'EOPTIONS');
+  }
+  if (digest != null && typeof digest !== 'function') {
+    this.warn(`options.digest is ${inspect(digest)} and is ignored: use a function`, 'EOPTIONS');
   }
 }
 
@@ -40,7 +48,7 @@ inherits(Node, EventEmitter);
 
 Object.defineProperty(Node.prototype, 'leader', {
   get() {
-    return this.engine.leader;
+    return this.halted ? undefined : this.engine.leader;
   },
 });
 
@@ -50,7 +58,7 @@ Node.prototype.join = function join(peer) {
   if (this.engine.stopped) throw failure('the node has stopped', 'ESTOPPED');
   // Counted twice, a node would be a majority with itself.
   if (peer === this.id) return this.warn(`${peer} joins itself, which is ignored`, 'EJOINED');
-  if (this.peers.some(({ id }) => id === peer)) {
+  if (this.engine.hasJoined(peer)) {
     return this.warn(`${peer} is joined twice, which is ignored`, 'EJOINED');
   }
   this.engine.join(peer);
@@ -73,7 +81,7 @@ Node.prototype.command = function command(value, options, done) {
     done(givenUp(signal, 'unknown'));
   };
   try {
-    text = encode(value);
+    text = encodeCommand(value, encodingOf(this.options));
     limit = check('timeout', MILLISECONDS, timeout ?? this.options.commandTimeout);
     if (signal?.aborted) throw givenUp(signal);
     signal?.addEventListener('abort', aborted, { once: true });
@@ -92,34 +100,26 @@ Node.prototype.command = function command(value, options, done) {
 const givenUp = ({ reason }, outcome) =>
   failure('the command was given up', 'ABORT_ERR', { name: 'AbortError', cause: reason, outcome });
 
-// A command is JSON, on disk and on the wire. What that would leave out without a word is refused.
-const encode = (value) => {
-  let text;
-  try {
-    text = JSON.stringify(value, (key, part) => {
-      if (typeof part === 'function' || typeof part === 'symbol') throw new TypeError(`it holds a ${typeof part}`);
-      return part;
-    });
-  } catch (error) {
-    throw invalid(error.message, error);
-  }
-  if (text === undefined) throw invalid('it is undefined');
-  return text;
-};
-
-const invalid = (why, cause) =>
-  Object.assign(new TypeError(`the command cannot be written as JSON: ${why}`, { cause }), { code: 'EUNDECODABLE' });
-
 // What only a node with Skiff's own transport can do.
-const ask = (node, method) =>
+const ask = (node, method, ...args) =>
   new Promise((resolve, reject) => {
     if (!node.engine[method]) throw failure(`${method} needs the option listen or dataDir`, 'EUNSUPPORTED');
-    node.engine[method]((error, result) => (error ? reject(error) : resolve(result)));
+    node.engine[method](...args, (error, result) => (error ? reject(error) : resolve(result)));
   });
 
 // Resolves once this node has applied all that was acknowledged before, with what `look` returns then, if given.
 Node.prototype.read = function read(look) {
-  return ask(this, 'read').then(() => look?.());
+  return ask(this, 'read').then(() => (look == null ? undefined : this.engine.machine.lock.read(look)));
+};
+
+// Compares the states of all members. A member that differs from the majority stops.
+Node.prototype.compare = function compare() {
+  return ask(this, 'compare');
+};
+
+// Writes a snapshot with every acknowledged command to a new file.
+Node.prototype.backup = async function backup(file) {
+  return ask(this, 'backup', check('the backup file', 'string', file));
 };
 
 // How the node stands, in numbers.
@@ -129,7 +129,7 @@ Node.prototype.status = function status() {
 
 // Has this node removed from the cluster. The others go on without it.
 Node.prototype.leave = function leave() {
-  return ask(this, 'leave').then(() => {});
+  return ask(this, 'leave').then(() => this.engine.removed());
 };
 
 Node.prototype.currentTerm = function currentTerm() {
@@ -147,6 +147,7 @@ Node.prototype.ready = function ready() {
     const look = () => {
       if (this.engine.broken) done(reject, this.engine.broken);
       else if (this.engine.stopped) done(reject, failure('the node has stopped', 'ESTOPPED'));
+      else if (this.engine.removal) done(reject, this.engine.removal);
       else if (this.leader) done(resolve);
     };
     const done = (tell, error) => {
@@ -170,9 +171,20 @@ Node.prototype.stop = function stop(done) {
   if (!this.ending) {
     this.ending = new Promise((resolve) => this.engine.stop(resolve));
     this.end();
-    this.state = { name: 'stopped' };
+    this.enterStopped(this.state.name === 'leader');
   }
   this.ending.then(() => done());
+};
+
+// Enters the final state, once. With `announce`, emits the events of a state change.
+Node.prototype.enterStopped = function enterStopped(announce) {
+  if (this.halted) return;
+  const { leader } = this;
+  Object.defineProperty(this, 'halted', { value: true });
+  if (announce) this.tell('state', 'stopped', this);
+  this.state = { name: 'stopped' };
+  if (announce) this.tell('stopped', this);
+  if (announce && leader) this.tell('new leader', undefined);
 };
 
 if (Symbol.asyncDispose) {
@@ -197,7 +209,7 @@ Node.prototype.warn = function warn(message, code) {
   this.warned ??= new Set();
   if (this.warned.has(message)) return;
   this.warned.add(message);
-  process.emitWarning(`node ${this.id}: ${message}`, { type: 'SkiffWarning', code });
+  process.emitWarning(`node ${this.id ?? `in ${this.options.dataDir}`}: ${message}`, { type: 'SkiffWarning', code });
 };
 
 module.exports = Node;

@@ -77,6 +77,7 @@ class Original {
   begin() {
     const { node } = this;
     node.loaded = true;
+    this.term = this.core.term();
     for (const peer of node.peers) this.jobs.add(this.core.joined(peer.id));
     this.jobs.after(() => node.tell('loaded'));
     for (const { peer, type, args, reply } of this.held.splice(0)) this.called(peer, type, args, reply);
@@ -93,6 +94,10 @@ class Original {
 
   // What its user wants.
 
+  hasJoined(peer) {
+    return this.node.peers.some(({ id }) => id === peer);
+  }
+
   join(id) {
     const number = this.node.peers.length;
     const called = (...call) => this.called(number, ...call);
@@ -108,7 +113,7 @@ class Original {
   }
 
   command(text, timeout, done) {
-    if (this.node.state.name !== 'leader') {
+    if (this.stopped || this.node.state.name !== 'leader') {
       done(this.stopped ? failure('the node has stopped', 'ESTOPPED', { outcome: 'not applied' }) : notLeader(this.leader));
       return () => {};
     }
@@ -248,6 +253,7 @@ class Original {
     const { type, reply } = this.replies.get(id);
     this.replies.delete(id);
     const answer = type === 'RequestVote' ? { term, voteGranted: agrees } : { term, success: agrees };
+    this.term = Math.max(this.term, term);
     this.node.tell('reply', [null, answer]);
     this.tell(reply, null, answer);
   }
@@ -270,6 +276,8 @@ class Original {
   // Whoever hears `state` still finds the old one.
   enter({ state, term }) {
     const { node } = this;
+    // Only a candidate's own increment follows the event.
+    this.term = state === 'candidate' ? term - 1 : term;
     node.tell('state', state, node);
     if (this.stopped) return;
     node.state = { name: state };
@@ -301,6 +309,7 @@ class Original {
   }
 
   voteGranted({ candidate }) {
+    this.term = this.core.term();
     this.node.tell('vote granted', candidate);
   }
 
@@ -314,6 +323,7 @@ class Original {
   }
 
   halt({ message }) {
+    this.node.enterStopped(true);
     this.node.stop();
     this.node.report(failure(message, 'ESTOPPED'));
   }

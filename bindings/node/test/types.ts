@@ -1,6 +1,7 @@
 // Compiled by the tests, never run.
 
 import Node = require('..');
+import { ApplyFailure, restore } from '..';
 
 interface Deposit {
   amount: number;
@@ -33,6 +34,12 @@ const main = async (): Promise<void> => {
   const durable = new Node({ listen: '127.0.0.1:0', dataDir: 'data', peers: ['b'], snapshot: () => 1, restore: () => {} });
   const seen: number = await durable.read(() => 7);
   await other.command(String(seen));
+  const failure: ApplyFailure = new ApplyFailure('busy', { cause: seen });
+  const { cluster } = await restore('backup', { dataDir: 'data' });
+  Node({ cluster, encoding: 'v8', digest: () => failure.index });
+  console.log((await durable.compare()).different.length, (await durable.backup('backup')).size, durable.peers[0].name);
+  // @ts-expect-error: an unknown encoding
+  Node({ encoding: 'xml' });
   await other.stop();
   await using last = Node();
   await last.ready();

@@ -4,21 +4,21 @@
 mod job;
 mod link;
 mod machine;
+mod mirror;
+mod offline;
+mod request;
 
 use std::{
     error::Error as StdError,
-    future::poll_fn,
-    pin::Pin,
     sync::{Arc, OnceLock},
-    task::Poll,
     time::Duration,
 };
 
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use skiff::{
-    Builder, ChangeError, CommandError, Consistency, Event, Idle, Leader, Node, Options, Outcome,
-    ReadError, StartError, State,
+    Builder, ChangeError, CommandError, Event, Idle, Leader, Node, Options, Outcome, ReadError,
+    StartError, State,
 };
 use tokio::{
     runtime::{Builder as RuntimeBuilder, Runtime},
@@ -28,7 +28,9 @@ use tokio::{
 use self::{
     job::{Job, Refusal},
     link::{Link, Wake},
-    machine::{Json, Machine, raw},
+    machine::{JSON, Json, Machine, V8},
+    mirror::Mirror,
+    request::{Request, Requests, serve},
 };
 
 /// All nodes of the process share their threads.
@@ -83,6 +85,10 @@ pub struct NativeOptions {
     pub applies: bool,
     /// Whether there are functions that give and take the state.
     pub keeps: bool,
+    /// Whether the user gave a function that hashes the state.
+    pub digests: bool,
+    /// Whether the `v8` encoding is enabled.
+    pub structured: bool,
     /// After how many entries the state is asked for.
     pub snapshot_after: Option<i64>,
 }
@@ -92,12 +98,8 @@ pub struct NativeOptions {
 #[derive(Debug)]
 pub struct Native {
     link: Arc<Link>,
-    orders: mpsc::UnboundedSender<Order>,
+    requests: mpsc::UnboundedSender<(Option<u32>, Request)>,
 }
-
-/// Something to do with the node. It is begun in the order given, and goes on beside the others.
-type Order = Box<dyn FnOnce(Node<Machine>) -> Doing + Send>;
-type Doing = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 #[napi]
 impl Native {
@@ -109,12 +111,10 @@ impl Native {
     #[napi(constructor)]
     pub fn new(options: NativeOptions, wake: Wake) -> Result<Self> {
         let link = Arc::new(Link::new(wake));
-        let idle = builder(options, &link)
-            .build()
-            .map_err(|error| Error::from_reason(error.to_string()))?;
-        let (orders, ordered) = mpsc::unbounded_channel();
-        runtime()?.spawn(run(idle, Arc::clone(&link), ordered));
-        Ok(Self { link, orders })
+        let (requests, received) = mpsc::unbounded_channel();
+        let start = if options.structured { start::<V8> } else { start::<JSON> };
+        start(options, &link, received)?;
+        Ok(Self { link, requests })
     }
 
     /// All that is to be done now, as JSON.
@@ -133,55 +133,49 @@ impl Native {
     /// Names a peer.
     #[napi]
     pub fn join(&self, peer: String) {
-        self.with(move |node| async move { node.join(peer) });
+        self.send(None, Request::Join(peer));
     }
 
     /// A command, as JSON.
     #[napi]
     pub fn command(&self, token: u32, command: String, timeout: f64) {
-        let link = Arc::clone(&self.link);
-        self.with(move |node| async move {
-            let result = node.command_within(Json(command.into()), span(timeout)).await;
-            settle(&link, token, result.map(|Json(text)| text).map_err(Refusal::from));
-        });
+        self.send(Some(token), Request::Command(Json(command.into()), span(timeout)));
     }
 
     /// Waits until this node has applied all that was acknowledged anywhere.
     #[napi]
     pub fn read(&self, token: u32) {
-        let link = Arc::clone(&self.link);
-        self.with(move |node| async move {
-            let result = node.read(Consistency::Linearizable, |_| bytes::Bytes::new()).await;
-            settle(&link, token, result.map_err(Refusal::from));
-        });
+        self.send(Some(token), Request::Read);
     }
 
     /// How the node stands.
     #[napi]
     pub fn status(&self, token: u32) {
-        let link = Arc::clone(&self.link);
-        self.with(move |node| async move {
-            let status = serde_json::to_vec(&node.status().await).unwrap_or_default();
-            settle(&link, token, Ok(status.into()));
-        });
+        self.send(Some(token), Request::Status);
+    }
+
+    /// Compares the states of all members.
+    #[napi]
+    pub fn compare(&self, token: u32) {
+        self.send(Some(token), Request::Compare);
+    }
+
+    /// Writes a backup to a new file.
+    #[napi]
+    pub fn backup(&self, token: u32, file: String) {
+        self.send(Some(token), Request::Backup(file.into()));
     }
 
     /// Has the node removed from the cluster.
     #[napi]
     pub fn leave(&self, token: u32) {
-        let link = Arc::clone(&self.link);
-        self.with(move |node| async move {
-            let result = node.leave().await.map(|()| bytes::Bytes::new());
-            settle(&link, token, result.map_err(Refusal::from));
-        });
+        self.send(Some(token), Request::Leave);
     }
 
     /// Ends the node in good order. `Ended` is the last that is told.
     #[napi]
     pub fn stop(&self) {
-        self.with(|node| async move {
-            let _ended = node.stop().await;
-        });
+        self.send(None, Request::Stop);
     }
 
     /// Lets go of JavaScript.
@@ -191,11 +185,8 @@ impl Native {
     }
 
     /// Does something with the node as soon as it runs, if it ever does.
-    fn with<F: Future<Output = ()> + Send + 'static>(
-        &self,
-        act: impl FnOnce(Node<Machine>) -> F + Send + 'static,
-    ) {
-        let _ended = self.orders.send(Box::new(|node| Box::pin(act(node))));
+    fn send(&self, token: Option<u32>, request: Request) {
+        let _ended = self.requests.send((token, request));
     }
 }
 
@@ -207,9 +198,18 @@ impl Drop for Native {
     }
 }
 
-fn builder(options: NativeOptions, link: &Arc<Link>) -> Builder<Machine> {
+fn start<const V: u32>(options: NativeOptions, link: &Arc<Link>, requests: Requests) -> Result<()> {
+    let idle = builder::<V>(options, link)
+        .build()
+        .map_err(|error| Error::from_reason(error.to_string()))?;
+    runtime()?.spawn(run(idle, Arc::clone(link), requests));
+    Ok(())
+}
+
+fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Machine<V>> {
     let NativeOptions { applies, keeps, fresh_id, .. } = options;
-    let machine = Machine { link: Arc::clone(link), applies, keeps, has_applied: false };
+    let digests = options.digests || keeps;
+    let machine = Machine { link: Arc::clone(link), applies, keeps, digests, has_applied: false };
     let mut builder = Node::builder()
         .state_machine(machine)
         .id_generator(move || fresh_id.clone())
@@ -219,6 +219,10 @@ fn builder(options: NativeOptions, link: &Arc<Link>) -> Builder<Machine> {
         .min_election_timeout(span(options.min_election_timeout))
         .max_election_timeout(span(options.max_election_timeout))
         .command_timeout(span(options.command_timeout));
+    if !options.digests {
+        // Snapshots of equal states may differ, so they are compared only on request.
+        builder = builder.compare_after(None);
+    }
     if !keeps {
         builder = builder.snapshot_after(None, None);
     } else if let Some(entries) = options.snapshot_after.and_then(|count| count.try_into().ok()) {
@@ -248,7 +252,7 @@ fn builder(options: NativeOptions, link: &Arc<Link>) -> Builder<Machine> {
 }
 
 /// The life of a node, as it is told.
-async fn run(idle: Idle<Machine>, link: Arc<Link>, ordered: mpsc::UnboundedReceiver<Order>) {
+async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Requests) {
     let mut events = idle.events();
     let node = match idle.start().await {
         Ok(node) => node,
@@ -258,9 +262,23 @@ async fn run(idle: Idle<Machine>, link: Arc<Link>, ordered: mpsc::UnboundedRecei
         }
     };
     let (id, cluster) = (node.id().to_owned(), node.cluster().to_owned());
+    let (mut watch, mut mirror) = (node.watch(), Mirror::default());
+    if let Some(status) = watch.next().await {
+        mirror.update_members(&link, &status);
+    }
     link.put(Job::Started { id, cluster, address: node.address() });
-    let ending = tokio::spawn(obey(node.clone(), ordered));
-    while let Some(event) = events.next().await {
+    let ending = tokio::spawn(serve(node.clone(), Arc::clone(&link), requests));
+    loop {
+        let event = tokio::select! {
+            biased;
+            event = events.next() => event,
+            Some(status) = watch.next() => {
+                mirror.update_members(&link, &status);
+                mirror.update_term(&link, status.term);
+                continue;
+            }
+        };
+        let Some(event) = event else { break };
         if matches!(event, Event::Lagged(_)) {
             // What was missed may have been a change of one of these.
             let state = STATES.into_iter().find(|state| state.as_str() == node.state());
@@ -269,6 +287,10 @@ async fn run(idle: Idle<Machine>, link: Arc<Link>, ordered: mpsc::UnboundedRecei
             link.put(Job::Follow { leader, term });
         }
         if let Some(job) = told(event, node.term()) {
+            // Listeners must see the membership that the event refers to.
+            if let Some(status) = node.watch().next().await {
+                mirror.update_members(&link, &status);
+            }
             link.put(job);
         }
     }
@@ -277,17 +299,6 @@ async fn run(idle: Idle<Machine>, link: Arc<Link>, ordered: mpsc::UnboundedRecei
     }
     ending.abort();
     link.put(Job::Ended);
-}
-
-/// Begins what is ordered, one after the other, so that commands enter the log in the order in which they were given.
-async fn obey(node: Node<Machine>, mut ordered: mpsc::UnboundedReceiver<Order>) {
-    while let Some(order) = ordered.recv().await {
-        let mut doing = order(node.clone());
-        let begun = poll_fn(|context| Poll::Ready(doing.as_mut().poll(context))).await;
-        if begun.is_pending() {
-            tokio::spawn(doing);
-        }
-    }
 }
 
 fn failed(code: &'static str, error: &impl StdError) -> Job {
@@ -312,6 +323,8 @@ fn told(event: Event, term: u64) -> Option<Job> {
     let tell = |event, values| Some(Job::Tell { event, values });
     match event {
         Event::State(state) => Some(Job::Enter { state: state.as_str(), term }),
+        Event::Error(_) => Some(Job::Halted),
+        Event::ReplicasDiffer(comparison) => Some(Job::Diverged { comparison }),
         Event::ElectionTimeout => Some(Job::ElectionTimeout),
         Event::LeaderChanged { leader, term } => {
             Some(Job::Follow { leader: leader.map(|leader| leader.name), term: term.0 })
@@ -328,15 +341,6 @@ fn told(event: Event, term: u64) -> Option<Job> {
         Event::MemberLeft { name, .. } => tell("left", vec![name]),
         _ => None,
     }
-}
-
-fn settle(link: &Link, token: u32, result: std::result::Result<bytes::Bytes, Refusal>) {
-    let (result, error) = match result {
-        Ok(text) if text.is_empty() => (None, None),
-        Ok(text) => (raw(&text).ok(), None),
-        Err(error) => (None, Some(error)),
-    };
-    link.put(Job::Settle { token: token.into(), result, error });
 }
 
 impl Refusal {

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use serde_json::value::RawValue;
+use skiff::{Comparison, MemberStatus};
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "do", rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -12,6 +13,22 @@ pub(crate) enum Job {
         cluster: String,
         address: Option<String>,
     },
+    /// The membership changed.
+    Members {
+        members: Vec<MemberStatus>,
+    },
+    /// This node was removed from the cluster.
+    Removed,
+    /// The term increased.
+    Advance {
+        term: u64,
+    },
+    /// A comparison found members with different states.
+    Diverged {
+        comparison: Comparison,
+    },
+    /// The node is shutting down after a fatal error. `Failed` follows once its files are closed.
+    Halted,
     /// Something went wrong.
     Failed {
         code: &'static str,
@@ -28,7 +45,8 @@ pub(crate) enum Job {
     },
     /// Apply these, and hand back what they answer.
     Apply {
-        commands: Vec<Box<RawValue>>,
+        /// The JSON text of each.
+        commands: Vec<String>,
         indices: Vec<u64>,
     },
     /// All up to here was applied, where JavaScript has no part in it.
@@ -38,6 +56,8 @@ pub(crate) enum Job {
     },
     /// Hand back the state of the machine.
     Snapshot,
+    /// Return a hash of the state, as a JSON number.
+    Digest,
     /// Take this state.
     Restore {
         state: Box<RawValue>,

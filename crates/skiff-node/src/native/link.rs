@@ -79,7 +79,10 @@ impl Link {
     /// Has JavaScript do something for the machine, and waits for its answer.
     pub(crate) fn ask(&self, job: Job) -> Result<String, MachineError> {
         let (sender, answer) = mpsc::channel();
-        self.state().answer = Some(sender);
+        let mut state = self.state();
+        // After `close` no answer can come, so the sender is dropped.
+        state.answer = state.wake.is_some().then_some(sender);
+        drop(state);
         self.put(job);
         answer.recv().map_err(|_| MachineError::new("JavaScript has ended"))
     }

@@ -3,6 +3,7 @@
 use std::{
     io::{Read, Write},
     iter::{self, Peekable},
+    panic::resume_unwind,
     sync::Arc,
 };
 
@@ -18,6 +19,13 @@ use super::{job::Job, link::Link};
 
 /// JavaScript is asked to apply so many bytes at once: it reads them before it can do anything else.
 const PIECE_BYTES: usize = 256 << 10;
+
+/// The state machine version of a node with the JSON encoding.
+pub(crate) const JSON: u32 = 0;
+/// The version with the `v8` encoding. It keeps such values from members that read only JSON.
+pub(crate) const V8: u32 = 1;
+/// The start of a value in the `v8` encoding; see `lib/encoding.js`.
+const V8_PREFIX: &[u8] = br#"{"$skiff.v8":"#;
 
 /// JSON text. Nothing of it stands for nothing, the `undefined` of JavaScript.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,17 +51,19 @@ pub(crate) fn raw(text: &Bytes) -> serde_json::Result<Box<RawValue>> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Machine {
+pub(crate) struct Machine<const V: u32> {
     pub(crate) link: Arc<Link>,
     /// Whether there is a function that applies commands.
     pub(crate) applies: bool,
     /// Whether there are functions that give and take the state.
     pub(crate) keeps: bool,
+    /// Whether JavaScript can hash the state.
+    pub(crate) digests: bool,
     /// Whether any command was applied.
     pub(crate) has_applied: bool,
 }
 
-impl Machine {
+impl<const V: u32> Machine<V> {
     fn ask(&self, commands: Vec<(Json, At)>) -> Result<Vec<(Index, Json)>, MachineError> {
         let indices: Vec<Index> = commands.iter().map(|(_, at)| at.index).collect();
         let numbers: Vec<u64> = indices.iter().map(|index| index.0).collect();
@@ -63,8 +73,10 @@ impl Machine {
             }
             return Ok(indices.into_iter().map(|index| (index, Json::default())).collect());
         }
-        let commands: Result<Vec<_>, _> =
-            commands.iter().map(|(command, _)| raw(&command.0)).collect();
+        let commands: Result<Vec<_>, _> = commands
+            .iter()
+            .map(|(command, _)| raw(&command.0).map(|text| Box::<str>::from(text).into()))
+            .collect();
         let commands = commands.map_err(MachineError::new)?;
         let text = self.link.ask(Job::Apply { commands, indices: numbers })?;
         let answers: Vec<Box<RawValue>> = read(&text)?;
@@ -89,15 +101,32 @@ fn piece(commands: &mut Peekable<impl Iterator<Item = (Json, At)>>) -> Vec<(Json
 }
 
 fn read<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, MachineError> {
+    if let Some(reason) = text.strip_prefix("failed: ") {
+        return Err(MachineError::new(reason));
+    }
     serde_json::from_str(text).map_err(|error| {
         let begin: String = text.chars().take(200).collect();
         MachineError::new(format!("the functions in JavaScript answered `{begin}`: {error}"))
     })
 }
 
-impl StateMachine for Machine {
+impl<const V: u32> StateMachine for Machine<V> {
     type Command = Json;
     type Response = Json;
+
+    const VERSION: u32 = V;
+
+    fn required_version(command: &Json) -> u32 {
+        if command.0.starts_with(V8_PREFIX) { V8 } else { JSON }
+    }
+
+    fn digest(&self) -> Option<u64> {
+        self.digests.then(|| {
+            let digest = self.link.ask(Job::Digest).and_then(|text| read(&text));
+            // `None` would disable comparisons until a restart; unwinding fails only this one.
+            digest.unwrap_or_else(|error| resume_unwind(Box::new(error.reason)))
+        })
+    }
 
     fn apply(&mut self, command: Json, at: At) -> Json {
         let answers = self.ask(vec![(command, at)]).unwrap_or_default();
@@ -105,7 +134,7 @@ impl StateMachine for Machine {
     }
 }
 
-impl Snapshots for Machine {
+impl<const V: u32> Snapshots for Machine<V> {
     const CODEC: &'static str = "json";
     const KEEPS_MARKS: bool = false;
 

@@ -1,0 +1,117 @@
+'use strict';
+
+// Commands, results and snapshots are always stored as JSON. The `v8` encoding wraps a value that
+// JSON cannot reproduce as {"$skiff.v8": BASE64}, so one log can hold both encodings.
+
+const v8 = require('node:v8');
+
+const ApplyFailure = require('./apply-failure');
+const { checkJson, checkV8 } = require('./fidelity');
+
+/** @import { Encoding, Path, Report } from './fidelity' */
+
+const KEY = '$skiff.v8';
+const PREFIX = `{"${KEY}":`;
+const [VERSION_TAG, FORMAT_VERSION] = v8.serialize(null);
+const MAX_PATH_SHOWN = 16;
+
+const REMEDIES = {
+  json: "Convert it to plain data, or set encoding: 'v8' to keep Map, Set, Date, BigInt and binary values",
+  v8: 'Convert it to plain data',
+};
+
+/**
+ * @param {{ encoding?: unknown }} options
+ * @returns {Encoding}
+ */
+const encodingOf = (options) => (options.encoding === 'v8' ? 'v8' : 'json');
+
+/** @param {string | number} key */
+const accessor = (key) => {
+  if (/^\d+$/.test(String(key))) return `[${key}]`;
+  return /^[a-z_$][\w$]*$/i.test(String(key)) ? `.${key}` : `[${JSON.stringify(key)}]`;
+};
+
+/**
+ * @param {string} subject
+ * @param {string} what
+ * @param {Path} path
+ */
+const unsupported = (subject, what, path) => {
+  const place = path.slice(0, MAX_PATH_SHOWN).map(accessor).join('');
+  return new TypeError(`${subject}${place}${path.length > MAX_PATH_SHOWN ? '...' : ''} is ${what}`);
+};
+
+/**
+ * @param {string} subject
+ * @param {Encoding} encoding
+ * @param {any} cause
+ * @param {string} [remedy]
+ */
+const unencodable = (subject, encoding, cause, remedy = REMEDIES[encoding]) => {
+  const problem = `the ${subject} cannot be written as ${encoding === 'json' ? 'JSON' : encoding}`;
+  const error = new TypeError(`${problem}: ${cause?.message ?? cause}. ${remedy}`, { cause });
+  return Object.assign(error, { code: 'EUNDECODABLE' });
+};
+
+/**
+ * @param {string} subject Names the value in errors.
+ * @param {unknown} value
+ * @param {Encoding} encoding
+ * @param {(...change: Parameters<Report>) => boolean} [accepts] Whether a change is acceptable.
+ * @returns {string} JSON text.
+ */
+const encode = (subject, value, encoding, accepts) => {
+  /** @type {Report} */
+  const report = (change, what, path) => {
+    if (!accepts?.(change, what, path)) throw unsupported(subject, what, path);
+  };
+  try {
+    if (encoding === 'json') checkJson(value, report);
+    if (encoding === 'json' || checkV8(value, report)) {
+      const text = JSON.stringify(value);
+      if (!text.startsWith(PREFIX)) return text;
+      if (encoding === 'json') throw unsupported(subject, 'a reserved key', [KEY]);
+    }
+    const bytes = v8.serialize(value);
+    // Proves that the value can be read back.
+    v8.deserialize(bytes);
+    return `${PREFIX}"${bytes.toString('base64')}"}`;
+  } catch (cause) {
+    throw unencodable(subject, encoding, cause);
+  }
+};
+
+/**
+ * Conversions are harmless in a command, since every node applies the same converted copy.
+ * @param {unknown} command
+ * @param {Encoding} encoding
+ */
+const encodeCommand = (command, encoding) => encode('command', command, encoding, (change) => change === 'converted');
+
+/**
+ * Decodes either encoding.
+ * @param {any} stored Parsed JSON.
+ * @returns {any}
+ */
+const decode = (stored) => {
+  const text = stored?.[KEY];
+  if (typeof text !== 'string' || Object.keys(stored).length !== 1) return stored;
+  // Not from the shared pool: decoded typed arrays are views of this buffer.
+  const bytes = Buffer.alloc(Buffer.byteLength(text, 'base64'));
+  bytes.write(text, 'base64');
+  if (bytes[0] === VERSION_TAG && bytes[1] > FORMAT_VERSION) {
+    // Other members can read this value, so rejecting it here would diverge.
+    throw new ApplyFailure(`a value has V8 format ${bytes[1]}, but this process reads up to ${FORMAT_VERSION}: upgrade Node.js`);
+  }
+  return v8.deserialize(bytes);
+};
+
+/**
+ * The Rust library knows the `v8` encoding only as version 1 of the state machine.
+ * @param {string} message One of its error messages.
+ */
+const explainVersion = (message) =>
+  /\bversion 1\b/.test(message) && message.includes('machine') ? `${message} (version 1 means encoding: 'v8')` : message;
+
+module.exports = { decode, encode, encodeCommand, encodingOf, explainVersion, unencodable, unsupported };

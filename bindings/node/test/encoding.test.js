@@ -1,0 +1,172 @@
+'use strict';
+
+const assert = require('node:assert');
+const { test } = require('node:test');
+const vm = require('node:vm');
+
+const { FAST, backup, directory, eventually, machine, modes, ready, single } = require('./support/native');
+const Store = require('./support/store');
+
+class Point {
+  x = 1;
+  double() {
+    return 2 * this.x;
+  }
+}
+
+class Secret {
+  #value = 1;
+  reveal() {
+    return this.#value;
+  }
+}
+
+const cycle = {};
+cycle.self = cycle;
+const nested = (depth) => JSON.parse(`${'{"a":'.repeat(depth)}0${'}'.repeat(depth)}`);
+const echo = (command) => command;
+
+const ONLY_V8 = [
+  new Map([[{ k: 1 }, new Set([2])]]), new Set([1]), new ArrayBuffer(2), new DataView(new ArrayBuffer(2)),
+  new Uint8Array([1, 2]), new Float64Array([0.5]), NaN, Infinity, -Infinity, 7n, /x/g, [undefined], Array(2),
+  Object.assign([], { named: 1 }), cycle,
+];
+const NEITHER = [
+  new WeakMap(), new Error('x'), Promise.resolve(), new Secret(), new URLSearchParams('a=1'), [1].values(),
+  Symbol('x'), echo, Object(NaN), { toJSON: () => new Set([1]) }, Object.assign(new Map(), { named: 1 }),
+];
+const CONVERTED = [new Date(5), Buffer.from('ab'), new Point(), new URL('a://b'), Object(1), { [Symbol('k')]: 1 }];
+
+for (const [mode, launch] of modes) {
+  const refused = (message) => ({ name: 'TypeError', code: 'EUNDECODABLE', outcome: 'not applied', message });
+
+  test(`${mode}: a command that JSON would damage is refused, with the place`, async (t) => {
+    const node = await launch(t, { apply: echo });
+    for (const value of [...ONLY_V8, ...NEITHER]) {
+      await assert.rejects(node.command(value), refused(/command/));
+      await assert.rejects(node.command({ list: [{ 'a b': value }] }), refused(/command\.list\[0\]\["a b"\]/));
+    }
+    await assert.rejects(node.command({ '$skiff.v8': 'AA==' }), refused(/reserved/));
+    await assert.rejects(node.command(nested(3001)), refused(/3000 levels/));
+  });
+
+  test(`${mode}: JSON conversions of commands still work`, async (t) => {
+    const node = await launch(t, { apply: echo });
+    const shared = {};
+    const plain = [{ a: undefined }, [shared, shared], Object.create(null), vm.runInNewContext('({ a: [{}] })'), -0];
+    for (const value of [...CONVERTED, ...plain, Object.assign(new Set(), { toJSON: () => 1 }), nested(3000)]) {
+      assert.strictEqual(JSON.stringify(await node.command(value)), JSON.stringify(value));
+    }
+  });
+
+  test(`${mode}: the v8 encoding preserves a command or refuses it`, async (t) => {
+    const node = await launch(t, { apply: (command) => (command?.a ? 'deep' : command), encoding: 'v8' });
+    for (const value of [...ONLY_V8, new Date(5), Buffer.from('ab'), -0, { b: undefined }, { '$skiff.v8': 'AA==' }, 'x']) {
+      assert.deepStrictEqual(await node.command(value), value);
+    }
+    for (const value of [...NEITHER, new Point()]) {
+      await assert.rejects(node.command({ map: new Map([[1, value]]) }), refused(/command\.map\[0\]/));
+    }
+    assert.strictEqual(await node.command({ ...nested(1000), big: 1n }), 'deep');
+    await assert.rejects(node.command(nested(1001)), refused(/1000 levels/));
+  });
+}
+
+test('v8 commands survive a persistence provider that stores JSON', async (t) => {
+  const persistence = new Store();
+  const options = { id: 'a', persistence, encoding: 'v8', ...FAST };
+  const node = await ready(t, options);
+  await node.command(new Set([1n]));
+  await node.stop();
+  persistence.applied.clear();
+  await (await ready(t, options)).command('next');
+  assert.deepStrictEqual(persistence.appliedBy('a'), [new Set([1n]), 'next']);
+});
+
+test('an unknown encoding is a warning, and JSON is used', async (t) => {
+  t.mock.method(process, 'emitWarning', () => {});
+  const node = await single(t, { encoding: 'utf8', digest: 'sha256' });
+  assert.match(process.emitWarning.mock.calls.map((call) => call.arguments[0]).join(), /'utf8'.*'sha256'/);
+  await assert.rejects(node.command(new Set()), { code: 'EUNDECODABLE' });
+});
+
+const rooms = () => machine({}, ({ room = [] }, member) => ({ room: new Set([...room, member]) }));
+
+for (const [what, change, message] of [
+  ['holds a Set', {}, /snapshot\.room is an instance of Set/],
+  ['is undefined', { snapshot: () => {} }, /options\.snapshot returned undefined/],
+]) {
+  test(`a snapshot that ${what} fails, and the log stays`, async (t) => {
+    const options = { dataDir: directory(), snapshotAfter: 10, ...change };
+    const node = await single(t, { ...rooms(), ...options });
+    const errors = [];
+    node.on('error', (error) => errors.push(error));
+    for (let member = 0; member < 25; member++) await node.command(member);
+    assert.strictEqual(errors[0]?.code, 'EUNDECODABLE');
+    assert.match(errors[0].message, message);
+    await node.stop();
+    const state = rooms();
+    const again = await single(t, { ...state, ...options, snapshotAfter: null });
+    assert.strictEqual((await again.read(state.snapshot)).room.size, 25);
+  });
+}
+
+test('no state is backed up that would come back changed', async (t) => {
+  const values = [...ONLY_V8, ...NEITHER, ...CONVERTED, nested(3000)];
+  const node = await single(t, machine({}, (state, at) => ({ value: values[at] })));
+  node.on('error', () => {});
+  for (const at of values.keys()) {
+    await node.command(at);
+    await assert.rejects(backup(node), { code: 'EBACKUP', message: /snapshot\.value/ });
+  }
+});
+
+test('an initial state that would come back changed is refused', async (t) => {
+  await assert.rejects(single(t, machine({ since: new Date(5) }, echo)), /snapshot\.since is an instance of Date/);
+});
+
+test('a state whose types are rebuilt by restore is still compacted', async (t) => {
+  let state = { point: new Point(), dates: [new Date(0)] };
+  const options = {
+    dataDir: directory(),
+    snapshotAfter: 2,
+    apply: (time) => state.dates.push(new Date(time)),
+    snapshot: () => state,
+    restore: ({ point, dates }) => {
+      state = { point: Object.assign(new Point(), point), dates: dates.map((text) => new Date(text)) };
+    },
+  };
+  for (let run = 0; run < 2; run++) {
+    const node = await single(t, options);
+    node.on('error', assert.fail);
+    const { last } = await node.status();
+    await eventually(async () => (await node.command(1)) && (await node.status()).snapshot > last);
+    await node.stop();
+  }
+});
+
+test('a snapshot is encoded before other code can change it', async (t) => {
+  const restored = [];
+  const snapshot = () => {
+    const state = { intact: true };
+    queueMicrotask(() => (state.intact = false));
+    return state;
+  };
+  const options = { dataDir: directory(), snapshot, restore: (state) => restored.push(state) };
+  await (await single(t, options)).stop();
+  await (await single(t, options)).read();
+  assert.deepStrictEqual(restored.at(-1), { intact: true });
+});
+
+test('a directory can switch to v8, and then refuses JSON', async (t) => {
+  const dataDir = directory();
+  for (const [member, encoding] of ['json', 'v8', 'v8'].entries()) {
+    const state = rooms();
+    const node = await single(t, { dataDir, encoding, ...state });
+    await node.command(member);
+    assert.deepStrictEqual(state.snapshot(), { room: new Set(Array(member + 1).keys()) });
+    if (encoding === 'v8') await backup(node);
+    await node.stop();
+  }
+  await assert.rejects(single(t, { dataDir, ...rooms() }), /version.*encoding: 'v8'/);
+});

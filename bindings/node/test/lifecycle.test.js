@@ -1,0 +1,112 @@
+'use strict';
+
+const assert = require('node:assert');
+const fs = require('node:fs');
+const { test } = require('node:test');
+
+const { FAST, directory, eventually, machine, modes, ready, single, trio } = require('./support/native');
+const { heard, start } = require('./support/nodes');
+const { follower } = require('./support/scripted');
+
+const record = (node) => {
+  const events = [];
+  for (const name of ['state', 'new leader']) node.on(name, (value) => events.push(`${name} ${value}`));
+  return events;
+};
+
+const assertStopped = (node, events) => {
+  assert.deepStrictEqual([node.state.name, node.leader], ['stopped', undefined]);
+  assert.deepStrictEqual(events.slice(-2), ['state stopped', 'new leader undefined']);
+};
+
+for (const [mode, launch] of modes) {
+  test(`${mode}: stopping a leader emits state`, async (t) => {
+    const node = await launch(t);
+    await node.command(1);
+    const events = record(node);
+    node.on('state', () => node.stop());
+    await node.stop();
+    assertStopped(node, events);
+    assert.strictEqual(events.length, 2);
+  });
+}
+
+test('a native node stopped by its state listener stays stopped', async (t) => {
+  const node = start(t, { listen: '127.0.0.1:0', bootstrap: true, ...FAST });
+  await new Promise((resolve) => node.on('state', (state) => state === 'leader' && node.stop(resolve)));
+  assert.deepStrictEqual([node.state.name, node.leader], ['stopped', undefined]);
+});
+
+test('a leader whose store fails no longer claims to lead', async (t) => {
+  const node = await single(t, { dataDir: directory(), snapshotAfter: 5, ...machine(0, (sum) => sum + 1) });
+  const events = record(node);
+  const failed = heard(node, 'error');
+  fs.rmSync(node.options.dataDir, { recursive: true });
+  await eventually(() => node.command(1).then(() => false, ({ code }) => code === 'ESTOPPED'));
+  await failed;
+  assertStopped(node, events);
+  await assert.rejects(node.ready(), { code: 'ESTOPPED' });
+});
+
+test('a member that has left has no leader and is not ready', async (t) => {
+  const nodes = await trio(t);
+  const leader = nodes.find(({ id }) => id === nodes[0].leader);
+  for (const node of [nodes.find((node) => node !== leader), leader]) {
+    const events = record(node);
+    await node.leave();
+    assert.deepStrictEqual([node.state.name, node.leader, node.peers], ['idle', undefined, []]);
+    assert(events.includes('state idle'));
+    await assert.rejects(node.ready(), { code: 'EREMOVED' });
+  }
+});
+
+test('providers: state listeners see the new term, and the stored one after a restart', async (t) => {
+  const { node, append, persistence } = await follower(t, FAST);
+  await node.ready();
+  const terms = [];
+  node.once('state', (state) => terms.push([state, node.currentTerm()]));
+  await append('A', 1000, 0, 0, []);
+  assert.deepStrictEqual(terms, [['follower', 1000]]);
+  await node.stop();
+  const { currentTerm } = persistence.meta('me');
+  const again = start(t, { id: 'me', persistence });
+  assert.strictEqual(await new Promise((resolve) => again.once('state', () => resolve(again.currentTerm()))), currentTerm);
+});
+
+test('native: state listeners see the new term when a leader steps down', async (t) => {
+  const node = await single(t);
+  let term;
+  node.once('state', () => (term = node.currentTerm()));
+  // A real deposition races with the leader's own quorum check, which keeps the term.
+  node.engine.jobs.run(JSON.stringify([{ do: 'enter', state: 'follower', term: 1000 }]));
+  await eventually(() => term);
+  assert.deepStrictEqual([term, node.leader], [1000, undefined]);
+});
+
+test('peers lists the other members as they join and leave', async (t) => {
+  const lonely = start(t, { listen: '127.0.0.1:0', peers: ['127.0.0.1:0'] });
+  assert.deepStrictEqual(lonely.peers, []);
+  await lonely.stop();
+  const a = await ready(t, { id: 'a', bootstrap: true, listen: '127.0.0.1:0' });
+  const { peers } = a;
+  const b = await ready(t, { id: 'b', listen: '127.0.0.1:0', peers: [a.address] });
+  await eventually(() => peers.length > 0 && b.peers[0]?.name);
+  assert.deepStrictEqual(peers, [{ id: b.address, address: b.address, name: 'b' }]);
+  assert.deepStrictEqual(b.peers, [{ id: a.address, address: a.address, name: 'a' }]);
+  await eventually(async () => (await a.status()).voters === 2);
+  const left = new Promise((resolve) => a.once('left', () => resolve([...peers])));
+  await b.leave();
+  assert.deepStrictEqual(await left, []);
+});
+
+test('id is the real one or undefined, and the stored term is known in the first state event', async (t) => {
+  const options = { dataDir: directory(), bootstrap: true };
+  const node = start(t, options);
+  const { id } = node;
+  await node.ready();
+  await node.stop();
+  const again = start(t, options);
+  assert.strictEqual(again.id, undefined);
+  const loaded = await new Promise((resolve) => again.once('state', () => resolve([again.id, again.currentTerm()])));
+  assert.deepStrictEqual(loaded, [id, node.currentTerm()]);
+});

@@ -1,0 +1,60 @@
+'use strict';
+
+const assert = require('node:assert');
+const { execFileSync } = require('node:child_process');
+const fs = require('node:fs');
+const path = require('node:path');
+const { test } = require('node:test');
+
+const Node = require('..');
+const { backup, directory, machine, ready, single } = require('./support/native');
+const addresses = require('./support/ports');
+
+const FIXTURE = path.join(__dirname, '../../../compat/fixtures/node.tar.gz');
+
+const list = () => machine([], (state, command) => [...state, command]);
+const contents = (node) => node.read(node.options.snapshot);
+
+for (const [encoding, value] of [['json', { a: 1 }], ['v8', new Set([1n])]]) {
+  test(`${encoding}: a restored backup serves, takes commands and admits a member`, async (t) => {
+    const shared = { encoding, cluster: 'shop' };
+    const old = await single(t, { ...shared, ...list() });
+    await old.command(value);
+    const file = await backup(old);
+    await old.command('after the backup');
+    await old.stop();
+    const [listen] = await addresses(1);
+    const target = { id: 'r', dataDir: path.join(directory(), 'new'), listen };
+    assert.strictEqual((await Node.restore(file, target)).cluster, 'shop');
+    const restored = await ready(t, { ...shared, ...target, ...list() });
+    await restored.command('new');
+    const second = await ready(t, { ...shared, listen: '127.0.0.1:0', peers: [listen], ...list() });
+    assert.deepStrictEqual(await contents(second), [value, 'new']);
+  });
+}
+
+test('a backup written by the release is restored', async (t) => {
+  const cwd = directory();
+  execFileSync('tar', ['-xzf', FIXTURE, './backup'], { cwd });
+  const options = { dataDir: directory(), ...list() };
+  const { restore } = await import('../index.mjs');
+  const { id } = await restore(path.join(cwd, 'backup'), options);
+  const node = await ready(t, options);
+  assert.strictEqual(node.id, id);
+  const written = Array.from({ length: 20 }, (_, number) => ({ number, list: ['größe', null, 0.5] }));
+  assert.deepStrictEqual(await contents(node), written);
+});
+
+test('backup and restore overwrite nothing, and refuse bad input', async (t) => {
+  const node = await single(t, list());
+  await node.command('x');
+  const file = await backup(node);
+  const dataDir = directory();
+  await assert.rejects(node.backup(file), { code: 'EBACKUP' });
+  await assert.rejects(Node.restore(file, { dataDir: path.dirname(file) }), { code: 'ENOTEMPTY' });
+  await assert.rejects(Node.restore(file), /options\.dataDir/);
+  await assert.rejects(Node.restore(file, { dataDir, listen: 'nonsense' }), { code: 'EOPTIONS' });
+  fs.truncateSync(file, fs.statSync(file).size - 1);
+  await assert.rejects(Node.restore(file, { dataDir }), { code: 'ERESTORE' });
+  assert.deepStrictEqual(fs.readdirSync(dataDir), []);
+});

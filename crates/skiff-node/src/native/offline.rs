@@ -1,0 +1,111 @@
+//! Operations on a data directory that no node is using.
+
+use std::{path::Path, sync::Arc};
+
+use bytes::Bytes;
+use napi::bindgen_prelude::Result;
+use napi_derive::napi;
+use serde_json::json;
+use skiff::backup::{Restore, RestoreError, restore};
+
+use super::{
+    job::Refusal,
+    link::{Link, Wake},
+    machine::{Machine, V8},
+    request::{settle, to_json},
+    runtime,
+};
+
+/// The only member of a new cluster instance.
+#[napi(object)]
+#[derive(Debug)]
+pub struct FirstMember {
+    /// Its data directory.
+    pub data_dir: String,
+    /// Its name.
+    pub id: String,
+    /// Where other nodes will reach it; empty if it will not listen.
+    pub address: String,
+    /// The cluster's name, if it is to change.
+    pub cluster: Option<String>,
+}
+
+/// One operation, run on a background thread. Its last job is `Settle`.
+#[napi]
+#[derive(Debug)]
+pub struct Offline {
+    link: Arc<Link>,
+}
+
+#[napi]
+impl Offline {
+    /// `wake` is called when there are jobs to take.
+    #[napi(constructor)]
+    #[must_use]
+    pub fn new(wake: Wake) -> Self {
+        Self { link: Arc::new(Link::new(wake)) }
+    }
+
+    /// Creates a data directory from a backup in either encoding.
+    ///
+    /// # Errors
+    ///
+    /// If the background threads cannot start.
+    #[napi]
+    pub fn restore(&self, file: String, member: FirstMember) -> Result<()> {
+        self.spawn(move || {
+            let FirstMember { data_dir, id, address, cluster } = member;
+            let target = Restore { name: id, address, cluster };
+            let restored = restore::<Machine<V8>>(Path::new(&file), Path::new(&data_dir), &target)?;
+            Ok(to_json(&json!({
+                "id": target.name,
+                "cluster": restored.cluster,
+                "index": restored.index.0,
+                "term": restored.term.0,
+                "size": restored.size,
+            })))
+        })
+    }
+
+    /// The pending jobs, as JSON.
+    #[napi]
+    #[must_use]
+    pub fn take(&self) -> Option<String> {
+        self.link.take()
+    }
+
+    /// Releases the event loop.
+    #[napi]
+    pub fn close(&self) {
+        self.link.close();
+    }
+
+    fn spawn(
+        &self,
+        operation: impl FnOnce() -> std::result::Result<Bytes, Refusal> + Send + 'static,
+    ) -> Result<()> {
+        let (runtime, link) = (runtime()?, Arc::clone(&self.link));
+        let running = runtime.spawn_blocking(operation);
+        runtime.spawn(async move {
+            let panicked = |error| Err(Refusal::new(&error, "ESTORE", None));
+            settle(&link, 0, running.await.unwrap_or_else(panicked));
+        });
+        Ok(())
+    }
+}
+
+impl Drop for Offline {
+    fn drop(&mut self) {
+        self.link.close();
+    }
+}
+
+impl From<RestoreError> for Refusal {
+    fn from(error: RestoreError) -> Self {
+        let code = match error {
+            RestoreError::NotEmpty { .. } => "ENOTEMPTY",
+            _ => "ERESTORE",
+        };
+        Self::new(&error, code, None)
+    }
+}
