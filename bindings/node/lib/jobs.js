@@ -21,7 +21,11 @@ module.exports = class Jobs {
   // `text` is a list of jobs in JSON, or nothing.
   add(text) {
     if (!text || this.stopped) return;
-    for (const job of JSON.parse(text)) this.waiting.push(job);
+    JSON.parse(text).forEach((job, at) => {
+      // A retry needs a fresh copy: the failed attempt may have modified its command.
+      if (job.do === 'apply') job.reparse = () => JSON.parse(text)[at];
+      this.waiting.push(job);
+    });
   }
 
   run(text) {

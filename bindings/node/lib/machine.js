@@ -54,15 +54,14 @@ module.exports = class Machine {
     this.busy = waits;
   }
 
-  // Each attempt gets its own copy of the entry, since a failed one may have modified it.
-  applyLog(id, index, stored, done) {
-    const entry = JSON.parse(JSON.stringify(stored));
+  applyLog(id, index, entry, done) {
     if ('command' in entry) entry.command = decode(entry.command);
     return this.owner.persistence.applyLog(id, index, entry, done);
   }
 
   // The command was agreed on, and nothing can be applied in its place: it is tried until it is done.
   failed(batch, index, error) {
+    batch.entries = batch.reparse().entries;
     this.owner.settle(batch.tokens.get(index), judged(error, 'unknown'));
     setTimeout(() => this.owner.stopped || this.next(), this.pause);
     this.pause = Math.min(this.pause * 2, PAUSE_MAX);

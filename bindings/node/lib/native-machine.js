@@ -24,6 +24,8 @@ const spent = require('./turn');
  * @property {(message: string, code: string) => void} warn
  */
 
+/** @typedef {{ commands: unknown[], indices: number[], reparse(): { commands: unknown[] } }} Batch */
+
 /** Milliseconds before a retry. The delay doubles each time. */
 const RETRY_DELAY = { first: 50, max: 1000 };
 
@@ -58,17 +60,17 @@ class NativeMachine {
     });
   }
 
-  /** @param {{ commands: string[], indices: number[] }} job */
-  async apply({ commands, indices }) {
+  /** @param {Batch} batch */
+  async apply(batch) {
     this.#snapshots.initial = false;
     const answers = [];
-    for (const [at, index] of indices.entries()) {
+    for (let at = 0; at < batch.indices.length; at++) {
       if (at > 0 && spent()) await nextTurn();
       const reads = this.lock.beginWrite();
       if (reads) await reads;
-      const answer = this.#attempt(commands[at], index, RETRY_DELAY.first);
+      const answer = this.#attempt(batch, at, RETRY_DELAY.first);
       answers.push(typeof answer === 'string' ? answer : await answer);
-      this.#host.applied(index);
+      this.#host.applied(batch.indices[at]);
       this.lock.endWrite();
     }
     return `[${answers}]`;
@@ -106,12 +108,13 @@ class NativeMachine {
   }
 
   /**
-   * @param {string} command JSON text, parsed for each attempt because `apply` may modify it.
-   * @param {number} index
+   * @param {Batch} batch
+   * @param {number} at The command's position in the batch.
    * @param {number} delay
    * @returns {string | Promise<string>}
    */
-  #attempt(command, index, delay) {
+  #attempt(batch, at, delay) {
+    const index = batch.indices[at];
     if (this.#closed) throw failure('the node was stopped', 'ESTOPPED');
     /** @param {unknown} value */
     const returned = (value) => {
@@ -123,10 +126,11 @@ class NativeMachine {
       if (!(error instanceof ApplyFailure)) return encodeRefusal(error);
       error.index = index;
       if (!this.#host.failed(error)) throw error;
-      return sleep(delay).then(() => this.#attempt(command, index, Math.min(2 * delay, RETRY_DELAY.max)));
+      batch.commands = batch.reparse().commands;
+      return sleep(delay).then(() => this.#attempt(batch, at, Math.min(2 * delay, RETRY_DELAY.max)));
     };
     try {
-      const result = this.#options.apply(decode(JSON.parse(command)), index);
+      const result = this.#options.apply(decode(batch.commands[at]), index);
       return typeof result?.then === 'function' ? Promise.resolve(result).then(returned).catch(threw) : returned(result);
     } catch (error) {
       return threw(error);

@@ -17,8 +17,8 @@ use std::{
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use skiff::{
-    Builder, ChangeError, CommandError, Event, Idle, Leader, Node, Options, Outcome, ReadError,
-    StartError, State,
+    Builder, ChangeError, CommandError, Event, Events, Idle, Leader, Node, Options, Outcome,
+    ReadError, StartError, State,
 };
 use tokio::{
     runtime::{Builder as RuntimeBuilder, Runtime},
@@ -271,7 +271,7 @@ async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Re
     loop {
         let event = tokio::select! {
             biased;
-            event = events.next() => event,
+            event = next_event(&mut events) => event,
             Some(status) = watch.next() => {
                 mirror.update_members(&link, &status);
                 mirror.update_term(&link, status.term);
@@ -299,6 +299,16 @@ async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Re
     }
     ending.abort();
     link.put(Job::Ended);
+}
+
+/// Skips the event that each command causes: JavaScript emits its own.
+async fn next_event(events: &mut Events) -> Option<Event> {
+    loop {
+        match events.next().await {
+            Some(Event::AppliedLog(_)) => {}
+            event => return event,
+        }
+    }
 }
 
 fn failed(code: &'static str, error: &impl StdError) -> Job {

@@ -45,8 +45,7 @@ pub(crate) enum Job {
     },
     /// Apply these, and hand back what they answer.
     Apply {
-        /// The JSON text of each.
-        commands: Vec<String>,
+        commands: Vec<Box<RawValue>>,
         indices: Vec<u64>,
     },
     /// All up to here was applied, where JavaScript has no part in it.

@@ -73,10 +73,8 @@ impl<const V: u32> Machine<V> {
             }
             return Ok(indices.into_iter().map(|index| (index, Json::default())).collect());
         }
-        let commands: Result<Vec<_>, _> = commands
-            .iter()
-            .map(|(command, _)| raw(&command.0).map(|text| Box::<str>::from(text).into()))
-            .collect();
+        let commands: Result<Vec<_>, _> =
+            commands.iter().map(|(command, _)| raw(&command.0)).collect();
         let commands = commands.map_err(MachineError::new)?;
         let text = self.link.ask(Job::Apply { commands, indices: numbers })?;
         let answers: Vec<Box<RawValue>> = read(&text)?;
