@@ -40,6 +40,8 @@ declare namespace Node {
     peers?: string[] | null;
     /** Founds a cluster of one. */
     bootstrap?: boolean | null;
+    /** Never creates a cluster: a node without data waits for the existing one. Needs `listen` or `dataDir`. */
+    forbidBootstrap?: boolean | null;
     /** A follower passes commands on to the leader. */
     forwardCommands?: boolean | null;
     /** Makes ids. */
@@ -138,6 +140,34 @@ declare namespace Node {
     id: string;
     /** The `cluster` option to start it with. */
     cluster: string;
+  }
+
+  interface RecoverOptions {
+    /** Describes the recovery and changes nothing. */
+    dryRun?: boolean | null;
+    /** The log indices of commands to drop. */
+    skip?: number[] | null;
+    /** The node's ID afterwards. Default: unchanged. */
+    id?: string | null;
+    /** The cluster's name afterwards. Default: unchanged. */
+    cluster?: string | null;
+  }
+
+  interface Recovery {
+    id: string;
+    cluster: string;
+    /** The index of the last entry kept. */
+    index: number;
+    /** The term of that entry. */
+    term: number;
+    /** The old members, which the new instance refuses. */
+    fencedOut: { name: string; address: string }[];
+    /** Corruption, and other reasons to prefer another survivor. */
+    warnings: string[];
+    /** What is kept and what may be lost, for an operator. */
+    summary: string;
+    /** The prefix of the original files, which stay in the directory; null in a dry run. */
+    originals: string | null;
   }
 
   interface Limits {
@@ -257,6 +287,8 @@ interface NodeConstructor {
   readonly ApplyFailure: new (message?: string, options?: { cause?: unknown }) => Node.ApplyFailure;
   /** Creates the data directory of the only member of a new cluster instance from a backup. */
   restore(file: string, options: Node.Options & { dataDir: string }): Promise<Node.Restored>;
+  /** Makes a stopped node the only member of a new cluster instance, after the quorum is lost for good. */
+  recover(dataDir: string, options?: Node.RecoverOptions | null): Promise<Node.Recovery>;
 }
 
 declare const Node: NodeConstructor;

@@ -5,4 +5,5 @@ const Node = require('./lib/node');
 module.exports = Node;
 module.exports.Node = Node;
 module.exports.ApplyFailure = require('./lib/apply-failure');
+module.exports.recover = require('./lib/offline').recover;
 module.exports.restore = require('./lib/offline').restore;

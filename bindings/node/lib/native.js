@@ -35,6 +35,7 @@ class Native {
       freshId,
       insecure: Boolean(options.insecure),
       bootstrap: Boolean(options.bootstrap),
+      forbidBootstrap: Boolean(options.forbidBootstrap),
       forwardCommands: Boolean(options.forwardCommands),
       applies: Boolean(options.apply),
       keeps: Boolean(options.snapshot),
@@ -255,6 +256,10 @@ class Native {
     const problem = `the state of ${comparison.different.join(', ')} diverged by index ${comparison.index}`;
     const remedy = 'make apply deterministic, and throw ApplyFailure for local failures';
     if (!this.stopped) this.node.report(failure(`${problem}: ${remedy}`, 'EDIVERGED', { comparison }));
+  }
+
+  alert({ code, message }) {
+    if (!this.stopped) this.node.report(failure(message, code));
   }
 
   halted() {

@@ -17,14 +17,10 @@ const run = async (start) => {
   const core = new addon.Offline(() => wake());
   try {
     start(core);
-    for (;;) {
-      const jobs = JSON.parse(core.take() ?? '[]');
-      if (jobs.length === 0) await new Promise((resolve) => (wake = () => resolve(undefined)));
-      for (const job of jobs) {
-        if (job.error) throw failure(job.error.message, job.error.code);
-        if (job.do === 'settle') return job.result;
-      }
-    }
+    await new Promise((resolve) => (wake = () => resolve(undefined)));
+    const [{ error, result }] = JSON.parse(core.take());
+    if (error) throw failure(error.message, error.code);
+    return result;
   } finally {
     core.close();
   }
@@ -60,4 +56,24 @@ const restore = async (file, given) => {
   return run((core) => core.restore(file, member));
 };
 
-module.exports = { restore };
+/**
+ * Makes a stopped node the only member of a new cluster instance.
+ * @param {string} dataDir
+ * @param {{ dryRun?: boolean, skip?: number[], id?: string, cluster?: string } | null} [given]
+ */
+const recover = async (dataDir, given) => {
+  check('the data directory', 'string', dataDir);
+  const { dryRun, skip, id, cluster, ...rest } = check('options', 'object', given ?? {});
+  // A misspelt `dryRun` must not start a recovery.
+  const [unknown] = Object.keys(rest);
+  if (unknown) throw new TypeError(`options.${unknown} is unknown: use dryRun, skip, id or cluster`);
+  const options = {
+    dryRun: check('options.dryRun', 'boolean', dryRun ?? false),
+    skip: [skip ?? []].flat().map((index) => check('each of options.skip', 'whole number above zero', index)),
+    id: id ? check('options.id', 'string', id) : undefined,
+    cluster: cluster ? check('options.cluster', 'string', cluster) : undefined,
+  };
+  return run((core) => core.recover(dataDir, options));
+};
+
+module.exports = { recover, restore };

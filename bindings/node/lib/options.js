@@ -41,6 +41,7 @@ const KINDS = {
   peers: 'list of strings',
   insecure: 'boolean',
   bootstrap: 'boolean',
+  forbidBootstrap: 'boolean',
   forwardCommands: 'boolean',
   uuid: 'function',
   heartbeatInterval: MILLISECONDS,
@@ -71,6 +72,9 @@ module.exports = (given = {}) => {
   }
   if (Boolean(options.snapshot) !== Boolean(options.restore)) {
     throw new TypeError('options.snapshot and options.restore need each other');
+  }
+  if (options.forbidBootstrap && !options.listen && !options.dataDir) {
+    throw new TypeError('options.forbidBootstrap needs options.listen or options.dataDir');
   }
   if (options.snapshotAfter && !options.snapshot) {
     throw new TypeError('options.snapshotAfter needs options.snapshot');

@@ -5,7 +5,7 @@ const fs = require('node:fs');
 const { test } = require('node:test');
 
 const { FAST, directory, eventually, machine, modes, ready, single, trio } = require('./support/native');
-const { heard, start } = require('./support/nodes');
+const { start } = require('./support/nodes');
 const { follower } = require('./support/scripted');
 
 const record = (node) => {
@@ -38,11 +38,17 @@ test('a native node stopped by its state listener stays stopped', async (t) => {
 });
 
 test('a leader whose store fails no longer claims to lead', async (t) => {
-  const node = await single(t, { dataDir: directory(), snapshotAfter: 5, ...machine(0, (sum) => sum + 1) });
+  const dataDir = directory();
+  const counter = machine(0, (sum) => sum + 1);
+  // Removed just before a write: a node that notices it earlier refuses writes and keeps running.
+  const snapshot = () => {
+    if (counter.snapshot() > 0) fs.rmSync(dataDir, { recursive: true, force: true });
+    return counter.snapshot();
+  };
+  const node = await single(t, { dataDir, snapshotAfter: 5, ...counter, snapshot });
   const events = record(node);
-  const failed = heard(node, 'error');
-  fs.rmSync(node.options.dataDir, { recursive: true });
-  await eventually(() => node.command(1).then(() => false, ({ code }) => code === 'ESTOPPED'));
+  const failed = new Promise((resolve) => node.on('error', ({ code }) => code === 'ESTOPPED' && resolve()));
+  for (let count = 0; count < 12; count++) node.command(1, () => {});
   await failed;
   assertStopped(node, events);
   await assert.rejects(node.ready(), { code: 'ESTOPPED' });

@@ -8,6 +8,7 @@ const { test } = require('node:test');
 
 const Node = require('..');
 const { backup, directory, machine, ready, single } = require('./support/native');
+const { heard, start } = require('./support/nodes');
 const addresses = require('./support/ports');
 
 const FIXTURE = path.join(__dirname, '../../../compat/fixtures/node.tar.gz');
@@ -57,4 +58,45 @@ test('backup and restore overwrite nothing, and refuse bad input', async (t) => 
   fs.truncateSync(file, fs.statSync(file).size - 1);
   await assert.rejects(Node.restore(file, { dataDir }), { code: 'ERESTORE' });
   assert.deepStrictEqual(fs.readdirSync(dataDir), []);
+});
+
+test('one survivor of three is recovered with its snapshot and log', async (t) => {
+  const cwd = directory();
+  execFileSync('tar', ['-xzf', FIXTURE, './a'], { cwd });
+  const dataDir = path.join(cwd, 'a');
+  const files = fs.readdirSync(dataDir);
+  const plan = await Node.recover(dataDir, { dryRun: true });
+  assert.deepStrictEqual(plan.fencedOut.map(({ name }) => name), ['b', 'c']);
+  assert.match(plan.summary, /may be lost/);
+  await assert.rejects(Node.recover(dataDir, { dryrun: true }), /options\.dryrun is unknown/);
+  await assert.rejects(Node.recover(dataDir, { skip: [1] }), { code: 'ERECOVER' });
+  assert.deepStrictEqual(fs.readdirSync(dataDir), files);
+  const { originals } = await Node.recover(dataDir);
+  assert(fs.readdirSync(dataDir).some((name) => name.startsWith(originals)));
+  const node = await ready(t, { dataDir, forbidBootstrap: true, ...list() });
+  await node.command({ number: 40 });
+  assert.deepStrictEqual((await contents(node)).map(({ number }) => number), [...Array(41).keys()]);
+  await assert.rejects(Node.recover(dataDir), { code: 'ERECOVER' });
+});
+
+test('recovery skips a command that apply cannot get past', async (t) => {
+  const dataDir = directory();
+  const node = await single(t, { dataDir, apply: () => Promise.reject(new Node.ApplyFailure('never')) });
+  node.command('poison', () => {});
+  const [{ index }] = await heard(node, 'error');
+  await node.stop();
+  await Node.recover(dataDir, { skip: [index] });
+  assert.deepStrictEqual(await contents(await ready(t, { dataDir, ...list() })), []);
+});
+
+test('nodes without data form no cluster when bootstrapping is forbidden', async (t) => {
+  const peers = await addresses(2);
+  const outcomes = peers.map((listen) => new Promise((resolve) => {
+    const node = start(t, { listen, peers, forbidBootstrap: true });
+    node.on('waiting', (...reasons) => /forbidden/.test(reasons.join()) && resolve('waits'));
+    node.on('follower', () => resolve('formed'));
+  }));
+  assert.deepStrictEqual(await Promise.all(outcomes), ['waits', 'waits']);
+  assert.throws(() => Node({ listen: '127.0.0.1:0', bootstrap: true, forbidBootstrap: true }), { code: 'EOPTIONS' });
+  assert.throws(() => Node({ forbidBootstrap: true }), /needs options\.listen/);
 });

@@ -36,7 +36,8 @@ const main = async (): Promise<void> => {
   await other.command(String(seen));
   const failure: ApplyFailure = new ApplyFailure('busy', { cause: seen });
   const { cluster } = await restore('backup', { dataDir: 'data' });
-  Node({ cluster, encoding: 'v8', digest: () => failure.index });
+  console.log((await Node.recover('data', { dryRun: true, skip: [3] })).summary);
+  Node({ cluster, forbidBootstrap: true, encoding: 'v8', digest: () => failure.index });
   console.log((await durable.compare()).different.length, (await durable.backup('backup')).size, durable.peers[0].name);
   // @ts-expect-error: an unknown encoding
   Node({ encoding: 'xml' });

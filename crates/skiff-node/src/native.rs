@@ -6,6 +6,7 @@ mod link;
 mod machine;
 mod mirror;
 mod offline;
+mod recovery;
 mod request;
 
 use std::{
@@ -71,6 +72,8 @@ pub struct NativeOptions {
     pub peers: Option<Vec<String>>,
     /// Whether to found a cluster of one.
     pub bootstrap: bool,
+    /// Whether the node must never create a cluster.
+    pub forbid_bootstrap: bool,
     /// Whether commands are passed on to the leader.
     pub forward_commands: bool,
     /// How often a leader gives a sign of life.
@@ -248,6 +251,9 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
     if let Some(peers) = options.peers {
         builder = builder.peers(peers);
     }
+    if options.forbid_bootstrap {
+        builder = builder.forbid_bootstrap();
+    }
     if options.bootstrap { builder.bootstrap() } else { builder }
 }
 
@@ -333,6 +339,10 @@ fn told(event: Event, term: u64) -> Option<Job> {
     let tell = |event, values| Some(Job::Tell { event, values });
     match event {
         Event::State(state) => Some(Job::Enter { state: state.as_str(), term }),
+        Event::Detached { reason, .. } => Some(Job::Alert { code: "ESTORE", message: reason }),
+        Event::InstanceConflict { description, .. } => {
+            Some(Job::Alert { code: "ECONFLICT", message: description })
+        }
         Event::Error(_) => Some(Job::Halted),
         Event::ReplicasDiffer(comparison) => Some(Job::Diverged { comparison }),
         Event::ElectionTimeout => Some(Job::ElectionTimeout),

@@ -27,6 +27,11 @@ pub(crate) enum Job {
     Diverged {
         comparison: Comparison,
     },
+    /// A problem that does not stop the node.
+    Alert {
+        code: &'static str,
+        message: String,
+    },
     /// The node is shutting down after a fatal error. `Failed` follows once its files are closed.
     Halted,
     /// Something went wrong.

@@ -12,6 +12,7 @@ use super::{
     job::Refusal,
     link::{Link, Wake},
     machine::{Machine, V8},
+    recovery::{RecoverOptions, recover},
     request::{settle, to_json},
     runtime,
 };
@@ -30,7 +31,7 @@ pub struct FirstMember {
     pub cluster: Option<String>,
 }
 
-/// One operation, run on a background thread. Its last job is `Settle`.
+/// One operation, run on a background thread. Its only job is `Settle`.
 #[napi]
 #[derive(Debug)]
 pub struct Offline {
@@ -64,6 +65,19 @@ impl Offline {
                 "term": restored.term.0,
                 "size": restored.size,
             })))
+        })
+    }
+
+    /// Makes a stopped node the only member of a new cluster instance.
+    ///
+    /// # Errors
+    ///
+    /// If the background threads cannot start.
+    #[napi]
+    pub fn recover(&self, data_dir: String, options: RecoverOptions) -> Result<()> {
+        self.spawn(move || match recover(Path::new(&data_dir), options) {
+            Ok(report) => Ok(to_json(&report)),
+            Err(error) => Err(Refusal::new(&error, "ERECOVER", None)),
         })
     }
 
