@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use serde_json::value::RawValue;
+use skiff::{Comparison, MemberStatus};
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "do", rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -12,6 +13,27 @@ pub(crate) enum Job {
         cluster: String,
         address: Option<String>,
     },
+    /// The membership changed.
+    Members {
+        members: Vec<MemberStatus>,
+    },
+    /// This node was removed from the cluster.
+    Removed,
+    /// The term increased.
+    Advance {
+        term: u64,
+    },
+    /// A comparison found members with different states.
+    Diverged {
+        comparison: Comparison,
+    },
+    /// A problem that does not stop the node.
+    Alert {
+        code: &'static str,
+        message: String,
+    },
+    /// The node is shutting down after a fatal error. `Failed` follows once its files are closed.
+    Halted,
     /// Something went wrong.
     Failed {
         code: &'static str,
@@ -38,6 +60,8 @@ pub(crate) enum Job {
     },
     /// Hand back the state of the machine.
     Snapshot,
+    /// Return a hash of the state, as a JSON number.
+    Digest,
     /// Take this state.
     Restore {
         state: Box<RawValue>,

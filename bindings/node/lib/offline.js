@@ -1,0 +1,79 @@
+'use strict';
+
+// Operations on a data directory that no node is using.
+
+const addon = require('./addon');
+const { failure } = require('./failure');
+const readOptions = require('./options');
+
+const { check } = readOptions;
+
+/**
+ * @param {(core: any) => void} start
+ * @returns {Promise<any>}
+ */
+const run = async (start) => {
+  let wake = () => {};
+  const core = new addon.Offline(() => wake());
+  try {
+    start(core);
+    await new Promise((resolve) => (wake = () => resolve(undefined)));
+    const [{ error, result }] = JSON.parse(core.take());
+    if (error) throw failure(error.message, error.code);
+    return result;
+  } finally {
+    core.close();
+  }
+};
+
+/**
+ * The address to store in the membership; empty if the node will not listen.
+ * @param {{ listen?: string, advertise?: string }} options
+ */
+const addressOf = ({ listen, advertise }) => {
+  const address = advertise ?? listen ?? '';
+  const isValid = /^[^/@]+:\d+$/.test(address) && URL.canParse(`tcp://${address}`);
+  if (address === '' || isValid) return address;
+  const message = `options.${advertise ? 'advertise' : 'listen'} must be HOST:PORT, not '${address}'`;
+  throw Object.assign(new TypeError(message), { code: 'EOPTIONS' });
+};
+
+/**
+ * Creates the data directory of the only member of a new cluster instance from a backup.
+ * @param {string} file
+ * @param {object} given The options that the node will start with.
+ */
+const restore = async (file, given) => {
+  check('the backup file', 'string', file);
+  /** @type {any} */
+  const options = readOptions(given);
+  const member = {
+    dataDir: check('options.dataDir', 'string', options.dataDir),
+    id: options.id ?? check('what options.uuid returns', 'string', options.uuid()),
+    address: addressOf(options),
+    cluster: options.cluster ?? undefined,
+  };
+  return run((core) => core.restore(file, member));
+};
+
+/**
+ * Makes a stopped node the only member of a new cluster instance.
+ * @param {string} dataDir
+ * @param {{ dryRun?: boolean, skip?: number[], id?: string, cluster?: string } | null} [given]
+ */
+const recover = async (dataDir, given) => {
+  check('the data directory', 'string', dataDir);
+  const { dryRun, skip, id, cluster, ...rest } = check('options', 'object', given ?? {});
+  // A misspelt `dryRun` must not start a recovery.
+  const [unknown] = Object.keys(rest);
+  if (unknown) throw new TypeError(`options.${unknown} is unknown: use dryRun, skip, id or cluster`);
+  const options = {
+    dryRun: check('options.dryRun', 'boolean', dryRun ?? false),
+    skip: [skip ?? []].flat().map((index) => check('each of options.skip', 'whole number above zero', index)),
+    id: id ? check('options.id', 'string', id) : undefined,
+    cluster: cluster ? check('options.cluster', 'string', cluster) : undefined,
+  };
+  return run((core) => core.recover(dataDir, options));
+};
+
+module.exports = { recover, restore };
