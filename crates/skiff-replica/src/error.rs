@@ -175,7 +175,7 @@ pub enum ReplicaError {
     /// The machine could not give or take its state.
     #[error("the state machine cannot {action} its state: {reason}")]
     MachineState {
-        /// "give", "take" or "keep".
+        /// "give", "take", "keep" or "read".
         action: &'static str,
         /// What it said.
         reason: String,

@@ -73,6 +73,7 @@ impl StartError {
     pub const fn is_damage(&self) -> bool {
         match self {
             Self::Store(error) => error.is_damage(),
+            Self::Machine { reason } => crate::MachineError::is_corruption(reason.as_str()),
             Self::Replica(error) => has_lost_data(error),
             _ => false,
         }
@@ -106,6 +107,9 @@ impl NodeError {
                 | ReplicaError::Unreadable { .. }
                 | ReplicaError::Differs { .. },
             ) => true,
+            Self::Fatal(ReplicaError::MachineState { reason, .. }) => {
+                crate::MachineError::is_corruption(reason.as_str())
+            }
             Self::Fatal(ReplicaError::Store { damaged, .. }) => *damaged,
             Self::Fatal(ReplicaError::Start(error)) => has_lost_data(error),
             _ => false,

@@ -1,6 +1,12 @@
 //! The handle to a running node.
 
-use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    marker::PhantomData,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::Arc,
+    time::Duration,
+};
 
 use skiff_replica::{
     Call, CommandError, Comparison, Encoded, EntryPosition, Event, Fate, Input, KeepsNothing,
@@ -283,7 +289,12 @@ impl<M: Snapshots> Node<M> {
         let machine = machine.map_err(|_| ReadError::Timeout)?;
         let machine = machine.typed::<M>();
         match machine.failed() {
-            None => Ok(read(machine.machine())),
+            None => match catch_unwind(AssertUnwindSafe(|| read(machine.machine()))) {
+                Ok(value) => Ok(value),
+                // The engine found corruption and is stopping the node.
+                Err(payload) if payload.is::<crate::MachineError>() => Err(ReadError::Stopped),
+                Err(panic) => resume_unwind(panic),
+            },
             // What it holds may be half of a command.
             Some(_) => Err(ReadError::Stopped),
         }

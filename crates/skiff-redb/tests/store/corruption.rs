@@ -8,7 +8,7 @@ use std::{
     thread,
 };
 
-use skiff::{Encoded, Index, Snapshots};
+use skiff::{Consistency, Encoded, Index, Node, Queries, ReadError, Snapshots};
 use skiff_kv::{Command, Query};
 use skiff_redb::RedbKv;
 use skiff_replica::Applier;
@@ -169,4 +169,22 @@ fn a_sound_file_passes_scrubs_while_it_grows_and_shrinks() {
         store.checkpoint(mark(index)).unwrap();
         scrub.join().unwrap().unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_local_read_of_corrupt_data_fails_and_stops_the_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("kv.redb");
+    let store = RedbKv::open_with_cache(&path, 0).unwrap();
+    let node = Node::builder().state_machine(store).start().await.unwrap();
+    node.ready().await.unwrap();
+    node.command(Command::put("a", "1")).await.unwrap();
+    let read = node.read(Consistency::Local, |store| {
+        overwrite(&path, 0, &vec![0; fs::read(&path).unwrap().len()]);
+        store.query(Query::Get { key: "a".to_owned() })
+    });
+    assert_eq!(read.await, Err(ReadError::Stopped));
+    let error = node.stopped().await.unwrap_err();
+    assert!(error.is_damage());
+    assert_names_the_file(&error.to_string());
 }

@@ -298,6 +298,9 @@ impl Replica {
     }
 
     pub(super) fn machine_failed(&mut self, index: Index, reason: String) {
+        if crate::MachineError::is_corruption(&reason) {
+            return self.fail(ReplicaError::MachineState { action: "read", reason });
+        }
         self.machine_said = Some(reason);
         self.step_core(core::Input::Fault(Fault::MachineFailed { index }));
     }

@@ -38,7 +38,7 @@ fn follow_remedy(server: &mut Server, file: &Path) {
     let renamed = format!("{}.corrupt", path(file));
     let message = server.hear(&format!("rename the file to {renamed}"));
     assert!(message.contains(&format!("corrupt data in {}", path(file))), "{message}");
-    assert!(!server.ended().success());
+    assert_eq!(server.ended().code(), Some(5));
     fs::rename(file, renamed).unwrap();
 }
 
