@@ -41,8 +41,8 @@ fn own_host() -> String {
     static NEXT: AtomicU8 = AtomicU8::new(0);
     let [_, high, middle, low] = process::id().to_be_bytes();
     let page = NEXT.fetch_add(1, Ordering::Relaxed);
-    assert!(page < 3, "there is room for three pages");
-    format!("127.{}.{middle}.{low}", 1 + high + 64 * page)
+    assert!(page < 4, "there is room for four pages");
+    format!("127.{}.{middle}.{low}", (high + 64 * page).max(1))
 }
 
 /// Runs it in an empty folder.
@@ -105,6 +105,11 @@ fn the_front_page() {
 #[test]
 fn the_life_of_a_cluster() {
     run("docs/cluster-life.md");
+}
+
+#[test]
+fn recovering_from_outages() {
+    run("docs/recovery.md");
 }
 
 #[test]
