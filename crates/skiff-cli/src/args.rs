@@ -66,7 +66,7 @@ The same with more data than fits into memory:
   skiff serve --data-dir n1 --engine redb
 One node by itself, in memory, to try things out:
   skiff serve --dev")]
-    Serve(Serve),
+    Serve(Box<Serve>),
 
     /// Give a key a value
     #[command(after_help = "\

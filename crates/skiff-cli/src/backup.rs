@@ -187,6 +187,9 @@ fn not_restored(args: &Restore, error: RestoreError) -> Failure {
         RestoreError::NoCluster => {
             Failure::usage(format!("{}, with --cluster NAME", RestoreError::NoCluster))
         }
+        RestoreError::OtherMachine { reason } => Failure::failed(format!(
+            "{reason} (`skiff::backup::restore` in Rust, `Node.restore` in Node.js)"
+        )),
         error => Failure::failed(error),
     }
 }

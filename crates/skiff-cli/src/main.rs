@@ -57,7 +57,7 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<(), Failure> {
     match command {
-        Command::Serve(args) => finish(serve::run(args)),
+        Command::Serve(args) => finish(serve::run(*args)),
         Command::Init(args) => finish(init::run(args)),
         Command::Recover(args) => finish(recover::run(args)),
         Command::Put(args) => finish(keys::put(args)),

@@ -76,8 +76,10 @@ async fn list(nodes: &Nodes, json: bool) -> Result<(), Failure> {
 async fn newest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure> {
     let mut newest: Option<Status> = None;
     let mut failed = None;
-    for node in &nodes.nodes {
-        match client.status(node).await {
+    let answers = crate::status::ask_all(client, &nodes.nodes).await;
+    crate::status::check_instances(&answers)?;
+    for (node, answer) in answers {
+        match answer {
             Ok(status) => {
                 let rank = |one: &Status| (one.state == "leader", one.term, one.committed);
                 if newest.as_ref().is_none_or(|best| rank(&status) > rank(best)) {

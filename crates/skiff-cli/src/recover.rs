@@ -92,7 +92,7 @@ impl Recover {
     }
 }
 
-/// Describes a member that still has a leader, and warns of members with a longer log.
+/// Describes a member that still has a leader, and warns of other survivors.
 async fn live_leader(plan: &Plan) -> Result<Option<String>, Failure> {
     let addresses: Vec<_> = plan.other_members.iter().map(|(_, at)| at.clone()).collect();
     if addresses.is_empty() {
@@ -109,9 +109,9 @@ async fn live_leader(plan: &Plan) -> Result<Option<String>, Failure> {
                 "{whose} has a leader, according to the node at {address}: a recovery would create a second live cluster"
             )));
         }
-        if is_same && status.last > plan.last.index.0 {
+        if is_same {
             say::aside(format_args!(
-                "the node at {address} has entries up to {}: consider recovering that node instead",
+                "the node at {address} has survived too, with entries up to {}: stop it, and compare the dry runs of both",
                 status.last
             ));
         }

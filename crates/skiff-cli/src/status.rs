@@ -35,7 +35,7 @@ pub(crate) async fn run(args: args::Status) -> Result<(), Failure> {
 }
 
 /// Fails if the members that answered belong to different instances, or have met another one.
-fn check_instances(answers: &[Answer]) -> Result<(), Failure> {
+pub(crate) fn check_instances(answers: &[Answer]) -> Result<(), Failure> {
     let mut instances = BTreeMap::<&str, Vec<&str>>::new();
     let mut conflicts = Vec::new();
     for (address, status) in answers.iter().filter_map(|(at, one)| Some((at, one.as_ref().ok()?))) {
@@ -205,7 +205,7 @@ fn remarks(answers: &[Answer]) -> Vec<String> {
                 remarks.extend(waits.map(|reason| format!("`{}` waits: {reason}", status.id)));
                 let refused = status.writes_refused.iter();
                 remarks.extend(refused.map(|why| format!("`{}` refuses writes: {why}", status.id)));
-                if status.replaying {
+                if status.replaying && status.standing == "member" {
                     remarks
                         .push(format!("`{}` has not replayed its log since it started", status.id));
                 }

@@ -81,7 +81,8 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The rules that the original library's peers understand.
+    /// The rules that the original library's peers understand. With exactly these, the election
+    /// timeout never leaves its configured range.
     #[must_use]
     pub const fn foreign() -> Self {
         Self {

@@ -69,6 +69,11 @@ impl Raft {
         released
     }
 
+    /// Changes [`Config::keep_entries`](crate::Config::keep_entries), from the next compaction on.
+    pub const fn set_keep_entries(&mut self, entries: u64) {
+        self.local.config.keep_entries = entries;
+    }
+
     /// A snapshot of the machine here is durable.
     pub(crate) fn snapshot_taken(&mut self, position: Position) {
         let local = &mut self.local;

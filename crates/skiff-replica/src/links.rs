@@ -85,9 +85,15 @@ pub(crate) struct Links {
     paths: BTreeMap<NodeId, LinkId>,
     seen: BTreeMap<NodeId, Seen>,
     dialled: u64,
+    any_full: bool,
 }
 
 impl Links {
+    /// Whether a connected peer reports a full disk.
+    pub(crate) const fn any_full(&self) -> bool {
+        self.any_full
+    }
+
     pub(crate) fn get(&self, link: LinkId) -> Option<&Link> {
         self.links.get(&link)
     }
@@ -329,6 +335,8 @@ impl Links {
             Some(link) => self.paths.insert(node, link),
             None => self.paths.remove(&node),
         };
+        let any_full = self.peers().any(|(_, peer)| peer.hello.full);
+        self.any_full = any_full;
     }
 }
 

@@ -55,6 +55,8 @@ pub struct Policy {
 pub(crate) struct CommandClass {
     pub(crate) required_version: u32,
     pub(crate) frees_space: bool,
+    /// The encoding is one that older releases cannot decode.
+    pub(crate) is_extended: bool,
 }
 
 impl Policy {
@@ -74,7 +76,15 @@ fn classify<M: StateMachine>(bytes: &Bytes) -> CommandClass {
     let class = catch(|| {
         let command = M::Command::decode(bytes)?;
         let required_version = M::required_version(&command);
-        Ok(CommandClass { required_version, frees_space: M::frees_space(&command) })
+        Ok(CommandClass {
+            required_version,
+            frees_space: M::frees_space(&command),
+            is_extended: M::Command::is_extended(bytes),
+        })
     });
-    class.unwrap_or(CommandClass { required_version: M::VERSION, frees_space: false })
+    class.unwrap_or(CommandClass {
+        required_version: M::VERSION,
+        frees_space: false,
+        is_extended: true,
+    })
 }

@@ -180,7 +180,7 @@ impl Replica {
             settings,
             policy,
             conflicts: Conflicts::default(),
-            replay: (identity.standing == Standing::Member).then(|| Replay::up_to(log.last)),
+            replay: Replay::at_start(&identity, &policy, log.last),
             identity,
             now,
             started_at: now,

@@ -22,10 +22,12 @@ pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
 /// |---|---|
 /// | 1 | the first |
 /// | 2 | digests |
-/// | 3 | state machine versions in the membership; a new node can decline to replace a member |
+/// | 3 | extended serde encodings; state machine versions in the membership; a new node can decline to replace a member |
 pub const FEATURE_LEVEL: u32 = 3;
 /// From this feature level on, a new node that names itself as its former self replaces no member.
 pub(crate) const DECLINED_REPLACEMENT: u32 = 3;
+/// From this feature level on, a node decodes the extended forms of serde values.
+pub(crate) const EXTENDED_ENCODING: u32 = 3;
 /// From this feature level on there are digests in the log.
 pub(crate) const DIGESTS: u32 = 2;
 

@@ -9,8 +9,11 @@ use crate::event::Event;
 
 /// A mark is never above this part of all there is: else a small disk could never be used.
 const PART: u64 = 20;
-/// A write occupies whole pages.
+/// A store that grows by segments of at least `SEGMENT_MIN` bytes is assumed to write whole pages.
 const PAGE: u64 = 4096;
+const SEGMENT_MIN: u64 = 1 << 20;
+/// The share of padding is averaged over about this much of the log.
+const RECENT_BYTES: u64 = 64 << 20;
 /// Commands that free space leave this fraction of the reserve for elections.
 const LAST_RESERVE_DIVISOR: u64 = 8;
 
@@ -33,6 +36,8 @@ pub(crate) struct Vacancy {
     appended: u64,
     writing: u64,
     written: u64,
+    /// Recent writes: the bytes of their entries, and the bytes that they took on disk.
+    recent: (u64, u64),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,15 +74,16 @@ impl Vacancy {
         }
         let (budget, room) = self.budget.zip(self.room.as_ref())?;
         let left = self.left(budget);
-        (left < budget.reserve || left < size as u64 + budget.reserve / 2).then(|| {
-            format!(
-                "no space left for the log in {}: {} are usable, of which {} are reserved; \
+        (left.saturating_add(PAGE) < budget.reserve || left < size as u64 + budget.reserve / 2)
+            .then(|| {
+                format!(
+                    "no space left for the log in {}: {} are usable, of which {} are reserved; \
                  delete data or enlarge the volume",
-                room.path.display(),
-                Bytes(left),
-                Bytes(budget.reserve)
-            )
-        })
+                    room.path.display(),
+                    Bytes(left),
+                    Bytes(budget.reserve)
+                )
+            })
     }
 
     /// Whether the reserve has space for a command of this size.
@@ -92,6 +98,12 @@ impl Vacancy {
         let holds =
             |room: &Room| room.free.saturating_sub(room.own) >= size.saturating_add(2 * room.step);
         self.why_not().is_none() && self.room.as_ref().is_none_or(holds)
+    }
+
+    /// The space that the log has or could have.
+    pub(crate) fn available(&self) -> u64 {
+        let available = |room: &Room| room.free.saturating_sub(room.own).saturating_add(room.log);
+        self.room.as_ref().map_or(u64::MAX, available)
     }
 
     const fn left(&self, budget: Budget) -> u64 {
@@ -123,11 +135,21 @@ impl Vacancy {
         self.appended += (size + Entry::OVERHEAD) as u64;
     }
 
-    /// A write was submitted; `is_all` if it ends where the log does.
-    pub(crate) fn submit(&mut self, entries: &[Entry], is_all: bool) {
+    /// A write was submitted; `is_all` if it ends where the log does. Returns its padding.
+    pub(crate) fn submit(&mut self, entries: &[Entry], is_all: bool) -> u64 {
         let bytes = entries.iter().map(Entry::size).sum::<usize>() as u64;
         self.appended = if is_all { 0 } else { self.appended.saturating_sub(bytes) };
-        self.writing = bytes.next_multiple_of(PAGE);
+        let is_paged = self.room.as_ref().is_some_and(|room| room.step >= SEGMENT_MIN);
+        self.writing = if is_paged { bytes.next_multiple_of(PAGE) } else { bytes };
+        let shift = u32::from(self.recent.1 > RECENT_BYTES);
+        self.recent = ((self.recent.0 >> shift) + bytes, (self.recent.1 >> shift) + self.writing);
+        self.writing - bytes
+    }
+
+    /// The bytes of entries that take this much disk space, judging by recent writes.
+    pub(crate) fn without_padding(&self, bytes: u64) -> u64 {
+        let (entries, disk) = self.recent;
+        bytes / disk.checked_div(entries).unwrap_or(1)
     }
 
     /// The room, as the store last told it.

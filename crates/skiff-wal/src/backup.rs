@@ -113,6 +113,13 @@ impl<D: Disk> BackupWriter<D> {
         done.map_err(|(action, error)| self.failed(action, error))
     }
 
+    /// Takes the content written so far as the intended one, for a backup whose size and checksum
+    /// were not known in advance.
+    pub fn accept_content(&mut self) -> &SnapshotInfo {
+        (self.info.size, self.info.checksum) = self.content.found();
+        &self.info
+    }
+
     /// Makes it durable, and reads it back as a whole.
     ///
     /// # Errors

@@ -142,7 +142,7 @@ impl ClientQueues {
         now: Instant,
     ) -> Option<Decision> {
         let request = match &envelope.body {
-            Body::Request(request) if request.hops == 0 => request,
+            Body::Request(request) if request.hops == 0 || envelope.from.0 == 0 => request,
             _ => return Some(Decision::Admit(envelope)),
         };
         let (client, usage) = (self.clients.entry(link).or_default(), &mut self.usage);

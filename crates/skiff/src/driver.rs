@@ -1,9 +1,10 @@
 //! The node's task: takes all that waits, steps the replica, does what it asks for, and waits. It
 //! decides nothing.
 
+mod disk_reads;
+
 use std::{
     collections::{BTreeMap, VecDeque},
-    panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
@@ -14,7 +15,7 @@ use skiff_replica::{
     Call, Event, Index, Input, Instant, Job, LinkId, Outcome, Refused, Replica, ReplicaError,
     Standing, State, Token,
     core::{LoadError, Write},
-    is_remote, read_piece,
+    is_remote,
     storage::{Done, LogStore, SnapshotStore, StoreError, Written},
     transport::{Connection, Inbox, Signal, Transport},
 };
@@ -25,6 +26,7 @@ use tokio::{
 };
 
 use crate::{
+    backup_streams::BackupStreams,
     callers::{Caller, Callers},
     client_queues::ClientQueues,
     clock::Clock,
@@ -56,6 +58,7 @@ pub(crate) struct Driver {
     pub(crate) log: Box<dyn LogStore>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) snapshot_task: SnapshotTask,
+    pub(crate) streams: BackupStreams,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) machine: mpsc::UnboundedSender<Work>,
     pub(crate) machine_end: MachineEnd,
@@ -188,21 +191,6 @@ impl Driver {
         }
     }
 
-    /// Looks how much room the log has, elsewhere: it may block.
-    fn look_for_room(&mut self) {
-        self.looked_at = Some(self.now);
-        if std::mem::replace(&mut self.is_looking, true) {
-            return;
-        }
-        let (reader, mailbox) = (self.log.reader(), self.mailbox.clone());
-        tokio::task::spawn_blocking(move || {
-            let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
-            let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
-            mailbox.put(Note::Detached(present.ok().and_then(Result::err).map(|e| e.to_string())));
-            mailbox.input(Input::Room { room });
-        });
-    }
-
     /// Tells once that the machine takes long for what it was given.
     fn look_at_machine(&mut self) {
         let Some((given, _)) = self.in_machine.back() else { return };
@@ -223,6 +211,7 @@ impl Driver {
             self.ticked_at = self.now;
             self.transport.tick(self.now);
             self.look_at_machine();
+            self.streams.expire();
         }
         if self.looked_at.is_none_or(|at| self.now.since(at) >= crate::clock::nanos(ROOM_EVERY)) {
             self.look_for_room();
@@ -236,6 +225,7 @@ impl Driver {
                 self.receive(link, envelope)
             }
             Note::Input(input) => self.step(input),
+            Note::Barrier(reply) => drop(reply),
             Note::Detached(reason) => self.replica.set_detached(reason),
             Note::Command { command, deadline, reply } => {
                 self.mailbox.taken(command.len());
@@ -368,23 +358,19 @@ impl Driver {
             Job::CloseMachine { index, reason } => {
                 self.on_machine(Work::Close { index, reason });
             }
-            Job::TakeSnapshot { meta } => self.on_machine(Work::TakeSnapshot { meta }),
+            Job::TakeSnapshot { meta } if self.replica.is_streaming() => {
+                self.on_machine(Work::StreamSnapshot { meta, streams: self.streams.clone() });
+            }
+            Job::TakeSnapshot { meta } => {
+                self.on_machine(Work::TakeSnapshot { meta, log: self.log.reader() })
+            }
             Job::KeepPiece(piece) => {
                 self.meters.snapshot_bytes_in.increment(piece.bytes.len() as u64);
                 self.on_snapshots(SnapshotWork::Keep(piece));
             }
             Job::ForgetPieces => self.on_snapshots(SnapshotWork::Forget),
             Job::ReadPiece { transfer, position, offset, bytes_max } => {
-                let (store, mailbox) = (Arc::clone(&self.snapshots), self.mailbox.clone());
-                let sent = self.meters.snapshot_bytes_out.clone();
-                tokio::task::spawn_blocking(move || {
-                    let read = || read_piece(&*store, position, offset, bytes_max);
-                    let read = catch_unwind(AssertUnwindSafe(read));
-                    let panicked = || Err(StoreError::Other("the store panicked".to_owned()));
-                    let result = read.unwrap_or_else(|_| panicked()).map_err(|e| e.to_string());
-                    sent.increment(result.as_ref().map_or(0, |piece| piece.len() as u64));
-                    mailbox.input(Input::PieceRead { transfer, offset, result });
-                });
+                self.read_chunk(transfer, position, offset, bytes_max);
             }
             Job::Query { token, query, until } => {
                 let until = self.clock.runtime_instant(until);

@@ -48,6 +48,8 @@ pub(crate) enum Note {
     Accepted(Arc<dyn Connection>),
     /// Why the store's files are gone; `None` if they are in place.
     Detached(Option<String>),
+    /// Dropped when the driver has taken all earlier notes.
+    Barrier(oneshot::Sender<()>),
     Status(oneshot::Sender<Status>),
 }
 

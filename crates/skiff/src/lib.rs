@@ -2,6 +2,7 @@
 #![warn(clippy::print_stdout)]
 
 pub mod backup;
+mod backup_streams;
 mod builder;
 mod callers;
 pub mod client;
@@ -26,6 +27,7 @@ mod reply;
 mod sending;
 mod session;
 mod snapshot_task;
+mod space_guard;
 mod startup;
 mod status;
 mod story;

@@ -139,7 +139,7 @@ pub(crate) struct Applied {
 }
 
 /// The responses of one batch, in log order.
-pub(crate) trait Responses {
+pub(crate) trait Responses: Send {
     /// Whether the next response belongs to the request with this token.
     fn is_next(&self, token: Token) -> bool;
     /// Takes the next response and encodes it for a remote caller.

@@ -13,21 +13,27 @@ use skiff_replica::{
     Refused, Sessions, Token,
     core::{NodeId, Payload},
     is_remote,
-    storage::{SnapshotMeta, SnapshotStore},
+    storage::{LogReader, SnapshotMeta, SnapshotStore},
 };
 use tokio::{
     runtime::Handle,
-    sync::{broadcast, mpsc},
+    sync::{broadcast, mpsc, oneshot},
     task::JoinHandle,
 };
 
 use crate::{
-    inbox::{Mailbox, SessionReply},
+    backup_streams::BackupStreams,
+    inbox::{Mailbox, Note, SessionReply},
     machine::{Applied, QueryFn, SharedMachine},
     meters::Since,
     reply::CommandReply,
     snapshot_task::SnapshotWork,
+    space_guard::guarded,
 };
+
+/// After a larger response the task waits until the driver has counted it against the clients'
+/// budget. Otherwise one batch could encode any number of them.
+const LARGE_RESPONSE: usize = 32 << 10;
 
 /// The local callers that a batch answers, in the order of their entries: mostly, but not always, that
 /// of their tokens, as some waited for a leader while others came. The node's task keeps a hand on
@@ -66,7 +72,8 @@ pub(crate) enum Work {
     Restore { content: Bytes, mark: Box<Mark> },
     RestoreSnapshot { position: Position, node: NodeId },
     Checkpoint { mark: Box<Mark> },
-    TakeSnapshot { meta: Box<SnapshotMeta> },
+    TakeSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader> },
+    StreamSnapshot { meta: Box<SnapshotMeta>, streams: BackupStreams },
     Digest { index: Index },
     Close { index: Index, reason: String },
     Query { token: Token, query: Bytes, until: tokio::time::Instant },
@@ -132,13 +139,16 @@ impl MachineTask {
                     self.restore_snapshot(position, node).await;
                 }
                 Work::Checkpoint { mark } => last = self.checkpoint(*mark).await,
-                Work::TakeSnapshot { meta } => self.take_snapshot(meta).await,
+                Work::TakeSnapshot { meta, log } => self.take_snapshot(meta, log).await,
+                Work::StreamSnapshot { meta, streams } => {
+                    streams.open(&*self.machine.read().await, *meta, self.mailbox.clone());
+                }
                 Work::Digest { index } => self.digest(index, &mut scrubbing).await,
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
                 // What comes too late to be answered would only hold up the others.
                 Work::Query { token, until, .. } if until < tokio::time::Instant::now() => {
                     let outcome = Outcome::NotApplied;
-                    self.respond(token, Err(Refused::Timeout { outcome, position: None }));
+                    self.respond(token, Err(Refused::Timeout { outcome, position: None })).await;
                 }
                 Work::Query { token, query, .. } => self.answer(token, &query).await,
             }
@@ -178,13 +188,13 @@ impl MachineTask {
             if let Some(responses) = responses.as_mut().filter(|all| all.is_next(token)) {
                 match waiter() {
                     Some(Waiter::Command(reply)) => responses.send_next(Some(reply)),
-                    None if is_remote(token) => self.respond(token, responses.encode_next()),
+                    None if is_remote(token) => self.respond(token, responses.encode_next()).await,
                     // Session entries produce answers, not responses.
                     Some(Waiter::Session(_)) | None => responses.send_next(None),
                 }
             } else if let Some(answer) = answers.next_if(|one| one.token == Some(token)) {
                 if is_remote(token) {
-                    self.respond(token, answer.result);
+                    self.respond(token, answer.result).await;
                 } else if let Some(Waiter::Session(reply)) = waiter() {
                     let _gone = reply.send(answer.result.map_err(Into::into));
                 }
@@ -263,11 +273,12 @@ impl MachineTask {
     }
 
     /// Captures the machine's state; it is written elsewhere.
-    async fn take_snapshot(&self, meta: Box<SnapshotMeta>) {
+    async fn take_snapshot(&self, meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>) {
         let position = meta.position;
         let view = self.machine.read().await.view(position.index);
         match view {
             Ok(view) => {
+                let view = guarded(view, log);
                 let _ended = self.snapshots.send(SnapshotWork::Write { meta, view });
             }
             Err(error) => {
@@ -305,11 +316,17 @@ impl MachineTask {
             Some(ask) => ask(&*self.machine.read().await, query),
             None => Err(unsupported()),
         };
-        self.respond(token, result);
+        self.respond(token, result).await;
     }
 
-    fn respond(&self, token: Token, result: Result<Bytes, Refused>) {
+    async fn respond(&self, token: Token, result: Result<Bytes, Refused>) {
+        let is_large = result.as_ref().is_ok_and(|response| response.len() > LARGE_RESPONSE);
         self.mailbox.input(Input::Responded { token, result });
+        if is_large {
+            let (reply, taken) = oneshot::channel();
+            self.mailbox.put(Note::Barrier(reply));
+            let _dropped = taken.await;
+        }
     }
 }
 
@@ -324,8 +341,6 @@ async fn blocking<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
-    use tokio::sync::oneshot;
-
     use super::*;
 
     #[test]

@@ -120,7 +120,9 @@ impl Driver {
 
     /// Passes a message to the replica, unless it is a client's request that has to wait.
     pub(crate) fn receive(&mut self, link: LinkId, envelope: Envelope) {
-        if let Some(decision) = self.clients.received(link, envelope, self.now) {
+        if self.links.contains_key(&link)
+            && let Some(decision) = self.clients.received(link, envelope, self.now)
+        {
             self.execute(link, decision);
         }
     }

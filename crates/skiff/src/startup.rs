@@ -18,6 +18,7 @@ use skiff_wal::DiskPersistence;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use crate::{
+    backup_streams::BackupStreams,
     callers::Callers,
     client_queues::ClientQueues,
     clock::{Clock, nanos},
@@ -128,6 +129,7 @@ impl Startup {
         {
             settings.instance_seed = Lineage::initial(admission, settings.instance_seed).0;
         }
+        policy.stream_backups = true;
         policy.admission = options.admission;
         policy.forbid_bootstrap = options.forbid_bootstrap;
         policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
@@ -206,6 +208,7 @@ impl Startup {
             log: store.log,
             snapshots: store.snapshots,
             snapshot_task,
+            streams: BackupStreams::default(),
             transport,
             machine: work,
             machine_end,

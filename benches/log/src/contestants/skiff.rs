@@ -43,8 +43,8 @@ struct Direct(Log<FileDisk>);
 pub(super) fn open_log(dir: &Path, load: &Load) -> Result<Box<dyn Contestant>> {
     /// Head of a record and of an entry, before the payload.
     const ENTRY_HEAD: u64 = 44;
-    /// Header of a batch, and what is left free in its last sector.
-    const BATCH_HEAD: u64 = 160 + 512;
+    /// Header of a batch, and what is left free in its last page.
+    const BATCH_HEAD: u64 = 160 + 4096;
     let batch = load.entries as u64 * (load.bytes as u64 + ENTRY_HEAD) + BATCH_HEAD;
     let segment_size = (load.batches as u64 + 16) * batch;
     let options = Options { segment_size, fresh_log: LogId(u128::from(fastrand::u64(..))) };

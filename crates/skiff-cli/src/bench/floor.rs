@@ -17,7 +17,7 @@ use crate::failure::Failure;
 /// As many files are synced at once as there are nodes.
 const FILES: usize = 3;
 /// What one small command takes in the log.
-const WRITE: usize = 512;
+const WRITE: usize = 4096;
 const FILE: usize = 4 << 20;
 const SYNCS: usize = 400;
 const ROUND_TRIPS: usize = 2_000;

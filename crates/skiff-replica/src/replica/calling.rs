@@ -91,6 +91,13 @@ impl Replica {
         if let Wanted::Command(proposal) = &wanted
             && let Some(refused) = self.refusal_of(token, proposal)
         {
+            if matches!(refused, Refused::Full { .. }) && self.is_new(token) {
+                self.give_way();
+                if self.raft().is_some_and(core::Raft::holds_proposals) {
+                    self.say_hello_to_all();
+                    return self.hold(token, wanted);
+                }
+            }
             return self.refuse(token, refused);
         }
         let Phase::Member(member) = &mut self.phase else {
@@ -131,7 +138,8 @@ impl Replica {
         {
             return Some(Refused::Full { reason });
         }
-        self.validate_version(proposal.command()?)
+        let command = proposal.command()?;
+        self.validate_version(command).or_else(|| self.validate_encoding(command))
     }
 
     /// A member that does not lead.

@@ -93,6 +93,9 @@ impl Copies {
 impl Replica {
     /// Somebody wants a snapshot that holds all that this node's machine was handed.
     pub(super) fn ask_for_snapshot(&mut self, token: Token) {
+        if let Some(message) = self.vacancy.detached().map(str::to_owned) {
+            return self.refuse(token, Refused::NoSnapshot { why: NoSnapshot::Failed, message });
+        }
         match &self.phase {
             Phase::Member(member) => {
                 // A caller may have had its answer before the machine's word of it came here.
@@ -162,12 +165,13 @@ impl Replica {
         }
         let Phase::Member(member) = &self.phase else { return };
         let newest = member.shelf.newest.clone();
+        let is_detached = self.policy.stream_backups && self.vacancy.detached().is_some();
         let (position, size) = (newest.meta.position, newest.size);
         for wish in std::mem::take(&mut self.copies.wishes) {
             if !matches!(self.calls.stage(wish.token), Some(Stage::Snapshot)) {
                 continue; // Its caller is gone.
             }
-            if wish.upto > position.index || self.vacancy.detached().is_some() {
+            if wish.upto > position.index || (wish.is_copied && is_detached) {
                 self.copies.wishes.push(wish);
             } else if wish.is_copied {
                 let offer = wire_offer(self, &newest);

@@ -122,8 +122,11 @@ impl Replica {
         match output {
             Output::Persist(write) => {
                 self.trail.note(&write, self.now);
-                let end = write.entries.last().map(Entry::position);
-                self.vacancy.submit(&write.entries, end == self.raft().map(Raft::last));
+                if let Phase::Member(member) = &mut self.phase {
+                    let is_all =
+                        write.entries.last().map(Entry::position) == Some(member.raft.last());
+                    member.shelf.padding += self.vacancy.submit(&write.entries, is_all);
+                }
                 Some(Job::Write(write))
             }
             Output::Load { load, from, to, bytes_max } => {
@@ -282,7 +285,9 @@ impl Replica {
             self.unread.remove(&from);
             return false;
         }
-        let ends = !self.unread.insert(from) && self.raft().is_some();
+        // A node whose files are gone stays up: its state machine may be the only copy.
+        let ends =
+            !self.unread.insert(from) && self.raft().is_some() && self.vacancy.detached().is_none();
         if ends {
             self.fail(ReplicaError::Unreadable { from });
         }

@@ -93,12 +93,14 @@ impl Replica {
             return;
         }
         let peer = self.links.get(link).and_then(|link| link.peer.as_ref());
+        // An older release shows the first membership, which may lack the sender.
+        let is_unlisted = peer.is_some_and(|peer| !shown.membership.contains(peer.node));
         let peer = format!("`{}`", peer.map_or("", |peer| &peer.hello.name).escape_debug());
-        let their_size = shown.membership.nodes.len();
+        let their_size = shown.membership.nodes.len() + usize::from(is_unlisted);
         // Unrelated clusters reuse names, so a name counts only if this node chose the peer.
         let is_claimed = has_address || matches!(link, LinkId::Dialled(_));
         let is_new_cluster = size == 1 && self.founded_alone() && Lineage::of(ours).is_initial();
-        if is_claimed && is_new_cluster && their_size > 1 {
+        if is_claimed && is_new_cluster && their_size > 1 && !self.policy.forbid_bootstrap {
             let name = self.identity.name.clone();
             return self.fail(ReplicaError::SecondInstance { name, ours, theirs, peer });
         }

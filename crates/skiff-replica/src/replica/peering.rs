@@ -360,7 +360,7 @@ impl Replica {
             unresolved: if is_fresh { self.said.unresolved.clone() } else { Vec::new() },
             leaving: self.leaving.is_some_and(|leaving| leaving.told),
             farewell: false,
-            full: self.vacancy.why_not().is_some(),
+            full: self.vacancy.refuses(0).is_some(),
             joins: self.joins(),
             named: self.settings.named,
             level_in_use: self.membership().map_or(0, |members| members.level),

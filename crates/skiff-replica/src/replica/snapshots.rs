@@ -12,6 +12,10 @@ use crate::{error::ReplicaError, event::Event, input::NotKept, job::Job};
 /// time up to so many doublings.
 const PAUSE: u64 = 10;
 const DOUBLINGS_MAX: u32 = 6;
+/// Small writes take far more disk space than their entries. A snapshot is also due after this much
+/// padding, or after padding has taken this fraction of the available space.
+const PADDING_MAX: u64 = 256 << 20;
+const PADDING_DIVISOR: u64 = 4;
 
 /// The snapshots of a member.
 #[derive(Debug, Default)]
@@ -22,6 +26,8 @@ pub(crate) struct Shelf {
     taking: Option<(Position, u64)>,
     /// So many bytes of entries were handed to the machine since the newest was taken.
     bytes: u64,
+    /// The log's padding since the newest snapshot, in bytes.
+    pub(super) padding: u64,
     /// After a failure: when to try again, and how often it has failed.
     again_at: Option<Instant>,
     failures: u32,
@@ -34,6 +40,10 @@ pub(crate) struct Shelf {
 impl Shelf {
     pub(super) fn new(newest: SnapshotInfo) -> Self {
         Self { newest, ..Self::default() }
+    }
+
+    fn is_padded(&self, available: u64) -> bool {
+        self.padding > PADDING_MAX.max(self.newest.size).min(available / PADDING_DIVISOR)
     }
 
     pub(super) const fn taking(&self) -> Option<Position> {
@@ -68,7 +78,10 @@ impl Replica {
         let Phase::Member(member) = &self.phase else { return };
         let Shelf { newest, bytes, .. } = &member.shelf;
         let count = member.given.0.saturating_sub(newest.meta.position.index.0);
-        if count > 0 && self.settings.snapshots.is_time(count, *bytes, newest.size) {
+        let policy = &self.settings.snapshots;
+        let is_padded = policy.entries.or(policy.bytes).is_some()
+            && member.shelf.is_padded(self.vacancy.available());
+        if count > 0 && (is_padded || policy.is_time(count, *bytes, newest.size)) {
             self.take_snapshot(false);
         }
         self.reclaim_space();
@@ -83,11 +96,11 @@ impl Replica {
             member.shelf.reclaimed = None;
             return;
         }
-        let attempt = (member.given, self.now);
-        let (index, at) = *member.shelf.reclaimed.get_or_insert(attempt);
+        let first = (member.shelf.newest.meta.position.index, self.now);
+        let (index, at) = *member.shelf.reclaimed.get_or_insert(first);
         let is_due = self.now.since(at) >= PAUSE * self.settings.core.max_election_timeout;
         if is_due && member.given > index && member.shelf.taking.is_none() {
-            (member.shelf.reclaimed, member.shelf.again_at) = (Some(attempt), None);
+            member.shelf.again_at = None;
             self.take_snapshot(false);
         }
     }
@@ -159,6 +172,7 @@ impl Replica {
         if streams {
             return self.jobs.push_back(Job::TakeSnapshot { meta: Box::new(meta) });
         }
+        member.shelf.reclaimed = member.shelf.reclaimed.map(|_| (member.given, now));
         self.tell(Event::SnapshotStarted { position: point.position });
         self.jobs.push_back(Job::TakeSnapshot { meta: Box::new(meta) });
         // The log is compacted only as far as the machine has a mark.
@@ -181,6 +195,14 @@ impl Replica {
             result if self.copies.streaming => self.stream_ready(result),
             Ok(info) => {
                 let shrank = info.size < shelf.newest.size / 2;
+                // The trailing window is measured in entries, so it could keep all the padding.
+                let mut keep = self.settings.core.keep_entries;
+                if shelf.is_padded(self.vacancy.available()) || self.vacancy.is_low() {
+                    let count = position.index.0.saturating_sub(shelf.newest.meta.position.index.0);
+                    keep = keep.min(count / PADDING_DIVISOR);
+                }
+                member.raft.set_keep_entries(keep);
+                shelf.padding = 0;
                 shelf.bytes = shelf.bytes.saturating_sub(bytes);
                 (shelf.again_at, shelf.failures) = (None, 0);
                 let size = info.size;

@@ -39,10 +39,31 @@ impl Replica {
 
     /// Why the leader has no space for this proposal; `None` if it has.
     pub(super) fn lacks_space(&self, proposal: &Proposal) -> Option<String> {
-        let reason = self.vacancy.refuses(proposal.size())?;
-        let uses_reserve = self.vacancy.reserve_holds(proposal.size())
+        let own = self.vacancy.refuses(proposal.size());
+        let has_reserve = own.is_none() || self.vacancy.reserve_holds(proposal.size());
+        let reason = own.or_else(|| self.quorum_lacks_space())?;
+        let uses_reserve = has_reserve
             && proposal.command().is_some_and(|command| self.policy.classify(command).frees_space);
         (!uses_reserve).then_some(reason)
+    }
+
+    /// Names a full voter that the leader needs for a quorum. Writes would use up its reserve, and
+    /// then not even a delete could commit.
+    pub(super) fn quorum_lacks_space(&self) -> Option<String> {
+        let raft = self.raft().filter(|raft| self.links.any_full() && raft.is_leader())?;
+        let members = raft.membership();
+        let (_, full) =
+            self.links.peers().find(|(_, peer)| peer.hello.full && members.is_voter(peer.node))?;
+        let has_space = |id| {
+            id == self.identity.node
+                || self.links.peers().any(|(_, peer)| peer.node == id && !peer.hello.full)
+        };
+        (!members.has_quorum(has_space)).then(|| {
+            format!(
+                "no space left on {}, which is needed for a quorum: delete data or enlarge its volume",
+                self.name_of(full.node)
+            )
+        })
     }
 
     /// Releases the log that slow members and backups hold beyond the limit.
@@ -50,10 +71,10 @@ impl Replica {
         let Phase::Member(member) = &mut self.phase else { return };
         let newest = &member.shelf.newest;
         let default = RETAINED_BYTES.max(newest.size.saturating_mul(2));
-        let available = self.vacancy.room().map(|room| room.free.saturating_add(room.log));
         let limit = self.policy.retained_log_bytes.unwrap_or(default);
-        let limit = limit.min(available.unwrap_or(u64::MAX) / RETAINED_DIVISOR);
-        let released = member.raft.limit_retained_log(limit.try_into().unwrap_or(usize::MAX));
+        let limit = limit.min(self.vacancy.available() / RETAINED_DIVISOR);
+        let entries = self.vacancy.without_padding(limit);
+        let released = member.raft.limit_retained_log(entries.try_into().unwrap_or(usize::MAX));
         // The log after the newest snapshot stays in any case.
         let released = released.min(newest.meta.position.index);
         if self.vacancy.is_low() {

@@ -33,7 +33,7 @@ impl Replica {
 
     /// A leader without room lets one lead that has some, if there is one.
     pub(super) fn give_way(&mut self) {
-        if self.vacancy.why_not().is_none() {
+        if self.vacancy.refuses(0).is_none() {
             return;
         }
         let Phase::Member(member) = &self.phase else { return };

@@ -7,6 +7,7 @@ use super::Replica;
 use crate::{
     refused::{Outcome, Refused},
     sessions::Proposal,
+    settings::EXTENDED_ENCODING,
 };
 
 impl Replica {
@@ -33,6 +34,24 @@ impl Replica {
             reason: format!(
                 "the command requires state machine version {required}, but member `{}` is only \
                  known to have version {oldest}: upgrade and start that member, or remove it",
+                member.name
+            ),
+        })
+    }
+
+    /// Refuses a command that a member's release of Skiff cannot decode.
+    pub(super) fn validate_encoding(&self, command: &Bytes) -> Option<Refused> {
+        let is_old = |(id, node): &(&NodeId, &Node)| {
+            let peer = || self.links.path(**id).and_then(|link| self.links.peer(link));
+            node.feature_level() < EXTENDED_ENCODING
+                && **id != self.identity.node
+                && peer().is_none_or(|peer| peer.hello.feature_level < EXTENDED_ENCODING)
+        };
+        let (_, member) = self.membership()?.nodes.iter().find(is_old)?;
+        self.policy.classify(command).is_extended.then(|| Refused::UpgradeRequired {
+            reason: format!(
+                "member `{}` runs a release of Skiff that cannot decode this command: upgrade and \
+                 start that member, or remove it",
                 member.name
             ),
         })

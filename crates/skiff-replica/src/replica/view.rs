@@ -49,7 +49,7 @@ impl Replica {
         let members = self.membership().into_iter().flat_map(|members| &members.nodes);
         Health {
             replaying: self.is_replaying(),
-            writes_refused: self.vacancy.refuses(0),
+            writes_refused: self.vacancy.refuses(0).or_else(|| self.quorum_lacks_space()),
             detached: self.vacancy.detached().map(str::to_owned),
             conflicts: self.conflicts.current(self.now),
             admission: self.admission(),

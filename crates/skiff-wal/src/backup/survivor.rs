@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use skiff_core::{Entry, Position};
+use skiff_core::{Entry, Index, Position};
 use skiff_storage::{Identity, SnapshotSource, StoreError};
 
 use super::Backup;
@@ -86,7 +86,8 @@ impl<D: Disk> Survivor<D> {
         &self,
         mut visit: impl FnMut(Entry) -> Result<(), E>,
     ) -> Result<Vec<String>, E> {
-        let mut last = self.snapshot.info().meta.position;
+        let start = self.snapshot.info().meta.position;
+        let mut last = start;
         let (mut corruption, mut result) = (self.corruption.clone(), Ok(()));
         let base = self.survey.base();
         let mut ended = base.index > last.index;
@@ -103,6 +104,17 @@ impl<D: Disk> Survivor<D> {
             }
             Part::Entry { entry, .. } if entry.index < last.index => {}
             Part::Entry { entry, .. } if entry.position() == last => {}
+            // The corrupt batch may have replaced the entries before this one.
+            Part::Entry { entry, .. }
+                if entry.term != last.term
+                    && last != start
+                    && self.follows_corruption(entry.index) =>
+            {
+                corruption.push(format!(
+                    "the log is corrupt after entry {last}, where the leader changed"
+                ));
+                ended = true;
+            }
             Part::Entry { entry, .. }
                 if entry.index == last.index.next() && entry.term >= last.term =>
             {
@@ -118,6 +130,13 @@ impl<D: Disk> Survivor<D> {
             }
         });
         result.map(|()| corruption)
+    }
+
+    /// Whether the entry was salvaged from a corrupt part of the log.
+    fn follows_corruption(&self, index: Index) -> bool {
+        let mut holes = self.survey.holes().iter();
+        index > self.survey.last().index
+            || holes.any(|hole| (hole.first..=hole.last.index).contains(&index))
     }
 }
 

@@ -3,9 +3,9 @@
 use std::{mem, path::Path};
 
 use skiff_replica::{
-    Applier, Apply, MachineFormat, Mark, Snapshots,
+    Applier, Apply, MachineFormat, Mark, Snapshots, Standing,
     core::{NodeId, Payload},
-    storage::{SnapshotInfo, SnapshotMeta, SnapshotStream, measure},
+    storage::{SnapshotInfo, SnapshotMeta, SnapshotStream},
 };
 use skiff_wal::backup::BackupWriter;
 
@@ -35,6 +35,9 @@ pub fn backup<M: Snapshots>(
     check_target(to, replaces)?;
     let survivor = read(dir)?;
     let plan = Recovery::new(dir).plan_for(&survivor)?;
+    if survivor.identity().is_some_and(|identity| identity.standing == Standing::Differs) {
+        return Err(replay("its state diverged from the majority; back up another node"));
+    }
     let mut meta = survivor.snapshot().info().meta.clone();
     judge_machine(&MachineFormat::of::<M>(), &meta).map_err(replay)?;
     let mut applier = Applier::new(machine);
@@ -68,35 +71,21 @@ pub fn backup<M: Snapshots>(
     }
     let index = meta.position.index;
     // The first state of a cluster has no session table.
-    let stream = || {
-        let view = if index.0 > 1 { applier.view(index) } else { applier.machine().snapshot() };
-        ViewStream::spawn(view.map_err(replay)?).map_err(replay)
-    };
-    let mut first_pass = stream()?;
-    let (size, checksum) = measure(|at| first_pass.read_at(at, usize::MAX)).map_err(replay)?;
-    let info =
-        SnapshotInfo { meta: SnapshotMeta { machine_version: M::VERSION, ..meta }, size, checksum };
-    write(stream()?, to, &plan.cluster, &info)?;
-    Ok(BackedUp::of(&info))
-}
-
-fn write(
-    mut content: ViewStream,
-    to: &Path,
-    cluster: &str,
-    info: &SnapshotInfo,
-) -> Result<(), RecoverError> {
-    let mut writer = BackupWriter::create(to, cluster, info).map_err(BackupError::from)?;
+    let view = if index.0 > 1 { applier.view(index) } else { applier.machine().snapshot() };
+    let mut content = ViewStream::spawn(view.map_err(replay)?).map_err(replay)?;
+    let meta = SnapshotMeta { machine_version: M::VERSION, ..meta };
+    let info = SnapshotInfo { meta, ..SnapshotInfo::default() };
+    let mut writer = BackupWriter::create(to, &plan.cluster, &info).map_err(BackupError::from)?;
     loop {
         let chunk = content.read_at(writer.size(), usize::MAX).map_err(replay)?;
         if chunk.is_empty() {
-            return Ok(writer
-                .complete()
-                .and_then(|file| file.place())
-                .map_err(BackupError::from)?);
+            break;
         }
         writer.write(&chunk).map_err(BackupError::from)?;
     }
+    let backed_up = BackedUp::of(writer.accept_content());
+    writer.complete().and_then(|file| file.place()).map_err(BackupError::from)?;
+    Ok(backed_up)
 }
 
 fn replay(error: impl ToString) -> RecoverError {

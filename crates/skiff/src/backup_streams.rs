@@ -1,0 +1,90 @@
+//! Serves backups straight from the state machine when the node cannot store a snapshot.
+//!
+//! A backup begins with the snapshot's size and checksum, so the state is captured twice at the
+//! same entry: one view is measured, and the other is encoded as the client reads.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use skiff_replica::{
+    Input, NotKept, Position, SnapshotWriter,
+    storage::{SnapshotInfo, SnapshotMeta, measure},
+};
+
+use crate::{inbox::Mailbox, machine::Machine, view_stream::ViewStream};
+
+/// Each stream holds a view of the state. A further one replaces the least recently read.
+const STREAMS_MAX: usize = 4;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+struct Stream {
+    position: Position,
+    content: ViewStream,
+    /// The offset of the last read.
+    offset: u64,
+    read_at: Instant,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct BackupStreams(Arc<Mutex<Vec<Stream>>>);
+
+impl BackupStreams {
+    /// Captures the state, and reports to the replica once it is measured.
+    pub(crate) fn open(self, machine: &dyn Machine, meta: SnapshotMeta, mailbox: Mailbox) {
+        let position = meta.position;
+        let view = || machine.view(position.index).map_err(|error| error.reason);
+        let views = view().and_then(|first| Ok([first, view()?]));
+        tokio::task::spawn_blocking(move || {
+            let result = views.and_then(|views| self.measure(meta, views, &mailbox));
+            let result =
+                result.map(Box::new).map_err(|reason| NotKept { recoverable: true, reason });
+            mailbox.input(Input::SnapshotTaken { position, result });
+        });
+    }
+
+    fn measure(
+        &self,
+        meta: SnapshotMeta,
+        [measured, served]: [SnapshotWriter; 2],
+        mailbox: &Mailbox,
+    ) -> Result<SnapshotInfo, String> {
+        let mut measured = ViewStream::spawn(measured)?;
+        let (size, checksum) = measure(|offset| match mailbox.is_closed() {
+            true => Err("the node stopped".to_owned()),
+            false => measured.read_at(offset, usize::MAX),
+        })?;
+        let (position, content) = (meta.position, ViewStream::spawn(served)?);
+        let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        streams.sort_by_key(|stream| std::cmp::Reverse(stream.read_at));
+        streams.truncate(STREAMS_MAX - 1);
+        streams.push(Stream { position, content, offset: 0, read_at: Instant::now() });
+        Ok(SnapshotInfo { meta, size, checksum })
+    }
+
+    /// Reads from the stream of this position that is closest before `offset`. Blocks.
+    pub(crate) fn read(
+        &self,
+        position: Position,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<Bytes, String> {
+        let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let usable =
+            streams.iter_mut().filter(|one| one.position == position && one.offset <= offset);
+        let stream = usable
+            .max_by_key(|stream| (stream.offset < offset, stream.offset))
+            .ok_or("its stream has expired")?;
+        (stream.offset, stream.read_at) = (offset, Instant::now());
+        stream.content.read_at(offset, bytes_max)
+    }
+
+    /// Drops the streams that no client reads any more. Does not block.
+    pub(crate) fn expire(&self) {
+        if let Ok(mut streams) = self.0.try_lock() {
+            streams.retain(|stream| stream.read_at.elapsed() < IDLE_TIMEOUT);
+        }
+    }
+}
