@@ -23,7 +23,7 @@ fn say(door: &str, request: &str) -> String {
     String::from_utf8(answer).unwrap()
 }
 
-fn ask(door: &str, method: &str, path: &str) -> (u16, String) {
+pub(crate) fn ask(door: &str, method: &str, path: &str) -> (u16, String) {
     let answer =
         say(door, &format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"));
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();

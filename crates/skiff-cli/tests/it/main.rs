@@ -24,10 +24,13 @@ mod log;
 mod log_tools;
 mod members;
 mod mending;
+mod outages;
 mod pitfalls;
 mod pitfalls_doc;
 mod refusals;
 mod sim;
+#[cfg(target_os = "linux")]
+mod slow_readers;
 mod strangers;
 mod tools;
 mod transfers;

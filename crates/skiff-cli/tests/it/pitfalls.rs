@@ -77,11 +77,11 @@ fn bootstrap_on_lost_disk() {
     let dir = cluster.dir(0);
     let args = ["--listen", &cluster.addresses[0], "--data-dir", path(&dir), "--id", "n0"];
     let mut alone = Server::start(&[&args[..], &["--bootstrap"]].concat());
-    let line = alone.hear("this node founded instance");
+    let line = alone.hear("bootstrapped instance");
     assert_eq!(alone.ended().code(), Some(1));
     let status = said(&skiff(&["status", "--json", "--nodes", &cluster.addresses[1]]));
     let theirs = status.split("\"instance\":\"").nth(1).unwrap().get(..8).unwrap();
-    assert!(line.contains(&format!("belongs to instance {theirs}")), "{line}");
+    assert!(line.contains(&format!("of instance {theirs}")), "{line}");
     assert!(said(&cluster.run(&["get", "key"])).contains("value"), "the others serve");
 }
 

@@ -1,12 +1,16 @@
 //! A disk that is full: nothing is acknowledged, the node stays, and goes on as soon as there is room.
 
-use std::fs;
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use rustix::process::{Pid, Signal, kill_process};
-use skiff::Outcome;
+use skiff::{Client, CommandError, Outcome};
+use skiff_kv::{Command, Kv};
 
 use crate::{
-    common::{Server, free_address, path, said, skiff},
+    common::{PATIENCE, Server, free_address, path, said, skiff},
     history::History,
     mounted::{Ballast, Mounted, PAGE},
     nodes::Nodes,
@@ -39,7 +43,7 @@ impl Small {
     }
 
     /// Leaves so much room and writes until that is too little.
-    fn write_until_full(&mut self, room: u64) -> (Ballast, skiff::CommandError) {
+    fn write_until_full(&mut self, room: u64) -> (Ballast, CommandError) {
         let ballast = self.disk.fill_but(room);
         let most = SEGMENT / u64::try_from(VALUE).unwrap() + 1;
         let put = |number| self.nodes.put(&self.history, &format!("key-{number}")).err();
@@ -179,4 +183,55 @@ fn a_node_whose_engine_has_no_room_ends_when_it_is_told_to() {
     kill_process(pid, Signal::TERM).unwrap();
     assert_eq!(server.ended().code(), Some(1));
     server.hear("the state machine cannot keep its state");
+}
+
+#[tokio::test]
+async fn a_volume_full_of_data_serves_reads_backups_and_deletes() {
+    let (root, address) = (tempfile::tempdir().unwrap(), free_address());
+    let Some(disk) = Mounted::tmpfs(&root.path().join("disk"), 64 << 20) else { return };
+    let mut server =
+        Server::start(&["--data-dir", path(disk.path()), "--listen", &address, "--bootstrap"]);
+    let client = Client::<Kv>::new("skiff", [&address]).unwrap().with_timeout(PATIENCE);
+    let put = |key: u32| client.command_once(Command::put(key.to_string(), vec![b'v'; 1_000_000]));
+    let mut count = 0;
+    let refused = loop {
+        match put(count).await {
+            Ok(_) => count += 1,
+            Err(error) => break error,
+        }
+    };
+    assert!(matches!(refused, CommandError::Full { .. }) && count > 30, "{count}: {refused}");
+    server.hear("no space left");
+    let run = |args: &[&str]| {
+        let output = skiff(&[args, &["--nodes", &address, "--timeout", "30s"]].concat());
+        assert!(output.status.success(), "{args:?}: {}", said(&output));
+        said(&output)
+    };
+    assert!(run(&["status"]).contains("refuses writes: no space left"));
+    assert_eq!(run(&["get", "0"]).len(), 1_000_001);
+    let backup = root.path().join("backup");
+    run(&["backup", path(&backup)]);
+    assert!(fs::metadata(backup).unwrap().len() > u64::from(count) * 1_000_000);
+    (2..count).for_each(|key| drop(run(&["delete", &key.to_string()])));
+    server.hear("there is room for the log again");
+    run(&["put", "after", "v"]);
+}
+
+/// Each of these writes takes a page, so together they exceed the volume.
+#[tokio::test]
+async fn small_writes_do_not_fill_a_volume_with_padding() {
+    let root = tempfile::tempdir().unwrap();
+    let Some(disk) = Mounted::tmpfs(&root.path().join("disk"), 8 << 20) else { return };
+    let store = skiff::disk::DiskPersistence::new(disk.path()).segment_size(1 << 20);
+    let node = skiff::Node::builder().persistence(store).command_timeout(PATIENCE).bootstrap();
+    let node = node.start().await.unwrap();
+    let end = Instant::now() + PATIENCE;
+    for _ in 0..4_000 {
+        // Space that a compaction frees counts from the next measurement.
+        while let Err(error) = node.command("x").await {
+            assert!(matches!(error, CommandError::Full { .. }) && Instant::now() < end, "{error}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+    node.stop().await.unwrap();
 }

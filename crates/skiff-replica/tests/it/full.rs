@@ -191,7 +191,7 @@ fn alone_without_room_a_node_refuses_what_would_wait_in_vain() {
     world.spec("a").full = true;
     let first = world.command("a", 1);
     let error = refused(&mut world, &first);
-    assert!(matches!(error, CommandError::LeadershipLost { .. }), "{error:?}");
+    assert!(matches!(error, CommandError::Timeout { position: Some(_), .. }), "{error:?}");
     assert_eq!(error.outcome(), Outcome::Unknown);
     for _ in 0..40 {
         let call = world.command("a", 1000);
@@ -202,10 +202,9 @@ fn alone_without_room_a_node_refuses_what_would_wait_in_vain() {
     assert!(matches!(world.wait(&read), Answer::Read(0, _)));
     let call = world.command("a", 1000);
     assert_eq!(refused(&mut world, &call).to_string(), "no room at all");
-    assert_eq!((told(&world, "a"), world.status("a").state), ([0, 1, 0], State::Follower));
+    assert_eq!((told(&world, "a"), world.status("a").state), ([0, 1, 0], State::Leader));
     world.spec("a").full = false;
-    // It finds out by itself.
-    assert_eq!(world.elect(), "a");
+    world.until("the write is retried", |world| world.value("a") == 1);
     let call = world.command("a", 2);
     assert_eq!(world.wait(&call), Answer::Response(3));
     assert_eq!((told(&world, "a"), world.history("a")), ([0, 1, 1], vec![1, 2]));

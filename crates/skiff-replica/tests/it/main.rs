@@ -14,6 +14,7 @@ mod lost;
 mod machine;
 mod membership;
 mod mending;
+mod mistakes;
 mod moving;
 mod peers;
 mod pitfalls;

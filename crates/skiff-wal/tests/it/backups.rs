@@ -255,3 +255,5 @@ fn a_restore_that_is_cut_short_leaves_no_half_member() {
     }
     assert!(seen[1] > 0 && seen[2] > 0, "{seen:?}");
 }
+
+mod recovery;

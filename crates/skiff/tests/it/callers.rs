@@ -54,7 +54,8 @@ async fn a_client_keeps_to_the_instance_it_met() {
     let client = Client::<Counter>::over(network.transport(), "skiff", ["a", "b"]).unwrap();
     // A command dials both, and either may be the first to say who it is.
     soon("a status", client.status("a")).await.unwrap();
-    assert_eq!(soon("a response", client.command(1)).await.unwrap(), 1);
+    let error = soon("a refusal", client.command(1)).await.unwrap_err();
+    assert_eq!((error.code(), error.outcome()), ("EOTHERINSTANCE", Outcome::NotApplied));
     nodes[0].stop().await.unwrap();
     let client = client.with_timeout(Duration::from_millis(300));
     let error = soon("an answer", client.command(1)).await.unwrap_err();

@@ -119,17 +119,18 @@ async fn a_refused_write_makes_the_node_look_and_is_told_once() {
     store.0.free.store(5_000, Ordering::SeqCst);
     let (node, mut events) = start(&store).await;
     store.0.refuses.store(true, Ordering::SeqCst);
-    let error = soon("a refusal", node.command(1)).await.unwrap_err();
+    let error = soon("a refusal", node.command_within(1, std::time::Duration::from_millis(200)))
+        .await
+        .unwrap_err();
     assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
     told(&mut events, |event| matches!(event, Event::WriteRefused { .. })).await;
     let mut refusals = 0;
-    while store.0.refused.load(Ordering::SeqCst) < 4 {
+    while refusals == 0 || store.0.refused.load(Ordering::SeqCst) < 4 {
         let error = soon("a refusal", node.command(1)).await.unwrap_err();
         assert!(matches!(&error, CommandError::Full { reason } if reason.contains("in /full")));
         refusals += 1;
         tokio::task::yield_now().await;
     }
-    assert!(refusals > 0);
     let (looks, refused) = (&store.0.looks, &store.0.refused);
     let (looks, refused) = (looks.load(Ordering::SeqCst), refused.load(Ordering::SeqCst));
     assert!(looks >= 2 && looks <= refused + 3, "{looks} looks, {refused} refused writes");

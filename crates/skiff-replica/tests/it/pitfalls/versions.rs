@@ -46,7 +46,8 @@ fn feature_waits_for_all_members() {
     // What an old leader has written says nothing of the versions of the others: the next one writes it anew.
     world.until("the log tells who is new", |world| {
         let members = world.status("a").core.expect("it is a member").membership;
-        members.nodes.values().filter(|node| node.level == 2).count() == 3
+        members.nodes.values().filter(|node| node.level == skiff_replica::FEATURE_LEVEL).count()
+            == 3
     });
     world.crash("b");
     let gone = MemberChange::Remove { name: "c".to_owned() };

@@ -69,6 +69,7 @@ pub(crate) struct Spec {
     pub(crate) compare_every: Option<u64>,
     /// So many bytes of a snapshot may leave in a second.
     pub(crate) rate: Option<u64>,
+    pub(crate) policy: skiff_replica::Policy,
 }
 
 /// When a node is to crash.
@@ -203,7 +204,7 @@ impl Node {
         let start = start.expect("the snapshot loads");
         let is_member = start.identity.standing == Standing::Member;
         self.run += 1;
-        let replica = Replica::new(now, self.settings(), start)?;
+        let replica = Replica::with_policy(now, self.settings(), self.spec.policy, start)?;
         self.closed.clear();
         self.running = Some(Running {
             replica,

@@ -1,0 +1,199 @@
+//! Operator mistakes, and the way back from outages, with real processes.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    process::Output,
+    thread,
+    time::{Duration, Instant},
+};
+
+use crate::{
+    common::{Cluster, PATIENCE, Server, free_address, path, said, segments, skiff},
+    door,
+};
+
+#[track_caller]
+fn expect(output: &Output, code: i32, text: &str) {
+    let said = said(output);
+    assert!(output.status.code() == Some(code) && said.contains(text), "{}: {said}", output.status);
+}
+
+fn at(nodes: &str, args: &[&str]) -> Output {
+    skiff(&[args, &["--nodes", nodes, "--timeout", "15s"]].concat())
+}
+
+fn serve(dir: &Path, address: &str, args: &[&str]) -> Server {
+    let mut server =
+        Server::start(&[&["--data-dir", path(dir), "--listen", address], args].concat());
+    server.hear("listens on");
+    server
+}
+
+fn checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
+    let files = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    files
+        .filter(|file| !file.ends_with("LOCK"))
+        .map(|file| (file.clone(), crc32c::crc32c(&fs::read(file).unwrap())))
+        .collect()
+}
+
+#[track_caller]
+fn eventually(mut holds: impl FnMut() -> bool) {
+    let end = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < end, "the condition never held");
+        thread::park_timeout(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn a_lost_quorum_is_recovered_and_the_old_members_are_fenced_out() {
+    let mut cluster = Cluster::formed();
+    let (dir, survivor) = (cluster.dir(0), cluster.addresses[0].clone());
+    expect(&cluster.run(&["put", "k", "v"]), 0, "");
+    eventually(|| at(&survivor, &["get", "k", "--local"]).status.success());
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.start(0);
+    cluster.servers[0].as_mut().unwrap().hear("listens on");
+    for command in [&["get", "k", "--local"][..], &["snapshot", "take"]] {
+        eventually(|| {
+            let output = skiff(&[command, &["--nodes", &survivor, "--timeout", "500ms"]].concat());
+            expect(&output, 1, "");
+            said(&output).contains("has not replayed its log")
+        });
+    }
+    let recover = |args: &[&str]| skiff(&[&["recover", path(&dir), "--force"], args].concat());
+    expect(&recover(&["--yes"]), 1, "stop that node first");
+    cluster.kill(0);
+
+    let before = checksums(&dir);
+    expect(&recover(&["--dry-run"]), 0, "may be lost: acknowledged writes");
+    expect(&recover(&[]), 1, "not confirmed");
+    expect(&recover(&["--yes", "--skip", "999"]), 2, "cannot skip entry 999");
+    assert_eq!(checksums(&dir), before);
+    expect(&recover(&["--yes"]), 0, "aside-1-*");
+    let after = checksums(&dir);
+    assert!(before.values().all(|original| after.values().any(|kept| kept == original)));
+
+    (0..3).for_each(|node| cluster.start(node));
+    cluster.servers[1].as_mut().unwrap().hear("was recovered from this node's instance");
+    expect(&at(&survivor, &["put", "k", "w"]), 0, "replaced v");
+    expect(&at(&survivor, &["status"]), 0, "leads 1 voter");
+    expect(&cluster.run(&["status"]), 1, "two instances");
+}
+
+#[test]
+fn recovery_is_refused_while_the_cluster_has_a_leader() {
+    let mut cluster = Cluster::formed();
+    cluster.kill(0);
+    expect(&cluster.run(&["put", "k", "v"]), 0, "");
+    expect(&skiff(&["recover", path(&cluster.dir(0)), "--yes"]), 1, "a second live cluster");
+    let missing = cluster.dir(9);
+    expect(&skiff(&["recover", path(&missing), "--yes"]), 2, "holds no cluster data");
+    assert!(!missing.exists());
+}
+
+#[test]
+fn recovery_keeps_the_entries_before_a_corruption_and_names_the_rest() {
+    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    let mut server = serve(dir.path(), &address, &["--bootstrap", "--engine", "redb"]);
+    for key in ["first", "second", "third"] {
+        expect(&at(&address, &["put", key, "v"]), 0, "");
+    }
+    server.kill();
+    let segment = segments(dir.path()).remove(0);
+    let mut bytes = fs::read(&segment).unwrap();
+    let second = bytes.windows(6).position(|window| window == b"second").unwrap();
+    bytes[second] ^= 1;
+    fs::write(segment, bytes).unwrap();
+    let backup = dir.path().join("backup");
+    expect(&skiff(&["backup", path(&backup), "--data-dir", path(dir.path())]), 1, "skiff recover");
+    expect(&skiff(&["recover", path(dir.path()), "--yes"]), 0, "are dropped");
+    let _server = serve(dir.path(), &address, &["--engine", "redb"]);
+    assert_eq!(said(&at(&address, &["list"])), "first\tv\n");
+}
+
+#[test]
+fn an_initialised_cluster_requires_invitations_on_every_member() {
+    let cluster = Cluster::new();
+    let [a, b, c] = [0, 1, 2].map(|node| cluster.addresses[node].as_str());
+    let init = || skiff(&["init", "--data-dir", path(&cluster.dir(0)), "--id", "a"]);
+    expect(&init(), 0, "created instance");
+    expect(&init(), 2, "already initialised");
+    let _a = serve(&cluster.dir(0), a, &["--no-bootstrap"]);
+    let mut second = serve(&cluster.dir(1), b, &["--no-bootstrap"]);
+    second.hear("bootstrapping is forbidden");
+    expect(&at(a, &["member", "add", b]), 0, "");
+    expect(&at(b, &["member", "remove", "a"]), 0, "");
+    serve(&cluster.dir(2), c, &["--peers", b]).hear("by invitation only");
+}
+
+#[test]
+fn clients_and_status_fail_on_two_instances_in_any_order() {
+    let cluster = Cluster::new();
+    let [a, b] = [0, 1].map(|node| cluster.addresses[node].as_str());
+    let _servers =
+        [0, 1].map(|node| serve(&cluster.dir(node), &cluster.addresses[node], &["--bootstrap"]));
+    for node in [a, b] {
+        expect(&at(node, &["put", "k", node]), 0, "");
+    }
+    let backup = cluster.dir(5);
+    for nodes in [format!("{a},{b}"), format!("{b},{a}")] {
+        for command in [
+            &["get", "k"][..],
+            &["put", "k", "v"],
+            &["status"],
+            &["member", "list"],
+            &["backup", path(&backup)],
+        ] {
+            let output = at(&nodes, command);
+            ["two instances", a, b].iter().for_each(|text| expect(&output, 1, text));
+        }
+    }
+}
+
+#[test]
+fn a_second_instance_on_wiped_founders_fails_status_and_readiness() {
+    let (cluster, http) = (Cluster::new(), free_address());
+    let founders = cluster.addresses[..2].join(",");
+    let start = |node: usize| {
+        let args = ["--peers", &founders, "--metrics", &http];
+        serve(&cluster.dir(node), &cluster.addresses[node], &args[..if node == 0 { 4 } else { 2 }])
+    };
+    let first = [0, 1].map(start);
+    expect(&at(&founders, &["put", "k", "old"]), 0, "");
+    start(2).hear("member of a cluster");
+    drop(first);
+    (0..2).for_each(|node| fs::remove_dir_all(cluster.dir(node)).unwrap());
+    let _second = [0, 1].map(start);
+    eventually(|| door::ask(&http, "GET", "/readyz").0 == 200);
+    let _survivor = start(2);
+    eventually(
+        || matches!(door::ask(&http, "GET", "/readyz"), (503, why) if why.contains("lists its name or address")),
+    );
+    expect(&at(&founders, &["status"]), 1, "two instances");
+}
+
+#[test]
+fn a_deleted_directory_refuses_writes_and_is_rescued_onto_a_new_volume() {
+    let (root, address, http) = (tempfile::tempdir().unwrap(), free_address(), free_address());
+    let [dir, backup, volume] = ["data", "backup", "volume"].map(|name| root.path().join(name));
+    let mut server = serve(&dir, &address, &["--bootstrap", "--metrics", &http]);
+    expect(&at(&address, &["put", "k", "rescued"]), 0, "");
+    expect(&at(&address, &["snapshot", "take"]), 0, "");
+    fs::remove_dir_all(&dir).unwrap();
+    server.hear("refusing writes");
+    expect(&at(&address, &["put", "late", "v"]), 1, "nothing was written");
+    expect(&at(&address, &["delete", "k"]), 1, "nothing was written");
+    expect(&at(&address, &["status"]), 0, "refuses writes");
+    assert_eq!(door::ask(&http, "GET", "/readyz").0, 503);
+    expect(&at(&address, &["backup", path(&backup)]), 0, "");
+    server.kill();
+
+    fs::create_dir_all(volume.join("lost+found")).unwrap();
+    expect(&skiff(&["restore", path(&backup), "--data-dir", path(&volume), "--id", "r"]), 0, "");
+    let _server = serve(&volume, &address, &[]);
+    expect(&at(&address, &["get", "k"]), 0, "rescued");
+}

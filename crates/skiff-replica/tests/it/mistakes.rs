@@ -1,0 +1,270 @@
+//! Operator mistakes and messages from non-members leave a healthy cluster as it is.
+
+use bytes::Bytes;
+use skiff_core::{Append, Entry, Index, LogTime, Message, Payload, Position, Round, Term};
+use skiff_replica::{
+    Admission, Call, Consistency, Event, MemberChange, Outcome, Refused, ReplicaError, Standing,
+    Waiting,
+};
+use skiff_transport::{self as wire, Body};
+
+use crate::world::{Answer, MS, SECOND, Spec, World, followers, stranger::Stranger};
+
+fn bootstrap() -> Spec {
+    Spec { bootstrap: true, ..Spec::default() }
+}
+
+/// `a` bootstraps; `b` and `c` join it.
+fn grown() -> World {
+    let mut world = World::new();
+    world.add("a", bootstrap());
+    world.elect();
+    for name in ["b", "c"] {
+        world.add(name, Spec::peers(&["a"]));
+        world.until("a voter", |world| world.status(name).voter);
+    }
+    world.run(SECOND);
+    world
+}
+
+fn members(world: &World, name: &str) -> Vec<String> {
+    let membership = world.status(name).core.unwrap().membership;
+    let mut names: Vec<_> = membership.nodes.values().map(|node| node.name.clone()).collect();
+    names.sort();
+    names
+}
+
+fn waits(world: &World, name: &str) -> String {
+    world.status(name).waiting_for.iter().map(ToString::to_string).collect()
+}
+
+fn saw_conflict(world: &World, name: &str) -> bool {
+    world.events(name).iter().any(|event| matches!(event, Event::InstanceConflict { .. }))
+}
+
+#[test]
+fn a_repeated_bootstrap_under_a_new_name_is_stopped_by_its_address() {
+    let mut world = grown();
+    world.crash("a");
+    world.wipe("a");
+    world.spec("a").name = Some("generated".to_owned());
+    world.start("a");
+    world.run(3 * SECOND);
+    let Some(Err(error @ ReplicaError::SecondInstance { .. })) = world.stopped("a") else {
+        panic!("the second instance runs")
+    };
+    assert!(error.to_string().contains("Keep this data directory"), "{error}");
+}
+
+#[test]
+fn an_unrelated_namesake_does_not_stop_the_first_member() {
+    for is_alone in [false, true] {
+        let mut world = if is_alone { World::new() } else { grown() };
+        if is_alone {
+            world.add("a", bootstrap());
+        }
+        world.add("x", Spec { name: Some("a".to_owned()), ..bootstrap() });
+        world.run(SECOND);
+        world.join("x", "a:1");
+        world.run(3 * SECOND);
+        assert_eq!(world.stopped("a"), None);
+        assert!(saw_conflict(&world, "a"));
+    }
+}
+
+#[test]
+fn wiped_founders_that_may_not_bootstrap_wait() {
+    let mut world = World::of_three();
+    world.elect();
+    for name in ["a", "b", "c"] {
+        world.crash(name);
+        world.wipe(name);
+    }
+    // One node is enough, also if another would be the founder.
+    world.spec("c").policy.forbid_bootstrap = true;
+    ["a", "b", "c"].into_iter().for_each(|name| world.start(name));
+    world.run(20 * SECOND);
+    assert!(["a", "b", "c"].iter().all(|name| world.status(name).instance.is_none()));
+    assert_eq!(world.status("c").waiting_for, [Waiting::BootstrapForbidden]);
+    let read = world.read("c", Consistency::Local);
+    assert_eq!(world.wait(&read), Answer::Refused(Refused::NotReplayed));
+}
+
+#[test]
+fn a_non_member_neither_stops_a_node_nor_marks_its_data() {
+    let (term, index) = (Term(90), Index(2));
+    let entries = vec![Entry { term, index, time: LogTime::ZERO, payload: Payload::Noop }];
+    let overwrite =
+        Append { seq: 1, round: Round(1), prev: Position::new(1, 1), entries, commit: index };
+    let messages = [
+        Body::OldCopy { reason: "stale".to_owned() },
+        Body::NotYet { reason: "removed".to_owned(), removed: true },
+        Body::Raft { term, message: Message::Removed { index: Index(900) } },
+        Body::Raft { term, message: Message::Append(overwrite) },
+    ];
+    for body in messages {
+        let mut world = World::of_three();
+        let leader = world.elect();
+        world.run(SECOND);
+        let mut stranger = Stranger::new(99, "z");
+        stranger.hello.standing = wire::Standing::Member;
+        stranger.hello.feature_level = skiff_replica::FEATURE_LEVEL;
+        stranger.hello.instance = world.status("a").instance.map(|instance| instance.0);
+        for name in ["a", "b", "c"] {
+            let link = stranger.meets(&mut world, name);
+            world.strange(name, link, stranger.says(body.clone()));
+            world.run(SECOND);
+            assert_eq!(world.stopped(name), None, "{body:?}");
+            assert_eq!(world.status(name).standing, Standing::Member, "{body:?}");
+        }
+        let call = world.command(&leader, 1);
+        assert_eq!(world.wait(&call), Answer::Response(1), "{body:?}");
+    }
+}
+
+#[test]
+fn an_invitation_only_cluster_admits_invited_nodes_and_repairs_members() {
+    let mut world = World::new();
+    let mut spec = Spec::peers(&["a", "b", "c"]);
+    spec.policy.admission = Some(Admission::Invitation);
+    ["a", "b", "c"].into_iter().for_each(|name| world.add(name, spec.clone()));
+    let leader = world.elect();
+    world.add("d", Spec::peers(&["a", "b", "c"]));
+    world.run(20 * SECOND);
+    assert_eq!(members(&world, &leader), ["a", "b", "c"]);
+    assert!(waits(&world, "d").contains("skiff member add d:1"), "{}", waits(&world, "d"));
+    let invitation = MemberChange::AddVoter { address: "d:1".to_owned() };
+    let call = world.call(&leader, Call::Change(invitation), 10 * SECOND);
+    assert_eq!(world.wait(&call), Answer::Told(Bytes::new()));
+
+    world.crash("d");
+    world.lose("d");
+    world.start("d");
+    world.run(25 * SECOND);
+    assert!(world.status("d").voter);
+}
+
+#[test]
+fn an_empty_node_that_refuses_lost_data_replaces_no_member() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let member = followers(&world, &leader).remove(0);
+    world.crash(&member);
+    world.run(30 * SECOND);
+    let mut spec = Spec::peers(&["a", "b", "c"]);
+    spec.policy.forbid_replacement = true;
+    world.add("unmounted", Spec { name: Some(member.clone()), ..spec.clone() });
+    world.run(30 * SECOND);
+    assert!(waits(&world, "unmounted").contains("volume is mounted"));
+    world.crash("unmounted");
+    world.start(&member);
+    // A node that replaces no member still joins.
+    world.add("d", spec);
+    world.run(5 * SECOND);
+    assert!(world.status(&member).voter && world.status("d").voter);
+}
+
+#[test]
+fn a_second_replacement_supersedes_the_first() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let old = followers(&world, &leader).remove(0);
+    world.crash(&old);
+    for (new, disk) in [("x", 3 * SECOND), ("y", 0)] {
+        world.add(new, Spec { disk, ..Spec::default() });
+        let change = MemberChange::Replace { name: old.clone(), address: format!("{new}:1") };
+        let call = world.call(&leader, Call::Change(change), 2 * SECOND);
+        assert_eq!(matches!(world.wait(&call), Answer::Told(_)), new == "y");
+    }
+    world.spec("x").disk = 0;
+    world.run(30 * SECOND);
+    let members = members(&world, &leader);
+    assert_eq!((members.len(), members.last().unwrap().as_str()), (3, "y"), "{members:?}");
+}
+
+#[test]
+fn a_local_command_that_does_not_decode_is_refused() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let call = world.call(&leader, Call::Command(Bytes::from_static(b"\xa1x")), SECOND);
+    let answer = world.wait(&call);
+    assert!(
+        matches!(
+            answer,
+            Answer::Refused(Refused::Undecodable { outcome: Outcome::NotApplied, .. })
+        ),
+        "{answer:?}"
+    );
+}
+
+#[test]
+fn a_restarted_node_answers_locally_only_after_replay() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let call = world.command(&leader, 7);
+    world.wait(&call);
+    world.run(SECOND);
+    ["a", "b", "c"].into_iter().for_each(|name| world.crash(name));
+    world.start("a");
+    for call in [Call::Read(Consistency::Local), Call::Snapshot] {
+        let call = world.call("a", call, SECOND);
+        assert_eq!(world.wait(&call), Answer::Refused(Refused::NotReplayed));
+    }
+    let read = world.call("a", Call::Read(Consistency::Local), 10 * SECOND);
+    world.start("b");
+    assert!(matches!(world.wait(&read), Answer::Read(7, _)));
+}
+
+#[test]
+fn replay_ends_when_a_later_leader_drops_the_end_of_the_log() {
+    let mut world = World::of_three();
+    let old = world.elect();
+    followers(&world, &old).iter().for_each(|other| world.cut(&old, other));
+    (0..10).for_each(|_| drop(world.command(&old, 1)));
+    world.run(3 * SECOND);
+    world.crash(&old);
+    followers(&world, &old).iter().for_each(|other| world.heal(&old, other));
+    world.start(&old);
+    let read = world.call(&old, Call::Read(Consistency::Local), 10 * SECOND);
+    assert!(matches!(world.wait(&read), Answer::Read(0, _)));
+}
+
+#[test]
+fn a_follower_with_a_full_disk_redirects_reads() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let full = followers(&world, &leader).remove(0);
+    world.spec(&full).full = true;
+    world.command(&leader, 1);
+    world.run(100 * MS);
+    let read = world.read(&full, Consistency::Linearizable);
+    let Answer::Refused(Refused::NotLeader { leader: Some(named) }) = world.wait(&read) else {
+        panic!("the read was not redirected")
+    };
+    assert_eq!(named.name, leader);
+}
+
+#[test]
+fn a_sole_voter_with_a_full_disk_serves_reads() {
+    let mut world = World::new();
+    world.add("a", bootstrap());
+    world.run(SECOND);
+    world.spec("a").full = true;
+    world.command("a", 1);
+    world.run(20 * SECOND);
+    let read = world.read("a", Consistency::Linearizable);
+    assert!(matches!(world.wait(&read), Answer::Read(0, _)));
+}
+
+#[test]
+fn a_leader_refuses_writes_that_need_a_full_follower() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let room = skiff_storage::Room { free: 1 << 10, total: 1 << 30, ..Default::default() };
+    for (full, follower) in followers(&world, &leader).iter().enumerate() {
+        world.input(follower, skiff_replica::Input::Room { room: Some(room.clone()) });
+        world.run(100 * MS);
+        let call = world.command(&leader, 1);
+        assert_eq!(matches!(world.wait(&call), Answer::Refused(Refused::Full { .. })), full == 1);
+    }
+}

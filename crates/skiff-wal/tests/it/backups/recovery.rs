@@ -1,0 +1,126 @@
+//! Recovery of a survivor's directory, with a power cut at every step.
+
+use std::collections::BTreeMap;
+
+use skiff_core::{Index, Payload, Position};
+use skiff_storage::{Identity, Opening, SnapshotStore, Standing, StoreError};
+use skiff_wal::{
+    Log,
+    backup::{LockedDirectory, Survivor, is_recovery_interrupted},
+    disk::{
+        Disk, DiskFile,
+        sim::{Fate, SimDisk},
+    },
+    inspect::Inspection,
+};
+
+use super::{content, info, wish};
+use crate::common::{Model, append, begin_after, close, cut, flip, open, put, segment};
+
+const LAST: Position = Position::new(5, 109);
+
+fn survivor() -> SimDisk {
+    let disk = SimDisk::new();
+    let mut opened = open(&disk, 1 << 16);
+    opened.snapshots.save(&info().meta, &content()).unwrap();
+    put(&mut opened.log, begin_after(5, 100, append(5, 101, 105)));
+    put(&mut opened.log, append(5, 105, 110));
+    let instance = Some(info().meta.instance);
+    opened
+        .log
+        .identify(&Identity { standing: Standing::Member, instance, ..opened.identity.clone() })
+        .unwrap();
+    close(opened);
+    disk
+}
+
+fn recover(disk: &SimDisk) -> Result<(), StoreError> {
+    let locked = LockedDirectory::lock(disk.clone())?;
+    if is_recovery_interrupted(disk) {
+        return locked.finish_recovery().map(drop);
+    }
+    let survivor = Survivor::read(disk)?.unwrap();
+    if survivor.identity().unwrap().instance == Some(wish().instance) {
+        return Ok(());
+    }
+    locked.recover(&survivor, LAST, &[Index(103)], &wish(), "report").map(drop)
+}
+
+fn files(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
+    let read = |name: String| {
+        let file = disk.open(&name).unwrap();
+        let mut bytes = vec![0; file.size().unwrap().try_into().unwrap()];
+        file.read_at(&mut bytes, 0).unwrap();
+        (name, bytes)
+    };
+    disk.list().unwrap().into_iter().filter(|name| name != "LOCK").map(read).collect()
+}
+
+#[test]
+fn a_recovery_survives_a_power_cut_at_every_step() {
+    let original = survivor();
+    let originals = files(&original);
+    let mut expected = append(5, 101, 110).entries;
+    expected[2].payload = Payload::Noop;
+    let opening = Opening { cluster: wish().cluster, ..Opening::default() };
+    let mut interrupted = 0;
+    for step in 0.. {
+        let halted = original.fork();
+        halted.halt_after(step);
+        let is_complete = recover(&halted).is_ok();
+        for kept in 0..8 {
+            let (disk, mut nth) = (halted.fork(), 0);
+            disk.crash(|_| {
+                nth += 1;
+                if kept >> (nth % 3) & 1 == 1 { Fate::Keep } else { Fate::Drop }
+            });
+            disk.forget_faults();
+            if is_recovery_interrupted(&disk) {
+                interrupted += 1;
+                assert!(Log::open(disk.fork(), &opening, wish().options).is_err(), "step {step}");
+            }
+            recover(&disk).unwrap_or_else(|error| panic!("step {step}: {error}"));
+            let after = files(&disk);
+            for (name, bytes) in &originals {
+                let is_kept =
+                    (1..4).any(|n| after.get(&format!("aside-{n}-{name}")) == Some(bytes));
+                assert!(is_kept, "step {step}: {name} is not among {:?}", after.keys());
+            }
+            let opened = Log::open(disk.clone(), &opening, wish().options).unwrap();
+            assert_eq!(opened.identity.standing, Standing::Member);
+            assert_eq!(Model::of(&opened).entries, expected, "step {step}");
+            let (meta, state) = opened.snapshots.newest().unwrap().unwrap();
+            assert_eq!((meta.instance, state.to_vec()), (wish().instance, content()));
+        }
+        if is_complete {
+            break;
+        }
+    }
+    assert!(interrupted > 0);
+}
+
+#[test]
+fn a_recovery_without_space_changes_nothing() {
+    let disk = survivor();
+    let before = files(&disk);
+    disk.limit(Some(before.values().map(|bytes| bytes.len() as u64).sum::<u64>() + 4096));
+    assert!(matches!(recover(&disk), Err(StoreError::Full { .. })));
+    assert!(files(&disk) == before);
+}
+
+#[test]
+fn a_replaced_entry_is_never_joined_to_its_successors() {
+    let disk = survivor();
+    let mut opened = open(&disk, 1 << 16);
+    put(&mut opened.log, cut(109, append(6, 109, 111)));
+    let replacing = Inspection::of(disk.clone()).unwrap().newest_batch().unwrap().unwrap().place;
+    put(&mut opened.log, append(6, 111, 113));
+    close(opened);
+    flip(&disk, &segment(replacing.segment), usize::try_from(replacing.offset).unwrap() + 20);
+    let mut last = Position::ZERO;
+    let corruption = Survivor::read(&disk).unwrap().unwrap().entries(|entry| {
+        last = entry.position();
+        Ok::<_, ()>(())
+    });
+    assert_eq!((last, corruption.unwrap().len()), (LAST, 1));
+}

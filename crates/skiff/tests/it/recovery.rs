@@ -1,0 +1,123 @@
+//! Initialisation and recovery of clusters with a user's state machine.
+
+use std::{path::Path, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use skiff::{
+    At, Builder, Consistency, Index, Node, NodeError, ReadError, Standing, StartError,
+    StateMachine,
+    disk::DiskPersistence,
+    recover::{self, RecoverError, Recovery},
+    storage::{Identity, Opening, Persistence},
+    transport::MemoryNetwork,
+};
+use skiff_replica::ReplicaError;
+
+use crate::common::{soon, until};
+
+/// Keeps each command's random number, and panics at zero.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Tokens(Vec<u64>);
+
+impl StateMachine for Tokens {
+    type Command = u64;
+    type Response = u64;
+
+    fn apply(&mut self, divisor: u64, at: At) -> u64 {
+        self.0.push(at.random / divisor);
+        at.random / divisor
+    }
+}
+
+fn builder(network: &MemoryNetwork, root: &Path, name: &str) -> Builder<Tokens> {
+    let disk = DiskPersistence::new(root.join(name)).segment_size(1 << 18);
+    let builder = Node::builder().state_machine(Tokens::default()).id(name).persistence(disk);
+    builder.transport(network.transport()).forbid_bootstrap().forward_commands(true)
+}
+
+/// Starts `first` and invites a new node `second`.
+async fn pair(network: &MemoryNetwork, root: &Path, names: [&str; 2]) -> [Node<Tokens>; 2] {
+    let first = builder(network, root, names[0]).start().await.unwrap();
+    let second = builder(network, root, names[1]).start().await.unwrap();
+    soon("a leader", first.ready()).await.unwrap();
+    first.add_voter(names[1]).await.unwrap();
+    soon("a member", second.ready()).await.unwrap();
+    [first, second]
+}
+
+async fn tokens(node: &Node<Tokens>) -> Vec<u64> {
+    node.read(Consistency::Linearizable, |tokens| tokens.0.clone()).await.unwrap()
+}
+
+#[tokio::test]
+async fn an_entry_that_stops_every_node_is_skipped_on_all() {
+    let (network, dir) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    builder(&network, dir.path(), "a").init().await.unwrap();
+    let [a, b] = pair(&network, dir.path(), ["a", "b"]).await;
+    let mut acknowledged = vec![a.command(1_u64).await.unwrap()];
+    a.snapshot().await.unwrap();
+    acknowledged.push(a.command(1_u64).await.unwrap());
+    a.command(0_u64).await.unwrap_err();
+    let Err(NodeError::Fatal(ReplicaError::Machine { index, .. })) =
+        soon("a stop", a.stopped()).await
+    else {
+        panic!("the command did not stop the node")
+    };
+    let _stopped_too = b.stop().await;
+
+    let recovery = Recovery::new(dir.path().join("a"));
+    for wrong in [Index(2), Index(index.0 + 50)] {
+        let planned = recovery.clone().skip(wrong).plan();
+        assert!(matches!(planned, Err(RecoverError::NotSkippable { .. })), "{planned:?}");
+    }
+    recovery.skip(index).plan().unwrap().execute().unwrap();
+    let [a, c] = pair(&network, dir.path(), ["a", "c"]).await;
+    acknowledged.push(c.command(1_u64).await.unwrap());
+    assert_eq!([tokens(&a).await, tokens(&c).await], [acknowledged.clone(), acknowledged]);
+    assert_eq!(c.status().await.admission, "invitation");
+}
+
+#[tokio::test]
+async fn a_survivor_is_backed_up_and_never_reads_as_empty() {
+    let (network, dir) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let root = dir.path();
+    builder(&network, root, "a").init().await.unwrap();
+    let [a, b] = pair(&network, root, ["a", "b"]).await;
+    let token = a.command(1_u64).await.unwrap();
+    until(&a, |status| status.applied == status.last).await;
+    b.stop().await.unwrap();
+    a.backup_local(&root.join("live")).await.unwrap();
+    a.stop().await.unwrap();
+    let again = builder(&network, root, "a").init().await;
+    assert!(matches!(again, Err(StartError::AlreadyInitialised { .. })), "{again:?}");
+
+    let impatient = builder(&network, root, "b").command_timeout(Duration::from_millis(50));
+    let b = impatient.start().await.unwrap();
+    assert_eq!(b.read(Consistency::Local, |_| ()).await, Err(ReadError::NotReplayed));
+    b.backup_local(&root.join("empty")).await.unwrap_err();
+    b.stop().await.unwrap();
+    recover::backup(Tokens::default(), &root.join("b"), &root.join("offline"), false).unwrap();
+
+    for file in ["live", "offline"] {
+        let name = format!("from-{file}");
+        let member =
+            skiff::backup::Restore { name: name.clone(), address: name.clone(), cluster: None };
+        skiff::backup::restore::<Tokens>(&root.join(file), &root.join(&name), &member).unwrap();
+        assert_eq!(tokens(&builder(&network, root, &name).start().await.unwrap()).await, [token]);
+    }
+}
+
+#[tokio::test]
+async fn a_lost_mark_can_be_cleared() {
+    let (network, dir) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let (node, data) = (|| builder(&network, dir.path(), "a"), dir.path().join("a"));
+    node().state_machine(Tokens(vec![7])).init().await.unwrap();
+    assert!(!recover::clear_lost_mark(&data).unwrap());
+    let opening = Opening { cluster: "skiff".to_owned(), ..Opening::default() };
+    let mut store = DiskPersistence::new(&data).open(&opening).unwrap();
+    store.log.identify(&Identity { standing: Standing::Lost, ..store.identity.clone() }).unwrap();
+    drop(store);
+    assert!(node().start().await.unwrap_err().is_damage());
+    assert!(recover::clear_lost_mark(&data).unwrap());
+    assert_eq!(tokens(&node().start().await.unwrap()).await, [7]);
+}

@@ -1,0 +1,84 @@
+//! A command that requires a newer state machine waits for the last member's upgrade.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use skiff::{
+    At, Client, CommandError, Node, Outcome, StateMachine, storage::MemoryPersistence,
+    transport::MemoryNetwork,
+};
+
+use crate::common::{PATIENCE, soon, until};
+
+/// Commands are an amount and a bonus. Version 0 ignores the bonus.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Account<const VERSION: u32>(u32);
+
+impl<const VERSION: u32> StateMachine for Account<VERSION> {
+    type Command = (u32, u32);
+    type Response = u32;
+    const VERSION: u32 = VERSION;
+
+    fn apply(&mut self, (by, bonus): (u32, u32), _: At) -> u32 {
+        self.0 += by + bonus * VERSION;
+        self.0
+    }
+
+    fn required_version((_, bonus): &(u32, u32)) -> u32 {
+        VERSION.min(*bonus)
+    }
+}
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+struct Cluster(MemoryNetwork, [Arc<MemoryPersistence>; 3]);
+
+impl Cluster {
+    async fn start<const VERSION: u32>(&self, node: usize) -> Node<Account<VERSION>> {
+        let builder = Node::builder().state_machine(Account(0)).id(NAMES[node]).peers(NAMES);
+        let builder = builder.transport(self.0.transport()).persistence(Arc::clone(&self.1[node]));
+        builder.forward_commands(true).command_timeout(PATIENCE).start().await.unwrap()
+    }
+}
+
+#[tokio::test]
+async fn a_command_is_refused_while_a_member_is_older() {
+    let cluster = Cluster(MemoryNetwork::new(), Default::default());
+    let old = cluster.start::<0>(0).await;
+    let (b, c) = (cluster.start::<1>(1).await, cluster.start::<1>(2).await);
+    soon("members", async { tokio::try_join!(old.ready(), b.ready(), c.ready()) }).await.unwrap();
+    let client = Client::<Account<1>>::over(cluster.0.transport(), "skiff", NAMES).unwrap();
+    let client = client.with_timeout(PATIENCE);
+    for leader in ["a", "b"] {
+        soon("a transfer", async {
+            while client.transfer_leadership(Some(leader)).await.is_err() {}
+        })
+        .await;
+        let results = [
+            b.command((1, 100)).await,
+            c.session().await.unwrap().command((1, 100)).await,
+            client.command((1, 100)).await,
+            client.command_once((1, 100)).await,
+        ];
+        for error in results.map(Result::unwrap_err) {
+            assert!(matches!(error, CommandError::UpgradeRequired { .. }), "{error}");
+            assert_eq!((error.outcome(), error.code()), (Outcome::NotApplied, "EUPGRADE"));
+        }
+    }
+    assert_eq!(client.command_once((1, 0)).await, Ok(1));
+    let versions = |status: &skiff::Status| -> Vec<_> {
+        status.members.iter().map(|member| member.machine_version).collect()
+    };
+    assert_eq!(versions(&old.status().await), [0, 1, 1]);
+    old.stop().await.unwrap();
+    assert!(b.command((1, 100)).await.unwrap_err().to_string().contains("member `a`"));
+
+    // The upgrade is recorded in the log, so it counts while the member is down.
+    let before = b.status().await.last;
+    let a = cluster.start::<1>(0).await;
+    until(&c, |status| status.committed > before).await;
+    tokio::try_join!(a.stop(), b.stop(), c.stop()).unwrap();
+    let (b, _c) = (cluster.start::<1>(1).await, cluster.start::<1>(2).await);
+    assert_eq!(b.command((1, 100)).await, Ok(102));
+    assert_eq!(versions(&b.status().await), [1, 1, 1]);
+}
