@@ -27,7 +27,7 @@ impl Replica {
         let was_writable = self.vacancy.why_not().is_none();
         let event = self.vacancy.measured(room.as_ref(), self.settings.reserve_bytes);
         self.space_changed(was_writable, event);
-        self.give_way();
+        self.transfer_if_full();
     }
 
     fn space_changed(&mut self, was_writable: bool, event: Option<Event>) {

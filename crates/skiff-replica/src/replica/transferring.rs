@@ -31,8 +31,16 @@ impl Replica {
         self.step_core(core::Input::TransferLeadership { token, to: found.flatten() });
     }
 
-    /// A leader without room lets one lead that has some, if there is one.
+    /// Transfers leadership at once if writes used up the space since the last measurement. A node
+    /// that is known to be full tries only at each measurement.
     pub(super) fn give_way(&mut self) {
+        if self.vacancy.why_not().is_none() {
+            self.transfer_if_full();
+        }
+    }
+
+    /// A leader without space transfers leadership to a voter that has some.
+    pub(super) fn transfer_if_full(&mut self) {
         if self.vacancy.refuses(0).is_none() {
             return;
         }

@@ -32,6 +32,12 @@ fn fill_others(world: &mut World, leader: &str) {
     world.run(MS);
 }
 
+fn free_all(world: &mut World, leader: &str) {
+    measure(world, leader, ENOUGH);
+    followers(world, leader).iter().for_each(|name| measure(world, name, ENOUGH));
+    world.run(MS);
+}
+
 fn assert_full(world: &mut World, call: &CallId) {
     let before = world.now;
     let error = refused(world, call);
@@ -54,11 +60,11 @@ fn told(world: &World, name: &str) -> [usize; 3] {
 fn a_leader_refuses_commands_below_the_mark_and_takes_them_above_it() {
     let mut world = World::of_three();
     let leader = world.elect();
-    fill_others(&mut world, &leader);
     let term = world.status(&leader).term;
     measure(&mut world, &leader, MARK);
     let call = world.command(&leader, 1);
     assert_eq!(world.wait(&call), Answer::Response(1));
+    fill_others(&mut world, &leader);
     for free in [MARK - 1, 0, MARK, ENOUGH - 1] {
         measure(&mut world, &leader, free);
         let last = world.status(&leader).core.map(|core| core.last);
@@ -69,7 +75,7 @@ fn a_leader_refuses_commands_below_the_mark_and_takes_them_above_it() {
     // It stays in office for as long as no write fails.
     world.run(5 * SECOND);
     assert_eq!((world.leader(), world.status(&leader).term), (Some(leader.clone()), term));
-    measure(&mut world, &leader, ENOUGH);
+    free_all(&mut world, &leader);
     let call = world.command(&leader, 2);
     assert_eq!(world.wait(&call), Answer::Response(3));
     assert_eq!(told(&world, &leader), [1, 0, 1]);
@@ -106,7 +112,7 @@ fn whoever_forwards_to_a_full_leader_is_told_the_same() {
         assert_full(&mut world, &call);
         assert_eq!(refused(&mut world, &call).to_string(), words, "through {name}");
     }
-    measure(&mut world, &leader, ENOUGH);
+    free_all(&mut world, &leader);
     for name in world.names() {
         let call = world.command(&name, 1);
         assert!(matches!(world.wait(&call), Answer::Response(_)), "through {name}");
