@@ -54,6 +54,7 @@ pub(crate) struct Files {
     pub(crate) snapshots: Vec<snapshot::Name>,
     /// What is not Skiff's.
     pub(crate) strangers: Vec<String>,
+    has_synced_file: bool,
 }
 
 impl Files {
@@ -67,6 +68,7 @@ impl Files {
             unfinished: Vec::new(),
             snapshots: Vec::new(),
             strangers: Vec::new(),
+            has_synced_file: names.iter().any(|name| name == synced::NAME),
         };
         for name in names {
             if let Some(number) = segment::number(&name) {
@@ -84,6 +86,11 @@ impl Files {
             }
         }
         Ok(found)
+    }
+
+    /// Whether a log was ever created here.
+    pub(crate) fn was_used(&self) -> bool {
+        self.has_synced_file || !self.segments.is_empty() || !self.snapshots.is_empty()
     }
 
     /// Fails if a newer version has written here.

@@ -244,7 +244,7 @@ impl<D: Disk> Inspection<D> {
         let kept = match &self.identity {
             Err(error) => return Err(error.clone()),
             Ok(Some(kept)) => kept,
-            Ok(None) if self.files.segments.is_empty() && self.files.snapshots.is_empty() => {
+            Ok(None) if !self.files.was_used() => {
                 return Ok(None);
             }
             Ok(None) => {

@@ -89,7 +89,7 @@ impl<D: Disk> Log<D> {
                 reopen(new, opening, &kept, format, &view, &files)
             }
             None if planted(Mutant::LostIsNew) => create(new, opening.fresh(), &files),
-            None if !files.segments.is_empty() || !files.snapshots.is_empty() => {
+            None if files.was_used() => {
                 let reason = "IDENTITY is missing beside a log or a snapshot".to_owned();
                 Err(StoreError::Lost { path: disk.path(""), reason })
             }

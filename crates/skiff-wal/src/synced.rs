@@ -118,6 +118,8 @@ impl<D: Disk> SyncedFile<D> {
         if let Some(file) = disk::open_if_present(disk, NAME)? {
             let slots = read_batches(&file, log);
             if slots != [None; 2] && file.size().is_ok_and(|size| size >= 2 * PAGE) {
+                // A killed process may have left one slot unsynced; both must never be at risk.
+                file.sync().map_err(|error| disk::failed("sync", disk.path(NAME), error))?;
                 return Ok(Self { file: Arc::new(file), log, slots });
             }
         }

@@ -153,3 +153,23 @@ fn overwriting_a_torn_batch_does_not_hide_corruption_before_it() {
     let work = |disk: &SimDisk| drop(try_open_holed(disk, SIZE));
     cut_everywhere(&disk, work, |disk, ()| assert!(try_open(disk, SIZE).unwrap_err().is_damage()));
 }
+
+#[test]
+fn a_kill_and_a_power_cut_never_destroy_both_copies_of_the_synced_position() {
+    let (disk, _) = killed(&vote(2, 9), 0);
+    for _ in 0..2 {
+        let opened = open(&disk, SIZE);
+        disk.halt_after(1);
+        opened.log.record_synced().unwrap_err();
+        disk.kill();
+    }
+    disk.crash_destroying_pages(|_| Fate::Drop, |_, _| Some(0));
+    assert_eq!(open(&disk, SIZE).recovered.remarks, [""; 0]);
+}
+
+#[test]
+fn a_directory_with_only_the_synced_position_is_not_new() {
+    let (disk, _) = killed(&vote(2, 9), 1);
+    ["IDENTITY", &segment(1)].iter().for_each(|name| disk.take_away(name));
+    assert!(try_open(&disk, SIZE).unwrap_err().is_damage());
+}
