@@ -12,11 +12,12 @@ use std::{
 use serde::Serialize;
 
 use crate::{
+    coverage::Coverage,
     failure::Failure,
     plan::{Limits, Mode, Plan},
     random::mix,
     reached::Reached,
-    run::{Report, run},
+    run::{Report, run, run_with_coverage},
     workload::Workload,
 };
 
@@ -98,9 +99,19 @@ impl Campaign {
         threads: usize,
         go_on: impl Fn(&Totals) -> bool + Sync,
     ) -> Totals {
+        self.run_with_coverage(workload, threads, go_on).0
+    }
+
+    /// Like [`run`](Self::run), and also returns how many runs had relaxed checks.
+    pub fn run_with_coverage<W: Workload + Sync>(
+        &self,
+        workload: &W,
+        threads: usize,
+        go_on: impl Fn(&Totals) -> bool + Sync,
+    ) -> (Totals, Coverage) {
         let next = AtomicU64::new(0);
         let stop = AtomicBool::new(false);
-        let totals = Mutex::new(Totals::default());
+        let sums = Mutex::new((Totals::default(), Coverage::default()));
         let work = || {
             while !stop.load(Ordering::Relaxed) {
                 let number = next.fetch_add(1, Ordering::Relaxed);
@@ -108,10 +119,11 @@ impl Campaign {
                     return;
                 }
                 let plan = self.plan(self.first + number);
-                let report = run_and_again(&plan, workload);
-                let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
+                let (report, covered) = run_and_again(&plan, workload);
+                let (totals, coverage) = &mut *sums.lock().unwrap_or_else(PoisonError::into_inner);
+                coverage.add(&covered);
                 totals.add(&plan, report);
-                if !go_on(&totals) {
+                if !go_on(totals) {
                     stop.store(true, Ordering::Relaxed);
                 }
             }
@@ -121,15 +133,15 @@ impl Campaign {
                 scope.spawn(work);
             }
         });
-        let mut totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let (mut totals, coverage) = sums.into_inner().unwrap_or_else(PoisonError::into_inner);
         totals.failed.sort_by_key(|failed| failed.seed);
-        totals
+        (totals, coverage)
     }
 }
 
 /// Runs a plan, and now and then once more, to see that it comes to the same.
-fn run_and_again<W: Workload>(plan: &Plan, workload: &W) -> Report {
-    let mut report = run(plan, workload);
+fn run_and_again<W: Workload>(plan: &Plan, workload: &W) -> (Report, Coverage) {
+    let (mut report, coverage) = run_with_coverage(plan, workload);
     if plan.seed.is_multiple_of(TWICE_IN) && report.failure.is_none() {
         let again = run(plan, workload);
         if again.hash != report.hash || again.reached != report.reached {
@@ -138,7 +150,7 @@ fn run_and_again<W: Workload>(plan: &Plan, workload: &W) -> Report {
             report.failure = Some(Failure { judge, text, at });
         }
     }
-    report
+    (report, coverage)
 }
 
 impl Totals {

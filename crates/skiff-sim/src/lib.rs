@@ -4,6 +4,7 @@
 mod campaign;
 mod check;
 mod checker;
+mod coverage;
 pub mod crash_points;
 mod erased;
 pub mod explore;
@@ -23,6 +24,7 @@ mod world;
 
 pub use campaign::{Campaign, Failed, Totals};
 pub use check::{Cause, Check, Dice, Finding};
+pub use coverage::Coverage;
 pub use failure::Failure;
 pub use plan::{Limits, Mode, Plan};
 pub use reached::Reached;

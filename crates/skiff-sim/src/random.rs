@@ -13,6 +13,8 @@ pub(crate) struct Streams {
     pub(crate) process: Rng,
     /// Whom clients ask.
     pub(crate) client: Rng,
+    /// Which pages a power cut destroys.
+    pub(crate) pages: Rng,
 }
 
 impl Streams {
@@ -22,6 +24,7 @@ impl Streams {
             disk: stream(seed, 2),
             process: stream(seed, 3),
             client: stream(seed, 4),
+            pages: stream(seed, 5),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use serde::Serialize;
 
 use crate::{
+    coverage::Coverage,
     erased::AnyWorkload,
     failure::Failure,
     plan::Plan,
@@ -51,6 +52,15 @@ pub(crate) fn run_watched(
 ) -> (Report, Option<Watch>) {
     let mut world = World::new(plan, workload, tracer);
     world.watch = watch;
+    (run_world(&mut world), world.watch)
+}
+
+pub(crate) fn run_with_coverage(plan: &Plan, workload: &dyn AnyWorkload) -> (Report, Coverage) {
+    let mut world = World::new(plan, workload, None);
+    (run_world(&mut world), world.coverage())
+}
+
+fn run_world(world: &mut World<'_, '_>) -> Report {
     // A panic is a failure like any other; the world is only looked at afterwards.
     let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
     let failure = match ended {
@@ -58,14 +68,13 @@ pub(crate) fn run_watched(
         Ok(Err(failure)) => Some(failure),
         Err(panic) => Some(world.failure("no_panic", words_of(panic.as_ref()))),
     };
-    let report = Report {
+    Report {
         failure,
         events: world.events,
         simulated: world.simulated(),
         hash: world.hash.value(),
         reached: world.reached,
-    };
-    (report, world.watch)
+    }
 }
 
 /// What a panic said.

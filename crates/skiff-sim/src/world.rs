@@ -5,6 +5,7 @@ mod churn;
 mod clients;
 mod clock;
 mod copies;
+mod corruption;
 mod faults;
 mod handing;
 mod healing;
@@ -26,6 +27,7 @@ mod sessions;
 mod snapshots;
 mod steady;
 mod supply;
+mod synced;
 mod watch;
 
 use skiff_replica::{
@@ -52,6 +54,7 @@ use self::{
 };
 use crate::{
     checker::{Judges, transfers},
+    coverage::Coverage,
     erased::AnyWorkload,
     failure::Failure,
     hash,
@@ -75,6 +78,7 @@ pub(crate) struct World<'w, 't> {
     random: Streams,
     judges: Judges,
     pub(crate) reached: Reached,
+    coverage: Coverage,
     pub(crate) hash: hash::Running,
     pub(crate) events: u64,
     attempts: Vec<Attempt>,
@@ -124,6 +128,7 @@ impl<'w, 't> World<'w, 't> {
             judges: Judges::new(nodes.len()),
             nodes,
             reached: Reached::default(),
+            coverage: Coverage::default(),
             hash: hash::Running::default(),
             events: 0,
             attempts: Vec::new(),
@@ -160,6 +165,11 @@ impl<'w, 't> World<'w, 't> {
 
     pub(crate) const fn simulated(&self) -> u64 {
         self.now
+    }
+
+    pub(crate) fn coverage(&self) -> Coverage {
+        let relaxed_seeds = u64::from(self.judges.lenient);
+        Coverage { strict_seeds: 1 - relaxed_seeds, relaxed_seeds, ..self.coverage }
     }
 
     pub(crate) fn failure(&self, judge: &str, text: String) -> Failure {
@@ -207,6 +217,10 @@ impl<'w, 't> World<'w, 't> {
                 if node.process.is_none() || (item.run != 0 && item.run != node.run) {
                     return Ok(());
                 }
+                if matches!(event, Event::RecordSynced) {
+                    self.record_synced(item.node);
+                    return Ok(());
+                }
                 if matches!(event, Event::Turn) {
                     return self.turn(item.node);
                 }
@@ -251,6 +265,7 @@ impl<'w, 't> World<'w, 't> {
             Event::Start
             | Event::Comeback
             | Event::Turn
+            | Event::RecordSynced
             | Event::Resume
             | Event::Call(_)
             | Event::AskAfterwards(_)

@@ -57,3 +57,9 @@ fn a_message_that_leaves_before_its_term_is_durable() {
 fn a_leader_that_counts_what_is_not_durable() {
     is_seen(Mutant::LeaderCountsUndurable, "slow");
 }
+
+#[test]
+fn a_log_that_writes_to_acknowledged_pages() {
+    is_seen(Mutant::BatchesSharePages, "alone");
+    is_seen(Mutant::TailRewrittenWithoutCopy, "recycle");
+}

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
-use skiff_sim::{Reached, Registers, Totals};
+use skiff_sim::{Coverage, Reached, Registers, Totals};
 
 use super::{args::Sim, jobs, one, progress::Progress, replay, seeds};
 use crate::{failure::Failure, say};
@@ -16,6 +16,8 @@ const TOLD_MAX: usize = 10;
 #[derive(Serialize)]
 struct Summary<'t> {
     seeds: u64,
+    #[serde(flatten)]
+    coverage: Coverage,
     events: u64,
     /// On one core.
     events_per_second: f64,
@@ -40,15 +42,15 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
         !stop() && until.is_none_or(|until| began.elapsed() < until)
     };
     let jobs = jobs(args);
-    let totals = campaign.run(&Registers, jobs, go_on);
+    let (totals, coverage) = campaign.run_with_coverage(&Registers, jobs, go_on);
     progress.end();
     let seconds = began.elapsed().as_secs_f64();
     tell_failures(args, &totals)?;
-    let zeros = zeros(&totals);
+    let zeros = zeros(&totals, coverage);
     if args.json {
-        say::json(&summary(&totals, seconds, jobs))?;
+        say::json(&summary(&totals, coverage, seconds, jobs))?;
     } else {
-        tell(&totals, seconds, jobs);
+        tell(&totals, coverage, seconds, jobs);
     }
     let (unexpected, missed) = totals.unexpected();
     if !unexpected.is_empty() || missed > 0 {
@@ -64,10 +66,18 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     if stop() { Err(Failure::interrupted()) } else { Ok(()) }
 }
 
+/// Each state worth reaching, and how often it was reached.
+fn states(totals: &Totals, coverage: Coverage) -> impl Iterator<Item = (&'static str, u64)> {
+    totals.reached.rows().into_iter().map(|(_, words, count)| (words, count)).chain([
+        ("pages destroyed by power cuts", coverage.pages_destroyed),
+        ("corruptions of the last batch", coverage.tails_corrupted),
+        ("repeated corruptions of one disk", coverage.repeated_corruptions),
+    ])
+}
+
 /// What was never met.
-fn zeros(totals: &Totals) -> Vec<&'static str> {
-    let rows = totals.reached.rows();
-    rows.into_iter().filter(|(_, _, count)| *count == 0).map(|(_, words, _)| words).collect()
+fn zeros(totals: &Totals, coverage: Coverage) -> Vec<&'static str> {
+    states(totals, coverage).filter(|(_, count)| *count == 0).map(|(words, _)| words).collect()
 }
 
 fn tell_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
@@ -90,10 +100,11 @@ fn tell_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "for people")]
-fn summary(totals: &Totals, seconds: f64, jobs: usize) -> Summary<'_> {
+fn summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) -> Summary<'_> {
     let (unexpected, missed) = totals.unexpected();
     Summary {
         seeds: totals.seeds,
+        coverage,
         events: totals.events,
         events_per_second: (totals.events as f64 / seconds / jobs as f64).round(),
         simulated_seconds: totals.simulated as f64 / 1e9,
@@ -107,10 +118,10 @@ fn summary(totals: &Totals, seconds: f64, jobs: usize) -> Summary<'_> {
     }
 }
 
-fn tell(totals: &Totals, seconds: f64, jobs: usize) {
+fn tell(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    for (_, words, count) in totals.reached.rows() {
+    for (words, count) in states(totals, coverage) {
         table.add_row([count.to_string(), words.to_owned()]);
     }
     if let Some(column) = table.column_mut(0) {
@@ -118,7 +129,7 @@ fn tell(totals: &Totals, seconds: f64, jobs: usize) {
     }
     say::line("states reached");
     say::line(table);
-    let summary = summary(totals, seconds, jobs);
+    let summary = summary(totals, coverage, seconds, jobs);
     say::line(format_args!(
         "{} seeds, {} events, {:.0} a second on each of {jobs} threads, {:.0} s simulated in {seconds:.1} s ({:.0} times real time)",
         summary.seeds,
@@ -126,6 +137,11 @@ fn tell(totals: &Totals, seconds: f64, jobs: usize) {
         summary.events_per_second,
         summary.simulated_seconds,
         summary.simulated_seconds / seconds
+    ));
+    say::line(format_args!(
+        "{} seeds with all safety checks, {} with relaxed checks (a disk lied or was rolled back, \
+         or all were wiped); {} undetectable corruptions skipped",
+        coverage.strict_seeds, coverage.relaxed_seeds, coverage.undetectable_corruptions_skipped
     ));
     if summary.canaries > 0 {
         say::line(format_args!(

@@ -45,6 +45,8 @@ fn run(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure> {
     };
     if report.failure.is_some() && args.shrink {
         shrink(args, plan, name)?;
+    } else if let Some(dir) = args.save.as_ref().filter(|_| report.failure.is_some()) {
+        keep(dir, plan, name)?;
     }
     if args.json {
         let failed = report.failure.is_some();

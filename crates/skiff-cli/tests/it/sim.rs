@@ -27,6 +27,8 @@ fn a_campaign_ends_with_one_object() {
     assert_eq!(code, Some(0));
     let object = last(&said);
     assert_eq!((object["seeds"].as_u64(), object["failures"].as_u64()), (Some(6), Some(0)));
+    let count = |name: &str| object[name].as_u64().unwrap();
+    assert_eq!(count("strict_seeds") + count("relaxed_seeds"), 6);
     for name in ["events", "events_per_second", "simulated_seconds"] {
         assert!(object[name].as_f64().unwrap() > 0.0, "{name}");
     }

@@ -22,9 +22,6 @@ pub(crate) struct Ledger {
     kept: Position,
     /// Term and hash of each entry after `base`.
     entries: Vec<(Term, u64)>,
-    /// Where the log ended before the last write that became durable: of that one nobody can know
-    /// whether it was synced, if nothing was written after it.
-    pub(crate) before_last: Index,
     /// What was handed to the disk and is not known to be durable.
     pub(crate) in_flight: Option<Write>,
     /// An entry with which a damaged log was to end, since others have committed it there.
@@ -106,10 +103,6 @@ impl Ledger {
     /// A write has become durable.
     pub(crate) fn written(&mut self, write: &Write) {
         (self.in_flight, self.superseded) = (None, None);
-        self.before_last = self.last();
-        if let Some(from) = write.truncate_from {
-            self.before_last = self.before_last.min(from.prev());
-        }
         self.take(write, write.entries.len());
         self.hard = write.hard_state;
     }

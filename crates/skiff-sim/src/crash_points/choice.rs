@@ -1,6 +1,6 @@
 //! What a power cut leaves of the operations that no sync has covered.
 
-use std::{fmt, iter, str::FromStr};
+use std::{cell::Cell, fmt, iter, str::FromStr};
 
 use skiff_wal::disk::sim::{Fate, SECTOR, SimDisk, Unsynced};
 
@@ -16,6 +16,8 @@ enum Left {
     LastSector,
     /// Every second sector, from the first on.
     EverySecond,
+    /// Every page that the write touches is filled with garbage.
+    Destroyed,
 }
 
 /// What becomes of all operations.
@@ -33,7 +35,7 @@ impl Choice {
         Self::default()
     }
 
-    /// All others that are to be tried: each of the newest three is kept, dropped or torn in each way,
+    /// All others that are to be tried: each of the newest three is kept, dropped, destroyed or torn in each way,
     /// while those before are all kept or all dropped; and all are kept, with the newest three in any
     /// order.
     pub(crate) fn all(unsynced: &[Unsynced]) -> Vec<Self> {
@@ -63,8 +65,14 @@ impl Choice {
             let fate = |one: &Unsynced| left(places.next().unwrap_or(usize::MAX)).fate(one);
             return disk.crash_in_order(|_| order.clone(), fate);
         }
-        let mut places = 0..;
-        disk.crash(|one| left(places.next().unwrap_or(usize::MAX)).fate(one));
+        let (mut places, current) = (0.., Cell::new(Left::Nothing));
+        let fate = |one: &Unsynced| {
+            current.set(left(places.next().unwrap_or(usize::MAX)));
+            current.get().fate(one)
+        };
+        disk.crash_destroying_pages(fate, |_, _| {
+            (current.get() == Left::Destroyed).then_some(0xa5)
+        });
     }
 }
 
@@ -83,9 +91,10 @@ fn orders(older: usize, count: usize) -> Vec<Vec<usize>> {
 }
 
 impl Left {
-    const EACH: [(Self, char); 5] = [
+    const EACH: [(Self, char); 6] = [
         (Self::All, 'k'),
         (Self::Nothing, 'd'),
+        (Self::Destroyed, 'x'),
         (Self::FirstSector, 'f'),
         (Self::LastSector, 'l'),
         (Self::EverySecond, 's'),
@@ -94,10 +103,11 @@ impl Left {
     /// The ways that differ for this operation.
     fn ways(operation: &Unsynced) -> Vec<Self> {
         let many = match operation.sectors() {
-            0 | 1 => 2,
+            _ if !matches!(operation, Unsynced::Write { .. }) => 2,
+            0 | 1 => 3,
             // The first is every second.
-            2 => 4,
-            _ => 5,
+            2 => 5,
+            _ => 6,
         };
         Self::EACH[..many].iter().map(|(left, _)| *left).collect()
     }
@@ -106,7 +116,7 @@ impl Left {
         let last = operation.sectors().saturating_sub(1);
         match self {
             Self::All => Fate::Keep,
-            Self::Nothing => Fate::Drop,
+            Self::Nothing | Self::Destroyed => Fate::Drop,
             Self::FirstSector => operation.tear(SECTOR, |sector| sector == 0),
             Self::LastSector => operation.tear(SECTOR, |sector| sector == last),
             Self::EverySecond => operation.tear(SECTOR, |sector| sector % 2 == 0),
@@ -158,17 +168,17 @@ mod tests {
     #[test]
     fn few_operations_are_chosen_for_each_on_its_own() {
         assert_eq!(words(&[]), [""; 0]);
-        assert_eq!(words(&[write(1)]), ["k"]);
-        assert_eq!(words(&[write(2)]), ["k", "f", "l"]);
+        assert_eq!(words(&[write(1)]), ["k", "x"]);
+        assert_eq!(words(&[write(2)]), ["k", "x", "f", "l"]);
         let create = Unsynced::Create { name: "a".into() };
-        assert_eq!(words(&[create, write(1)]), ["kk", "kd", "dk", "kk@1,0"]);
-        assert_eq!(words(&[write(3), write(3), write(3)]).len(), 5 * 5 * 5 - 1 + 5);
+        assert_eq!(words(&[create, write(1)]), ["kk", "kd", "kx", "dk", "dx", "kk@1,0"]);
+        assert_eq!(words(&[write(3), write(3), write(3)]).len(), 6 * 6 * 6 - 1 + 5);
     }
 
     #[test]
     fn of_many_the_newest_are_chosen() {
         let all = words(&[write(1), write(1), write(1), write(1), write(1)]);
-        assert_eq!(all.len(), 2 * 8 - 1 + 5);
+        assert_eq!(all.len(), 2 * 27 - 1 + 5);
         assert!(all.iter().all(|words| words.starts_with("kk") || words.starts_with("dd")));
         assert!(all.contains(&"kkkkk@0,1,4,3,2".to_owned()));
     }
@@ -178,6 +188,6 @@ mod tests {
         for choice in Choice::all(&[write(1), write(3), write(2)]) {
             assert_eq!(choice.to_string().parse(), Ok(choice));
         }
-        assert_eq!("kx".parse::<Choice>(), Err(()));
+        assert_eq!("kz".parse::<Choice>(), Err(()));
     }
 }

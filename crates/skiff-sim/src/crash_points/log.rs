@@ -41,6 +41,8 @@ enum Act {
     Overwrite(u64, u64),
     /// The log begins anew, so far behind its end, with so many entries.
     BeginAnew(u64, u64),
+    /// The synced position is recorded.
+    Record,
     /// It is closed and opened again.
     Close,
     /// It is dropped and opened again.
@@ -50,7 +52,9 @@ enum Act {
 const ACTS: &[Act] = &[
     Act::Append(1, 40),
     Act::Append(2, 700),
+    Act::Record,
     Act::Vote,
+    Act::Record,
     Act::Append(3, 300),
     Act::Overwrite(2, 3),
     Act::Drop,
@@ -71,6 +75,7 @@ const ACTS: &[Act] = &[
     Act::Append(1, 1_500),
     Act::Append(3, 600),
     Act::Append(3, 900),
+    Act::Record,
     Act::Drop,
     Act::Overwrite(3, 1),
     Act::Append(2, 900),
@@ -201,6 +206,10 @@ impl Run<'_, '_> {
             }
             Act::Overwrite(cut, count) => self.write(&[on.overwrite(cut, count, 300)]),
             Act::BeginAnew(ahead, count) => self.write(&[on.begin_after(ahead, count, 500)]),
+            Act::Record => {
+                let opened = self.opened.as_ref().ok_or("it is not open")?;
+                opened.log.record_synced().map(drop).map_err(|error| error.to_string())
+            }
             Act::Close => {
                 if let Some(opened) = self.opened.take() {
                     drop(opened.snapshots);
@@ -265,7 +274,8 @@ impl Run<'_, '_> {
             return Err(format!("{found:?} is there, possible are {:?}", self.possible));
         }
         // Whoever is told of damage looks for another disk.
-        if let Some(remark) = opened.recovered.remarks.iter().find(|it| it.contains("is damaged")) {
+        let is_alarm = |it: &&String| it.contains("is damaged") || it.contains("SYNCED");
+        if let Some(remark) = opened.recovered.remarks.iter().find(is_alarm) {
             return Err(format!("a power cut is taken for damage: {remark}"));
         }
         let again = self.disk.fork();

@@ -43,9 +43,7 @@ impl Plan {
         knobs.sessions_max = pick(few, &[1, 2, 3, 1000]);
         knobs.sessions_bytes = pick(few, &[40, 100, 1 << 20, 1 << 20]);
         knobs.marks = marks(&mut stream(seed, 23));
-        // A machine that keeps its data is met on damaged disks without them.
-        let may = limits.mode == Mode::Crash || knobs.marks.is_none();
-        knobs.snapshots = snapshots(&mut stream(seed, 18)).filter(|_| may);
+        knobs.snapshots = snapshots(&mut stream(seed, 18));
         knobs.genesis_bytes = one_in(&mut stream(seed, 24), 3).then_some(0);
         knobs.compare_every =
             pick(&mut stream(seed, 28), &[None, None, Some(1), Some(10), Some(50)]);
@@ -58,18 +56,16 @@ impl Plan {
             Faults { random: stream(seed, 13), nodes, limits, made: Vec::new() }.make();
         let operator = Faults { random: stream(seed, 19), nodes, limits, made: Vec::new() };
         faults.extend(operator.operate());
-        if may {
-            let operator = Faults { random: stream(seed, 25), nodes, limits, made: Vec::new() };
-            faults.extend(operator.copy());
-        }
+        let operator = Faults { random: stream(seed, 25), nodes, limits, made: Vec::new() };
+        faults.extend(operator.copy());
         let readers = Faults { random: stream(seed, 27), nodes, limits, made: Vec::new() };
         faults.extend(readers.read());
         let mut churn = Faults { random: stream(seed, 22), nodes, limits, made: Vec::new() };
         knobs.learner = churn.churn();
         let mut ailment = Ailment::sample(&mut stream(seed, 14), nodes);
-        let is_quiet = churn.made.is_empty() && knobs.marks.is_none();
         let compares = knobs.compare_every.is_some();
-        if is_quiet && (churn.wipe() || compares && churn.slip(stream(seed, 29))) {
+        if churn.wipe() || compares && churn.slip(stream(seed, 29)) {
+            churn.keep_three_voters(&mut knobs.learner);
             // Its place is taken again only by those who are all well.
             ailment = Ailment::None;
         }
@@ -116,7 +112,7 @@ fn knobs(random: &mut Rng, nodes: usize) -> Knobs {
     if on(random) {
         limits(random, &mut knobs);
     }
-    knobs.segment_bytes = pick(random, &[4 << 10, 8 << 10, 16 << 10, 64 << 10]);
+    knobs.segment_bytes = pick(random, &[4 << 10, 32 << 10, 64 << 10, 128 << 10]);
     network(random, &mut knobs);
     knobs.disk_max = pick(random, &[200_000, 500_000, 2 * MS, 10 * MS]);
     knobs.machine_max = pick(random, &[10_000, 100_000, MS, 20 * MS]);
@@ -326,6 +322,19 @@ impl Faults {
         true
     }
 
+    /// Two voters cannot survive the loss of one's data, so surplus removals become moves.
+    fn keep_three_voters(&mut self, learner: &mut Option<usize>) {
+        *learner = learner.filter(|_| self.nodes > 3);
+        let mut spare = 3 + usize::from(learner.is_some())..self.nodes;
+        for (_, fault) in &mut self.made {
+            if let Fault::Remove { who, stays, .. } = *fault
+                && spare.next().is_none()
+            {
+                *fault = Fault::Move { who, down: stays.min(SECOND) };
+            }
+        }
+    }
+
     /// Whether a majority is left for long without one of them.
     fn can_spare_one(&self) -> bool {
         self.nodes > 2 && self.limits.mode == Mode::Crash && self.limits.nanos > 4 * SECOND
@@ -359,7 +368,7 @@ impl Faults {
             2 => Point::AfterWrite,
             3 => Point::AfterSend,
             4 => Point::AfterJob,
-            _ => Point::InRecovery(self.random.u64(0..12)),
+            _ => Point::InRecovery(self.random.u64(0..22)),
         };
         Fault::CrashAt { who, point, after: self.random.u32(0..20), down }
     }
@@ -506,14 +515,17 @@ impl Faults {
                 return;
             }
             let node = (first + self.random.usize(0..most)) % self.nodes;
-            let fault = Fault::Damage {
-                who: Who::Node(node),
-                damage: pick(&mut self.random, kinds),
-                place: self.random.u64(..),
-                down: self.nanos(),
-            };
             let at = self.random.u64(from..self.limits.nanos);
-            self.made.push((at, fault));
+            // Sometimes several times before the node restarts: one corruption can hide another.
+            for again in 0..pick(&mut self.random, &[1, 1, 2, 3]) {
+                let fault = Fault::Damage {
+                    who: Who::Node(node),
+                    damage: pick(&mut self.random, kinds),
+                    place: self.random.u64(..),
+                    down: self.nanos(),
+                };
+                self.made.push((at + again, fault));
+            }
         }
     }
 

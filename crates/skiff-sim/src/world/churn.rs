@@ -142,9 +142,10 @@ impl World<'_, '_> {
         self.plan.mode != crate::plan::Mode::Unlimited && self.nodes.iter().any(was_lost)
     }
 
-    /// Whether all have a place who had one before they lost their folder.
+    /// Whether all have a place who had one before they lost their folder, unless they were removed.
     pub(super) fn are_back(&self, leader: usize) -> bool {
-        !self.is_wiped() || (0..self.nodes.len()).all(|node| self.belongs(leader, node))
+        let is_settled = |node| self.belongs(leader, node) || self.is_removed(node);
+        !self.is_wiped() || (0..self.nodes.len()).all(is_settled)
     }
 
     /// Whether this node is a member, as its leader knows.

@@ -1,6 +1,5 @@
 //! Lets go wrong what is planned to.
 
-use skiff_replica::storage::Recovered;
 use skiff_wal::disk::{Disk, sim::SimDisk};
 
 use super::{Step, World, queue::Event};
@@ -160,17 +159,13 @@ impl World<'_, '_> {
                 let node = self.find(who);
                 let runs = self.nodes[node].process.is_some();
                 let rots = runs && place >> 40 & 1 == 1 && damage.is_of_bytes();
-                // Two at once can hide each other: a segment that is gone, and its announcement.
-                let is_hurt = self.nodes[node].is_hurt;
                 if damage == Damage::Wipe && self.plan.mode == Mode::Crash {
                     self.lose_folder(node, place, until(down));
-                } else if rots && !is_hurt {
+                } else if rots {
                     self.damage(node, damage, place);
-                } else if runs || !is_hurt {
+                } else {
                     self.end_process(node, true, u64::MAX);
-                    if !is_hurt {
-                        self.damage(node, damage, place);
-                    }
+                    self.damage(node, damage, place);
                     let at = until(down);
                     self.queue.push(at, node, 0, Event::Start);
                 }
@@ -332,75 +327,5 @@ impl World<'_, '_> {
                 state.disk.stale_reads(&file, 0..u64::MAX, &older.image(), 0..u64::MAX);
             }
         }
-    }
-
-    /// Damages a file; not if that could not be told from a torn end: that a batch which nothing
-    /// followed was synced, nobody can know.
-    fn damage_file(&mut self, node: usize, damage: Damage, place: u64) -> bool {
-        let disk = &self.nodes[node].disk;
-        let mut files = disk.list().unwrap_or_default();
-        files.sort();
-        let Some(name) =
-            usize::try_from(place).ok().and_then(|n| files.get(n % files.len().max(1)).cloned())
-        else {
-            return false;
-        };
-        // What is being written may be all that there is in a moment: nobody knows yet who could do without it.
-        if self.plan.mode == Mode::Recoverable && name.ends_with(".tmp") {
-            return false;
-        }
-        self.trace(node, |_| format!("what is damaged is {name}, place {place}"));
-        let damaged = self.nodes[node].disk.fork();
-        damaged.kill();
-        if damage == Damage::LoseFile {
-            damaged.take_away(&name);
-        } else {
-            let mut content = damaged.content(&name).unwrap_or_default();
-            if content.is_empty() {
-                return false;
-            }
-            let at = usize::try_from(place / 7 % content.len() as u64).unwrap_or(0);
-            if damage == Damage::FlipBit {
-                content[at] ^= 1 << (place % 8);
-            } else {
-                let from = at / 512 * 512;
-                let to = content.len().min(from + 512);
-                content[from..to].fill(0);
-            }
-            damaged.put(&name, content);
-        }
-        if self.looks_torn(node, &damaged) || !self.stays_recoverable(node, &damaged) {
-            return false;
-        }
-        if self.nodes[node].process.is_some() {
-            // It runs on, and finds out when it reads it.
-            let content = damaged.content(&name).unwrap_or_default();
-            self.nodes[node].disk.put(&name, content);
-        } else {
-            self.nodes[node].disk = damaged;
-        }
-        let state = &mut self.nodes[node];
-        (state.is_damaged, state.is_hurt) = (true, true);
-        let left = self.nodes[node].disk.list().unwrap_or_default();
-        if left.iter().all(|name| name == "LOCK") {
-            // Nothing tells it from a new one any more.
-            self.damage(node, Damage::Wipe, place);
-        }
-        true
-    }
-
-    /// Whether a damaged folder looks as if only its last write had been torn.
-    fn looks_torn(&self, node: usize, damaged: &SimDisk) -> bool {
-        let sound = self.nodes[node].disk.fork();
-        sound.kill();
-        let damaged = damaged.fork();
-        // What does not open as it is: nobody could say what more of it is gone.
-        let Ok(sound) = self.open(node, &sound) else { return true };
-        let Ok(damaged) = self.open(node, &damaged) else { return false };
-        let (sound, damaged) = (sound.recovered, damaged.recovered);
-        let is_same = |one: &Recovered, other: &Recovered| {
-            (one.base, one.last, one.hard_state) == (other.base, other.last, other.hard_state)
-        };
-        !is_same(&sound, &damaged) && damaged.last.index >= self.judges.ledgers[node].before_last
     }
 }

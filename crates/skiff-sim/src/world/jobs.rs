@@ -376,6 +376,9 @@ impl World<'_, '_> {
     }
 
     fn disk_did(&mut self, node: usize, job: &Job, input: &Input, unsynced: usize) -> Step {
+        if let Input::Persisted { .. } | Input::Mended { prev: None, result: Ok(()) } = input {
+            self.nodes[node].tail.appended();
+        }
         match (job, input) {
             (Job::Write(write), Input::Persisted { .. }) => {
                 self.judges.written(node, write, unsynced)?;

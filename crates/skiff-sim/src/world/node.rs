@@ -10,7 +10,8 @@ use skiff_replica::{
 use skiff_wal::{Log, Lost, Options, Reader, disk::sim::SimDisk};
 
 use super::{
-    clock::Clock, orders::Leave, queue::Event, snapshots::SnapshotJob, supply::ReceivedOffer,
+    clock::Clock, corruption::TailEvidence, orders::Leave, queue::Event, snapshots::SnapshotJob,
+    supply::ReceivedOffer,
 };
 use crate::{erased::AnyApplier, kept::Store, plan::Point};
 
@@ -54,6 +55,7 @@ pub(crate) struct Node {
     pub(crate) is_damaged: bool,
     /// That happened since its process last started.
     pub(crate) is_hurt: bool,
+    pub(crate) tail: TailEvidence,
     /// It is not started again, and why.
     pub(crate) given_up: Option<String>,
     /// The stretches of its log that damage has taken and nobody has given back yet; `None` if its
@@ -129,6 +131,7 @@ impl Node {
             may_stop: false,
             is_damaged: false,
             is_hurt: false,
+            tail: TailEvidence::default(),
             given_up: None,
             lost: Some(Vec::new()),
             leaves: None,
@@ -194,6 +197,11 @@ impl Process {
     /// To which address of that node.
     pub(crate) fn port(&self, link: LinkId) -> Option<u32> {
         self.dialled.iter().find(|(one, ..)| *one == link).map(|(.., port)| *port)
+    }
+
+    /// Returns whether the synced position is now recorded.
+    pub(crate) fn record_synced(&self) -> bool {
+        matches!(&self.log, Folder::Open(log) if log.record_synced().is_ok())
     }
 
     /// Does a job of the disk.

@@ -56,6 +56,7 @@ impl World<'_, '_> {
             Err(error) => return self.start_lost(node, error),
         };
         self.watch_opened(node, &opened)?;
+        self.nodes[node].tail.opened();
         let begun = self.recovered(node, &opened)?;
         let applier = match self.open_machine(node, &opened) {
             Ok(applier) => applier,
@@ -80,6 +81,7 @@ impl World<'_, '_> {
     /// A process begins to do what its replica wants.
     pub(super) fn begin(&mut self, node: usize) -> Step {
         self.nodes[node].is_hurt = false;
+        self.schedule_record(node);
         self.tell_peers(node);
         if self.plan.knobs.reserve_bytes.is_some() {
             self.look_again(node);
@@ -136,7 +138,8 @@ impl World<'_, '_> {
         settings.address = self.address(node);
         settings.named = true;
         settings.has_peers = self.nodes.len() > 1;
-        settings.learner = self.plan.knobs.learner == Some(node);
+        // A learner may not replace a voter, so a node that lost its data returns as a voter.
+        settings.learner = self.plan.knobs.learner == Some(node) && state.wiped == 0;
         settings.forward = self.plan.knobs.forward;
         settings.sessions_max = self.plan.knobs.sessions_max;
         settings.sessions_bytes = self.plan.knobs.sessions_bytes;
@@ -338,6 +341,7 @@ impl World<'_, '_> {
         }
         self.trace(node, |_| if power { "loses power" } else { "is killed" }.to_owned());
         self.write_a_part(node);
+        self.interrupt_record(node);
         let Some(process) = self.nodes[node].process.take() else { return };
         if power {
             self.reached.power_cuts += 1;
@@ -403,13 +407,23 @@ impl World<'_, '_> {
         }
     }
 
-    /// Whatever no sync has covered is kept, lost or torn.
+    /// Whatever no sync has covered is kept, lost or torn, and its pages may be destroyed.
     pub(super) fn cut_power(&mut self, node: usize) {
         if self.watch_power(node) {
             return;
         }
         let random = &mut self.random.disk;
-        self.nodes[node].disk.crash(|operation| fate(random, operation));
+        let (pages, mut destroyed) = (&mut self.random.pages, 0);
+        let destroy = |_: &Unsynced, _| {
+            let byte = (pages.u32(0..4) == 0).then(|| if pages.bool() { 0 } else { pages.u8(..) });
+            destroyed += u64::from(byte.is_some());
+            byte
+        };
+        self.nodes[node].disk.crash_destroying_pages(|operation| fate(random, operation), destroy);
+        if destroyed > 0 {
+            self.coverage.pages_destroyed += destroyed;
+            self.trace(node, |_| format!("pages destroyed by the power cut: {destroyed}"));
+        }
     }
 }
 

@@ -36,6 +36,8 @@ pub(crate) enum Event {
     Loaded(LoadId),
     /// A node looks how much room its log has.
     LookForRoom,
+    /// The log's background thread records the synced position.
+    RecordSynced,
     /// A node is done with what happened last, and comes to what happened meanwhile.
     Turn,
     /// A node goes on after a pause.

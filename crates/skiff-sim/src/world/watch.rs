@@ -130,11 +130,19 @@ impl World<'_, '_> {
         }
     }
 
+    /// Counts the disk's operations. Returns whether the power has failed meanwhile.
+    pub(super) fn watch_operations(&mut self, node: usize) -> bool {
+        self.count_operations(node);
+        let is_due = self.is_due(node);
+        if is_due {
+            self.strike(node);
+        }
+        is_due
+    }
+
     /// The disk has done a job. Returns whether the power has failed meanwhile.
     pub(super) fn watch_done(&mut self, node: usize, job: &Job, input: &Input) -> bool {
-        self.count_operations(node);
-        if self.is_due(node) {
-            self.strike(node);
+        if self.watch_operations(node) {
             return true;
         }
         let Some(watch) = &mut self.watch else { return false };
@@ -152,9 +160,7 @@ impl World<'_, '_> {
 
     /// The disk has done something for snapshots. Returns whether the power has failed meanwhile.
     pub(super) fn watch_snapshot(&mut self, node: usize, durable: Option<Index>) -> bool {
-        self.count_operations(node);
-        if self.is_due(node) {
-            self.strike(node);
+        if self.watch_operations(node) {
             return true;
         }
         if let Some(watch) = &mut self.watch {

@@ -9,6 +9,7 @@ mod program;
 
 mod alarm;
 mod corpus;
+mod coverage;
 mod crash_points;
 mod explore;
 mod full;

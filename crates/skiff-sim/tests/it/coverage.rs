@@ -1,0 +1,41 @@
+//! The generator combines faults, and campaigns say how strictly they checked.
+
+use skiff_sim::{
+    Campaign, Mode, Plan, Registers,
+    plan::{Damage, Fault, SECOND},
+};
+
+const fn campaign(mode: Mode, seconds: u64) -> Campaign {
+    let (mode, nanos) = (Some(mode), seconds * SECOND);
+    Campaign { first: 0, count: Some(12), mode, nodes: Some(4), nanos, canary: false }
+}
+
+fn has(plan: &Plan, is_it: fn(&Fault) -> bool) -> bool {
+    plan.faults.iter().any(|(_, fault)| is_it(fault))
+}
+
+#[test]
+fn data_loss_is_combined_with_durable_machines_and_membership_changes() {
+    let durable = |mode| {
+        let plans = (0..2_000).map(move |seed| campaign(mode, 5).plan(seed));
+        plans.filter(|plan| plan.knobs.marks.is_some() && plan.knobs.snapshots.is_some())
+    };
+    let corruption = |fault: &Fault| matches!(fault, Fault::Damage { .. });
+    assert!(durable(Mode::Recoverable).any(|plan| has(&plan, corruption)));
+    let wipe = |fault: &Fault| matches!(fault, Fault::Damage { damage: Damage::Wipe, .. });
+    let slip = |fault: &Fault| matches!(fault, Fault::Slip { .. });
+    let removal = |fault: &Fault| matches!(fault, Fault::Remove { .. });
+    for loss in [wipe, slip] {
+        assert!(durable(Mode::Crash).any(|plan| has(&plan, loss) && has(&plan, removal)));
+    }
+}
+
+#[test]
+fn runs_with_relaxed_checks_are_counted_separately() {
+    let (totals, coverage) =
+        campaign(Mode::Unlimited, 3).run_with_coverage(&Registers, 1, |_| true);
+    assert!(totals.failed.is_empty(), "{:?}", totals.failed);
+    assert_eq!(coverage.strict_seeds + coverage.relaxed_seeds, totals.seeds);
+    assert!(coverage.strict_seeds > 0 && coverage.relaxed_seeds > 0, "{coverage:?}");
+    assert!(coverage.repeated_corruptions > 0, "{coverage:?}");
+}
