@@ -339,7 +339,7 @@ pub enum Refusal {
     },
     /// It belongs to another instance of the cluster.
     #[error(
-        "`{name}` belongs to instance {theirs} of the cluster, this node to {ours}: they were founded apart and cannot be joined"
+        "`{name}` belongs to instance {theirs} of the cluster, this node to {ours}: instances cannot be merged; to move a node, keep its data directory and start it on a new one"
     )]
     OtherInstance {
         /// Its name.

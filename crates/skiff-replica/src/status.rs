@@ -248,7 +248,8 @@ impl fmt::Display for Waiting {
             ),
             Self::BootstrapForbidden => f.write_str(
                 "it has no data and bootstrapping is forbidden: check that its volume is mounted, \
-                 or add it to a running cluster with `skiff member add`",
+                 or add it to a running cluster with `skiff member add`. A new cluster needs \
+                 `skiff init` first, on a new directory",
             ),
             Self::OwnList => f.write_str("peers may still be named: its list is not closed"),
             Self::Address { address } => write!(f, "nobody answers at {address}"),

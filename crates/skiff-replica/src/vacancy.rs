@@ -16,6 +16,8 @@ const SEGMENT_MIN: u64 = 1 << 20;
 const RECENT_BYTES: u64 = 64 << 20;
 /// Commands that free space leave this fraction of the reserve for elections.
 const LAST_RESERVE_DIVISOR: u64 = 8;
+/// A durable state machine is assumed to store this many bytes per byte of command.
+const MACHINE_AMPLIFICATION: u64 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Vacancy {
@@ -38,6 +40,10 @@ pub(crate) struct Vacancy {
     written: u64,
     /// Recent writes: the bytes of their entries, and the bytes that they took on disk.
     recent: (u64, u64),
+    /// Bytes of entries since the last checkpoint, which a durable state machine may only have cached.
+    uncheckpointed: u64,
+    /// With a durable state machine: the space that its cache needed at the last measurement.
+    machine_cache: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -90,7 +96,11 @@ impl Vacancy {
     pub(crate) fn reserve_holds(&self, size: usize) -> bool {
         let holds =
             |budget| self.left(budget) >= size as u64 + budget.reserve / LAST_RESERVE_DIVISOR;
-        !self.is_unwritable() && self.budget.is_some_and(holds)
+        let uncached = |budget: Budget| Budget {
+            usable: budget.usable.saturating_sub(self.machine_cache.unwrap_or(0)),
+            ..budget
+        };
+        !self.is_unwritable() && self.budget.map(uncached).is_some_and(holds)
     }
 
     /// Whether a snapshot file of this size would leave the log its next segment and its reserve.
@@ -107,7 +117,8 @@ impl Vacancy {
     }
 
     const fn left(&self, budget: Budget) -> u64 {
-        budget.usable.saturating_sub(self.appended + self.writing + self.written)
+        let copies = if self.machine_cache.is_some() { 1 + MACHINE_AMPLIFICATION } else { 1 };
+        budget.usable.saturating_sub(copies * (self.appended + self.writing + self.written))
     }
 
     pub(crate) const fn is_low(&self) -> bool {
@@ -130,6 +141,24 @@ impl Vacancy {
         new.map(|reason| Event::Detached { reason }).or_else(|| self.ended())
     }
 
+    /// Notes that a durable state machine shares the disk. It cannot use the log's files.
+    pub(crate) fn share_with_machine(&mut self, room: &mut Room) {
+        room.free = room.free.saturating_sub(std::mem::take(&mut room.own));
+        self.machine_cache = Some(self.uncheckpointed.saturating_mul(MACHINE_AMPLIFICATION));
+    }
+
+    /// A durable state machine stops the node if it runs out of space. So even a small disk must
+    /// hold its cache, after the log has taken another segment.
+    fn mark(&self, room: &Room, reserve: u64) -> u64 {
+        let mark = mark(room, reserve);
+        let margin = room.step.saturating_add(mark.min(room.step));
+        self.machine_cache.map_or(mark, |cache| mark.max(cache.saturating_add(margin)))
+    }
+
+    pub(crate) const fn checkpointed(&mut self) {
+        self.uncheckpointed = 0;
+    }
+
     /// The leader appended a command of this size.
     pub(crate) const fn append(&mut self, size: usize) {
         self.appended += (size + Entry::OVERHEAD) as u64;
@@ -141,6 +170,7 @@ impl Vacancy {
         self.appended = if is_all { 0 } else { self.appended.saturating_sub(bytes) };
         let is_paged = self.room.as_ref().is_some_and(|room| room.step >= SEGMENT_MIN);
         self.writing = if is_paged { bytes.next_multiple_of(PAGE) } else { bytes };
+        self.uncheckpointed = self.uncheckpointed.saturating_add(bytes);
         let shift = u32::from(self.recent.1 > RECENT_BYTES);
         self.recent = ((self.recent.0 >> shift) + bytes, (self.recent.1 >> shift) + self.writing);
         self.writing - bytes
@@ -161,13 +191,14 @@ impl Vacancy {
     /// more, so that what is freed bit by bit does not turn it on and off.
     pub(crate) fn measured(&mut self, room: Option<&Room>, reserve: u64) -> Option<Event> {
         self.written = 0;
-        self.budget = room.map(|room| Budget::of(room, mark(room, reserve)));
+        self.budget = room.map(|room| Budget::of(room, self.mark(room, reserve)));
         let low = room.zip(self.budget).and_then(|(room, budget)| {
-            let mark = mark(room, reserve);
+            let mark = self.mark(room, reserve);
             let enough = mark.saturating_add(mark / 4);
             let is_low = room.free < if self.low.is_some() { enough } else { mark };
             let needs_segment = room.own > 0 && budget.usable < budget.reserve;
-            let enough = enough.max(if needs_segment { room.own + room.step } else { 0 });
+            let enough =
+                enough.max(if needs_segment { room.own + room.step + budget.reserve } else { 0 });
             (is_low || needs_segment).then(|| {
                 let (free, enough) = (Bytes(room.free), Bytes(enough));
                 format!(

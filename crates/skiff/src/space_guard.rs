@@ -15,13 +15,20 @@ const FLOOR: u64 = 32 << 20;
 const FLOOR_DIVISOR: u64 = 32;
 
 pub(crate) fn guarded(view: SnapshotWriter, log: Arc<dyn LogReader>) -> SnapshotWriter {
-    Box::new(move |to| view(&mut Guard { to, log, unchecked: 0 }))
+    Box::new(move |to| {
+        let mut guard = Guard { to, log, unchecked: 0, written: 0, refusal: None };
+        let result = view(&mut guard);
+        // An encoder may hide the cause.
+        guard.refusal.map_or(result, |reason| Err(io::Error::other(reason)))
+    })
 }
 
 struct Guard<'a> {
     to: &'a mut dyn Write,
     log: Arc<dyn LogReader>,
     unchecked: usize,
+    written: u64,
+    refusal: Option<String>,
 }
 
 impl Write for Guard<'_> {
@@ -30,15 +37,19 @@ impl Write for Guard<'_> {
             if let Some(room) = self.log.room()
                 && room.free.saturating_sub(room.own) < FLOOR.min(room.total / FLOOR_DIVISOR)
             {
-                let path = room.path.display();
-                return Err(io::Error::other(format!(
-                    "no space left for a snapshot in {path}: delete data or enlarge the volume"
-                )));
+                self.refusal = Some(format!(
+                    "no space left for a snapshot in {}: only about {} MiB fit; delete data down \
+                     to that size, or enlarge the volume",
+                    room.path.display(),
+                    self.written >> 20
+                ));
+                return Err(io::ErrorKind::StorageFull.into());
             }
             self.unchecked = 0;
         }
         let written = self.to.write(&bytes[..bytes.len().min(CHECK_INTERVAL - self.unchecked)])?;
         self.unchecked += written;
+        self.written += written as u64;
         Ok(written)
     }
 

@@ -187,10 +187,26 @@ fn a_node_whose_engine_has_no_room_ends_when_it_is_told_to() {
 
 #[tokio::test]
 async fn a_volume_full_of_data_serves_reads_backups_and_deletes() {
+    fill_with_data("memory", 64 << 20).await;
+}
+
+#[tokio::test]
+async fn a_volume_full_of_redb_data_serves_reads_backups_and_deletes() {
+    fill_with_data("redb", 128 << 20).await;
+}
+
+async fn fill_with_data(engine: &str, bytes: u64) {
     let (root, address) = (tempfile::tempdir().unwrap(), free_address());
-    let Some(disk) = Mounted::tmpfs(&root.path().join("disk"), 64 << 20) else { return };
-    let mut server =
-        Server::start(&["--data-dir", path(disk.path()), "--listen", &address, "--bootstrap"]);
+    let Some(disk) = Mounted::tmpfs(&root.path().join("disk"), bytes) else { return };
+    let mut server = Server::start(&[
+        "--data-dir",
+        path(disk.path()),
+        "--listen",
+        &address,
+        "--bootstrap",
+        "--engine",
+        engine,
+    ]);
     let client = Client::<Kv>::new("skiff", [&address]).unwrap().with_timeout(PATIENCE);
     let put = |key: u32| client.command_once(Command::put(key.to_string(), vec![b'v'; 1_000_000]));
     let mut count = 0;
@@ -200,8 +216,17 @@ async fn a_volume_full_of_data_serves_reads_backups_and_deletes() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(refused, CommandError::Full { .. }) && count > 30, "{count}: {refused}");
-    server.hear("no space left");
+    assert!(matches!(refused, CommandError::Full { .. }) && count > 20, "{count}: {refused}");
+    // An estimate refused that write, and a measurement may find more space.
+    let mut refusals = 0;
+    while refusals < 25 {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        match put(count).await {
+            Ok(_) => (count, refusals) = (count + 1, 0),
+            Err(CommandError::Full { .. }) => refusals += 1,
+            Err(error) => panic!("{error}"),
+        }
+    }
     let run = |args: &[&str]| {
         let output = skiff(&[args, &["--nodes", &address, "--timeout", "30s"]].concat());
         assert!(output.status.success(), "{args:?}: {}", said(&output));
@@ -213,8 +238,12 @@ async fn a_volume_full_of_data_serves_reads_backups_and_deletes() {
     run(&["backup", path(&backup)]);
     assert!(fs::metadata(backup).unwrap().len() > u64::from(count) * 1_000_000);
     (2..count).for_each(|key| drop(run(&["delete", &key.to_string()])));
-    server.hear("there is room for the log again");
-    run(&["put", "after", "v"]);
+    let end = Instant::now() + PATIENCE;
+    while let Err(error) = put(0).await {
+        assert!(Instant::now() < end, "{error}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert!(!server.all_said().concat().contains("leads in term 3"), "the node restarted");
 }
 
 /// Each of these writes takes a page, so together they exceed the volume.

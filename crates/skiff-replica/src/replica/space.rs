@@ -20,9 +20,8 @@ impl Replica {
     }
 
     pub(super) fn space_measured(&mut self, mut room: Option<Room>) {
-        if let Some(room) = room.as_mut().filter(|_| self.settings.marks.kept) {
-            // A durable state machine cannot use the space that is preallocated for the log.
-            room.free = room.free.saturating_sub(std::mem::take(&mut room.own));
+        if let (Some(room), true) = (&mut room, self.settings.marks.kept) {
+            self.vacancy.share_with_machine(room);
         }
         let was_writable = self.vacancy.why_not().is_none();
         let event = self.vacancy.measured(room.as_ref(), self.settings.reserve_bytes);
@@ -42,8 +41,9 @@ impl Replica {
         let own = self.vacancy.refuses(proposal.size());
         let has_reserve = own.is_none() || self.vacancy.reserve_holds(proposal.size());
         let reason = own.or_else(|| self.quorum_lacks_space())?;
+        // A session would store the response, which may be as large as the deleted data.
         let uses_reserve = has_reserve
-            && proposal.command().is_some_and(|command| self.policy.classify(command).frees_space);
+            && matches!(proposal, Proposal::Command(command) if self.policy.classify(command).frees_space);
         (!uses_reserve).then_some(reason)
     }
 
@@ -60,7 +60,8 @@ impl Replica {
         };
         (!members.has_quorum(has_space)).then(|| {
             format!(
-                "no space left on {}, which is needed for a quorum: delete data or enlarge its volume",
+                "member {} is needed for a quorum, but has no space left or has lost its files: see its \
+                 status for the remedy, or start another voter",
                 self.name_of(full.node)
             )
         })

@@ -85,9 +85,12 @@ impl Replica {
         Some(PeerProgress { matched, trails_by })
     }
 
-    /// How many of the voters that are connected may still fail; in the half that bears less.
+    /// How many of the voters that are connected and can write may still fail; in the half that bears less.
     fn tolerates(&self, raft: &Raft) -> usize {
-        let answers = |id: &NodeId| *id == self.identity.node || self.links.path(*id).is_some();
+        let peer = |id: &NodeId| self.links.peer(self.links.path(*id)?);
+        let answers = |id: &NodeId| {
+            *id == self.identity.node || peer(id).is_some_and(|peer| !peer.hello.full)
+        };
         let spare = |voters: &BTreeSet<NodeId>| {
             let answering = voters.iter().filter(|id| answers(id)).count();
             answering.saturating_sub(quorum::majority(voters.len()))
