@@ -15,6 +15,7 @@ use skiff_kv::Kv;
 
 use crate::{
     failure::{Exit, Failure},
+    next_steps::NextSteps,
     nodes::Nodes,
     say, signals, sizes,
 };
@@ -30,8 +31,8 @@ pub(crate) struct Backup {
     /// Without a quorum: back up the writes that the first of --nodes has applied
     #[arg(long, conflicts_with = "data_dir")]
     local: bool,
-    /// Without a running node: back up the snapshot and log in this data directory. The data must
-    /// fit in memory
+    /// Without a running node: back up the snapshot and log in this data directory. Only for the
+    /// key-value store, whose data must fit in memory
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -88,10 +89,14 @@ async fn copy_from_nodes(args: &Backup) -> Result<BackedUp, Failure> {
     copied.map_err(|error| not_backed_up(args, &error))
 }
 
-pub(crate) async fn run(args: Backup) -> Result<(), Failure> {
+pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
+    if args.local {
+        args.nodes.nodes.truncate(1);
+    }
     let done = match &args.data_dir {
         Some(dir) => match recover::backup(Kv::new(), dir, &args.file, args.force) {
             Err(RecoverError::Backup(error)) => return Err(not_backed_up(&args, &error)),
+            Err(error @ RecoverError::Corrupt(_)) => return Err(Failure::damaged(error)),
             done => done?,
         },
         None => copy_from_nodes(&args).await?,
@@ -131,7 +136,7 @@ fn not_backed_up(args: &Backup, error: &BackupError) -> Failure {
         BackupError::Snapshot(error) => Failure::failed(format!(
             "no node gave a snapshot, and {name} was not written: {error}. See how the nodes stand with \
              `skiff status --nodes {names}`. Without a quorum, use --local, or --data-dir for a node \
-             that was restarted or is stopped"
+             that is stopped, was restarted or runs an older release"
         )),
         BackupError::Store(StoreError::Full { .. }) => {
             Failure::failed(format!("{name} was not written: there is no room for it on its disk"))
@@ -158,19 +163,7 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
          of instance {}",
         args.id, done.cluster, done.instance, done.index, done.term, done.backed_up
     ));
-    let cluster = match done.cluster.as_str() {
-        "skiff" => String::new(),
-        name => format!(" --cluster {name}"),
-    };
-    say::line(format_args!(
-        "start it:    skiff serve --data-dir {dir} --id {} --listen {}{cluster}",
-        args.id, args.listen
-    ));
-    say::line(format_args!(
-        "then others: skiff serve --data-dir DIR --listen ADDRESS --wait{cluster}, and skiff member add \
-         ADDRESS --nodes {}{cluster}",
-        args.listen
-    ));
+    say::line(NextSteps { dir: &args.data_dir, address: &args.listen, cluster: &done.cluster });
     Ok(())
 }
 

@@ -37,6 +37,15 @@ pub(crate) struct Init {
 
 pub(crate) async fn run(args: Init) -> Result<(), Failure> {
     let Init { data_dir: dir, listen: address, cluster, .. } = &args;
+    if address
+        .rsplit_once(':')
+        .is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err())
+    {
+        return Err(Failure::usage(format!(
+            "invalid --listen `{}`: give a host and a port, as in 127.0.0.1:7001",
+            address.escape_debug()
+        )));
+    }
     filesystem::kind(dir)?;
     // Both engines read the same snapshots, so `serve` may choose either.
     let mut builder = engine::memory().data_dir(dir).listen(address).cluster(cluster);

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use skiff::{Builder, Node, NodeError, StartError};
+use skiff::{Builder, Node, NodeError, StartError, storage::StoreError};
 use skiff_wal::backup::is_in_empty_directory;
 use tokio::{
     sync::{oneshot, watch},
@@ -164,6 +164,12 @@ async fn room_comes(
 
 /// Why it did not start, and the commands that help where that is not said yet.
 fn not_started(args: &Serve, error: StartError) -> Failure {
+    if let StartError::Store(StoreError::Full { path }) = &error {
+        return Failure::failed(format!(
+            "no space left for {}: free some space, then start the node again",
+            path.display()
+        ));
+    }
     let is_anothers = error.is_of_another_machine();
     let failure = Failure::start(error);
     let Some(dir) = args.data_dir.as_ref().filter(|_| is_anothers) else { return failure };

@@ -71,6 +71,9 @@ pub enum RecoverError {
     /// The state machine could not replay the directory for a backup.
     #[error("cannot replay the directory: {0}")]
     Replay(String),
+    /// The directory is corrupt, so a backup of it would be incomplete.
+    #[error("{0}; `skiff recover` keeps the data that is still readable")]
+    Corrupt(String),
     /// The backup file could not be written.
     #[error(transparent)]
     Backup(#[from] BackupError),

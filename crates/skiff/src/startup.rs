@@ -14,7 +14,7 @@ use skiff_replica::{
     transport::{Accepted, Local, MemoryNetwork, MemoryTransport, Transport},
 };
 use skiff_tcp::TcpTransport;
-use skiff_wal::DiskPersistence;
+use skiff_wal::{DiskPersistence, backup::is_recovery_interrupted, disk::files::FileDisk};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use crate::{
@@ -31,6 +31,7 @@ use crate::{
     meters::Meters,
     node::Shared,
     options::Options,
+    recover::RecoverError,
     sending::Unsent,
     snapshot_task::SnapshotTask,
     status::Status,
@@ -270,7 +271,11 @@ async fn open(
         on_lost_data: options.on_lost_data,
         rejoin: options.rejoin,
     };
+    let dir = options.data_dir.clone();
     let opened = tokio::task::spawn_blocking(move || {
+        if let Some(dir) = dir.filter(|dir| is_recovery_interrupted(&FileDisk::new(dir))) {
+            return Err(StoreError::Other(RecoverError::Interrupted(dir).to_string()));
+        }
         let mut store = persistence.open(&opening)?;
         let recovered = store.log.load()?;
         let start = Start::of(store.identity.clone(), recovered, &*store.snapshots, Opened::Empty)?;

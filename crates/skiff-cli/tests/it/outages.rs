@@ -109,7 +109,7 @@ fn recovery_keeps_the_entries_before_a_corruption_and_names_the_rest() {
     bytes[second] ^= 1;
     fs::write(segment, bytes).unwrap();
     let backup = dir.path().join("backup");
-    expect(&skiff(&["backup", path(&backup), "--data-dir", path(dir.path())]), 1, "skiff recover");
+    expect(&skiff(&["backup", path(&backup), "--data-dir", path(dir.path())]), 5, "skiff recover");
     expect(&skiff(&["recover", path(dir.path()), "--yes"]), 0, "are dropped");
     let _server = serve(dir.path(), &address, &["--engine", "redb"]);
     assert_eq!(said(&at(&address, &["list"])), "first\tv\n");

@@ -18,6 +18,10 @@ pub struct Survivor<D: Disk = FileDisk> {
     snapshot: Backup<D>,
     survey: Survey<D>,
     corruption: Vec<String>,
+    /// Why a node could not open the log.
+    log_error: Option<String>,
+    /// The end of the newest snapshot, intact or not.
+    newest: Index,
 }
 
 impl<D: Disk> fmt::Debug for Survivor<D> {
@@ -42,7 +46,9 @@ impl<D: Disk> Survivor<D> {
         if instance.is_none() && files.snapshots.is_empty() {
             return Ok(None);
         }
+        let log_error = inspection.examine().err().map(|error| error.to_string());
         files.snapshots.sort_unstable();
+        let newest = files.snapshots.last().map_or(Index::ZERO, |name| name.position().index);
         for name in files.snapshots.iter().rev() {
             let verified = Backup::of(disk.clone(), &name.file())
                 .and_then(|file| file.verify().map(|()| file));
@@ -53,6 +59,8 @@ impl<D: Disk> Survivor<D> {
                     identity,
                     snapshot,
                     survey: inspection.survey(),
+                    log_error,
+                    newest,
                     corruption,
                 }));
             }
@@ -88,7 +96,7 @@ impl<D: Disk> Survivor<D> {
     ) -> Result<Vec<String>, E> {
         let start = self.snapshot.info().meta.position;
         let mut last = start;
-        let (mut corruption, mut result) = (self.corruption.clone(), Ok(()));
+        let (mut corruption, mut result) = (Vec::new(), Ok(()));
         let base = self.survey.base();
         let mut ended = base.index > last.index;
         if ended {
@@ -129,7 +137,17 @@ impl<D: Disk> Survivor<D> {
                 ended = true;
             }
         });
-        result.map(|()| corruption)
+        if corruption.is_empty() {
+            corruption.extend(self.log_error.clone());
+        }
+        // A corrupt snapshot costs nothing if the log covers it.
+        if last.index < self.newest {
+            corruption.extend_from_slice(&self.corruption);
+        }
+        // The store's advice, after the semicolon, is meant for a node that starts.
+        let cause =
+            |text: &String| text.rsplit_once("; ").map_or(&**text, |parts| parts.0).to_owned();
+        result.map(|()| corruption.iter().map(cause).collect())
     }
 
     /// Whether the entry was salvaged from a corrupt part of the log.

@@ -39,7 +39,7 @@ impl Gives for Giver<'_> {
                 error,
                 SnapshotError::Disconnected
                     | SnapshotError::Busy { .. }
-                    | SnapshotError::NotLeader { .. }
+                    | SnapshotError::NotLeader { leader: None }
             );
             if !passes || Instant::now() + PAUSE >= end {
                 return Err(error);
@@ -71,13 +71,28 @@ impl<M> Client<M> {
             .map_err(SnapshotError::from)?;
         let mut failed = BackupError::Snapshot(SnapshotError::Disconnected);
         for _ in 0..TRIES {
-            for address in &self.cluster.addresses {
-                match self.backup_from(address, (to, replaces), false, &mut progress).await {
+            let mut addresses = self.cluster.addresses.clone();
+            let mut tried = 0;
+            while let Some(address) = addresses.get(tried).cloned() {
+                tried += 1;
+                match self.backup_from(&address, (to, replaces), false, &mut progress).await {
                     Ok(done) => return Ok(done),
                     Err(error @ (BackupError::Store(_) | BackupError::Exists { .. })) => {
                         return Err(error);
                     }
-                    Err(error) => failed = error,
+                    // A node's own reason says more than another node's silence.
+                    Err(BackupError::Snapshot(SnapshotError::Disconnected)) => {}
+                    Err(error) => {
+                        if let BackupError::Snapshot(SnapshotError::NotLeader {
+                            leader: Some(leader),
+                        }) = &error
+                            && tried <= self.cluster.addresses.len()
+                            && !addresses.contains(&leader.address)
+                        {
+                            addresses.push(leader.address.clone());
+                        }
+                        failed = error;
+                    }
                 }
             }
             let is_worth_it = matches!(

@@ -64,10 +64,7 @@ pub fn backup<M: Snapshots>(
         Ok::<(), RecoverError>(())
     })?;
     if !corruption.is_empty() {
-        return Err(replay(format_args!(
-            "{}. `skiff recover` keeps the data that is still readable",
-            corruption.join("; ")
-        )));
+        return Err(RecoverError::Corrupt(corruption.join("; ")));
     }
     let index = meta.position.index;
     // The first state of a cluster has no session table.

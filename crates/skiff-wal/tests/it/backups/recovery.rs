@@ -124,3 +124,15 @@ fn a_replaced_entry_is_never_joined_to_its_successors() {
     });
     assert_eq!((last, corruption.unwrap().len()), (LAST, 1));
 }
+
+#[test]
+fn a_missing_log_is_reported() {
+    let disk = survivor();
+    let names = disk.list().unwrap();
+    names
+        .iter()
+        .filter(|name| name.starts_with("log-"))
+        .for_each(|name| disk.remove(name).unwrap());
+    let corruption = Survivor::read(&disk).unwrap().unwrap().entries(Err).unwrap();
+    assert!(corruption.concat().contains("the log is missing"), "{corruption:?}");
+}
