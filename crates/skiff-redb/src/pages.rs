@@ -26,7 +26,7 @@ const UNKNOWN: u64 = 0;
 pub(crate) struct Pages {
     file: FileBackend,
     health: Arc<Health>,
-    /// By page number. Locked while the file changes, so that a scrub sees no partial write.
+    /// By page number. Locked while the file changes, so that a scrub can exclude writes.
     hashes: Mutex<Vec<u64>>,
 }
 
@@ -92,17 +92,29 @@ impl Pages {
             let pages =
                 pages.upgrade().ok_or_else(|| MachineError::new("the database is closed"))?;
             pages.health.check()?;
-            let hashes = pages.hashes();
-            let Some(mut expected) = hashes.chunks(SCRUB_PAGES).nth(chunk).map(Vec::from) else {
+            let Some(expected) = pages.hashes().chunks(SCRUB_PAGES).nth(chunk).map(Vec::from)
+            else {
                 break;
             };
-            let (offset, bytes) =
-                (offset_of(chunk * SCRUB_PAGES), &mut buffer[..expected.len() * PAGE]);
-            pages.read(offset, bytes)?;
-            drop(hashes);
-            pages.verify(offset, bytes, &mut expected)?;
+            // Without the lock, a concurrent write or truncation can look like corruption.
+            let (first, bytes) = (chunk * SCRUB_PAGES, &mut buffer[..expected.len() * PAGE]);
+            let failed = pages.file.read(offset_of(first), bytes).is_err();
+            for (number, (page, expected)) in (first..).zip(bytes.chunks_mut(PAGE).zip(expected)) {
+                if failed || ![UNKNOWN, hash(page)].contains(&expected) {
+                    pages.recheck(number, page)?;
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Reads and verifies one page while the file cannot change.
+    fn recheck(&self, number: usize, buffer: &mut [u8]) -> Result<(), MachineError> {
+        let hashes = self.hashes();
+        let Some(&expected) = hashes.get(number) else { return Ok(()) };
+        self.read(offset_of(number), buffer)?;
+        drop(hashes);
+        self.verify(offset_of(number), buffer, &mut [expected])
     }
 }
 
