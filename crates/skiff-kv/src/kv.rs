@@ -127,6 +127,8 @@ impl StateMachine for Kv {
 
     /// A map from strings to bytes always decodes, so a snapshot needs no second copy of the store.
     const VERIFY_SNAPSHOTS: bool = false;
+    /// Responses and answers hold only strings, bytes and numbers.
+    const VERIFY_RESPONSES: bool = false;
 
     fn apply(&mut self, command: Command, _: At) -> Response {
         if let Err(refusal) = command.within_limits() {

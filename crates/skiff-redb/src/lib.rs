@@ -134,6 +134,7 @@ impl StateMachine for RedbKv {
     type Response = Response;
 
     const VERSION: u32 = Kv::VERSION;
+    const VERIFY_RESPONSES: bool = Kv::VERIFY_RESPONSES;
 
     fn apply(&mut self, _: Command, _: At) -> Response {
         unreachable!("commands come in batches, each of which is one transaction")

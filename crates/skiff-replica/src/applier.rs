@@ -372,7 +372,8 @@ impl<M: Snapshots> Applier<M> {
         }
         catch(|| {
             M::Query::check(query)?;
-            Ok(self.machine.query(M::Query::decode(query)?).encode()?)
+            let answer = self.machine.query(M::Query::decode(query)?);
+            Ok(answer.encode_as_response(M::VERIFY_RESPONSES)?)
         })
         .map_err(|error| unanswered(error.reason))
     }

@@ -11,12 +11,14 @@ use std::fmt::Display;
 
 pub use batch::Batch;
 pub(crate) use batch::Progress;
+pub(crate) use codec::is_extended;
 pub use encoded::{Encoded, Malformed, Raw};
 pub use keeps_nothing::KeepsNothing;
 pub(crate) use mark::Stored;
 pub use mark::{Mark, Opened};
 use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
+pub(crate) use snapshots::SERDE_CODEC;
 pub use snapshots::{SnapshotWriter, Snapshots};
 use thiserror::Error;
 
@@ -49,6 +51,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// type guarantees a round trip for every value, as a map from strings to bytes does. Has no
     /// effect on a state machine that implements [`Snapshots`] itself.
     const VERIFY_SNAPSHOTS: bool = true;
+
+    /// Whether each serde response and query answer is decoded before it is sent.
+    ///
+    /// With `false`, they are sent as plain MessagePack, unchecked. That is safe only if their types
+    /// guarantee a round trip for every value.
+    const VERIFY_RESPONSES: bool = true;
 
     /// Brings a state up to date that was read from a snapshot which a machine of this older version had written. For
     /// machines in memory: those that implement [`Snapshots`] are told the version where they read.

@@ -75,7 +75,8 @@ impl<M: Snapshots> Machine for Applier<M> {
     fn apply(&mut self, apply: &Apply) -> Applied {
         let mut responses = Vec::with_capacity(apply.tokens.len());
         let result = self.apply(apply, &mut responses);
-        let responses = (!responses.is_empty()).then(|| Box::new(responses.into_iter()) as _);
+        let responses =
+            (!responses.is_empty()).then(|| Box::new(ResponsesOf::<M>(responses.into_iter())) as _);
         Applied { result, responses, answers: self.take_answers() }
     }
 
@@ -148,21 +149,23 @@ pub(crate) trait Responses: Send {
     fn send_next(&mut self, reply: Option<CommandReply>);
 }
 
-impl<R: Encoded> Responses for vec::IntoIter<(Token, R)> {
+struct ResponsesOf<M: Snapshots>(vec::IntoIter<(Token, M::Response)>);
+
+impl<M: Snapshots> Responses for ResponsesOf<M> {
     fn is_next(&self, token: Token) -> bool {
-        self.as_slice().first().is_some_and(|(next, _)| *next == token)
+        self.0.as_slice().first().is_some_and(|(next, _)| *next == token)
     }
 
     fn encode_next(&mut self) -> Result<Bytes, Refused> {
-        let (_, response) = self.next().ok_or(Refused::ResponseLost)?;
-        response.encode().map_err(|error| Refused::Undecodable {
+        let (_, response) = self.0.next().ok_or(Refused::ResponseLost)?;
+        response.encode_as_response(M::VERIFY_RESPONSES).map_err(|error| Refused::Undecodable {
             reason: error.reason,
             outcome: Outcome::AppliedResponseLost,
         })
     }
 
     fn send_next(&mut self, reply: Option<CommandReply>) {
-        if let (Some((_, response)), Some(reply)) = (self.next(), reply) {
+        if let (Some((_, response)), Some(reply)) = (self.0.next(), reply) {
             reply.send(response);
         }
     }

@@ -157,7 +157,8 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     /// Answers the command taken last. Without an answer its caller waits in vain.
     pub fn respond(&mut self, response: M::Response) {
         if let Some((session, number)) = self.progress.pending.take() {
-            let result = response.encode().map_err(|error| Refused::Undecodable {
+            let result = response.encode_as_response(M::VERIFY_RESPONSES);
+            let result = result.map_err(|error| Refused::Undecodable {
                 reason: error.reason,
                 outcome: Outcome::AppliedResponseLost,
             });

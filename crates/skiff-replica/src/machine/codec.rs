@@ -6,6 +6,7 @@
 mod depth;
 mod form;
 mod reader;
+mod shape;
 mod writer;
 
 use std::fmt::Display;
@@ -13,13 +14,16 @@ use std::fmt::Display;
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
-pub(super) use self::form::is_extended;
+pub(crate) use self::form::is_extended;
 use self::{
-    depth::{Limits, on_large_stack},
+    depth::{Limits, Place, on_large_stack},
     form::Form,
-    reader::Observed,
+    shape::{Scope, Shape},
     writer::shape,
 };
+
+/// Bounds the search for ignored fields: each probe encodes and decodes the whole value.
+const FAILED_PROBES_MAX: usize = 64;
 
 /// Why a value was not encoded or decoded.
 #[derive(Debug, Error)]
@@ -31,11 +35,15 @@ pub(super) enum Problem {
     )]
     OutOfStack(usize),
     #[error(
+        "cannot start a thread for a deeply nested value: {0}; raise the process's thread or memory limit"
+    )]
+    NoThread(std::io::Error),
+    #[error(
         "the value cannot be decoded after encoding: {0}; make `Deserialize` accept what `Serialize` writes (for example, `skip_serializing_if` needs `default`)"
     )]
     Unreadable(String),
     #[error(
-        "encoding would change the value: a `{0}` decodes with other variants, fields or elements; look for an untagged enum in which an earlier variant also matches, a flattened `Option`, or a `default` that disagrees with `skip_serializing_if`"
+        "encoding would change the value: a `{0}` decodes with other variants, fields or elements; look for an untagged enum in which an earlier variant also matches, a flattened `Option`, a `default` that disagrees with `skip_serializing_if`, or a `skip_deserializing` field (use `skip` instead)"
     )]
     Changed(&'static str),
     #[error("{0}")]
@@ -56,8 +64,9 @@ impl serde::ser::Error for Box<Problem> {
 }
 
 impl Problem {
-    const fn is_depth(&self) -> bool {
-        matches!(self, Self::TooDeep(_) | Self::OutOfStack(_))
+    /// Whether a resource ran out, so that another form cannot help.
+    const fn is_limit(&self) -> bool {
+        matches!(self, Self::TooDeep(_) | Self::OutOfStack(_) | Self::NoThread(_))
     }
 }
 
@@ -66,9 +75,28 @@ pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u
     encode_within(value, Limits::MESSAGE)
 }
 
+/// Encodes a response or answer, so that callers of every feature level can [`decode`] it.
+pub(super) fn encode_response<T: Serialize + DeserializeOwned>(
+    value: &T,
+    verify: bool,
+) -> Result<Vec<u8>> {
+    let plain = || {
+        let written = writer::write(value, Form::PLAIN, Limits::MESSAGE)?;
+        Ok(written.expect("the plain form is always attempted").bytes)
+    };
+    if !verify {
+        return plain();
+    }
+    let bytes = encode(value)?;
+    match is_extended(&bytes).then(plain) {
+        Some(Ok(plain)) => Ok(form::with_fallback(&plain, &bytes)),
+        _ => Ok(bytes),
+    }
+}
+
 /// Decodes a command, response, query or answer, and ignores any bytes after it.
 pub(super) fn decode<T: DeserializeOwned + Send>(bytes: &[u8]) -> Result<T> {
-    decode_within(bytes, Limits::MESSAGE.stored())
+    decode_within(form::without_fallback(bytes), Limits::MESSAGE.stored())
 }
 
 /// Checks that untrusted bytes are exactly one value within the depth limit.
@@ -107,9 +135,12 @@ fn with_enough_stack(
     limits: Limits,
     work: &mut (dyn FnMut(Limits) -> Result<()> + Send),
 ) -> Result<()> {
-    match work(Limits::SHALLOW) {
-        Err(problem) if problem.is_depth() && limits != Limits::SHALLOW => {
-            on_large_stack(&mut || work(limits))
+    if limits.place != Place::Caller {
+        return work(limits);
+    }
+    match work(Limits::INLINE) {
+        Err(problem) if problem.is_limit() => {
+            on_large_stack(&mut || work(limits.with_large_stack()))
         }
         result => result,
     }
@@ -126,7 +157,7 @@ fn first_form(attempt: &dyn Fn(Form) -> Result<Option<Vec<u8>>>) -> Result<Vec<u
         match attempt(form) {
             Ok(Some(bytes)) => return Ok(bytes),
             Ok(None) => {}
-            Err(problem) if problem.is_depth() => return Err(problem),
+            Err(problem) if problem.is_limit() => return Err(problem),
             // The plain form may fail first on a part of the value that is not at fault.
             Err(problem) if reported.is_none() || form == Form::READABLE => {
                 reported = Some(problem);
@@ -145,22 +176,72 @@ fn encode_as<T: Serialize + DeserializeOwned>(
     let Some(written) = writer::write(value, form, limits)? else { return Ok(None) };
     let mut decoded = None;
     with_enough_stack(limits, &mut |limits| {
-        let (copy, Observed { guessed_types, ignored_fields }) =
+        let (copy, observed) =
             reader::read::<T>(&written.bytes, limits, true).map_err(unreadable)?;
         // Otherwise the type asked for each part by its type and received what it had written.
-        if guessed_types || written.is_ambiguous {
-            decoded = Some((shape(&copy, &ignored_fields, limits)?, ignored_fields));
+        if observed.guessed_types || written.is_ambiguous {
+            decoded = Some(shape(&copy, Scope::default(), limits)?.hash);
         }
         Ok(())
     })?;
-    if let Some((copy, ignored_fields)) = decoded
-        && copy != shape(value, &ignored_fields, limits)?
+    if let Some(copy) = decoded
+        && copy != shape(value, Scope::default(), limits)?.hash
+        && !differs_only_in_ignored_fields(value, &written.bytes, form, limits)?
     {
         return Err(Problem::Changed(std::any::type_name::<T>()).into());
     }
     Ok(Some(written.bytes))
 }
 
+/// Whether `bytes` decode to `value` except for fields that the type does not read, as with
+/// `skip_deserializing`. A deserializer cannot see what a tagged, untagged or flattened type skips,
+/// so each changed field is [probed](writer::write_probe).
+fn differs_only_in_ignored_fields<T: Serialize + DeserializeOwned>(
+    value: &T,
+    bytes: &[u8],
+    form: Form,
+    limits: Limits,
+) -> Result<bool> {
+    let (mut ignored, mut read) = (Vec::new(), Vec::new());
+    'compare: loop {
+        let scope = Scope { ignored: &ignored, by_field: true };
+        let (original, copy) =
+            (shape(value, scope, limits)?, decoded_shape::<T>(bytes, scope, limits)?);
+        if original.hash == copy.hash {
+            return Ok(true);
+        }
+        let mut changed = original.changed_fields(&copy);
+        changed.retain(|field| !read.contains(field));
+        for field in changed.into_iter().take(FAILED_PROBES_MAX - read.len()) {
+            let probe = writer::write_probe(value, field, form, limits)?;
+            match decoded_shape::<T>(&probe, Scope { by_field: false, ..scope }, limits) {
+                Ok(probed) if probed.hash == copy.hash => {
+                    ignored.push(field);
+                    continue 'compare;
+                }
+                Err(problem) if problem.is_limit() && limits.place == Place::Inline => {
+                    return Err(problem);
+                }
+                _ => read.push(field),
+            }
+        }
+        return Ok(false);
+    }
+}
+
+fn decoded_shape<T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+    scope: Scope<'_>,
+    limits: Limits,
+) -> Result<Shape> {
+    let mut decoded = Shape::default();
+    with_enough_stack(limits, &mut |limits| {
+        decoded = shape(&reader::read::<T>(bytes, limits, true)?.0, scope, limits)?;
+        Ok(())
+    })?;
+    Ok(decoded)
+}
+
 fn unreadable(problem: Box<Problem>) -> Box<Problem> {
-    if problem.is_depth() { problem } else { Problem::Unreadable(problem.to_string()).into() }
+    if problem.is_limit() { problem } else { Problem::Unreadable(problem.to_string()).into() }
 }

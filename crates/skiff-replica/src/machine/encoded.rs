@@ -39,7 +39,19 @@ pub trait Encoded: Sized + Send + 'static {
         Self::decode(bytes).map(drop)
     }
 
-    /// Whether these bytes use an extended form, which nodes of release 0.1.0 fail to decode.
+    /// Whether every result of [`encode`](Self::encode) is known to pass [`check`](Self::check).
+    #[doc(hidden)]
+    const ENCODE_CHECKS: bool = false;
+
+    /// Its bytes as a response or answer, which callers of feature level 2 can also decode.
+    /// `verify` is [`VERIFY_RESPONSES`](super::StateMachine::VERIFY_RESPONSES).
+    #[doc(hidden)]
+    fn encode_as_response(&self, verify: bool) -> Result<Bytes, Malformed> {
+        let _ = verify;
+        self.encode()
+    }
+
+    /// Whether these bytes use an extended form, which nodes of feature level 2 fail to decode.
     #[doc(hidden)]
     fn is_extended(bytes: &Bytes) -> bool {
         let _ = bytes;
@@ -63,9 +75,16 @@ impl Malformed {
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
+    const ENCODE_CHECKS: bool = true;
+
     fn encode(&self) -> Result<Bytes, Malformed> {
         // Encoding runs `Deserialize` too, whose panic must not stop the node that responds.
         let bytes = catch(|| codec::encode(self).map_err(MachineError::new));
+        bytes.map(Bytes::from).map_err(Malformed::new)
+    }
+
+    fn encode_as_response(&self, verify: bool) -> Result<Bytes, Malformed> {
+        let bytes = catch(|| codec::encode_response(self, verify).map_err(MachineError::new));
         bytes.map(Bytes::from).map_err(Malformed::new)
     }
 

@@ -6,6 +6,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Batch, MachineError, Mark, Opened, StateMachine, codec};
 
+/// The [`Snapshots::CODEC`] of a serde state.
+pub(crate) const SERDE_CODEC: &str = "msgpack-named";
 /// An encoded state is written in chunks of this size, because the destination may copy each one.
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -109,7 +111,7 @@ pub trait Snapshots: StateMachine {
 }
 
 impl<M: StateMachine + Clone + Serialize + DeserializeOwned> Snapshots for M {
-    const CODEC: &'static str = "msgpack-named";
+    const CODEC: &'static str = SERDE_CODEC;
     const OWN_THREAD: bool = false;
     const KEEPS_MARKS: bool = false;
 

@@ -2,7 +2,7 @@
 
 use std::{panic::resume_unwind, thread};
 
-use super::{Problem, Result, other};
+use super::{Problem, Result};
 
 /// Address space reserved for a deep value. Only the pages in use take memory.
 const LARGE_STACK: usize = 128 << 20;
@@ -10,27 +10,57 @@ const LARGE_STACK: usize = 128 << 20;
 /// recursive type could otherwise recurse for ever on one byte of input.
 const WRAPPERS_PER_LEVEL: usize = 4;
 
+/// The depth that an inline attempt allows once a type may be buffering. Serde's recursion over its
+/// buffer cannot be measured. `serde_json` has the same limit.
+const INLINE_BUFFERED_LEVELS: usize = 128;
+
+/// Where an attempt runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// On the caller's stack, with reduced limits. It is repeated if it exceeds them.
+    Inline,
+    /// On the caller's stack, with the final limits.
+    Caller,
+    LargeStack,
+}
+
+#[derive(Clone, Copy)]
 pub(super) struct Limits {
+    pub(super) place: Place,
     /// Each sequence, tuple, map, struct and enum variant with data is one level.
     levels: usize,
     /// The limit that rmp-serde enforces, which does not count newtype variants.
     pub(super) containers: usize,
-    /// Stack bytes that serialization may use.
-    pub(super) stack: usize,
+    /// Stack bytes that may be used.
+    stack: usize,
 }
 
 impl Limits {
     /// Safe on the caller's stack, even with the large frames of a debug build.
-    pub(super) const SHALLOW: Self = Self::new(32, 1 << 20);
+    pub(super) const INLINE: Self = Self { place: Place::Inline, ..Self::new(511, 512 << 10) };
     /// The default of rmp-serde, so every release can read these. Messages need not be `Sync` and
     /// are serialized on the caller's stack, which is assumed to have 2 MiB.
     pub(super) const MESSAGE: Self = Self::new(1023, 3 << 19);
     /// Leaves room for a state to contain the deepest command.
-    pub(super) const STATE: Self = Self::new(2048, LARGE_STACK / 2);
+    pub(super) const STATE: Self = Self::new(2048, Self::MESSAGE.stack);
 
     const fn new(levels: usize, stack: usize) -> Self {
-        Self { levels, containers: levels, stack }
+        Self { place: Place::Caller, levels, containers: levels, stack }
+    }
+
+    pub(super) const fn with_large_stack(self) -> Self {
+        Self { place: Place::LargeStack, stack: LARGE_STACK / 2, ..self }
+    }
+
+    /// Whether the stack used since `base` is within the limit.
+    #[inline]
+    pub(super) fn allow_stack(&self, base: usize) -> bool {
+        base.abs_diff(stack_position()) <= self.stack
+    }
+
+    #[inline]
+    pub(super) fn allow_buffered(&self, depth: Depth) -> bool {
+        self.place != Place::Inline || depth.levels <= INLINE_BUFFERED_LEVELS
     }
 
     /// The limits for stored data, in which earlier releases did not bound newtype variants.
@@ -80,12 +110,7 @@ pub(super) fn stack_position() -> usize {
 pub(super) fn on_large_stack(work: &mut (dyn FnMut() -> Result<()> + Send)) -> Result<()> {
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("skiff-codec".to_owned()).stack_size(LARGE_STACK);
-        let thread = builder.spawn_scoped(scope, work).map_err(|error| {
-            other(format_args!(
-                "cannot start a thread for a deeply nested value: {error}; raise the process's \
-                 thread or memory limit"
-            ))
-        })?;
+        let thread = builder.spawn_scoped(scope, work).map_err(Problem::NoThread)?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
 }

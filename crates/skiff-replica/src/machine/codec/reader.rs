@@ -1,10 +1,6 @@
 //! An adapter around rmp-serde's deserializer that bounds depth and reads the extended forms.
 
-use std::{
-    cell::{Cell, RefCell},
-    fmt,
-    marker::PhantomData,
-};
+use std::{cell::Cell, fmt, marker::PhantomData};
 
 use rmp_serde::decode::Error as RmpError;
 use serde::de::{
@@ -14,23 +10,18 @@ use serde::de::{
 
 use super::{
     Form, Limits,
-    depth::{Depth, Nesting},
+    depth::{Depth, Nesting, Place, stack_position},
     other,
-    writer::hash_name,
 };
 
 /// `serde_json`'s `RawValue` is written as a struct of this name and requested as a newtype.
 const RAW_JSON: &str = "$serde_json::private::RawValue";
-/// Bounds the work that input with many unknown fields can cause.
-const IGNORED_FIELDS_MAX: usize = 256;
 const COUNT_MISMATCH: &str = "the encoding header does not match the number of nils in the value";
 
 /// How a type read its value.
 pub(super) struct Observed {
     /// It called `deserialize_any`, so it may have chosen other types than were written.
     pub(super) guessed_types: bool,
-    /// Hashed names of the fields that it skipped, as with `skip_deserializing`.
-    pub(super) ignored_fields: Vec<u64>,
 }
 
 /// Decodes one value. With `exact`, no bytes may follow it.
@@ -56,10 +47,7 @@ struct Context<'a> {
     depth: Cell<Depth>,
     too_deep: Cell<bool>,
     guessed_types: Cell<bool>,
-    /// The next string is the name of a field or variant.
-    expects_name: Cell<bool>,
-    last_name: Cell<Option<u64>>,
-    ignored_fields: RefCell<Vec<u64>>,
+    stack_base: usize,
 }
 
 impl<'a> Context<'a> {
@@ -75,11 +63,9 @@ impl<'a> Context<'a> {
             depth: Cell::default(),
             too_deep: Cell::default(),
             guessed_types: Cell::default(),
-            expects_name: Cell::default(),
-            last_name: Cell::default(),
-            ignored_fields: RefCell::default(),
+            stack_base: stack_position(),
         };
-        if limits == Limits::SHALLOW {
+        if limits.place == Place::Inline {
             // A type may replace rmp-serde's error, and the retry depends on seeing it.
             source.set_max_depth(usize::MAX);
         }
@@ -98,8 +84,7 @@ impl<'a> Context<'a> {
         if exact && !matches!(bool::deserialize(source), Err(RmpError::InvalidMarkerRead(_))) {
             return Err(other("bytes are left over at the end"));
         }
-        let ignored_fields = self.ignored_fields.into_inner();
-        Ok(Observed { guessed_types: self.guessed_types.get(), ignored_fields })
+        Ok(Observed { guessed_types: self.guessed_types.get() })
     }
 
     fn explain(&self, error: &RmpError) -> Box<super::Problem> {
@@ -115,11 +100,15 @@ impl<'a> Context<'a> {
 
     fn enter<E: Error>(&self, nesting: Nesting) -> Result<Entered<'_>, E> {
         let outer = self.depth.get();
-        if !self.limits.allow(outer.inside(nesting)) {
+        let inner = outer.inside(nesting);
+        if !self.limits.allow(inner)
+            || !self.limits.allow_stack(self.stack_base)
+            || self.guessed_types.get() && !self.limits.allow_buffered(inner)
+        {
             self.too_deep.set(true);
             return Err(E::custom("nested too deeply"));
         }
-        self.depth.set(outer.inside(nesting));
+        self.depth.set(inner);
         Ok(Entered { depth: &self.depth, outer })
     }
 
@@ -127,22 +116,6 @@ impl<'a> Context<'a> {
     fn next_nil<E>(&self) -> Option<Nil<E>> {
         let index = self.nils.replace(self.nils.get() + 1);
         Nil(*self.some_counts.get(index)?, PhantomData).unwrapped()
-    }
-
-    fn note_string(&self, text: &str) {
-        if self.expects_name.take() {
-            self.last_name.set(Some(hash_name(text)));
-        }
-    }
-
-    fn note_ignored(&self) {
-        let mut ignored = self.ignored_fields.borrow_mut();
-        if let Some(name) = self.last_name.take()
-            && ignored.len() < IGNORED_FIELDS_MAX
-            && !ignored.contains(&name)
-        {
-            ignored.push(name);
-        }
     }
 }
 
@@ -185,6 +158,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
         deserialize_option() deserialize_unit() deserialize_seq() deserialize_map()
+        deserialize_identifier() deserialize_ignored_any()
         deserialize_unit_struct(name: &'static str)
         deserialize_tuple(len: usize)
         deserialize_tuple_struct(name: &'static str, len: usize)
@@ -195,16 +169,6 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.context.guessed_types.set(true);
         self.inner.deserialize_any(self.context.guard(visitor))
-    }
-
-    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.context.expects_name.set(true);
-        self.inner.deserialize_identifier(self.context.guard(visitor))
-    }
-
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.context.note_ignored();
-        self.inner.deserialize_ignored_any(self.context.guard(visitor))
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -252,18 +216,13 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guard<'_, V> {
         visit_bool(bool) visit_char(char) visit_f32(f32) visit_f64(f64)
         visit_i8(i8) visit_i16(i16) visit_i32(i32) visit_i64(i64) visit_i128(i128)
         visit_u8(u8) visit_u16(u16) visit_u32(u32) visit_u64(u64) visit_u128(u128)
-        visit_str(&str) visit_string(String)
+        visit_str(&str) visit_borrowed_str(&'de str) visit_string(String)
         visit_bytes(&[u8]) visit_borrowed_bytes(&'de [u8]) visit_byte_buf(Vec<u8>)
     }
 
     forward_nested! {
         visit_some(Deserializer, Wrapper) visit_newtype_struct(Deserializer, Wrapper)
         visit_seq(SeqAccess, Level) visit_map(MapAccess, Level)
-    }
-
-    fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<V::Value, E> {
-        self.context.note_string(text);
-        self.inner.visit_borrowed_str(text)
     }
 
     fn visit_none<E: Error>(self) -> Result<V::Value, E> {

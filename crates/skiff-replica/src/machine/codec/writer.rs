@@ -3,17 +3,24 @@
 //! It calls `rmp` directly. An adapter around rmp-serde's serializer would add stack frames at every
 //! level, and messages cannot be moved to a larger stack. Tests compare the bytes of the two.
 
-use std::cell::Cell;
+mod compound;
+
+use std::{any::type_name, cell::Cell, net::SocketAddrV6};
 
 use rmp::encode::{self as put, ByteBuf};
-use serde::ser::{self, Serialize, Serializer};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use serde::ser::{Serialize, Serializer};
 
+use self::compound::Compound;
 use super::{
     Form, Limits, Problem, Result,
     depth::{Depth, Nesting, stack_position},
     other,
+    shape::{FieldId, Scope, Shape, mix},
 };
+
+/// Holds a small command without reallocation.
+const INITIAL_BYTES: usize = 64;
+const IPV6_OCTETS: usize = 16;
 
 pub(super) struct Written {
     pub(super) bytes: Vec<u8>,
@@ -27,54 +34,60 @@ pub(super) fn write<T: Serialize>(
     form: Form,
     limits: Limits,
 ) -> Result<Option<Written>> {
-    let mut writer = Writer::new(Output::Bytes(ByteBuf::new()), form, limits);
+    let mut writer =
+        Writer::new(Output::Bytes(ByteBuf::with_capacity(INITIAL_BYTES)), form, limits);
     value.serialize(&mut writer)?;
-    Ok(writer.into_written())
+    Ok(writer.uses_form().then(|| writer.into_written()))
 }
 
-/// Hashes the types, variants, fields and element counts of a value.
-///
-/// The order of elements is left out, because hash maps and sets do not keep it. So is the content
-/// of numbers and strings, which MessagePack preserves.
-pub(super) fn shape<T: Serialize>(value: &T, ignored: &[u64], limits: Limits) -> Result<[u64; 2]> {
-    shape_of(&|writer| value.serialize(writer), ignored, limits)
+/// Encodes a value, but writes every occurrence of `field` twice and with an unrelated value. Only a
+/// type that ignores the field decodes this as it does the real value.
+pub(super) fn write_probe<T: Serialize>(
+    value: &T,
+    field: FieldId,
+    form: Form,
+    limits: Limits,
+) -> Result<Vec<u8>> {
+    let mut writer = Writer::new(Output::Bytes(ByteBuf::new()), form, limits);
+    (writer.probed, writer.tracks_fields) = (Some(field), true);
+    value.serialize(&mut writer)?;
+    Ok(writer.into_written().bytes)
+}
+
+pub(super) fn shape<T: Serialize>(value: &T, scope: Scope<'_>, limits: Limits) -> Result<Shape> {
+    shape_of(&|writer| value.serialize(writer), scope, limits)
 }
 
 fn shape_of(
     serialize: &dyn Fn(&mut Writer<'_>) -> Result<()>,
-    ignored: &[u64],
+    scope: Scope<'_>,
     limits: Limits,
-) -> Result<[u64; 2]> {
-    let mut hashes = [0; 2];
+) -> Result<Shape> {
+    let mut shape = Shape::new(scope);
     // An `Ipv4Addr` looks like `[u8; 4]` in one mode and like a `String` in the other.
-    for (hash, form) in hashes.iter_mut().zip([Form::PLAIN, Form::READABLE]) {
-        let mut writer = Writer::new(Output::Shape { hash, ignored }, form, limits);
+    for (root, form) in [(0, Form::PLAIN), (1, Form::READABLE)] {
+        let before = shape.hash;
+        let output = Output::Shape { shape: &mut shape, ignored: scope.ignored };
+        let mut writer = Writer::new(output, form, limits);
+        (writer.path, writer.tracks_fields) = (root, scope.by_field || !scope.ignored.is_empty());
         let result = serialize(&mut writer);
         let depends_on_mode = writer.depends_on_mode.get();
         match result {
             Ok(()) => {}
             // A type may support only one mode.
-            Err(problem) if depends_on_mode && !problem.is_depth() => *hash = 0,
+            Err(problem) if depends_on_mode && !problem.is_limit() => shape.hash = before,
             Err(problem) => return Err(problem),
         }
         if !depends_on_mode {
             break;
         }
     }
-    Ok(hashes)
-}
-
-pub(super) fn hash_name(name: &str) -> u64 {
-    xxh3_64(name.as_bytes())
+    Ok(shape)
 }
 
 enum Output<'a> {
     Bytes(ByteBuf),
-    /// `hash` is the sum of the paths of all parts outside the `ignored` fields.
-    Shape {
-        hash: &'a mut u64,
-        ignored: &'a [u64],
-    },
+    Shape { shape: &'a mut Shape, ignored: &'a [FieldId] },
 }
 
 struct Writer<'a> {
@@ -91,6 +104,13 @@ struct Writer<'a> {
     has_bytes: bool,
     is_ambiguous: bool,
     depends_on_mode: Cell<bool>,
+    /// Whether [`FieldId`]s are computed.
+    tracks_fields: bool,
+    /// With `tracks_fields`: the hash of the last string, which may be the name of a field.
+    last_text: u64,
+    /// The Rust type of the current element or field. A flattened struct has no other name.
+    value_type: Name,
+    probed: Option<FieldId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -98,15 +118,22 @@ enum Kind {
     Sequence,
     Tuple,
     Map,
+    /// A map whose keys may be field names.
+    Struct,
 }
 
 impl Kind {
     fn put_header(self, to: &mut ByteBuf, length: u32) {
         let _infallible = match self {
             Self::Sequence | Self::Tuple => put::write_array_len(to, length),
-            Self::Map => put::write_map_len(to, length),
+            Self::Map | Self::Struct => put::write_map_len(to, length),
         };
     }
+}
+
+/// Whether this is a socket address with a scope ID, which serde writes only in readable mode.
+fn has_scope(text: &str) -> bool {
+    text.starts_with('[') && text.parse().is_ok_and(|address: SocketAddrV6| address.scope_id() != 0)
 }
 
 fn length(length: usize) -> Result<u32> {
@@ -129,26 +156,38 @@ impl<'a> Writer<'a> {
             has_bytes: false,
             is_ambiguous: form != Form::PLAIN,
             depends_on_mode: Cell::new(false),
+            tracks_fields: false,
+            last_text: 0,
+            value_type: "",
+            probed: None,
         }
     }
 
-    fn into_written(self) -> Option<Written> {
-        let Output::Bytes(bytes) = self.output else { return None };
-        if self.form.has_some_counts() && self.some_counts.iter().all(|count| *count == 0)
-            || self.form.has_byte_arrays() && !self.has_bytes
-        {
-            return None;
-        }
-        let mut bytes = bytes.into_vec();
+    fn uses_form(&self) -> bool {
+        (!self.form.has_some_counts() || self.some_counts.iter().any(|count| *count > 0))
+            && (!self.form.has_byte_arrays() || self.has_bytes)
+    }
+
+    fn into_written(self) -> Written {
+        let mut bytes = match self.output {
+            Output::Bytes(bytes) => bytes.into_vec(),
+            Output::Shape { .. } => Vec::new(),
+        };
         self.form.prepend_header(&self.some_counts, &mut bytes);
-        Some(Written { bytes, is_ambiguous: self.is_ambiguous })
+        Written { bytes, is_ambiguous: self.is_ambiguous }
     }
 
     /// Adds a step to the path, and the path to the shape.
     fn note(&mut self, step: impl AsRef<[u8]>) {
-        if let Output::Shape { hash, .. } = &mut self.output {
-            self.path = xxh3_64_with_seed(step.as_ref(), self.path);
-            **hash = hash.wrapping_add(self.path);
+        if let Output::Shape { shape, .. } = &mut self.output {
+            self.path = mix(self.path, step);
+            shape.hash = shape.hash.wrapping_add(self.path);
+        }
+    }
+
+    fn note_text(&mut self, text: &str) {
+        if self.tracks_fields {
+            self.last_text = mix(0, text);
         }
     }
 
@@ -161,6 +200,7 @@ impl<'a> Writer<'a> {
     }
 
     fn put_name(&mut self, name: &str) {
+        self.note_text(name);
         self.put(name, |to| put::write_str(to, name));
     }
 
@@ -202,18 +242,10 @@ impl<'a> Writer<'a> {
         if !self.limits.allow(self.depth) {
             return Err(self.limits.exceeded());
         }
-        if self.stack_base.abs_diff(stack_position()) > self.limits.stack {
+        if !self.limits.allow_stack(self.stack_base) {
             return Err(Problem::OutOfStack(self.depth.levels).into());
         }
         Ok(())
-    }
-
-    fn begin(&mut self, name: &str, kind: Kind, declared: usize) -> Result<Compound<'_, 'a>> {
-        self.enter(name, Nesting::Level)?;
-        let (start, declared) = (self.position(), length(declared)?);
-        self.put("", |to| kind.put_header(to, declared));
-        let (depth, path) = (self.depth, self.path);
-        Ok(Compound { writer: self, kind, start, declared, count: 0, depth, path })
     }
 
     /// Rewrites the `(tag, bytes)` tuple at `start` as a MessagePack extension, as rmp-serde does.
@@ -279,7 +311,11 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
 
     fn serialize_str(self, value: &str) -> Result<()> {
         length(value.len())?;
+        self.note_text(value);
         self.put("str", |to| put::write_str(to, value));
+        if self.form.is_readable() && has_scope(value) {
+            self.note("scope");
+        }
         Ok(())
     }
 
@@ -337,6 +373,7 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
     ) -> Result<()> {
         self.put_variant(name, variant);
         self.enter(variant, Nesting::Level)?;
+        self.value_type = type_name::<T>();
         value.serialize(self)
     }
 
@@ -345,6 +382,8 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
     }
 
     fn serialize_tuple(self, len: usize) -> Result<Compound<'w, 'a>> {
+        // This may be part of a socket address that has lost its scope ID.
+        self.is_ambiguous |= len == IPV6_OCTETS && self.depends_on_mode.get();
         self.begin("tuple", Kind::Tuple, len)
     }
 
@@ -366,11 +405,11 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
     fn serialize_map(self, len: Option<usize>) -> Result<Compound<'w, 'a>> {
         // A struct with flattened fields has no length.
         self.is_ambiguous |= len.is_none();
-        self.begin("map", Kind::Map, len.unwrap_or(0))
+        self.begin("map", if len.is_some() { Kind::Map } else { Kind::Struct }, len.unwrap_or(0))
     }
 
     fn serialize_struct(self, name: Name, len: usize) -> Result<Compound<'w, 'a>> {
-        self.begin(name, Kind::Map, len)
+        self.begin(name, Kind::Struct, len)
     }
 
     fn serialize_struct_variant(
@@ -381,126 +420,6 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
         len: usize,
     ) -> Result<Compound<'w, 'a>> {
         self.put_variant(name, variant);
-        self.begin(variant, Kind::Map, len)
-    }
-}
-
-/// An array or map that is being written.
-struct Compound<'w, 'a> {
-    writer: &'w mut Writer<'a>,
-    kind: Kind,
-    /// The position of the header, which holds the `declared` length.
-    start: usize,
-    declared: u32,
-    count: usize,
-    depth: Depth,
-    path: u64,
-}
-
-impl<'a> Compound<'_, 'a> {
-    const fn resume(&mut self) {
-        (self.writer.depth, self.writer.path) = (self.depth, self.path);
-    }
-
-    fn element(&mut self) -> &mut Writer<'a> {
-        self.resume();
-        self.count += 1;
-        if self.kind == Kind::Tuple {
-            self.writer.note(self.count.to_le_bytes());
-        }
-        self.writer
-    }
-
-    /// Begins a field. Returns `None` if the field is to be left out.
-    fn field(&mut self, name: &str) -> Option<&mut Writer<'a>> {
-        if let Output::Shape { ignored, .. } = self.writer.output
-            && ignored.contains(&hash_name(name))
-        {
-            return None;
-        }
-        self.element().put_name(name);
-        Some(self.writer)
-    }
-
-    /// Corrects the header if the length was unknown or wrong.
-    fn finish(self) -> Result<()> {
-        let count = length(self.count)?;
-        if let Output::Bytes(bytes) = &mut self.writer.output
-            && count != self.declared
-        {
-            let [old, new] = [self.declared, count].map(|length| {
-                let mut header = ByteBuf::new();
-                self.kind.put_header(&mut header, length);
-                header.into_vec()
-            });
-            bytes.as_mut_vec().splice(self.start..self.start + old.len(), new);
-        }
-        Ok(())
-    }
-}
-
-macro_rules! arrays {
-    ($($trait:ident::$method:ident)*) => {$(
-        impl ser::$trait for Compound<'_, '_> {
-            type Ok = ();
-            type Error = Box<Problem>;
-
-            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
-                value.serialize(self.element())
-            }
-
-            fn end(self) -> Result<()> {
-                self.finish()
-            }
-        }
-    )*};
-}
-
-arrays! {
-    SerializeSeq::serialize_element SerializeTuple::serialize_element
-    SerializeTupleStruct::serialize_field SerializeTupleVariant::serialize_field
-}
-
-macro_rules! structs {
-    ($($trait:ident)*) => {$(
-        impl ser::$trait for Compound<'_, '_> {
-            type Ok = ();
-            type Error = Box<Problem>;
-
-            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result<()> {
-                let Some(writer) = self.field(name) else { return Ok(()) };
-                value.serialize(writer)
-            }
-
-            fn skip_field(&mut self, _: Name) -> Result<()> {
-                self.writer.is_ambiguous = true;
-                Ok(())
-            }
-
-            fn end(self) -> Result<()> {
-                self.finish()
-            }
-        }
-    )*};
-}
-
-structs! { SerializeStruct SerializeStructVariant }
-
-impl ser::SerializeMap for Compound<'_, '_> {
-    type Ok = ();
-    type Error = Box<Problem>;
-
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
-        key.serialize(self.element())
-    }
-
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
-        self.resume();
-        self.writer.note("value");
-        value.serialize(&mut *self.writer)
-    }
-
-    fn end(self) -> Result<()> {
-        self.finish()
+        self.begin(variant, Kind::Struct, len)
     }
 }

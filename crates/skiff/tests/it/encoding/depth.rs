@@ -1,9 +1,14 @@
 //! Deeply nested values. Test threads have a stack of 2 MiB.
 
-use std::hint::black_box;
+use std::{
+    collections::HashSet,
+    hint::black_box,
+    sync::Mutex,
+    thread::{self, ThreadId},
+};
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 use skiff_replica::{Applier, At, Encoded, Malformed, Mark, Queries, StateMachine};
 
@@ -119,4 +124,60 @@ fn recursion_that_consumes_no_input_is_bounded() {
 #[test]
 fn large_stack_frames_cause_an_error_instead_of_an_overflow() {
     assert_too_deep((0..LIMIT).fold(Expr::True, |inner, _| Expr::Costly(inner.into())).encode());
+}
+
+/// Records the threads that serialize and deserialize it.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(from = "Value", into = "Value")]
+struct Traced(Value);
+
+static THREADS: Mutex<Vec<ThreadId>> = Mutex::new(Vec::new());
+
+impl From<Value> for Traced {
+    fn from(value: Value) -> Self {
+        THREADS.lock().unwrap().push(thread::current().id());
+        Self(value)
+    }
+}
+
+impl From<Traced> for Value {
+    fn from(traced: Traced) -> Self {
+        THREADS.lock().unwrap().push(thread::current().id());
+        traced.0
+    }
+}
+
+impl StateMachine for Traced {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, (): (), _: At) {}
+}
+
+#[test]
+fn only_very_deep_values_need_a_thread_and_a_state_needs_one() {
+    let threads = || THREADS.lock().unwrap().iter().collect::<HashSet<_>>().len();
+    let bytes = Traced(objects(64)).encode().unwrap();
+    Traced::check(&bytes).unwrap();
+    Applier::new(Traced::decode(&bytes).unwrap()).capture().unwrap();
+    assert_eq!(threads(), 1);
+    Applier::new(Traced(arrays(300))).capture().unwrap();
+    assert_eq!(threads(), 2);
+}
+
+#[test]
+fn large_frames_while_decoding_move_to_the_large_stack() {
+    #[derive(Serialize, Deserialize)]
+    enum Heavy {
+        True,
+        Not(#[serde(deserialize_with = "heavy")] Box<Self>),
+    }
+
+    fn heavy<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Heavy>, D::Error> {
+        let frames = ([0_u8; 16 << 10], [0_u8; 16 << 10]);
+        black_box(&frames);
+        Box::deserialize(from)
+    }
+
+    Heavy::decode(&negations(100)).unwrap();
 }

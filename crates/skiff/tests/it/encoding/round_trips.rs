@@ -130,6 +130,9 @@ fn generated_values_are_preserved_or_refused() {
             refused += 1;
             continue;
         };
+        let response = value.encode_as_response(true).unwrap();
+        assert_eq!(rmp_serde::from_slice(&response).ok(), as_released, "seed {seed}");
+        assert_eq!(Any::decode(&response).as_ref(), Ok(&value), "seed {seed}");
         assert_eq!(Any::decode(&bytes), Ok(value), "seed {seed}");
         assert_eq!((Any::check(&bytes), Any::is_extended(&bytes)), (Ok(()), !worked));
         if worked {
@@ -220,4 +223,19 @@ fn deliberate_conversions_keep_their_bytes() {
     let extension = Extension((5, c"abc".into()));
     let value = Custom { patch: Some(None), name: " a ".to_owned(), cache: vec![1], extension };
     assert_eq!(value.encode().unwrap(), rmp_serde::to_vec_named(&value).unwrap());
+}
+
+#[test]
+fn a_socket_address_keeps_its_scope() {
+    preserved("[fe80::1%3]:80".parse::<SocketAddr>().unwrap());
+    let unscoped: SocketAddr = "[fe80::1]:80".parse().unwrap();
+    assert_eq!(preserved(unscoped), rmp_serde::to_vec_named(&unscoped).unwrap());
+}
+
+#[test]
+fn a_value_may_end_with_the_bytes_of_a_response() {
+    let response = Some(()).encode_as_response(true).unwrap();
+    assert_eq!(response, &b"\xc0\xc1\x02\x01\0\0\0\0\0\0\0\x01\xc0\xc1"[..]);
+    assert!(<Option<()>>::check(&response).is_err());
+    preserved(CString::new(b"\xc0\xc1\x01\xc0\xc1").unwrap());
 }
