@@ -47,7 +47,11 @@ pub struct Policy {
     /// The driver can serve a backup without a snapshot file; see
     /// [`Replica::is_streaming`](crate::Replica::is_streaming).
     pub stream_backups: bool,
+    /// The driver guarantees that the commands of local calls decode, so the replica checks only
+    /// those that arrive over a connection.
+    pub local_commands_checked: bool,
     classify: Option<fn(&Bytes) -> CommandClass>,
+    is_extended: Option<fn(&Bytes) -> bool>,
 }
 
 /// The state machine's description of a command.
@@ -55,15 +59,22 @@ pub struct Policy {
 pub(crate) struct CommandClass {
     pub(crate) required_version: u32,
     pub(crate) frees_space: bool,
-    /// The encoding is one that older releases cannot decode.
-    pub(crate) is_extended: bool,
 }
 
 impl Policy {
     /// The defaults for state machine `M`.
     #[must_use]
     pub fn new<M: StateMachine>() -> Self {
-        Self { classify: Some(classify::<M>), ..Self::default() }
+        Self {
+            classify: Some(classify::<M>),
+            is_extended: Some(M::Command::is_extended),
+            ..Self::default()
+        }
+    }
+
+    /// Whether the command has an encoding that feature level 2 cannot decode.
+    pub(crate) fn is_extended(&self, command: &Bytes) -> bool {
+        self.is_extended.is_some_and(|is_extended| is_extended(command))
     }
 
     /// Decodes the command, so callers avoid it on the common path.
@@ -76,15 +87,7 @@ fn classify<M: StateMachine>(bytes: &Bytes) -> CommandClass {
     let class = catch(|| {
         let command = M::Command::decode(bytes)?;
         let required_version = M::required_version(&command);
-        Ok(CommandClass {
-            required_version,
-            frees_space: M::frees_space(&command),
-            is_extended: M::Command::is_extended(bytes),
-        })
+        Ok(CommandClass { required_version, frees_space: M::frees_space(&command) })
     });
-    class.unwrap_or(CommandClass {
-        required_version: M::VERSION,
-        frees_space: false,
-        is_extended: true,
-    })
+    class.unwrap_or(CommandClass { required_version: M::VERSION, frees_space: false })
 }

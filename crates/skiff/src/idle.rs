@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use skiff_replica::{Event, Policy, Snapshots, State};
+use skiff_replica::{Encoded, Event, Policy, Snapshots, State};
 use tokio::sync::broadcast;
 
 use crate::{
@@ -70,7 +70,8 @@ impl<M: Snapshots> Idle<M> {
     pub(crate) fn into_startup(self) -> Startup {
         let Self { builder, events, joined } = self;
         let Builder { options, machine, transport, persistence, query, .. } = builder;
-        let policy = Policy::new::<M>();
+        let mut policy = Policy::new::<M>();
+        policy.local_commands_checked = M::Command::ENCODE_CHECKS;
         Startup {
             options,
             machine,

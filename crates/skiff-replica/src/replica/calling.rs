@@ -55,7 +55,7 @@ impl Replica {
                 self.jobs.push_back(Job::Describe { token });
             }
             Wanted::Change(_) => self.route(token, wanted),
-            Wanted::Command(command) => match self.validate(command) {
+            Wanted::Command(command) => match self.validate(token, command) {
                 None => self.route(token, wanted),
                 Some(refused) => self.refuse(token, refused),
             },
@@ -99,6 +99,9 @@ impl Replica {
                 }
             }
             return self.refuse(token, refused);
+        }
+        if matches!(&wanted, Wanted::Command(proposal) if self.awaits_raise(proposal)) {
+            return self.hold(token, wanted);
         }
         let Phase::Member(member) = &mut self.phase else {
             return self.hold_or_refuse(token, wanted);

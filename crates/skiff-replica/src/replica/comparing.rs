@@ -77,7 +77,9 @@ impl Replica {
             return Ok(Some(at.index));
         }
         if member.raft.membership().level < DIGESTS {
-            return self.raise(DIGESTS).map(|()| None);
+            self.require_digests()?;
+            self.raise(DIGESTS);
+            return Ok(None);
         }
         let Phase::Member(member) = &mut self.phase else { return Ok(None) };
         let (before, time) = (member.raft.last(), member.log_time(now));
@@ -88,31 +90,27 @@ impl Replica {
         Ok(member.digests.appended.map(|at| at.index))
     }
 
-    /// Lets the log hold what only those know who have this feature level, if all members do, also those that are
-    /// away.
-    fn raise(&mut self, level: u32) -> Result<(), String> {
+    /// Fails unless all members, including disconnected ones, support digests.
+    fn require_digests(&self) -> Result<(), String> {
         let Some(members) = self.membership() else { return Ok(()) };
-        let said = |id: &NodeId| {
-            let peer = self.links.path(*id).and_then(|link| self.links.peer(link));
-            peer.map(|peer| peer.hello.feature_level)
-        };
-        let is_old = |(id, node): &(&NodeId, &core::Node)| match **id == self.identity.node {
-            true => self.settings.feature_level < level,
-            false => said(id).unwrap_or(node.level) < level,
-        };
+        let is_old = |(id, node): &(&NodeId, &core::Node)| self.level_of(**id, node) < DIGESTS;
         if let Some((id, node)) = members.nodes.iter().find(is_old) {
             // Where an old node led, the log has forgotten what it does not know.
-            let is_unheard = node.level == 0 && said(id).is_none();
+            let is_unheard = node.feature_level() == 0 && self.links.path(*id).is_none();
             let does =
                 if is_unheard { "has not said what it knows" } else { "runs an older version" };
             return Err(format!("comparing while `{}` {does}", node.name));
         }
-        if members.nodes.values().any(|node| node.level < level) {
-            return Ok(()); // What a member says comes into the log in a moment.
-        }
-        let change = Change::Raise { level };
-        self.step_core(core::Input::ChangeMembership { token: NOBODY, change });
         Ok(())
+    }
+
+    /// Raises the cluster's feature level, once the membership records it for every member.
+    pub(super) fn raise(&mut self, level: u32) {
+        let Some(members) = self.membership() else { return };
+        if members.nodes.values().all(|node| node.feature_level() >= level) {
+            let change = Change::Raise { level };
+            self.step_core(core::Input::ChangeMembership { token: NOBODY, change });
+        }
     }
 
     /// Somebody wants all members to be compared, and this node leads.

@@ -5,8 +5,13 @@ use skiff_core::{LogTime, Membership, Position};
 use skiff_storage::{InstanceId, SnapshotMeta};
 use skiff_transport::{Admission, Body, Genesis, Standing};
 
-use super::{Phase, Replica};
-use crate::{event::Refusal, job::LinkId, links::Peer};
+use super::{Phase, Replica, validation::why_withheld};
+use crate::{
+    event::{Event, Refusal},
+    job::LinkId,
+    links::Peer,
+    machine::{SERDE_CODEC, is_extended},
+};
 
 /// Where every cluster's log begins: the genesis stands for this entry.
 pub(crate) const GENESIS: Position = Position::new(1, 1);
@@ -94,6 +99,16 @@ impl Replica {
         }
         if genesis.position != GENESIS {
             self.supply(node, Some(members.clone()));
+        } else if genesis.codec == SERDE_CODEC
+            && is_extended(&genesis.content)
+            && let Some(hello) = self.lacks_extended(link)
+        {
+            let reason = format!("the initial state is not sent: {}", why_withheld(hello));
+            let (address, refusal) =
+                (self.links.address(link), Refusal::Genesis { reason: reason.clone() });
+            if self.refusals.note(self.now, &address, &refusal) {
+                self.tell(Event::Remark(reason));
+            }
         } else if genesis.membership.contains(node) {
             self.send(link, Body::Genesis(Box::new(genesis)));
         } else {

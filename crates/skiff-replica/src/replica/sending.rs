@@ -11,8 +11,13 @@ use skiff_core::{
 use skiff_storage::SnapshotInfo;
 use skiff_transport::{Body, Got, Offer, Progress, SnapshotPiece};
 
-use super::{Phase, Replica};
-use crate::{event::Event, job::Job, status::TransferStatus};
+use super::{GENESIS, Phase, Replica, validation::why_withheld};
+use crate::{
+    event::Event,
+    job::Job,
+    machine::{SERDE_CODEC, is_extended},
+    status::TransferStatus,
+};
 
 /// Who says nothing for so many longest election timeouts is offered the snapshot anew.
 const SILENCE: u64 = 2;
@@ -42,6 +47,8 @@ struct Transfer {
     next: u64,
     /// It is being read.
     reads: bool,
+    /// The read in flight is for `encoding`, and is not sent.
+    inspects: bool,
     /// When the receiver last said something that is new.
     heard: Instant,
     /// When to offer it again.
@@ -49,6 +56,55 @@ struct Transfer {
     /// When the next piece may leave, and whether it waits for that.
     piece_at: Instant,
     is_held: bool,
+    encoding: Encoding,
+}
+
+/// What is known of the form of a snapshot's state. It is read only for a receiver that cannot
+/// decode extended forms, before any chunk is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Encoding {
+    /// The content starts with the length of the sessions, which precede the state.
+    Unknown,
+    /// The first byte of the state is at this offset.
+    At(u64),
+    Plain,
+    Extended,
+}
+
+impl Encoding {
+    const LENGTH_BYTES: usize = size_of::<u64>();
+
+    fn of(info: &SnapshotInfo) -> Self {
+        if info.meta.codec != SERDE_CODEC {
+            Self::Plain
+        } else if info.meta.position.index > GENESIS.index {
+            Self::Unknown
+        } else {
+            Self::At(0)
+        }
+    }
+
+    /// The offset to read next, unless the form is known.
+    const fn next_offset(self) -> Option<u64> {
+        match self {
+            Self::Unknown => Some(0),
+            Self::At(offset) => Some(offset),
+            Self::Plain | Self::Extended => None,
+        }
+    }
+
+    /// Takes the bytes at [`next_offset`](Self::next_offset). After a truncated or corrupt length,
+    /// the next read fails.
+    fn after(self, bytes: &[u8]) -> Self {
+        match self {
+            Self::Unknown => {
+                let length = bytes.first_chunk().copied().map_or(u64::MAX, u64::from_le_bytes);
+                Self::At(length.saturating_add(Self::LENGTH_BYTES as u64))
+            }
+            _ if is_extended(bytes) => Self::Extended,
+            _ => Self::Plain,
+        }
+    }
 }
 
 impl Transfers {
@@ -127,6 +183,7 @@ impl Replica {
         let (number, now) = (self.transfers.next_number(), self.now);
         let transfer = Transfer {
             number,
+            encoding: Encoding::of(&info),
             info,
             admits,
             is_asked,
@@ -134,6 +191,7 @@ impl Replica {
             said: None,
             next: 0,
             reads: false,
+            inspects: false,
             heard: now,
             offer_at: now,
             piece_at: now,
@@ -190,8 +248,38 @@ impl Replica {
         self.read_on(node);
     }
 
+    /// Returns whether the receiver can decode the state. Otherwise continues to find that out, or
+    /// aborts the transfer.
+    fn ensure_decodable(&mut self, node: NodeId) -> bool {
+        let old = self.links.path(node).and_then(|link| self.lacks_extended(link));
+        let Some(reason) = old.map(why_withheld) else { return true };
+        let Some(transfer) = self.transfers.under_way.get_mut(&node) else { return false };
+        if transfer.encoding == Encoding::Plain {
+            return true;
+        }
+        let position = transfer.info.meta.position;
+        transfer.is_held = false;
+        match transfer.encoding.next_offset() {
+            Some(_) if transfer.reads => {}
+            Some(offset) => {
+                (transfer.reads, transfer.inspects) = (true, true);
+                let (transfer, bytes_max) = (transfer.number, Encoding::LENGTH_BYTES);
+                self.jobs.push_back(Job::ReadPiece { transfer, position, offset, bytes_max });
+            }
+            None => {
+                self.transfers.under_way.remove(&node);
+                self.tell(Event::SnapshotAborted { position, reason });
+                self.transfer_ended(node, position, false);
+            }
+        }
+        false
+    }
+
     /// Reads the next piece, if it may be sent.
     fn read_on(&mut self, node: NodeId) {
+        if !self.ensure_decodable(node) {
+            return;
+        }
         let (now, settings) = (self.now, &self.settings.snapshots);
         let Some(transfer) = self.transfers.under_way.get_mut(&node) else { return };
         transfer.is_held = false;
@@ -232,6 +320,10 @@ impl Replica {
                 return self.transfer_ended(node, position, false);
             }
         };
+        if std::mem::take(&mut transfer.inspects) {
+            transfer.encoding = transfer.encoding.after(&bytes);
+            return self.read_on(node);
+        }
         // The receiver may have asked for another meanwhile.
         if transfer.next == offset && transfer.kept.is_some() {
             let length = bytes.len() as u64;

@@ -1,10 +1,12 @@
 //! Checks a command before it is forwarded or appended.
 
 use bytes::Bytes;
-use skiff_core::{Node, NodeId};
+use skiff_core::{Node, NodeId, Raft, Token};
+use skiff_transport::Hello;
 
 use super::Replica;
 use crate::{
+    job::{LinkId, is_remote},
     refused::{Outcome, Refused},
     sessions::Proposal,
     settings::EXTENDED_ENCODING,
@@ -12,10 +14,13 @@ use crate::{
 
 impl Replica {
     /// Refuses a command that is too large or does not decode.
-    pub(super) fn validate(&self, proposal: &Proposal) -> Option<Refused> {
+    pub(super) fn validate(&self, token: Token, proposal: &Proposal) -> Option<Refused> {
         let (size, limit) = (proposal.size(), self.settings.core.command_bytes);
         if size > limit {
             return Some(Refused::TooLarge { size, limit });
+        }
+        if self.policy.local_commands_checked && !is_remote(token) {
+            return None;
         }
         let reason = (self.settings.check)(proposal.command()?).err()?;
         Some(Refused::Undecodable { reason, outcome: Outcome::NotApplied })
@@ -41,20 +46,50 @@ impl Replica {
 
     /// Refuses a command that a member's release of Skiff cannot decode.
     pub(super) fn validate_encoding(&self, command: &Bytes) -> Option<Refused> {
-        let is_old = |(id, node): &(&NodeId, &Node)| {
-            let peer = || self.links.path(**id).and_then(|link| self.links.peer(link));
-            node.feature_level() < EXTENDED_ENCODING
-                && **id != self.identity.node
-                && peer().is_none_or(|peer| peer.hello.feature_level < EXTENDED_ENCODING)
-        };
-        let (_, member) = self.membership()?.nodes.iter().find(is_old)?;
-        self.policy.classify(command).is_extended.then(|| Refused::UpgradeRequired {
+        let members = self.membership().filter(|_| self.needs_raise(command))?;
+        let is_old = |(id, node): &(&NodeId, &Node)| self.level_of(**id, node) < EXTENDED_ENCODING;
+        let (_, member) = members.nodes.iter().find(is_old)?;
+        Some(Refused::UpgradeRequired {
             reason: format!(
                 "member `{}` runs a release of Skiff that cannot decode this command: upgrade and \
                  start that member, or remove it",
                 member.name
             ),
         })
+    }
+
+    fn needs_raise(&self, command: &Bytes) -> bool {
+        self.policy.is_extended(command)
+            && self.membership().is_some_and(|members| members.level < EXTENDED_ENCODING)
+    }
+
+    /// On the leader, raises the cluster's feature level ahead of the first extended command, so that
+    /// no older node can join and receive it. Returns whether the command must wait for that.
+    pub(super) fn awaits_raise(&mut self, proposal: &Proposal) -> bool {
+        let Some(command) = proposal.command() else { return false };
+        if !self.needs_raise(command)
+            || self.settings.core.options.fixed_membership
+            || !self.raft().is_some_and(Raft::is_leader)
+        {
+            return false;
+        }
+        self.raise(EXTENDED_ENCODING);
+        self.needs_raise(command)
+    }
+
+    /// The handshake of the peer on this connection, if that peer cannot decode extended forms.
+    pub(super) fn lacks_extended(&self, link: LinkId) -> Option<&Hello> {
+        let hello = &self.links.peer(link)?.hello;
+        (hello.feature_level < EXTENDED_ENCODING).then_some(hello)
+    }
+
+    /// A member's feature level: from its handshake, or else from the membership. Zero if unknown.
+    pub(super) fn level_of(&self, id: NodeId, node: &Node) -> u32 {
+        if id == self.identity.node {
+            return self.settings.feature_level;
+        }
+        let peer = self.links.path(id).and_then(|link| self.links.peer(link));
+        peer.map_or_else(|| node.feature_level(), |peer| peer.hello.feature_level)
     }
 
     /// A member's state machine version: from its handshake, or else from the membership.
@@ -65,4 +100,12 @@ impl Replica {
         let peer = self.links.path(id).and_then(|link| self.links.peer(link));
         peer.map_or_else(|| node.machine_version(), |peer| peer.hello.machine_version)
     }
+}
+
+/// Why a state in an extended form is not sent to this peer.
+pub(super) fn why_withheld(Hello { name, feature_level, .. }: &Hello) -> String {
+    format!(
+        "the state's encoding requires feature level {EXTENDED_ENCODING}, but `{name}` has level \
+         {feature_level}: upgrade `{name}`"
+    )
 }

@@ -2,7 +2,11 @@
 
 mod depth;
 mod round_trips;
+mod skipped;
+mod upgrades;
 mod values;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -157,4 +161,52 @@ async fn responses_that_make_decoding_panic_are_lost() {
         }
     };
     soon("a response", served).await;
+}
+
+static DECODES: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts how often it is decoded.
+#[derive(Serialize, Deserialize)]
+#[serde(from = "()")]
+struct Counted(());
+
+impl From<()> for Counted {
+    fn from((): ()) -> Self {
+        DECODES.fetch_add(1, Ordering::Relaxed);
+        Self(())
+    }
+}
+
+#[tokio::test]
+async fn a_local_serde_command_is_decoded_once_before_it_is_applied() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Sink;
+
+    impl StateMachine for Sink {
+        type Command = Counted;
+        type Response = ();
+
+        fn apply(&mut self, _: Counted, _: At) {}
+    }
+
+    let node = Node::builder().state_machine(Sink).start().await.unwrap();
+    soon("a response", node.command(Counted(()))).await.unwrap();
+    assert_eq!(DECODES.load(Ordering::Relaxed), 2);
+}
+
+#[tokio::test]
+async fn a_local_command_with_a_custom_encoding_is_checked() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Sink;
+
+    impl StateMachine for Sink {
+        type Command = Spiked;
+        type Response = ();
+
+        fn apply(&mut self, _: Spiked, _: At) {}
+    }
+
+    let node = Node::builder().state_machine(Sink).start().await.unwrap();
+    let error = soon("an answer", node.command(Spiked(3))).await.unwrap_err();
+    assert_eq!((error.code(), error.outcome()), ("EUNDECODABLE", Outcome::NotApplied));
 }
