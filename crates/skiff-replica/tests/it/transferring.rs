@@ -307,9 +307,14 @@ fn a_leader_without_room_lets_one_lead_that_has_some() {
     measure(&mut world, &leader, 0);
     world.until("another leads", |world| world.leader().is_some_and(|name| name != leader));
     assert_eq!(world.elect(), others[1]);
+    // A write needs a quorum with space.
+    measure(&mut world, &leader, 1 << 40);
+    world.run(SECOND);
     let call = world.command(&others[1], 1);
     assert_eq!(world.wait(&call), Answer::Response(1));
     // Now nobody has any: it stays, and refuses.
+    measure(&mut world, &leader, 0);
+    world.run(SECOND);
     measure(&mut world, &others[1], 0);
     world.run(SECOND);
     assert_eq!(world.leader(), Some(others[1].clone()));
