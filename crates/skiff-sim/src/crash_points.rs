@@ -45,7 +45,7 @@ impl CrashPoints {
     /// All.
     pub const FULL: Self = Self { every: 1, choices_max: usize::MAX, downs_max: usize::MAX };
     /// A few of each script.
-    pub const SMOKE: Self = Self { every: 16, choices_max: 4, downs_max: 1 };
+    pub const SMOKE: Self = Self { every: 16, choices_max: 5, downs_max: 1 };
 
     /// Tries them, on so many threads. `go_on` is told how far it has come, and stops all by answering
     /// no. The same reports come out however many threads there are.

@@ -8,7 +8,7 @@ use skiff_replica::core::mutants::{Mutant, plant};
 use skiff_sim::crash_points::{CrashPoints, replay};
 
 /// Every place, with a few choices for each.
-const SOME: CrashPoints = CrashPoints { every: 1, choices_max: 4, downs_max: 1 };
+const SOME: CrashPoints = CrashPoints { every: 1, choices_max: 5, downs_max: 1 };
 
 /// There is one place to plant in.
 static PLANTING: Mutex<()> = Mutex::new(());

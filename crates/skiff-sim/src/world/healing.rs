@@ -254,9 +254,9 @@ impl World<'_, '_> {
 
     /// Whether a machine has gone wrong and its node has not found out. Somebody asks for a comparison then.
     fn is_somebody_wrong(&mut self, leader: usize) -> Result<bool, crate::Failure> {
-        // A removed node serves nothing and takes part in no comparison.
-        let serving = (0..self.nodes.len()).filter(|node| !self.is_removed(*node));
-        let mut processes = serving.filter_map(|node| self.nodes[node].process.as_ref());
+        // A removed node takes part in no comparison, so it cannot find out.
+        let compared = (0..self.nodes.len()).filter(|node| !self.is_removed(*node));
+        let mut processes = compared.filter_map(|node| self.nodes[node].process.as_ref());
         if !processes.any(|process| process.applier.is_wrong()) {
             return Ok(false);
         }

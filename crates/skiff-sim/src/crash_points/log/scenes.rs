@@ -19,11 +19,12 @@ use super::{model::Model, open, open_with};
 pub(crate) type Scene = fn() -> Result<(), String>;
 
 /// All of them, with their names.
-pub(crate) const SCENES: [(&str, Scene); 4] = [
+pub(crate) const SCENES: [(&str, Scene); 5] = [
     ("full in the middle of a write", full),
     ("damage to what was found before", damaged),
     ("damage before a torn end", before_torn),
     ("a cut within what is damaged", cut_within),
+    ("a partial repair of replaced entries", partly_repaired),
 ];
 
 const SEGMENT: u64 = 4 << 10;
@@ -187,6 +188,32 @@ fn cut_within() -> Result<(), String> {
     let holes: Vec<_> = opened.recovered.holes.iter().map(|hole| (hole.first, hole.last)).collect();
     if holes != [(Index(4), last)] {
         return Err(format!("{holes:?} is missing, not what ends with {last}"));
+    }
+    Ok(())
+}
+
+/// A corrupt batch had replaced two entries, and only the second is repaired. The replaced entry
+/// before it must not come back.
+fn partly_repaired() -> Result<(), String> {
+    let disk = SimDisk::new();
+    let mut model = Model::default();
+    let mut opened = open(&disk, ROOMY).map_err(words)?;
+    for _ in 0..3 {
+        put(&mut opened, &mut model)?;
+    }
+    let sound = disk.content(FIRST_SEGMENT).unwrap_or_default();
+    let replacing = model.overwrite(2, 2, 100);
+    make(&mut opened, &mut model, replacing.clone())?;
+    let at = differs_at(&disk, &sound).ok_or("nothing was written")?;
+    put(&mut opened, &mut model)?;
+    disk.kill();
+    flip(&disk, at + 200);
+    let (first, rest) = replacing.entries.split_first().ok_or("nothing was replaced")?;
+    let mut opened = open_with(&disk, ROOMY, OnLostData::Mend).map_err(words)?;
+    opened.log.mend(first.position(), rest).map_err(words)?;
+    let holes = opened.log.reload().map_err(words)?.holes;
+    if !holes.iter().map(|hole| hole.last).eq([first.position()]) {
+        return Err(format!("expected a gap at {}, found {holes:?}", first.position()));
     }
     Ok(())
 }
