@@ -15,11 +15,6 @@ const PREFIX = `{"${KEY}":`;
 const [VERSION_TAG, FORMAT_VERSION] = v8.serialize(null);
 const MAX_PATH_SHOWN = 16;
 
-const REMEDIES = {
-  json: "Convert it to plain data, or set encoding: 'v8' to keep Map, Set, Date, BigInt and binary values",
-  v8: 'Convert it to plain data',
-};
-
 /**
  * @param {{ encoding?: unknown }} options
  * @returns {Encoding}
@@ -46,9 +41,9 @@ const unsupported = (subject, what, path) => {
  * @param {string} subject
  * @param {Encoding} encoding
  * @param {any} cause
- * @param {string} [remedy]
+ * @param {string} remedy
  */
-const unencodable = (subject, encoding, cause, remedy = REMEDIES[encoding]) => {
+const unencodable = (subject, encoding, cause, remedy) => {
   const problem = `the ${subject} cannot be written as ${encoding === 'json' ? 'JSON' : encoding}`;
   const error = new TypeError(`${problem}: ${cause?.message ?? cause}. ${remedy}`, { cause });
   return Object.assign(error, { code: 'EUNDECODABLE' });
@@ -78,7 +73,18 @@ const encode = (subject, value, encoding, accepts) => {
     v8.deserialize(bytes);
     return `${PREFIX}"${bytes.toString('base64')}"}`;
   } catch (cause) {
-    throw unencodable(subject, encoding, cause);
+    const alternative = encoding === 'json' && v8Accepts(value) ? ", or set encoding: 'v8', which keeps it" : '';
+    throw unencodable(subject, encoding, cause, `Convert it to plain data${alternative}`);
+  }
+};
+
+/** @param {unknown} value */
+const v8Accepts = (value) => {
+  try {
+    encode('value', value, 'v8');
+    return true;
+  } catch {
+    return false;
   }
 };
 

@@ -10,7 +10,7 @@ const { types } = require('node:util');
 /**
  * Called for each part that would change. It may throw to end the search.
  * - `lost`: its content would be dropped or replaced.
- * - `untyped`: it is binary data or a function without a `toJSON` method.
+ * - `untyped`: it is a typed array or a method, which only `restore` could rebuild.
  * - `converted`: its data would be kept as a plain value, without its type.
  * @typedef {(change: 'lost' | 'untyped' | 'converted', what: string, path: Path) => void} Report
  */
@@ -62,9 +62,8 @@ const hidesContent = (value) => {
 const checkJsonPart = (value, path, report) => {
   const key = path.at(-1);
   if (typeof value?.toJSON === 'function') {
-    if (types.isDate(value) || Buffer.isBuffer(value) || value instanceof URL) {
-      return report('converted', describe(value), path);
-    }
+    report('converted', classOf(value) === 'Object' ? 'an object with a toJSON method' : describe(value), path);
+    if (types.isDate(value) || Buffer.isBuffer(value) || value instanceof URL) return;
     value = value.toJSON(String(key ?? ''));
   }
   if (typeof value === 'object' && value !== null) {
@@ -75,7 +74,7 @@ const checkJsonPart = (value, path, report) => {
       return value;
     }
     if (name !== 'Object') {
-      if (types.isTypedArray(value)) return report('untyped', describe(value), path);
+      if (types.isTypedArray(value)) return report(value.every(Number.isFinite) ? 'untyped' : 'lost', describe(value), path);
       if (types.isBoxedPrimitive(value)) {
         report('converted', describe(value), path);
         return checkJsonPart(value.valueOf(), path, report);
@@ -86,7 +85,7 @@ const checkJsonPart = (value, path, report) => {
     if (hasSymbolKey(value)) report('converted', 'an object with a symbol key', path);
     return value;
   }
-  if (typeof value === 'function') report('untyped', 'a function', path);
+  if (typeof value === 'function') report(typeof key === 'string' ? 'untyped' : 'lost', 'a function', path);
   else if (typeof value === 'symbol' || typeof value === 'bigint') report('lost', `a ${typeof value}`, path);
   else if (typeof value === 'number' && !Number.isFinite(value)) report('lost', String(value), path);
   // An omitted property still reads as undefined, but an array element becomes null.

@@ -53,7 +53,7 @@ class NativeMachine {
   constructor(options, host) {
     this.#options = options;
     this.#host = host;
-    this.#snapshots = new Snapshots(options);
+    this.#snapshots = new Snapshots(options, host.warn);
     this.lock = new StateLock(options.commandTimeout, (waited) => {
       const problem = `a read function blocked commands for ${waited} ms and may now see them half applied`;
       host.warn(`${problem}: move slow work out of it, or raise commandTimeout`, 'ESLOWREAD');

@@ -2,9 +2,10 @@
 
 const assert = require('node:assert');
 const { test } = require('node:test');
+const { types } = require('node:util');
 const vm = require('node:vm');
 
-const { FAST, backup, directory, eventually, machine, modes, ready, single } = require('./support/native');
+const { FAST, backup, directory, eventually, machine, modes, ready, single, warningsOf } = require('./support/native');
 const Store = require('./support/store');
 
 class Point {
@@ -111,37 +112,60 @@ for (const [what, change, message] of [
   });
 }
 
-test('no state is backed up that would come back changed', async (t) => {
-  const values = [...ONLY_V8, ...NEITHER, ...CONVERTED, nested(3000)];
-  const node = await single(t, machine({}, (state, at) => ({ value: values[at] })));
+test('no state is backed up that would lose content', async (t) => {
+  const lossy = [...ONLY_V8, ...NEITHER].filter((value) => !types.isTypedArray(value) && value !== echo);
+  const values = [...lossy, [echo], Float64Array.of(NaN), BigInt64Array.of(1n), nested(3000)];
+  const warnings = warningsOf(t, 'ECONVERTED');
+  const node = await single(t, machine({}, (state, at) => ({ since: new Date(5), value: values[at] })));
   node.on('error', () => {});
   for (const at of values.keys()) {
     await node.command(at);
     await assert.rejects(backup(node), { code: 'EBACKUP', message: /snapshot\.value/ });
   }
+  assert.deepStrictEqual(warnings(), []);
 });
 
-test('an initial state that would come back changed is refused', async (t) => {
-  await assert.rejects(single(t, machine({ since: new Date(5) }, echo)), /snapshot\.since is an instance of Date/);
+test('an initial state that would lose content is refused', async (t) => {
+  await assert.rejects(single(t, machine({ seen: new Set([1]) }, echo)), /snapshot\.seen is an instance of Set/);
+  await assert.rejects(single(t, machine(echo, echo)), /snapshot is a function/);
 });
 
-test('a state whose types are rebuilt by restore is still compacted', async (t) => {
-  let state = { point: new Point(), dates: [new Date(0)] };
-  const options = {
-    dataDir: directory(),
-    snapshotAfter: 2,
-    apply: (time) => state.dates.push(new Date(time)),
-    snapshot: () => state,
-    restore: ({ point, dates }) => {
-      state = { point: Object.assign(new Point(), point), dates: dates.map((text) => new Date(text)) };
-    },
-  };
-  for (let run = 0; run < 2; run++) {
-    const node = await single(t, options);
-    node.on('error', assert.fail);
-    const { last } = await node.status();
-    await eventually(async () => (await node.command(1)) && (await node.status()).snapshot > last);
+test('a snapshot that loses only types succeeds, with one warning', async (t) => {
+  const warnings = warningsOf(t, 'ECONVERTED');
+  for (const [at, value] of [...CONVERTED, { toJSON: () => 1 }, Uint8Array.of(1), echo].entries()) {
+    const node = await single(t, machine({}, (state, key) => ({ [key]: value, ...state })));
+    for (const key of ['first', 'second']) {
+      await node.command(key);
+      await backup(node);
+    }
+    assert.strictEqual(warnings().length, at + 1);
+    assert.match(warnings()[at], /snapshot\.first is .*options\.restore must rebuild it/);
     await node.stop();
+  }
+});
+
+test('types that appear after the first restore are compacted and rebuilt', async (t) => {
+  warningsOf(t, 'ECONVERTED');
+  const item = (x) => [Object.assign(new Point(), { x }), new Date(x), Buffer.of(x)];
+  const rebuild = ([point, date, bytes]) => [Object.assign(new Point(), point), new Date(date), Buffer.from(bytes)];
+  const dataDir = directory();
+  for (const expected of [[item(1)], [item(1), item(2)]]) {
+    const state = machine([], (items, x) => [...items, item(x)]);
+    const node = await single(t, { dataDir, ...state, restore: (items) => state.restore(items.map(rebuild)) });
+    await node.command(expected.length);
+    const { last } = await node.status();
+    await backup(node);
+    assert((await node.status()).snapshot >= last);
+    assert.deepStrictEqual(await node.read(state.snapshot), expected);
+    await node.stop();
+  }
+});
+
+test('v8 is recommended only for a value that it accepts', async (t) => {
+  const node = await ready(t, { apply: echo, ...FAST });
+  for (const value of ONLY_V8) await assert.rejects(node.command(value), /encoding: 'v8'/);
+  for (const value of [...NEITHER, [new Set(), new Point()], new Set([new Point()]), nested(3001)]) {
+    await assert.rejects(node.command(value), ({ message }) => !message.includes('v8'));
   }
 });
 

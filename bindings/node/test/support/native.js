@@ -55,4 +55,10 @@ const backup = async (node) => {
   return file;
 };
 
-module.exports = { FAST, backup, directory, eventually, machine, modes, ready, single, trio };
+// Captures process warnings. The returned function lists the messages of those with this code.
+const warningsOf = (t, code) => {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {});
+  return () => mock.calls.filter((call) => call.arguments[1]?.code === code).map((call) => call.arguments[0]);
+};
+
+module.exports = { FAST, backup, directory, eventually, machine, modes, ready, single, trio, warningsOf };
