@@ -4,8 +4,9 @@ const assert = require('node:assert');
 const fs = require('node:fs');
 const { test } = require('node:test');
 
-const { FAST, directory, eventually, machine, modes, ready, single, trio } = require('./support/native');
-const { start } = require('./support/nodes');
+const Node = require('..');
+const { FAST, backup, directory, eventually, machine, modes, ready, single, trio } = require('./support/native');
+const { heard, start, until } = require('./support/nodes');
 const { follower } = require('./support/scripted');
 
 const record = (node) => {
@@ -37,18 +38,41 @@ test('a native node stopped by its state listener stays stopped', async (t) => {
   assert.deepStrictEqual([node.state.name, node.leader], ['stopped', undefined]);
 });
 
-test('a leader whose store fails no longer claims to lead', async (t) => {
-  const dataDir = directory();
+test('a leader whose directory is deleted reports it and no longer claims to lead', async (t) => {
+  const nodes = await trio(t, () => ({ dataDir: directory(), snapshotAfter: 5, ...machine(0, (sum) => sum + 1) }));
+  const node = await until(() => nodes.find(({ state }) => state.name === 'leader'));
+  const events = record(node);
+  const failed = heard(node, 'error');
+  fs.rmSync(node.options.dataDir, { recursive: true, maxRetries: 10 });
+  for (let count = 0; count < 12; count++) await node.command(1).catch(() => {});
+  assert.strictEqual((await failed)[0].code, 'ESTORE');
+  await eventually(() => node.state.name === 'follower' && node.leader && node.leader !== node.id);
+  assert(events.includes('state follower') && events.includes(`new leader ${node.leader}`), events.join());
+  await nodes.find(({ id }) => id === node.leader).command(1);
+});
+
+test('a lone node whose directory is deleted refuses writes, and serves reads and backups', async (t) => {
   const counter = machine(0, (sum) => sum + 1);
-  // Removed just before a write: a node that notices it earlier refuses writes and keeps running.
-  const snapshot = () => {
-    if (counter.snapshot() > 0) fs.rmSync(dataDir, { recursive: true, force: true });
-    return counter.snapshot();
-  };
-  const node = await single(t, { dataDir, snapshotAfter: 5, ...counter, snapshot });
+  const node = await single(t, { dataDir: directory(), ...counter });
+  await node.command(1);
+  fs.rmSync(node.options.dataDir, { recursive: true, maxRetries: 10 });
+  const [error] = await heard(node, 'error');
+  assert.strictEqual(error.code, 'ESTORE');
+  assert(error.message.includes(node.options.dataDir), error.message);
+  await assert.rejects(node.command(1), { code: 'ENOSPC', outcome: 'not applied', message: /deleted/ });
+  assert.strictEqual(await node.read(counter.snapshot), 1);
+  const options = { dataDir: directory(), ...machine(0) };
+  await Node.restore(await backup(node), options);
+  assert.strictEqual(await (await ready(t, options)).read(options.snapshot), 1);
+});
+
+test('a leader that fails no longer claims to lead', async (t) => {
+  const node = await single(t, { apply: () => {} });
+  // A fatal failure that does not depend on the disk.
+  t.mock.method(node.engine.machine, 'apply', () => Promise.reject(new Error('broken')));
   const events = record(node);
   const failed = new Promise((resolve) => node.on('error', ({ code }) => code === 'ESTOPPED' && resolve()));
-  for (let count = 0; count < 12; count++) node.command(1, () => {});
+  node.command(1, () => {});
   await failed;
   assertStopped(node, events);
   await assert.rejects(node.ready(), { code: 'ESTOPPED' });
