@@ -22,7 +22,7 @@ declare namespace Node {
     encoding?: 'json' | 'v8' | null;
     /** Returns a value that is equal on members with equal states, such as a checksum. Default: the snapshot. */
     digest?: (() => unknown) | null;
-    /** Returns the whole state. The snapshot fails if `encoding` would change it. */
+    /** Returns the whole state. The snapshot fails if `encoding` would drop content. */
     snapshot?: (() => any) | null;
     /** Replaces the state by one that `snapshot` gave. */
     restore?: ((state: any) => void | Promise<void>) | null;
@@ -42,6 +42,10 @@ declare namespace Node {
     bootstrap?: boolean | null;
     /** Never creates a cluster: a node without data waits for the existing one. Needs `listen` or `dataDir`. */
     forbidBootstrap?: boolean | null;
+    /** A removed or diverged node sets its data aside and joins as a new one. Ignored with `bootstrap`. */
+    rejoin?: boolean | null;
+    /** With `invitation`, new nodes wait for `skiff member add`. Default: as the cluster was created, else `open`. */
+    admission?: 'open' | 'invitation' | null;
     /** A follower passes commands on to the leader. */
     forwardCommands?: boolean | null;
     /** Makes ids. */

@@ -113,11 +113,4 @@ const decode = (stored) => {
   return v8.deserialize(bytes);
 };
 
-/**
- * The Rust library knows the `v8` encoding only as version 1 of the state machine.
- * @param {string} message One of its error messages.
- */
-const explainVersion = (message) =>
-  /\bversion 1\b/.test(message) && message.includes('machine') ? `${message} (version 1 means encoding: 'v8')` : message;
-
-module.exports = { decode, encode, encodeCommand, encodingOf, explainVersion, unencodable, unsupported };
+module.exports = { decode, encode, encodeCommand, encodingOf, unencodable, unsupported };

@@ -1,10 +1,12 @@
 'use strict';
 
 const { Native: Core } = require('./addon');
-const { decode, explainVersion } = require('./encoding');
+const { decode } = require('./encoding');
+const explain = require('./explain');
 const { failure, notLeader } = require('./failure');
 const initialId = require('./initial-id');
 const Jobs = require('./jobs');
+const { membershipOptions } = require('./membership-options');
 const NativeMachine = require('./native-machine');
 const NativePeers = require('./native-peers');
 
@@ -32,6 +34,7 @@ class Native {
     this.core = this.begin({
       // The addon takes no `null`.
       ...Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null)),
+      ...membershipOptions(options),
       freshId,
       insecure: Boolean(options.insecure),
       bootstrap: Boolean(options.bootstrap),
@@ -112,7 +115,8 @@ class Native {
   }
 
   status(done) {
-    this.request(done, (token) => this.core.status(token));
+    const answered = (error, status) => done(error, status && { ...status, waiting_for: status.waiting_for.map(explain) });
+    this.request(answered, (token) => this.core.status(token));
   }
 
   compare(done) {
@@ -163,7 +167,7 @@ class Native {
     if (!error) return done(null, result);
     const { code, message, outcome, leader, leaderAddress } = error;
     const more = { outcome: outcome ?? undefined, leaderAddress: leaderAddress || undefined };
-    const refusal = failure(explainVersion(message), code, more);
+    const refusal = failure(explain(message), code, more);
     // To the original's users there is one word for both.
     const one = code === 'ENOTLEADER' || code === 'ELEADERSHIPLOST';
     done(one ? Object.assign(notLeader(leader), more, { cause: refusal }) : refusal);
@@ -269,6 +273,7 @@ class Native {
   }
 
   tell({ event, values }) {
+    if (event === 'waiting') values = values.map(explain);
     this.emit(event, ...values);
     // Whoever listens to nothing must not wonder why nothing happens.
     const unheard = event === 'waiting' && !this.stopped && this.node.listenerCount(event) === 0;
@@ -276,7 +281,7 @@ class Native {
   }
 
   failed({ code, message, cause }) {
-    this.broken = failure(explainVersion(message), code, cause && { cause: new Error(cause) });
+    this.broken = failure(explain(message), code, cause && { cause: new Error(explain(cause)) });
     if (this.node.loaded) this.node.enterStopped(true);
     this.node.end();
     if (!this.stopped) this.node.report(this.broken);

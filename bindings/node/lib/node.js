@@ -5,6 +5,7 @@ const { inherits, inspect } = require('node:util');
 
 const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
+const { ignoredMembershipOptions } = require('./membership-options');
 const readOptions = require('./options');
 const { MILLISECONDS, check } = readOptions;
 const Native = require('./native');
@@ -42,6 +43,7 @@ function Node(options) {
   if (digest != null && typeof digest !== 'function') {
     this.warn(`options.digest is ${inspect(digest)} and is ignored: use a function`, 'EOPTIONS');
   }
+  for (const message of ignoredMembershipOptions(this.options, native)) this.warn(message, 'EOPTIONS');
 }
 
 inherits(Node, EventEmitter);

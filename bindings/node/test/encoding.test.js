@@ -5,7 +5,7 @@ const { test } = require('node:test');
 const { types } = require('node:util');
 const vm = require('node:vm');
 
-const { FAST, backup, directory, eventually, machine, modes, ready, single, warningsOf } = require('./support/native');
+const { FAST, backup, directory, machine, modes, ready, single, warningsOf } = require('./support/native');
 const Store = require('./support/store');
 
 class Point {

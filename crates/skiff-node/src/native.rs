@@ -18,8 +18,8 @@ use std::{
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use skiff::{
-    Builder, ChangeError, CommandError, Event, Events, Idle, Leader, Node, Options, Outcome,
-    ReadError, StartError, State,
+    Admission, Builder, ChangeError, CommandError, Event, Events, Idle, Leader, Node, Options,
+    Outcome, ReadError, StartError, State,
 };
 use tokio::{
     runtime::{Builder as RuntimeBuilder, Runtime},
@@ -74,6 +74,10 @@ pub struct NativeOptions {
     pub bootstrap: bool,
     /// Whether the node must never create a cluster.
     pub forbid_bootstrap: bool,
+    /// Whether a removed or diverged node sets its data aside and starts as a new one.
+    pub rejoin: bool,
+    /// Whether new members need an invitation. Default: as the cluster was created.
+    pub by_invitation: Option<bool>,
     /// Whether commands are passed on to the leader.
     pub forward_commands: bool,
     /// How often a leader gives a sign of life.
@@ -253,6 +257,13 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
     }
     if options.forbid_bootstrap {
         builder = builder.forbid_bootstrap();
+    }
+    if options.rejoin {
+        builder = builder.rejoin();
+    }
+    if let Some(by_invitation) = options.by_invitation {
+        let admission = if by_invitation { Admission::Invitation } else { Admission::Open };
+        builder = builder.admission(admission);
     }
     if options.bootstrap { builder.bootstrap() } else { builder }
 }

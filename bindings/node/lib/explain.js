@@ -1,0 +1,15 @@
+'use strict';
+
+/**
+ * Restates the remedies in a message of the Rust library as options of this package.
+ * @param {string} message
+ */
+const explain = (message) => {
+  // The library knows the `v8` encoding only as version 1 of the state machine.
+  if (/\bversion 1\b/.test(message) && message.includes('machine')) {
+    return `${message} (version 1 is the v8 encoding: restart that node with the option encoding: 'v8')`;
+  }
+  return message.replace(/with `?--rejoin`?/g, 'with the option rejoin: true');
+};
+
+module.exports = explain;
