@@ -53,7 +53,8 @@ const KINDS = {
 };
 
 const check = (name, kind, value) => {
-  if (!is[kind](value)) throw new TypeError(`${name} must be a ${kind}, not ${inspect(value, { depth: 0 })}`);
+  const article = kind === 'object' ? 'an' : 'a';
+  if (!is[kind](value)) throw new TypeError(`${name} must be ${article} ${kind}, not ${inspect(value, { depth: 0 })}`);
   return kind === MILLISECONDS ? Math.min(value, LONGEST) : value;
 };
 

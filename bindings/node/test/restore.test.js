@@ -34,6 +34,22 @@ for (const [encoding, value] of [['json', { a: 1 }], ['v8', new Set([1n])]]) {
   });
 }
 
+test('a restored v8 backup started without the encoding names the remedy', async (t) => {
+  const old = await single(t, { encoding: 'v8', ...list() });
+  await old.command(1n);
+  const options = { dataDir: directory(), ...list() };
+  await Node.restore(await backup(old), options);
+  const node = start(t, options);
+  node.on('error', () => {});
+  await assert.rejects(node.ready(), { code: 'ESTART', message: /restart that node with the option encoding: 'v8'/ });
+  await node.stop();
+  assert.deepStrictEqual(await contents(await ready(t, { ...options, encoding: 'v8' })), [1n]);
+});
+
+test('recover refuses options that are not an object', async () => {
+  await assert.rejects(Node.recover(directory(), true), /options must be an object, not true/);
+});
+
 test('a backup written by the release is restored', async (t) => {
   const cwd = directory();
   execFileSync('tar', ['-xzf', FIXTURE, './backup'], { cwd });
