@@ -156,6 +156,14 @@ impl Judges {
         self.state_machine_safety.newest()
     }
 
+    /// The committed entries in a node's log.
+    pub(crate) fn committed_at(&self, node: usize) -> impl Iterator<Item = Position> {
+        let ledger = &self.ledgers[node];
+        let position = |index| ledger.at(index).map(|(term, _)| Position { term, index });
+        let entries = (1..=ledger.last().0).map(Index).filter_map(position);
+        entries.filter(|at| self.state_machine_safety.is_committed(*at))
+    }
+
     /// The newest entry that was committed by a leader of a term before this one.
     fn newest_before(&self, term: Term) -> Position {
         let before = self.committed_in.range(..term).next_back();

@@ -19,12 +19,15 @@ pub struct Coverage {
     pub repeated_corruptions: u64,
     /// Corruptions skipped because they would have removed all evidence of the last batch.
     pub undetectable_corruptions_skipped: u64,
+    /// Meetings of a member with a wiped node that was bootstrapped again.
+    pub bootstraps_after_wipe: u64,
 }
 
 impl Coverage {
     pub(crate) const fn add(&mut self, other: &Self) {
         self.strict_seeds += other.strict_seeds;
         self.relaxed_seeds += other.relaxed_seeds;
+        self.bootstraps_after_wipe += other.bootstraps_after_wipe;
         self.pages_destroyed += other.pages_destroyed;
         self.tails_corrupted += other.tails_corrupted;
         self.repeated_corruptions += other.repeated_corruptions;

@@ -16,6 +16,7 @@ mod network;
 mod news;
 mod node;
 mod orders;
+mod outsiders;
 mod process;
 mod queue;
 mod reads;
@@ -375,6 +376,8 @@ impl<'w, 't> World<'w, 't> {
         self.judges.named("transfers", transfers::look(transfer, shown))?;
         self.look_at_leaving(node)?;
         let changed = self.judges.look(node, instance, raft)?;
+        self.nodes[node].applied =
+            (raft.id(), self.applied_before(node).max(process.applier.applied()));
         self.reached.commits += changed.newly_committed;
         if changed.elected {
             self.reached.leaders_elected += 1;

@@ -72,6 +72,7 @@ fn states(totals: &Totals, coverage: Coverage) -> impl Iterator<Item = (&'static
         ("pages destroyed by power cuts", coverage.pages_destroyed),
         ("corruptions of the last batch", coverage.tails_corrupted),
         ("repeated corruptions of one disk", coverage.repeated_corruptions),
+        ("bootstraps after a wipe", coverage.bootstraps_after_wipe),
     ])
 }
 

@@ -1,7 +1,7 @@
 //! A snapshot holds the members in force at its last entry, and whoever installs it follows just these
 //! (dissertation 5.1); and a learner becomes a voter only when it has caught up with its leader (4.2.1).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_replica::{Index, core::Membership};
 
@@ -35,6 +35,10 @@ impl Members {
 /// A leader puts out an entry with these members: who is to vote from now on holds everything that the leader
 /// had when it was elected.
 pub(crate) fn promotes(ledgers: &[Ledger], members: &Membership, elected: Index) -> Verdict {
+    let replaced = || members.wishes.values().flatten();
+    must(replaced().count() == replaced().collect::<BTreeSet<_>>().len(), || {
+        format!("a voter has two successors: {:?}", members.wishes)
+    })?;
     if !members.is_joint() {
         return Ok(());
     }

@@ -307,7 +307,7 @@ impl Faults {
         }
         let who = Who::Node(self.random.usize(0..self.nodes));
         let at = self.random.u64(3 * SECOND..self.limits.nanos);
-        let (damage, place, down) = (Damage::Wipe, 0, self.nanos());
+        let (damage, place, down) = (Damage::Wipe, at % 3, self.nanos());
         self.made.push((at, Fault::Damage { who, damage, place, down }));
         true
     }

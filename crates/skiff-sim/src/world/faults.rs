@@ -273,6 +273,7 @@ impl World<'_, '_> {
                 state.disk = SimDisk::new();
                 state.store.wipe();
                 state.wiped += 1;
+                state.bootstraps_again = (!place.is_multiple_of(3)).then_some(place % 3 == 1);
                 self.judges.wiped(node);
                 self.watch_wiped(node);
                 // With nothing left of the first cluster there may be a second.

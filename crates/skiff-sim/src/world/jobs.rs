@@ -31,6 +31,9 @@ impl World<'_, '_> {
     pub(super) fn job(&mut self, node: usize, job: Job) -> Step {
         match job {
             Job::Connect { link, address } => self.connect(node, link, &address),
+            Job::Send { link: super::outsiders::LINK, envelope } => {
+                self.nodes[node].to_outsider.push(envelope)
+            }
             Job::Send { link, envelope } => {
                 match &envelope.body {
                     Body::Offer(offer) => self.note_offer(node, offer.transfer),

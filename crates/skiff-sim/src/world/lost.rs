@@ -61,27 +61,33 @@ impl World<'_, '_> {
             return self.judges.named("set_aside", Err("nobody else is there".to_owned()));
         };
         let members = &raft.committed_membership().1;
+        let ledgers = &self.judges.ledgers;
+        let others = || (0..self.nodes.len()).filter(|other| *other != node);
+        let is_intact = |other: usize, at| {
+            // A running node has its log, whatever a start would say of the rest of its directory.
+            let state = &self.nodes[other];
+            let has_log = state.lost.is_none() && state.process.is_some();
+            self.has_whole(other, at) || (has_log && ledgers[other].holds(at))
+        };
+        // Corruption of the last batch before a crash looks like an unfinished write.
+        let may_forget =
+            |other: usize| self.plan.mode == Mode::Unlimited && self.nodes[other].is_damaged;
         let holds = |id| {
-            let others = (0..self.nodes.len()).filter(|other| *other != node);
-            let mut own = others.filter(|other| self.judges.ledgers[*other].node == id);
-            // The last batch before a crash, damaged, looks like one that was never finished: nobody can tell.
-            let may_forget =
-                |other: usize| self.plan.mode == Mode::Unlimited && self.nodes[other].is_damaged;
-            // One that runs has its log, whatever a start would say of the rest of its folder.
-            let runs_with = |other: usize| {
-                let state = &self.nodes[other];
-                let has_log = state.lost.is_none() && state.process.is_some();
-                has_log && self.judges.ledgers[other].holds(at)
-            };
-            own.any(|other| self.has_whole(other, at) || runs_with(other) || may_forget(other))
+            others().any(|other| {
+                ledgers[other].node == id && (is_intact(other, at) || may_forget(other))
+            })
         };
         // An entry that this node never had was committed without it. Disks of that quorum may have
-        // been corrupted since, which no node can know; an intact copy must still exist.
-        let ledgers = &self.judges.ledgers;
+        // been corrupted since, which no node can know. An intact copy must still exist, of that
+        // entry and of every committed entry that this node holds.
         let stored = |id| ledgers.iter().any(|ledger| ledger.node == id && ledger.holds(at));
         let is_superseded = !ledgers[node].holds(at)
             && members.has_quorum(stored)
-            && members.nodes.keys().any(|id| holds(*id));
+            && self
+                .judges
+                .committed_at(node)
+                .chain([at])
+                .all(|at| others().any(|other| is_intact(other, at)));
         self.judges.if_honest(
             "set_aside",
             must(is_superseded || members.has_quorum(holds), || {

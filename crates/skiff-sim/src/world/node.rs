@@ -24,6 +24,12 @@ pub(crate) struct Node {
     pub(crate) starts: u64,
     /// The snapshot offers that it has received in this turn.
     pub(crate) offers: Vec<ReceivedOffer>,
+    /// Its messages to an outsider.
+    pub(crate) to_outsider: Vec<skiff_replica::transport::Envelope>,
+    /// The highest index that it has applied under this node ID, in any run.
+    pub(crate) applied: (skiff_replica::core::NodeId, Index),
+    /// Whether its next start follows a mistaken bootstrap, and whether that keeps its name.
+    pub(crate) bootstraps_again: Option<bool>,
     /// It knows that it belongs to a cluster.
     pub(crate) belongs: bool,
     /// It has known that once.
@@ -115,6 +121,9 @@ impl Node {
             run: 1,
             starts: 0,
             offers: Vec::new(),
+            to_outsider: Vec::new(),
+            applied: Default::default(),
+            bootstraps_again: None,
             belongs: false,
             has_belonged: false,
             wiped: 0,

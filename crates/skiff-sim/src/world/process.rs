@@ -41,6 +41,9 @@ impl World<'_, '_> {
             return Ok(());
         }
         self.nodes[node].starts += 1;
+        if let Some(keeps_name) = self.nodes[node].bootstraps_again.take() {
+            self.bootstrap_again(node, keeps_name)?;
+        }
         let recovery = self.nodes[node].trips(|point| matches!(point, Point::InRecovery(_)));
         if let Some((Point::InRecovery(operations), down)) = recovery {
             return self.fail_recovery(node, operations, down);

@@ -26,6 +26,17 @@ impl World<'_, '_> {
         self.order(node, Order::Read(how), Call::Read(how.into()), SECOND).map(drop)
     }
 
+    /// The highest index that the node has applied under its current ID.
+    pub(super) fn applied_before(&self, node: usize) -> Index {
+        let (id, index) = self.nodes[node].applied;
+        let process = self.nodes[node].process.as_ref();
+        if process.is_some_and(|process| process.replica.identity().node == id) {
+            index
+        } else {
+            Index::ZERO
+        }
+    }
+
     /// A machine is as far as a read needs it, by the word of its replica.
     pub(super) fn read_ready(&mut self, node: usize, token: Token, index: Index) -> Step {
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
@@ -33,6 +44,13 @@ impl World<'_, '_> {
         let (seed, applied) = (attempt.seed, process.applier.applied());
         let is_local = attempt.order == Some(Order::Read(Reading::Local));
         let floor = if is_local { Index::ZERO } else { attempt.floor };
+        // A restart hides nothing that the node had applied, unless its disk lost it.
+        let before = self.applied_before(node);
+        if applied < before && !self.nodes[node].is_damaged {
+            let text =
+                format!("n{node} serves a read at {applied}, and had applied {before} before");
+            self.judges.if_honest("reads", Err(text))?;
+        }
         self.judges.read(floor, index, applied)?;
         let answer = self.workload.read(seed, &*process.applier);
         let leads = process.replica.raft().is_some_and(Raft::is_leader);

@@ -133,13 +133,13 @@ fn is_done(process: &mut Process, now: Instant, wanted: Token) -> Result<bool, S
     Ok(false)
 }
 
-fn apply_at_once(process: &mut Process, apply: &Apply) -> Result<Input, String> {
+pub(super) fn apply_at_once(process: &mut Process, apply: &Apply) -> Result<Input, String> {
     let applied = process.applier.apply(apply, &mut Vec::new());
     process.applier.take_answers();
     applied.map(|index| Input::Applied { index }).map_err(|error| error.to_string())
 }
 
-fn do_at_once(process: &mut Process, job: Job) -> Result<Option<Input>, String> {
+pub(super) fn do_at_once(process: &mut Process, job: Job) -> Result<Option<Input>, String> {
     let words = |error: MachineError| error.to_string();
     Ok(match job {
         Job::Load { load, from, to, bytes_max } => Some(process.load(load, (from, to), bytes_max)),

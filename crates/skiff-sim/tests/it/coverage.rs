@@ -37,5 +37,6 @@ fn runs_with_relaxed_checks_are_counted_separately() {
     assert!(totals.failed.is_empty(), "{:?}", totals.failed);
     assert_eq!(coverage.strict_seeds + coverage.relaxed_seeds, totals.seeds);
     assert!(coverage.strict_seeds > 0 && coverage.relaxed_seeds > 0, "{coverage:?}");
+    assert!(coverage.bootstraps_after_wipe > 0, "{coverage:?}");
     assert!(coverage.repeated_corruptions > 0, "{coverage:?}");
 }
