@@ -39,10 +39,10 @@ macro_rules! targets {
 pub const TARGETS: &[Target] = targets! {
     frames: (8 << 20, 1_000),
     handshake: (8 << 10, 0),
-    identity: (1 << 20, 1_000),
+    identity: (2 << 20, 1_000),
     kv: (64 << 20, 1_000),
-    log_bytes: (1 << 20, 1_000),
-    log_damage: (8 << 20, 1_000),
+    log_bytes: (2 << 20, 1_000),
+    log_damage: (12 << 20, 1_000),
     payload: (64 << 10, 1_000),
     replica: (8 << 20, 10_000),
     snapshot: (1 << 20, 1_000),
