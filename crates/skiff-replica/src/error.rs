@@ -48,7 +48,7 @@ pub enum StartError {
     },
     /// A node that was removed from its cluster stays out.
     #[error(
-        "`{name}` was removed from its cluster, and stays out of it; to belong to it again, start it with `--rejoin`, which sets its directory aside"
+        "`{name}` was removed from its cluster, and stays out of it; to belong to it again, start it with `--rejoin`, which sets its directory aside, and without bootstrap"
     )]
     Removed {
         /// The node.

@@ -44,6 +44,8 @@ pub(crate) struct Vacancy {
     uncheckpointed: u64,
     /// With a durable state machine: the space that its cache needed at the last measurement.
     machine_cache: Option<u64>,
+    /// The space that the log may take soon: a segment, less if it has spare ones.
+    log_growth: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -143,6 +145,7 @@ impl Vacancy {
 
     /// Notes that a durable state machine shares the disk. It cannot use the log's files.
     pub(crate) fn share_with_machine(&mut self, room: &mut Room) {
+        self.log_growth = room.step.saturating_mul(2).saturating_sub(room.own).min(room.step);
         room.free = room.free.saturating_sub(std::mem::take(&mut room.own));
         self.machine_cache = Some(self.uncheckpointed.saturating_mul(MACHINE_AMPLIFICATION));
     }
@@ -151,7 +154,7 @@ impl Vacancy {
     /// hold its cache, after the log has taken another segment.
     fn mark(&self, room: &Room, reserve: u64) -> u64 {
         let mark = mark(room, reserve);
-        let margin = room.step.saturating_add(mark.min(room.step));
+        let margin = self.log_growth.saturating_add(mark.min(room.step));
         self.machine_cache.map_or(mark, |cache| mark.max(cache.saturating_add(margin)))
     }
 
@@ -224,7 +227,10 @@ impl Vacancy {
     /// A write went through.
     pub(crate) fn written(&mut self) -> Option<Event> {
         self.written += std::mem::take(&mut self.writing);
-        self.refused.take().and_then(|_| self.ended())
+        self.refused.take()?;
+        // The last measurement predates the space that let this write through.
+        self.budget = None;
+        self.ended()
     }
 
     fn ended(&mut self) -> Option<Event> {

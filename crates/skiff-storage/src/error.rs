@@ -106,7 +106,9 @@ pub enum StoreError {
         known: u32,
     },
     /// The store belongs to another node or cluster.
-    #[error("this store belongs to {what} `{found}`, not to `{wanted}`; use another directory")]
+    #[error(
+        "this store belongs to {what} `{found}`, not to `{wanted}`; give that {what} name, or use another directory"
+    )]
     Foreign {
         /// "node" or "cluster".
         what: &'static str,

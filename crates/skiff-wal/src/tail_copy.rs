@@ -66,13 +66,14 @@ pub(crate) fn rewrite<D: Disk>(disk: &D, last: &BatchHeader) -> Result<(), Store
     let (copy, kind) = TailCopy::of(&file, last).map_err(failed)?;
     match kind {
         _ if planted(Mutant::LastBatchNotMadeSure) => file.sync().map_err(failed),
-        // Losing a close mark loses nothing, but this one shares its page.
-        Kind::CloseMark(Alignment::Sector) => file.sync().map_err(failed),
-        Kind::Data if !planted(Mutant::TailRewrittenWithoutCopy) => {
+        // Losing a close mark loses nothing, but one of format 1 shares its page.
+        Kind::Data | Kind::CloseMark(Alignment::Sector)
+            if !planted(Mutant::TailRewrittenWithoutCopy) =>
+        {
             copy.save(disk)?;
             copy.restore(disk)
         }
-        Kind::Data | Kind::CloseMark(Alignment::Page) => copy.write_to(&file).map_err(failed),
+        Kind::Data | Kind::CloseMark(_) => copy.write_to(&file).map_err(failed),
     }
 }
 

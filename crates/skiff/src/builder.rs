@@ -301,7 +301,7 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// If the node was removed from its cluster, its data is set aside, never deleted, and it begins anew
-    /// as a fresh node. Otherwise nothing is different.
+    /// as a fresh node. Otherwise, or with [`bootstrap`](Self::bootstrap), it has no effect.
     #[must_use]
     pub const fn rejoin(mut self) -> Self {
         self.options.rejoin = true;

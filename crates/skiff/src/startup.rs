@@ -269,7 +269,8 @@ async fn open(
         fresh_name: options.id_generator.make(),
         fresh_node: NodeId(random_u128()?),
         on_lost_data: options.on_lost_data,
-        rejoin: options.rejoin,
+        // A removed founder would otherwise create a second, empty cluster.
+        rejoin: options.rejoin && !options.bootstrap,
     };
     let dir = options.data_dir.clone();
     let opened = tokio::task::spawn_blocking(move || {

@@ -76,8 +76,8 @@ fn in_words(outlook: &Outlook, torn: Option<&Torn>) {
 fn skip_hint(outlook: &Outlook) -> Option<String> {
     (outlook.start() == Start::GoesOn).then(|| {
         format!(
-            "if an entry crashes the state machine, skip it on every node with \
-             `skiff log skip {} --index N`",
+            "if an entry crashes the state machine on every node, skip it on one of them with \
+             `skiff recover {} --skip INDEX`",
             outlook.dir.display()
         )
     })

@@ -62,7 +62,8 @@ fn a_dump_shows_each_entry_in_words_and_as_json() {
         .map(|line| line["index"].as_u64().unwrap())
         .collect();
     // The genesis is entry 1; the leader's first entry is 2.
-    assert_eq!(entries, [2, 3, 4], "each command costs one");
+    // Each command costs one entry, and one more if the log was idle for an election timeout.
+    assert!(entries.len() >= 3 && [2, 3, 4, 5, 6].starts_with(&entries), "{entries:?}");
     assert_eq!(lines[0]["what"], "identity");
     assert_eq!(lines.last().unwrap()["what"], "end");
 }

@@ -376,7 +376,7 @@ fn a_torn_write_is_told_and_is_no_damage() {
     assert_eq!(look_in_every_way(copy.path()), [SOUND; 7]);
     let plan = said(&look(copy.path(), &["repair-plan"]));
     says(&plan, &["dropped    the last write, batch ", "nothing shows that it was synced"]);
-    says(&plan, &["goes on", "skiff log skip"]);
+    says(&plan, &["goes on", "--skip INDEX"]);
 }
 
 #[test]

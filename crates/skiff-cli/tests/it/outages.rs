@@ -122,12 +122,19 @@ fn an_initialised_cluster_requires_invitations_on_every_member() {
     let init = || skiff(&["init", "--data-dir", path(&cluster.dir(0)), "--id", "a"]);
     expect(&init(), 0, "created instance");
     expect(&init(), 2, "already initialised");
-    let _a = serve(&cluster.dir(0), a, &["--no-bootstrap"]);
+    let mut first = serve(&cluster.dir(0), a, &["--no-bootstrap"]);
     let mut second = serve(&cluster.dir(1), b, &["--no-bootstrap"]);
     second.hear("bootstrapping is forbidden");
     expect(&at(a, &["member", "add", b]), 0, "");
     expect(&at(b, &["member", "remove", "a"]), 0, "");
     serve(&cluster.dir(2), c, &["--peers", b]).hear("by invitation only");
+
+    first.hear("removed");
+    eventually(|| said(&skiff(&["log", "dump", path(&cluster.dir(0))])).contains("removed"));
+    first.kill();
+    let dir = cluster.dir(0);
+    Server::start(&["--data-dir", path(&dir), "--listen", a, "--bootstrap", "--rejoin"])
+        .hear("without bootstrap");
 }
 
 #[test]

@@ -176,6 +176,13 @@ fn the_page_shows_the_example() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let example = fs::read_to_string(root.join("examples/durable_counter.rs")).unwrap();
     let page = fs::read_to_string(root.join("../../docs/state-machines.md")).unwrap();
-    let block = page.split("```rust,ignore\n").nth(1).unwrap().split("```").next().unwrap();
+    let block = page
+        .split("```rust,ignore\n")
+        .skip(1)
+        .find(|block| !block.starts_with("fn required_version"))
+        .unwrap()
+        .split("```")
+        .next()
+        .unwrap();
     assert!(example.contains(block), "{block}");
 }
