@@ -432,13 +432,16 @@ impl Replica {
 
     /// Whether this node founded its cluster without asking anybody.
     pub(super) fn founded_alone(&self) -> bool {
-        let genesis = match &self.phase {
+        let founders = match &self.phase {
             // With nobody else in the cluster there is nobody to mend it.
-            Phase::Fresh | Phase::Mending(_) | Phase::Out(..) => return false,
-            Phase::Entering(entering) => &entering.genesis,
-            Phase::Member(member) => &member.genesis,
+            Phase::Fresh | Phase::Mending(_) | Phase::Out(..) => None,
+            Phase::Entering(entering) => {
+                Some(&entering.genesis.membership).filter(|_| entering.genesis.position == GENESIS)
+            }
+            // A member does not keep a large genesis in memory.
+            Phase::Member(_) => self.founders.as_ref(),
         };
-        genesis.position == GENESIS && genesis.membership.members().eq([self.identity.node])
+        founders.is_some_and(|founders| founders.members().eq([self.identity.node]))
     }
 }
 
