@@ -37,6 +37,25 @@ fn runs_with_relaxed_checks_are_counted_separately() {
     assert!(totals.failed.is_empty(), "{:?}", totals.failed);
     assert_eq!(coverage.strict_seeds + coverage.relaxed_seeds, totals.seeds);
     assert!(coverage.strict_seeds > 0 && coverage.relaxed_seeds > 0, "{coverage:?}");
-    assert!(coverage.bootstraps_after_wipe > 0, "{coverage:?}");
     assert!(coverage.repeated_corruptions > 0, "{coverage:?}");
+}
+
+#[test]
+fn a_wiped_node_is_bootstrapped_again() {
+    let base = campaign(Mode::Crash, 5);
+    let bootstraps =
+        |fault: &Fault| matches!(fault, Fault::Damage { damage: Damage::Wipe, place: 1.., .. });
+    // A first state that is not kept in memory takes another path.
+    for genesis_bytes in [None, Some(0)] {
+        let plans = (0..2_000).map(|seed| base.plan(seed));
+        let plans =
+            plans.filter(|plan| has(plan, bootstraps) && plan.knobs.genesis_bytes == genesis_bytes);
+        let mut meetings = plans.map(|plan| {
+            let one = Campaign { first: plan.seed, count: Some(1), ..base };
+            let (totals, coverage) = one.run_with_coverage(&Registers, 1, |_| true);
+            assert!(totals.failed.is_empty(), "{:?}", totals.failed);
+            coverage.bootstraps_after_wipe
+        });
+        assert!(meetings.any(|count| count > 0));
+    }
 }

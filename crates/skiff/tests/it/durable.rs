@@ -179,7 +179,7 @@ fn the_page_shows_the_example() {
     let block = page
         .split("```rust,ignore\n")
         .skip(1)
-        .find(|block| !block.starts_with("fn required_version"))
+        .find(|block| block.contains("fn apply_batch"))
         .unwrap()
         .split("```")
         .next()
