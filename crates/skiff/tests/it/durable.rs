@@ -179,7 +179,7 @@ fn the_page_shows_the_example() {
     let block = page
         .split("```rust,ignore\n")
         .skip(1)
-        .find(|block| block.contains("fn apply_batch"))
+        .find(|block| !block.starts_with("fn "))
         .unwrap()
         .split("```")
         .next()
