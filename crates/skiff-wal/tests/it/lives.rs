@@ -250,7 +250,12 @@ impl Life {
         let first = if cut > 0 { from } else { last + 1 };
         let large = self.chance(3);
         let (count, most) = if large { (self.below(7) + 1, 3_000) } else { (self.below(4), 200) };
-        let term = if count > 0 { Term(term.0.max(1)) } else { term };
+        let mut term = if count > 0 { Term(term.0.max(1)) } else { term };
+        // Log matching: entries of a term never reappear after other predecessors.
+        let start = |term| self.sizes.keys().filter(|at| at.0 == term).map(|at| at.1).min();
+        while start(term.0).is_some_and(|start| first < start) {
+            term = term.next();
+        }
         let entries = (first..first + count).map(|index| {
             let size = usize::try_from(self.below(most)).unwrap();
             self.the_entry(term.0, index, size)
