@@ -212,11 +212,11 @@ fn reopen<D: Disk>(
     for name in &files.unfinished {
         drop(disk.remove(name));
     }
-    let synced_file = match format {
+    let mut synced_file = match format {
         FORMAT => SyncedFile::open(&disk, kept.log, watermark.batch)?,
         _ => upgrade(&disk, kept, watermark)?,
     };
-    make_durable(&disk, view.copy(), &recovery.last, watermark.batch)?;
+    make_durable(&disk, view.copy(), &recovery.last, watermark.batch, &mut synced_file)?;
     let synced = recovery.link.number.max(recovery.last.number).max(watermark.batch);
     let kept = Kept { identity: identity.clone(), log: kept.log, synced, aside: 0 };
     identity::write(&disk, &kept)?;
@@ -252,12 +252,15 @@ fn make_durable<D: Disk>(
     interrupted: Option<&TailCopy>,
     last: &BatchHeader,
     synced: u64,
+    synced_file: &mut SyncedFile<D>,
 ) -> Result<(), StoreError> {
+    // Recorded before the rewrite, so that losing both the batch and its copy is detected.
+    let mut record = || synced_file.record(disk, last.number).map(drop);
     if let Some(copy) = interrupted {
-        copy.resume(disk)?;
+        copy.resume(disk, last.place, &mut record)?;
     }
     if last.number > synced {
-        tail_copy::rewrite(disk, last)?;
+        tail_copy::rewrite(disk, last, record)?;
     }
     disk.sync_dir().map_err(|error| StoreError::io("sync", disk.path(""), error))
 }

@@ -59,8 +59,12 @@ pub(crate) fn read<D: Disk>(disk: &D) -> Result<Option<TailCopy>, StoreError> {
     Ok(Some(TailCopy { log, place, bytes }))
 }
 
-/// Writes the batch again and syncs it.
-pub(crate) fn rewrite<D: Disk>(disk: &D, last: &BatchHeader) -> Result<(), StoreError> {
+/// Writes the batch again and syncs it. Calls `saved` once the copy is durable.
+pub(crate) fn rewrite<D: Disk>(
+    disk: &D,
+    last: &BatchHeader,
+    saved: impl FnOnce() -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
     let failed = |error| failed(disk, last.place, error);
     let file = disk.open(&segment::name(last.place.segment)).map_err(failed)?;
     let (copy, kind) = TailCopy::of(&file, last).map_err(failed)?;
@@ -71,6 +75,7 @@ pub(crate) fn rewrite<D: Disk>(disk: &D, last: &BatchHeader) -> Result<(), Store
             if !planted(Mutant::TailRewrittenWithoutCopy) =>
         {
             copy.save(disk)?;
+            saved()?;
             copy.restore(disk)
         }
         Kind::Data | Kind::CloseMark(_) => copy.write_to(&file).map_err(failed),
@@ -120,10 +125,19 @@ impl TailCopy {
         identity::replace(disk, NAME, &[&head, &self.bytes])
     }
 
-    /// Completes a rewrite that an earlier process began.
-    pub(crate) fn resume<D: Disk>(&self, disk: &D) -> Result<(), StoreError> {
+    /// Completes a rewrite that an earlier process began. Calls `saved` once the copy is durable,
+    /// if it is that of the `last` batch.
+    pub(crate) fn resume<D: Disk>(
+        &self,
+        disk: &D,
+        last: Place,
+        saved: impl FnOnce() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
         // That process may have failed to make the name of the copy durable.
         self.save(disk)?;
+        if self.place == (Place { offset: last.offset - last.offset % PAGE, ..last }) {
+            saved()?;
+        }
         self.restore(disk)
     }
 

@@ -173,3 +173,22 @@ fn a_directory_with_only_the_synced_position_is_not_new() {
     ["IDENTITY", &segment(1)].iter().for_each(|name| disk.take_away(name));
     assert!(try_open(&disk, SIZE).unwrap_err().is_damage());
 }
+
+#[test]
+fn losing_the_copy_of_a_destroyed_batch_is_detected() {
+    let (disk, model) = killed(&append(1, 3, 4), 0);
+    disk.limit(None);
+    let start = |disk: &SimDisk| try_open(disk, SIZE).is_ok();
+    cut_everywhere(&disk, start, |once, _| {
+        if once.content("TAIL").is_none() {
+            return;
+        }
+        cut_everywhere(once, start, |twice, _| {
+            twice.take_away("TAIL");
+            match try_open(twice, SIZE) {
+                Ok(opened) => assert_eq!(Model::of(&opened), model),
+                Err(error) => assert!(error.is_damage(), "{error}"),
+            }
+        });
+    });
+}

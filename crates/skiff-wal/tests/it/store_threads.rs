@@ -223,8 +223,8 @@ fn a_folder_is_not_given_back_while_somebody_works_in_it() {
     assert!(try_put(&mut opened.log, large).is_err());
     drop(opened);
     disk.crash(|write| write.tear(512, |piece| piece > 0));
-    // Two writes copy the tail and one rewrites it; then the identity, the opening, the wiping.
-    disk.fail_write(6);
+    // Two writes copy the tail; then its record, its rewrite, the identity, the opening, the wiping.
+    disk.fail_write(7);
     let work = Arc::<Work>::default();
     let slow = Slow { disk, work: Arc::clone(&work) };
     let error = DiskPersistence::on(slow).segment_size(32 << 10).open(&opening()).unwrap_err();
