@@ -306,10 +306,7 @@ impl Replica {
             Input::Restored { result } => self.restored(result),
             Input::Applied { index } => self.applied(index),
             Input::Digested { index, result } => self.digested(index, result),
-            Input::Checkpointed { position, result } => {
-                self.vacancy.checkpointed();
-                self.checkpointed(position, result);
-            }
+            Input::Checkpointed { position, result } => self.checkpointed(position, result),
             Input::MachineFailed { index, reason } => self.machine_failed(index, reason),
             Input::Responded { token, result } => self.responded(token, result),
             Input::Leave => self.leave(),

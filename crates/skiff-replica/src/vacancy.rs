@@ -40,8 +40,6 @@ pub(crate) struct Vacancy {
     written: u64,
     /// Recent writes: the bytes of their entries, and the bytes that they took on disk.
     recent: (u64, u64),
-    /// Bytes of entries since the last checkpoint, which a durable state machine may only have cached.
-    uncheckpointed: u64,
     /// With a durable state machine: the space that its cache needed at the last measurement.
     machine_cache: Option<u64>,
     /// The space that the log may take soon: a segment, less if it has spare ones.
@@ -143,11 +141,12 @@ impl Vacancy {
         new.map(|reason| Event::Detached { reason }).or_else(|| self.ended())
     }
 
-    /// Notes that a durable state machine shares the disk. It cannot use the log's files.
-    pub(crate) fn share_with_machine(&mut self, room: &mut Room) {
+    /// Notes that a durable state machine shares the disk. It cannot use the log's files, and may
+    /// only have cached the last `uncheckpointed` bytes of entries.
+    pub(crate) fn share_with_machine(&mut self, room: &mut Room, uncheckpointed: u64) {
         self.log_growth = room.step.saturating_mul(2).saturating_sub(room.own).min(room.step);
         room.free = room.free.saturating_sub(std::mem::take(&mut room.own));
-        self.machine_cache = Some(self.uncheckpointed.saturating_mul(MACHINE_AMPLIFICATION));
+        self.machine_cache = Some(uncheckpointed.saturating_mul(MACHINE_AMPLIFICATION));
     }
 
     /// A durable state machine stops the node if it runs out of space. So even a small disk must
@@ -156,10 +155,6 @@ impl Vacancy {
         let mark = mark(room, reserve);
         let margin = self.log_growth.saturating_add(mark.min(room.step));
         self.machine_cache.map_or(mark, |cache| mark.max(cache.saturating_add(margin)))
-    }
-
-    pub(crate) const fn checkpointed(&mut self) {
-        self.uncheckpointed = 0;
     }
 
     /// The leader appended a command of this size.
@@ -173,7 +168,6 @@ impl Vacancy {
         self.appended = if is_all { 0 } else { self.appended.saturating_sub(bytes) };
         let is_paged = self.room.as_ref().is_some_and(|room| room.step >= SEGMENT_MIN);
         self.writing = if is_paged { bytes.next_multiple_of(PAGE) } else { bytes };
-        self.uncheckpointed = self.uncheckpointed.saturating_add(bytes);
         let shift = u32::from(self.recent.1 > RECENT_BYTES);
         self.recent = ((self.recent.0 >> shift) + bytes, (self.recent.1 >> shift) + self.writing);
         self.writing - bytes

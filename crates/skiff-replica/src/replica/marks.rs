@@ -22,6 +22,8 @@ pub(crate) struct Marks {
     making: Option<Index>,
     /// So many bytes of entries were handed to the machine since the last mark was asked for.
     bytes: u64,
+    /// The bytes of entries that the checkpoint in progress covers.
+    making_bytes: u64,
     /// When to make one, if nothing more comes.
     idle_at: Option<Instant>,
 }
@@ -30,6 +32,11 @@ impl Marks {
     /// Those of a machine that was opened with its mark here, and has stored something since.
     pub(super) fn new(newest: Index, stored: Index) -> Self {
         Self { newest, stored, ..Self::default() }
+    }
+
+    /// The bytes of entries given to the state machine that no finished checkpoint covers.
+    pub(super) fn uncheckpointed_bytes(&self) -> u64 {
+        self.bytes + self.making.map_or(0, |_| self.making_bytes)
     }
 
     pub(super) const fn deadline(&self) -> Option<Instant> {
@@ -80,6 +87,7 @@ impl Replica {
         let Some(mark) = self.mark_due() else { return };
         let Phase::Member(member) = &mut self.phase else { return };
         let marks = &mut member.marks;
+        marks.making_bytes = marks.bytes;
         (marks.making, marks.bytes, marks.idle_at) = (Some(mark.position.index), 0, None);
         self.jobs.push_back(Job::Checkpoint { mark: Box::new(mark) });
     }

@@ -21,7 +21,11 @@ impl Replica {
 
     pub(super) fn space_measured(&mut self, mut room: Option<Room>) {
         if let (Some(room), true) = (&mut room, self.settings.marks.kept) {
-            self.vacancy.share_with_machine(room);
+            let uncheckpointed = match &self.phase {
+                Phase::Member(member) => member.marks.uncheckpointed_bytes(),
+                _ => 0,
+            };
+            self.vacancy.share_with_machine(room, uncheckpointed);
         }
         let was_writable = self.vacancy.why_not().is_none();
         let event = self.vacancy.measured(room.as_ref(), self.settings.reserve_bytes);
