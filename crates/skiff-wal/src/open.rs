@@ -257,7 +257,7 @@ fn make_durable<D: Disk>(
     // Recorded before the rewrite, so that losing both the batch and its copy is detected.
     let mut record = || synced_file.record(disk, last.number).map(drop);
     if let Some(copy) = interrupted {
-        copy.resume(disk, last.place, &mut record)?;
+        copy.replace(disk, last, &mut record)?;
     }
     if last.number > synced {
         tail_copy::rewrite(disk, last, record)?;

@@ -59,7 +59,7 @@ pub(crate) fn read<D: Disk>(disk: &D) -> Result<Option<TailCopy>, StoreError> {
     Ok(Some(TailCopy { log, place, bytes }))
 }
 
-/// Writes the batch again and syncs it. Calls `saved` once the copy is durable.
+/// Writes the batch again and syncs it. For `saved`, see [`TailCopy::replace`].
 pub(crate) fn rewrite<D: Disk>(
     disk: &D,
     last: &BatchHeader,
@@ -74,9 +74,7 @@ pub(crate) fn rewrite<D: Disk>(
         Kind::Data | Kind::CloseMark(Alignment::Sector)
             if !planted(Mutant::TailRewrittenWithoutCopy) =>
         {
-            copy.save(disk)?;
-            saved()?;
-            copy.restore(disk)
+            copy.replace(disk, last, saved)
         }
         Kind::Data | Kind::CloseMark(_) => copy.write_to(&file).map_err(failed),
     }
@@ -125,20 +123,33 @@ impl TailCopy {
         identity::replace(disk, NAME, &[&head, &self.bytes])
     }
 
-    /// Completes a rewrite that an earlier process began. Calls `saved` once the copy is durable,
-    /// if it is that of the `last` batch.
-    pub(crate) fn resume<D: Disk>(
+    /// Saves the copy and rewrites its pages. In between it calls `saved`, if the copy holds the
+    /// `last` batch and that has data.
+    ///
+    /// Also completes the rewrite of an earlier process, which may have failed to make the name of
+    /// the copy durable.
+    pub(crate) fn replace<D: Disk>(
         &self,
         disk: &D,
-        last: Place,
+        last: &BatchHeader,
         saved: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        // That process may have failed to make the name of the copy durable.
         self.save(disk)?;
-        if self.place == (Place { offset: last.offset - last.offset % PAGE, ..last }) {
+        if self.holds_data_of(last) == Some(true) {
             saved()?;
         }
         self.restore(disk)
+    }
+
+    /// `None` if this is not a copy of that batch.
+    fn holds_data_of(&self, header: &BatchHeader) -> Option<bool> {
+        let start = header.place.offset.checked_sub(self.place.offset)?;
+        let batch = self.bytes.get(usize::try_from(start).ok()?..)?;
+        BatchHeader::decode(batch, header.log, header.place)
+            .ok()
+            .filter(|found| found == header)?;
+        let records = header.records(batch.get(HEADER..HEADER + header.length as usize)?).ok()?;
+        Some(!matches!(records[..], [(_, Record::Opened { .. } | Record::Closed)]))
     }
 
     /// Writes the saved copy back to its segment, then removes it.
