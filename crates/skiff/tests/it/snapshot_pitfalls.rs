@@ -236,6 +236,9 @@ async fn one_away(network: &MemoryNetwork, folder: &TempDir) -> (Node<Blocks>, N
     for number in 0..104_u64 {
         soon("a response", a.command(number)).await.unwrap();
     }
+    for node in [&a, &b] {
+        until(node, |status| status.first > 40).await;
+    }
     (a, b)
 }
 
