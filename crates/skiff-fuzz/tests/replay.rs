@@ -4,18 +4,14 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::{
-    alloc::System,
     collections::BTreeSet,
     fs,
+    hint::black_box,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    thread,
 };
 
 use skiff_fuzz::{TARGETS, Target};
-use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
-
-#[global_allocator]
-static COUNTED: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Where inputs are kept, a folder for each target.
 const KEPT: [&str; 2] = ["corpus", "regressions"];
@@ -36,14 +32,10 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Runs a target, and tells how much memory it has asked for.
+/// Runs a target and returns the bytes that it allocated. Only this thread counts, because other
+/// tests and the harness allocate at the same time.
 fn run(target: &Target, input: &[u8]) -> usize {
-    // Memory is counted for the whole process.
-    static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let region = Region::new(COUNTED);
-    (target.run)(input);
-    region.change().bytes_allocated
+    allocation_counter::measure(|| (target.run)(input)).bytes_total.try_into().unwrap()
 }
 
 fn check(target: &Target, input: &[u8], what: &str) {
@@ -124,4 +116,14 @@ fn memory_is_counted() {
         memory: (0, 0),
     };
     assert!(run(&greedy, &[1, 2]) >= 100_000);
+}
+
+#[test]
+fn other_threads_are_not_counted() {
+    let neighbour = Target {
+        name: "neighbour",
+        run: |_| thread::spawn(|| drop(black_box(vec![0_u8; 1 << 20]))).join().unwrap(),
+        memory: (0, 0),
+    };
+    assert!(run(&neighbour, &[]) < 1 << 20);
 }
