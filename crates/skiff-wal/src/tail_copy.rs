@@ -28,7 +28,7 @@ const HEAD: usize = 48;
 /// More than the largest batch.
 const LENGTH_MAX: u64 = (1 << 30) + (2 << 20);
 
-/// The bytes of a segment from the start of a page to the end of a batch.
+/// The pages of a segment that hold a batch.
 #[derive(Debug)]
 pub(crate) struct TailCopy {
     pub(crate) log: LogId,
@@ -105,6 +105,14 @@ impl TailCopy {
                 };
                 let padded = alignment.round_up(bytes.len() as u64);
                 bytes.resize(usize::try_from(padded).map_err(io::Error::other)?, 0);
+                // A batch of format 1 can end within a page, and a power cut destroys all of it.
+                let gap = padded.next_multiple_of(PAGE) - padded;
+                let mut rest = vec![0; usize::try_from(gap).map_err(io::Error::other)?];
+                if gap > 0
+                    && let Ok(read) = disk::read_at(file, &mut rest, place.offset + padded)
+                {
+                    bytes.extend(&rest[..read]);
+                }
                 return Ok((Self { log: header.log, place, bytes }, kind));
             }
         }
@@ -149,7 +157,12 @@ impl TailCopy {
             .ok()
             .filter(|found| found == header)?;
         let records = header.records(batch.get(HEADER..HEADER + header.length as usize)?).ok()?;
-        Some(!matches!(records[..], [(_, Record::Opened { .. } | Record::Closed)]))
+        // A link to the next segment can extend its file, and a power cut can undo that.
+        let is_marker = matches!(
+            records[..],
+            [(_, Record::Opened { .. } | Record::Closed | Record::NextSegment(_))]
+        );
+        Some(!is_marker)
     }
 
     /// Writes the saved copy back to its segment, then removes it.

@@ -91,6 +91,39 @@ fn the_upgrade_survives_a_power_cut_at_every_step() {
     }
 }
 
+/// The link to the next segment extends the full one, and a power cut can undo that extension.
+#[test]
+fn the_upgrade_of_a_full_segment_survives_a_kill_and_then_a_power_cut() {
+    let (old, model) = (old_log(16, 13, false), Model::default().after(&append(1, 1, 14)));
+    let work = |disk: &SimDisk| drop(try_open(disk, TINY));
+    let whole = old.fork();
+    work(&whole);
+    for halt in 0..whole.counts().changes - old.counts().changes {
+        let killed = old.fork();
+        killed.halt_after(halt);
+        work(&killed);
+        killed.kill();
+        cut_everywhere(&killed, work, |disk, ()| assert_eq!(Model::of(&open(disk, TINY)), model));
+    }
+}
+
+#[test]
+fn the_upgrade_survives_a_power_cut_that_leaves_the_last_page_unreadable() {
+    let (old, model) = (old_log(40, 9, false), Model::default().after(&append(1, 1, 10)));
+    let mut tried = 0;
+    let work = |disk: &SimDisk| drop(try_open(disk, TINY));
+    cut_everywhere(&old, work, |disk, ()| {
+        if disk.content("TAIL").is_some() {
+            for at in (PAGE..2 * PAGE).step_by(SECTOR) {
+                assert!(disk.break_sector(&segment(1), at as u64));
+            }
+            assert_eq!(Model::of(&open(disk, TINY)), model);
+            tried += 1;
+        }
+    });
+    assert!(tried > 0);
+}
+
 #[test]
 fn a_torn_batch_of_format_1_is_skipped() {
     for (entries, byte) in [(3, 20), (3, 200), (7, 200)] {
