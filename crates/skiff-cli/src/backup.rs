@@ -133,6 +133,9 @@ fn not_backed_up(args: &Backup, error: &BackupError) -> Failure {
         BackupError::Snapshot(SnapshotError::Disconnected) => {
             Failure::failed(format!("{name} was not written: {}", args.nodes.silent()))
         }
+        BackupError::Snapshot(error) if args.local => Failure::failed(format!(
+            "{name} was not written: {error}. Stop the node and use --data-dir instead of --local"
+        )),
         BackupError::Snapshot(error) => Failure::failed(format!(
             "no node gave a snapshot, and {name} was not written: {error}. See how the nodes stand with \
              `skiff status --nodes {names}`. Without a quorum, use --local, or --data-dir for a node \

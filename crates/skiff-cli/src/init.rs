@@ -1,6 +1,6 @@
 //! `skiff init`: creates a cluster, once.
 
-use std::path::PathBuf;
+use std::{net::SocketAddr, path::PathBuf};
 
 use clap::Args;
 use serde_json::json;
@@ -37,10 +37,9 @@ pub(crate) struct Init {
 
 pub(crate) async fn run(args: Init) -> Result<(), Failure> {
     let Init { data_dir: dir, listen: address, cluster, .. } = &args;
-    if address
-        .rsplit_once(':')
-        .is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err())
-    {
+    let is_name = |host: &str| !host.is_empty() && !host.contains([':', '/', ' ']);
+    let has_name = |(host, port): (&str, &str)| is_name(host) && port.parse::<u16>().is_ok();
+    if address.parse::<SocketAddr>().is_err() && !address.rsplit_once(':').is_some_and(has_name) {
         return Err(Failure::usage(format!(
             "invalid --listen `{}`: give a host and a port, as in 127.0.0.1:7001",
             address.escape_debug()

@@ -153,6 +153,11 @@ impl Recovery {
         let end = survivor.log_end().index;
         if end > last.index {
             warnings.push(format!("entries {} to {end} are dropped", last.index.next()));
+        } else if !warnings.is_empty() {
+            warnings.push(format!(
+                "every write after entry {}, acknowledged or not, since no later entry is readable",
+                last.index
+            ));
         }
         warnings.extend(
             identity.and_then(|identity| standing_warning(identity.standing)).map(String::from),

@@ -32,7 +32,8 @@ Example:
     #[command(after_help = "\
 Exit codes:
   0  sound; also with a torn tail, which a crash in the middle of a write leaves behind and the next
-     start cuts off: nothing of it was acknowledged
+     start cuts off. If the disk also lost the last 250 ms of writes before the crash, that loss
+     cannot be told from a torn tail
   1  the directory cannot be looked at, or a newer version of skiff wrote it
   5  something is damaged or missing; `skiff log repair-plan` says what to do
 

@@ -120,6 +120,10 @@ fn an_initialised_cluster_requires_invitations_on_every_member() {
     let cluster = Cluster::new();
     let [a, b, c] = [0, 1, 2].map(|node| cluster.addresses[node].as_str());
     let init = || skiff(&["init", "--data-dir", path(&cluster.dir(0)), "--id", "a"]);
+    for wrong in ["http://127.0.0.1:7001", "::1:7001", "localhost"] {
+        let output = skiff(&["init", "--data-dir", path(&cluster.dir(0)), "--listen", wrong]);
+        expect(&output, 2, "invalid --listen");
+    }
     expect(&init(), 0, "created instance");
     expect(&init(), 2, "already initialised");
     let mut first = serve(&cluster.dir(0), a, &["--no-bootstrap"]);

@@ -59,3 +59,15 @@ fn a_wiped_node_is_bootstrapped_again() {
         assert!(meetings.any(|count| count > 0));
     }
 }
+
+#[test]
+fn pages_are_destroyed_and_the_last_batch_is_corrupted() {
+    let all = campaign(Mode::Recoverable, 3);
+    let is_covered = |seed| {
+        let one = Campaign { first: seed, count: Some(1), ..all };
+        let (totals, coverage) = one.run_with_coverage(&Registers, 1, |_| true);
+        assert!(totals.failed.is_empty(), "{:?}", totals.failed);
+        coverage.pages_destroyed > 0 && coverage.tails_corrupted > 0
+    };
+    assert!((0..500).any(is_covered));
+}

@@ -59,6 +59,8 @@ fn a_single_node_refuses_a_log_whose_tail_is_missing() {
             assert_eq!(output.status.code(), Some(5), "{}", said(&output));
             assert!(said(&output).contains("the tail of the log"), "{}", said(&output));
         }
+        let plan = said(&skiff(&["recover", path(&dir), "--dry-run"]));
+        assert!(plan.contains("every write after entry"), "{plan}");
         assert!(fs::read(&file).unwrap() == bytes, "the segment was changed");
     }
 }
