@@ -34,10 +34,14 @@ impl Replica {
     ///
     /// Raft must accept a leader that a lagging log does not list yet (dissertation 4.1). This only
     /// delays that until the node has lost its current leader. Vote requests pass, because the
-    /// reply tells a removed node of its removal.
+    /// reply tells a removed node of its removal. So do appends of an old term, because the reply
+    /// deposes a removed node that still leads.
     pub(super) fn ignores(&self, from: NodeId, body: &Body) -> bool {
         let changes_state = match body {
             Body::Raft { message: Message::PreVote { .. } | Message::Vote { .. }, .. } => false,
+            Body::Raft { term, message: Message::Append(_) } => {
+                self.raft().is_none_or(|raft| *term >= raft.term())
+            }
             Body::Raft { .. } | Body::NotYet { .. } | Body::Offer(_) | Body::Newcomer(_) => true,
             _ => false,
         };
