@@ -258,6 +258,8 @@ fn make_durable<D: Disk>(
     let mut record = || synced_file.record(disk, last.number).map(drop);
     if let Some(copy) = interrupted {
         copy.replace(disk, last, &mut record)?;
+    } else {
+        tail_copy::remove_corrupt(disk)?;
     }
     if last.number > synced {
         tail_copy::rewrite(disk, last, record)?;

@@ -59,6 +59,14 @@ pub(crate) fn read<D: Disk>(disk: &D) -> Result<Option<TailCopy>, StoreError> {
     Ok(Some(TailCopy { log, place, bytes }))
 }
 
+/// Removes a copy that [`read`] ignored, once the log has been recovered without it.
+pub(crate) fn remove_corrupt<D: Disk>(disk: &D) -> Result<(), StoreError> {
+    if disk::open_if_present(disk, NAME)?.is_none() {
+        return Ok(());
+    }
+    disk.remove(NAME).map_err(|error| StoreError::io("remove", disk.path(NAME), error))
+}
+
 /// Writes the batch again and syncs it. For `saved`, see [`TailCopy::replace`].
 pub(crate) fn rewrite<D: Disk>(
     disk: &D,
