@@ -3,6 +3,7 @@
 
 use std::{
     io::Read,
+    ops::Range,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -34,6 +35,8 @@ pub(crate) struct Kept<M> {
     slips: AtomicBool,
     /// What it holds after this entry is wrong, until it is given another state.
     wrong: Option<Index>,
+    /// The entries after which the state was wrong, if a snapshot has since replaced it.
+    was_wrong: Range<Index>,
 }
 
 impl Store {
@@ -75,7 +78,8 @@ impl<M: Snapshots> Kept<M> {
         if let Some((state, mark)) = store.as_ref().and_then(Store::newest) {
             machine.restore(&mut &state[..], mark.version, mark)?;
         }
-        Ok(Self { machine, store, slips: AtomicBool::new(false), wrong: None })
+        let was_wrong = Range::default();
+        Ok(Self { machine, store, slips: AtomicBool::new(false), wrong: None, was_wrong })
     }
 
     /// Makes it do the next batch wrongly. Only its digest shows that, so one without goes on as it is: nobody could
@@ -93,7 +97,9 @@ impl<M: Snapshots> Kept<M> {
 
     /// Whether it has gone wrong after the one entry, if there is one, and not after the other.
     pub(crate) fn went_wrong_between(&self, after: Option<Index>, until: Index) -> bool {
-        self.wrong.is_some_and(|at| after.is_none_or(|after| after < at) && at <= until)
+        let replaced = self.was_wrong.contains(&until).then_some(self.was_wrong.start);
+        let is_between = |at| after.is_none_or(|after| after < at) && at <= until;
+        self.wrong.into_iter().chain(replaced).any(is_between)
     }
 
     pub(crate) const fn machine(&self) -> &M {
@@ -147,7 +153,9 @@ impl<M: Snapshots> Snapshots for Kept<M> {
         mark: Mark,
     ) -> Result<(), MachineError> {
         self.machine.restore(from, version, mark.clone())?;
-        self.wrong = None;
+        if let Some(at) = self.wrong.take() {
+            self.was_wrong = at..mark.position.index;
+        }
         self.checkpoint(mark)
     }
 

@@ -214,6 +214,12 @@ impl World<'_, '_> {
         if !self.healing.left.iter().all(follows) {
             return Ok(Some("not all follow the leader"));
         }
+        // Nodes measure their free space once a second, so a full disk outlasts its fault.
+        let mut processes =
+            self.healing.left.iter().filter_map(|n| self.nodes[*n].process.as_ref());
+        if processes.any(|process| process.replica.health().writes_refused.is_some()) {
+            return Ok(Some("a node still refuses writes for lack of space"));
+        }
         self.healing.command = self.renew(self.healing.command, leader, false)?;
         if !self.is_answered(self.healing.command) {
             return Ok(Some("no command is answered"));
