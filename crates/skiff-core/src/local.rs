@@ -14,8 +14,9 @@ use crate::{
     membership_history::MembershipHistory,
     mutants::{Mutant, planted},
     outbox::Outbox,
+    output::Event,
     rng::Rng,
-    role::leader::transfer::Transfer,
+    transfer::Transfer,
     types::{HardState, Index, Instant, LogTime, NodeId, Position},
 };
 
@@ -128,5 +129,27 @@ impl Local {
     pub(crate) const fn committed_conflict(&self, leader: NodeId, index: Index) -> Fatal {
         let (term, committed) = (self.hard.term, self.log.committed);
         Fatal::CommittedConflict { leader, term, index, committed }
+    }
+
+    /// Compacts the log behind the newest snapshot, but for a trailing window, and never beyond
+    /// `held`, nor beyond what the machine has applied, or has after a crash if it is durable by itself.
+    pub(crate) fn compact(&mut self, held: Index) {
+        let window = self.log.window_start(self.config.keep_entries, self.config.keep_bytes);
+        let applied = if planted(Mutant::CompactsUnapplied) {
+            self.log.committed
+        } else {
+            self.machine.applied.min(self.snapshot.index)
+        };
+        let marked = self.machine.marked.filter(|_| !planted(Mutant::CompactsUnmarked));
+        let applied = applied.min(marked.unwrap_or(applied));
+        let due = applied.min(self.log.durable).min(window);
+        let to = due.min(held);
+        self.withheld = if to < due { due } else { Index::ZERO };
+        if to <= self.log.base.index || planted(Mutant::KeepsTheLog) {
+            return;
+        }
+        self.log.compact(to);
+        self.members.compact(to);
+        self.outbox.event(Event::LogCompacted { base: self.log.base });
     }
 }

@@ -5,8 +5,6 @@ use alloc::{sync::Arc, vec::Vec};
 
 use crate::{
     membership::Membership,
-    mutants::{Mutant, planted},
-    raft::Raft,
     types::{Index, NodeId},
 };
 
@@ -77,15 +75,6 @@ impl MembershipHistory {
         while self.later.first().is_some_and(|(at, _)| *at <= index) {
             self.base = self.later.remove(0);
         }
-    }
-}
-
-impl Raft {
-    /// Where the newest membership stands, if it is without `node` and that is committed. Whoever says that
-    /// it is a member was removed then, or knows of a later one: it obeys only what is above its own.
-    #[must_use]
-    pub fn removed_as_of(&self, node: NodeId) -> Option<Index> {
-        self.local.is_without(node).filter(|_| !planted(Mutant::RemovedUntold))
     }
 }
 

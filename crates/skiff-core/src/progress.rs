@@ -15,9 +15,7 @@ use crate::{
     inflights::{Inflight, Inflights},
     local::Local,
     mutants::{Mutant, planted},
-    role::leader::Supply,
-    status::{PeerState, PeerStatus},
-    types::{Index, Instant, Round},
+    types::{Index, Instant, Position, Round},
 };
 
 /// A resend waits at most this many times the shortest election timeout.
@@ -57,6 +55,45 @@ pub(crate) struct Progress {
     pub(crate) backoff: u32,
     /// The snapshot it is being sent, or will be.
     pub(crate) supply: Supply,
+}
+
+/// How a leader sees another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerStatus {
+    /// What it has acknowledged as durable.
+    pub matched: Index,
+    /// The next entry to send.
+    pub next: Index,
+    /// When it was last heard in this term.
+    pub heard: Option<Instant>,
+    /// How entries are sent to it.
+    pub state: PeerState,
+}
+
+/// How entries are sent to a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum PeerState {
+    /// One at a time, until it is known where the logs agree.
+    #[default]
+    Probe,
+    /// As fast as the window allows.
+    Replicate,
+    /// Not at all: it needs a snapshot.
+    NeedsSnapshot,
+}
+
+/// A snapshot on its way to a member, or to come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Supply {
+    /// The one that is being sent.
+    pub(crate) sending: Option<Position>,
+    /// The next is not sent before.
+    pub(crate) again_at: Option<Instant>,
+    pub(crate) failures: u32,
+    /// The log after this index is kept for it, until it has caught up.
+    pub(crate) hold: Option<Index>,
+    /// How far it was, and since when.
+    pub(crate) reached: (Index, Instant),
 }
 
 impl Progress {

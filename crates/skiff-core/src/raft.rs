@@ -1,14 +1,23 @@
 //! The state machine as a whole: inputs in, outputs out, and the one place where the role changes.
 
+pub(crate) mod commit_status;
+pub(crate) mod compaction;
+mod fingerprint;
+mod install_snapshot;
+mod invariants;
+mod removal;
+pub(crate) mod status;
+mod vote;
+
 use alloc::{boxed::Box, vec::Vec};
 
+use self::{compaction::SnapshotPoint, invariants::Witness};
 use crate::{
     config::{Config, Recovered},
     disk::Disk,
     entry::Entry,
-    error::{Fatal, LoadError, Reject, StartError},
+    error::{Fatal, LoadError, Reject, StartError, TransferFailure},
     input::{Fault, Input},
-    invariants::Witness,
     loads::{Loads, Purpose},
     local::Local,
     log::Log,
@@ -27,7 +36,6 @@ use crate::{
         leader::{Leader, Reader},
         pre_candidate::PreCandidate,
     },
-    snapshot::SnapshotPoint,
     types::{HardState, Index, Instant, LoadId, NodeId, Term, Token, WriteId},
 };
 
@@ -381,6 +389,20 @@ impl Raft {
             Fault::StoreFailed => self.stop(Fatal::StoreFailed),
             Fault::MachineFailed { index } => self.stop(Fatal::MachineFailed { index }),
         }
+    }
+
+    /// Tells who asked for a transfer what has become of it, once it is known who leads after this node.
+    fn settle_transfer(&mut self) {
+        let Some(transfer) = self.local.handed_over else { return };
+        let outcome = match self.leader() {
+            Some(leader) if leader == transfer.to => Ok(()),
+            None if planted(Mutant::TransferDoneTooEarly) => Ok(()),
+            Some(_) => Err(TransferFailure::Elsewhere),
+            None if self.local.now >= transfer.until => Err(TransferFailure::NotTaken),
+            None => return,
+        };
+        self.local.handed_over = None;
+        transfer.end(&mut self.local, outcome);
     }
 
     fn cancel(&mut self, token: Token) {

@@ -6,12 +6,12 @@ mod commit;
 mod reads;
 mod replication;
 mod snapshots;
-pub(crate) mod transfer;
+mod transfer;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use self::{change::Changes, reads::Read, transfer::Transfer};
-pub(crate) use self::{reads::Reader, snapshots::Supply};
+pub(crate) use self::reads::Reader;
+use self::{change::Changes, reads::Read};
 use crate::{
     entry::{Entry, Payload},
     error::Reject,
@@ -22,6 +22,7 @@ use crate::{
     mutants::{Mutant, planted},
     progress::Progress,
     role::Transition,
+    transfer::Transfer,
     types::{Index, Instant, LogTime, NodeId, Round, Token},
 };
 

@@ -14,9 +14,8 @@ use crate::{
     membership::Membership,
     message::Message,
     mutants::{Mutant, planted},
-    progress::Progress,
+    progress::{PeerState, Progress},
     quorum,
-    status::PeerState,
     types::{Index, Instant, LogTime, NodeId, Position, Round, Token},
 };
 

@@ -13,8 +13,7 @@ use crate::{
     message::{Append, AppendOutcome, AppendReply, Message},
     mutants::{Mutant, planted},
     output::Event,
-    progress::Progress,
-    status::PeerState,
+    progress::{PeerState, Progress},
     types::{Index, NodeId, Position, Round},
 };
 

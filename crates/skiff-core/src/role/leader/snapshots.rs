@@ -7,9 +7,8 @@ use crate::{
     local::Local,
     mutants::{Mutant, planted},
     output::{Event, Output},
-    progress::Progress,
-    status::PeerState,
-    types::{Index, Instant, NodeId, Position},
+    progress::{PeerState, Progress},
+    types::{Index, NodeId, Position},
 };
 
 /// The log is kept for a member that is on its way back as long as it was heard within so many longest
@@ -20,20 +19,6 @@ const HELD_BYTES: usize = 64 << 20;
 /// After a failure the next try waits for a longest election timeout, and for twice as long each time up
 /// to so many doublings.
 const DOUBLINGS_MAX: u32 = 5;
-
-/// A snapshot on its way to a member, or to come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Supply {
-    /// The one that is being sent.
-    pub(crate) sending: Option<Position>,
-    /// The next is not sent before.
-    pub(crate) again_at: Option<Instant>,
-    pub(crate) failures: u32,
-    /// The log after this index is kept for it, until it has caught up.
-    pub(crate) hold: Option<Index>,
-    /// How far it was, and since when.
-    pub(crate) reached: (Index, Instant),
-}
 
 impl Leader {
     /// No entry after this one may be given up: members that are being brought back need them next.

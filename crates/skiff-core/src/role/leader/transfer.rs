@@ -9,36 +9,14 @@ use crate::{
     message::Message,
     mutants::{Mutant, planted},
     output::Event,
-    progress::Progress,
-    raft::Raft,
-    role::Role,
-    status::PeerState,
-    types::{Index, Instant, NodeId, Token},
+    progress::{PeerState, Progress},
+    transfer::Transfer,
+    types::{Index, NodeId, Token},
 };
 
-/// Leadership on its way to another. It ends with the term of office; who asked for it is told once it is
-/// known who leads.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Transfer {
-    /// Who asked for it; zero if this node did so of its own accord.
-    pub(crate) token: Token,
-    pub(crate) to: NodeId,
-    /// Until then it must have come about.
-    pub(crate) until: Instant,
-    /// Whether the successor was told to campaign since the last sign of life.
-    pub(crate) told: bool,
-}
-
 impl Transfer {
-    /// The caller is gone, if it was this one.
-    pub(crate) fn cancel(&mut self, token: Token) {
-        if self.token == token {
-            self.token = Token::ZERO;
-        }
-    }
-
     /// Tells what has become of it.
-    fn end(self, local: &mut Local, outcome: Result<(), TransferFailure>) {
+    pub(crate) fn end(self, local: &mut Local, outcome: Result<(), TransferFailure>) {
         let Self { token, to, .. } = self;
         local.outbox.event(match outcome {
             Ok(()) => Event::TransferDone { to },
@@ -131,37 +109,6 @@ impl Leader {
         let matched = self.peers.get(&node).map_or(Index::ZERO, |progress| progress.matched);
         let last = local.log.last.index;
         matched == last && local.log.committed == last
-    }
-}
-
-impl Raft {
-    /// Whether it is no use to propose anything now, since leadership is being handed over.
-    #[must_use]
-    pub fn holds_proposals(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.holds_proposals())
-    }
-
-    /// To whom this node is handing leadership over, if it is, and until when.
-    #[must_use]
-    pub fn transferring(&self) -> Option<(NodeId, Instant)> {
-        match &self.role {
-            Role::Leader(leader) => leader.transfer.map(|one| (one.to, one.until)),
-            _ => None,
-        }
-    }
-
-    /// Tells who asked for a transfer what has become of it, once it is known who leads after this node.
-    pub(crate) fn settle_transfer(&mut self) {
-        let Some(transfer) = self.local.handed_over else { return };
-        let outcome = match self.leader() {
-            Some(leader) if leader == transfer.to => Ok(()),
-            None if planted(Mutant::TransferDoneTooEarly) => Ok(()),
-            Some(_) => Err(TransferFailure::Elsewhere),
-            None if self.local.now >= transfer.until => Err(TransferFailure::NotTaken),
-            None => return,
-        };
-        self.local.handed_over = None;
-        transfer.end(&mut self.local, outcome);
     }
 }
 

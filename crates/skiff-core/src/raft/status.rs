@@ -5,6 +5,7 @@ use alloc::{collections::BTreeMap, sync::Arc};
 use crate::{
     membership::Membership,
     output::StateName,
+    progress::PeerStatus,
     raft::Raft,
     role::Role,
     types::{HardState, Index, Instant, LogTime, NodeId, Position, Term},
@@ -39,31 +40,6 @@ pub struct Status {
     pub membership: Arc<Membership>,
     /// A leader's view of the others; empty on other nodes.
     pub peers: BTreeMap<NodeId, PeerStatus>,
-}
-
-/// How a leader sees another member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PeerStatus {
-    /// What it has acknowledged as durable.
-    pub matched: Index,
-    /// The next entry to send.
-    pub next: Index,
-    /// When it was last heard in this term.
-    pub heard: Option<Instant>,
-    /// How entries are sent to it.
-    pub state: PeerState,
-}
-
-/// How entries are sent to a member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum PeerState {
-    /// One at a time, until it is known where the logs agree.
-    #[default]
-    Probe,
-    /// As fast as the window allows.
-    Replicate,
-    /// Not at all: it needs a snapshot.
-    NeedsSnapshot,
 }
 
 impl Raft {
@@ -183,6 +159,21 @@ impl Raft {
         self.local.members.at(self.local.log.committed)
     }
 
+    /// Whether it is no use to propose anything now, since leadership is being handed over.
+    #[must_use]
+    pub fn holds_proposals(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.holds_proposals())
+    }
+
+    /// To whom this node is handing leadership over, if it is, and until when.
+    #[must_use]
+    pub fn transferring(&self) -> Option<(NodeId, Instant)> {
+        match &self.role {
+            Role::Leader(leader) => leader.transfer.map(|one| (one.to, one.until)),
+            _ => None,
+        }
+    }
+
     /// The term and vote that are durable.
     #[must_use]
     pub const fn durable_hard_state(&self) -> HardState {
@@ -196,6 +187,6 @@ impl Raft {
     ///
     /// A sentence about the first invariant that is broken: an error in this crate.
     pub fn check_invariants(&self) -> Result<(), &'static str> {
-        crate::invariants::check(self)
+        super::invariants::check(self)
     }
 }

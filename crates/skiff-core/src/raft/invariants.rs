@@ -2,9 +2,9 @@
 //! ([`check`]), and what must hold between before and after a step ([`Witness`]).
 
 use crate::{
+    progress::PeerState,
     raft::Raft,
     role::{Role, leader::Leader},
-    status::PeerState,
     types::{HardState, Index, NodeId, Position},
 };
 

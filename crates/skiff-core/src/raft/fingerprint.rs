@@ -28,10 +28,10 @@ use crate::{
         leader::{
             DEAD, Leader,
             change::{Changes, Leaving, Milestones, PATIENCE},
-            transfer::Transfer,
         },
         pre_candidate::PreCandidate,
     },
+    transfer::Transfer,
     types::{Instant, NodeId},
 };
 
