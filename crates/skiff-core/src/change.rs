@@ -83,20 +83,20 @@ impl Change {
             Self::Remove { id } => members.without(*id),
             Self::Replace { old, id, node } => replace(members, *old, *id, node),
             Self::Renew { id, node } => {
-                must_know(members.level, *id, node)?;
+                require_level(members.level, *id, node)?;
                 let mut next = members.clone();
                 *next.nodes.get_mut(id).ok_or(Reject::UnknownNode { node: *id })? = node.clone();
                 Ok(next)
             }
             Self::Raise { level } => {
-                members.nodes.iter().try_for_each(|(id, node)| must_know(*level, *id, node))?;
+                members.nodes.iter().try_for_each(|(id, node)| require_level(*level, *id, node))?;
                 Ok(Membership { level: members.level.max(*level), ..members.clone() })
             }
         }
     }
 
     /// The node that comes, if one does.
-    pub(crate) const fn newcomer(&self) -> Option<NodeId> {
+    pub(crate) const fn added_node(&self) -> Option<NodeId> {
         match self {
             Self::AddLearner { id, .. } | Self::AddVoter { id, .. } | Self::Replace { id, .. } => {
                 Some(*id)
@@ -122,7 +122,7 @@ impl Change {
     }
 
     /// Whether what is wanted will not come to be, because of what was changed since it began.
-    pub(crate) fn is_undone(&self, members: &Membership) -> Option<Reject> {
+    pub(crate) fn superseded(&self, members: &Membership) -> Option<Reject> {
         let (Self::AddLearner { id, .. }
         | Self::AddVoter { id, .. }
         | Self::Replace { id, .. }
@@ -135,7 +135,7 @@ impl Change {
 }
 
 /// Who knows less than is in use would meet what it does not know.
-fn must_know(level: u32, id: NodeId, node: &Node) -> Result<(), Reject> {
+fn require_level(level: u32, id: NodeId, node: &Node) -> Result<(), Reject> {
     if node.feature_level() >= level { Ok(()) } else { Err(Reject::TooOld { node: id }) }
 }
 
@@ -156,26 +156,25 @@ fn replace(
     if members.voters.contains(&old) {
         // A voter has one successor: this request supersedes any that is still pending.
         let mut next = members.clone();
-        let pending =
-            members.wishes.iter().filter(|(one, wish)| **one != id && **wish == Some(old));
+        let pending = members.wishes.iter().filter(|(one, of)| **one != id && **of == Some(old));
         pending.for_each(|(superseded, _)| next.forget(*superseded));
         let mut next = next.with_learner(id, node, &[old])?;
         next.wishes.insert(id, Some(old));
         return Ok(next);
     }
     // What the other was to become is what this one is to become, be it in somebody's place.
-    let wish = members.wishes.get(&old).copied();
-    let leaves = [old, wish.flatten().unwrap_or(old)];
+    let promotion = members.wishes.get(&old).copied();
+    let leaves = [old, promotion.flatten().unwrap_or(old)];
     let mut next = members.with_learner(id, node, &leaves)?;
     next.forget(old);
-    next.wishes.extend(wish.map(|replaces| (id, replaces)));
+    next.wishes.extend(promotion.map(|replaces| (id, replaces)));
     Ok(next)
 }
 
 impl Membership {
     /// With a learner more, unless it is one already. `leaves` are members that will go.
     fn with_learner(&self, id: NodeId, node: &Node, leaves: &[NodeId]) -> Result<Self, Reject> {
-        must_know(self.level, id, node)?;
+        require_level(self.level, id, node)?;
         let mut others =
             self.nodes.iter().filter(|(other, _)| **other != id && !leaves.contains(other));
         for (other, Node { name, address, .. }) in &mut others {
@@ -205,26 +204,26 @@ impl Membership {
         if voters.is_empty() && !planted(Mutant::LastVoterLeaves) {
             return Err(Reject::LastVoter { node: id });
         }
-        let mut next = self.joint(voters);
-        next.forget_wishes(id);
+        let mut next = self.enter_joint(voters);
+        next.forget_promotions(id);
         Ok(next)
     }
 
     fn forget(&mut self, id: NodeId) {
         self.learners.remove(&id);
         self.nodes.remove(&id);
-        self.forget_wishes(id);
+        self.forget_promotions(id);
     }
 
     /// Nobody wishes any more to make it a voter, or to replace it.
-    fn forget_wishes(&mut self, id: NodeId) {
+    fn forget_promotions(&mut self, id: NodeId) {
         self.wishes.remove(&id);
         let replacing = self.wishes.values_mut().filter(|replaces| **replaces == Some(id));
         replacing.for_each(|replaces| *replaces = None);
     }
 
     /// The joint membership that leads from these voters to others (4.3).
-    fn joint(&self, voters: BTreeSet<NodeId>) -> Self {
+    fn enter_joint(&self, voters: BTreeSet<NodeId>) -> Self {
         let mut next = Self { outgoing: self.voters.clone(), voters, ..self.clone() };
         next.learners.retain(|id| !next.voters.contains(id));
         next
@@ -238,7 +237,7 @@ impl Membership {
         if let Some(old) = replaced {
             voters.remove(&old);
         }
-        let mut next = self.joint(voters);
+        let mut next = self.enter_joint(voters);
         next.wishes.remove(&id);
         if let Some(old) = replaced {
             // A membership written by an older release may list other successors. They stay learners.
@@ -248,7 +247,7 @@ impl Membership {
     }
 
     /// The membership that a joint one leads to.
-    pub(crate) fn exit(&self) -> Self {
+    pub(crate) fn leave_joint(&self) -> Self {
         let mut next = Self { outgoing: BTreeSet::new(), ..self.clone() };
         next.nodes.retain(|id, _| next.voters.contains(id) || next.learners.contains(id));
         next

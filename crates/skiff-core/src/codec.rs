@@ -29,7 +29,7 @@ const DIGEST: u32 = 4;
 
 /// The field of a membership that holds its wishes: a list of two ids each, the second zero if nobody is
 /// to be replaced.
-const WISHES: u32 = 1;
+const PROMOTIONS: u32 = 1;
 /// That of its feature levels: the one in use, and a list of members with what each knows.
 const LEVELS: u32 = 2;
 
@@ -103,7 +103,7 @@ impl Membership {
             }
         }
         if !self.wishes.is_empty() {
-            out.put_u32_le(WISHES);
+            out.put_u32_le(PROMOTIONS);
             put_length(&mut out, 4 + 32 * self.wishes.len());
             put_length(&mut out, self.wishes.len());
             for (id, replaces) in &self.wishes {
@@ -145,7 +145,7 @@ impl Membership {
             let number = from.try_get_u32_le().map_err(|_| MALFORMED)?;
             let field = take_bytes(&mut from).ok_or(MALFORMED)?;
             match number {
-                WISHES => membership.wishes = take_wishes(field).ok_or(MALFORMED)?,
+                PROMOTIONS => membership.wishes = take_promotions(field).ok_or(MALFORMED)?,
                 LEVELS => membership.take_levels(field).ok_or(MALFORMED)?,
                 _ => {}
             }
@@ -192,7 +192,7 @@ fn take_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(bytes)
 }
 
-fn take_wishes(mut from: &[u8]) -> Option<BTreeMap<NodeId, Option<NodeId>>> {
+fn take_promotions(mut from: &[u8]) -> Option<BTreeMap<NodeId, Option<NodeId>>> {
     let length = take_length(&mut from, 32)?;
     let mut wishes = BTreeMap::new();
     for _ in 0..length {

@@ -4,10 +4,10 @@
 
 extern crate alloc;
 
+mod apply;
 mod change;
 mod codec;
 mod config;
-mod disk;
 mod entry;
 mod error;
 mod inflights;
@@ -15,7 +15,7 @@ mod input;
 mod loads;
 mod local;
 mod log;
-mod machine;
+mod log_size;
 mod membership;
 mod membership_history;
 mod message;
@@ -23,6 +23,7 @@ mod message;
 pub mod mutants;
 mod outbox;
 mod output;
+mod persist;
 mod progress;
 pub mod quorum;
 mod raft;
@@ -31,7 +32,6 @@ mod role;
 mod term_history;
 mod transfer;
 mod types;
-mod weights;
 
 pub use change::Change;
 pub use codec::Malformed;

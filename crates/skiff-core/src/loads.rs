@@ -30,7 +30,7 @@ pub(crate) struct Load {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Loads {
     last_id: LoadId,
-    pub(crate) under_way: BTreeMap<LoadId, Load>,
+    pub(crate) in_flight: BTreeMap<LoadId, Load>,
 }
 
 impl Loads {
@@ -43,11 +43,11 @@ impl Loads {
         to: Index,
         bytes_max: usize,
     ) -> Option<Output> {
-        if self.under_way.values().any(|load| load.purpose == purpose) {
+        if self.in_flight.values().any(|load| load.purpose == purpose) {
             return None;
         }
         self.last_id = self.last_id.next();
-        self.under_way.insert(self.last_id, Load { purpose, from, to });
+        self.in_flight.insert(self.last_id, Load { purpose, from, to });
         Some(Output::Load { load: self.last_id, from, to, bytes_max })
     }
 
@@ -58,7 +58,7 @@ impl Loads {
         result: Result<Vec<Entry>, LoadError>,
         log: &Log,
     ) -> Option<(Purpose, Index, Result<Vec<Entry>, LoadError>)> {
-        let Load { purpose, from, to } = self.under_way.remove(&load)?;
+        let Load { purpose, from, to } = self.in_flight.remove(&load)?;
         let result = result.and_then(|mut entries| {
             // More than was asked for may not even be committed.
             entries.retain(|entry| entry.index < to);

@@ -3,18 +3,18 @@
 use alloc::sync::Arc;
 
 use crate::{
+    apply::ApplyQueue,
     config::{Config, Options},
-    disk::Disk,
     entry::{Entry, Payload},
     error::Fatal,
     loads::Loads,
     log::Log,
-    machine::Machine,
     membership::Membership,
     membership_history::MembershipHistory,
     mutants::{Mutant, planted},
     outbox::Outbox,
     output::Event,
+    persist::Disk,
     rng::Rng,
     transfer::Transfer,
     types::{HardState, Index, Instant, LogTime, NodeId, Position},
@@ -33,20 +33,20 @@ pub(crate) struct Local {
     /// The newest snapshot that is durable here.
     pub(crate) snapshot: Position,
     pub(crate) disk: Disk,
-    pub(crate) machine: Machine,
+    pub(crate) apply: ApplyQueue,
     pub(crate) loads: Loads,
     pub(crate) outbox: Outbox,
     pub(crate) rng: Rng,
     /// When to campaign; `None` for a leader, and while a vote is on its way to the disk.
-    pub(crate) election_at: Option<Instant>,
+    pub(crate) election_deadline: Option<Instant>,
     /// Elections this node has lost in a row.
-    pub(crate) failed_rounds: u32,
+    pub(crate) failed_elections: u32,
     /// Leadership that was on its way to another when this node left its office.
-    pub(crate) handed_over: Option<Transfer>,
+    pub(crate) pending_transfer: Option<Transfer>,
     /// This node is a member no longer, and that is committed.
     pub(crate) removed: bool,
     /// The log would have been compacted up to here, but for what others need; zero if it was.
-    pub(crate) withheld: Index,
+    pub(crate) deferred_compaction: Index,
 }
 
 impl Local {
@@ -63,7 +63,7 @@ impl Local {
     /// [`Options::foreign`] the range is exactly the configured one, as the 2014 API promises.
     pub(crate) fn restart_election_timer(&mut self) {
         let (min, max) = self.election_timeout_range();
-        self.election_at = Some(self.now.after(self.rng.between(min, max)));
+        self.election_deadline = Some(self.now.after(self.rng.between(min, max)));
     }
 
     fn election_timeout_range(&self) -> (u64, u64) {
@@ -71,7 +71,7 @@ impl Local {
             return (self.config.min_election_timeout, self.config.max_election_timeout);
         }
         let doublings = if planted(Mutant::NoBackOff) { 0 } else { DOUBLINGS_MAX };
-        let factor = 1 << self.failed_rounds.min(doublings);
+        let factor = 1 << self.failed_elections.min(doublings);
         let Config { min_election_timeout: min, heartbeat_interval, .. } = self.config;
         // Two nodes that always waited for the same time could split the votes for ever.
         let max = self.config.max_election_timeout.max(min.saturating_add(heartbeat_interval));
@@ -119,10 +119,10 @@ impl Local {
     }
 
     /// Where the membership stands that is without `node`, if that is committed.
-    pub(crate) fn is_without(&self, node: NodeId) -> Option<Index> {
+    pub(crate) fn removal_index(&self, node: NodeId) -> Option<Index> {
         let (index, membership) = self.members.latest();
-        let is_so = *index <= self.log.committed && !membership.contains(node);
-        (is_so && !self.config.options.fixed_membership).then_some(*index)
+        let is_removed = *index <= self.log.committed && !membership.contains(node);
+        (is_removed && !self.config.options.fixed_membership).then_some(*index)
     }
 
     /// `leader` wants something else at this index, where everything is committed.
@@ -133,18 +133,18 @@ impl Local {
 
     /// Compacts the log behind the newest snapshot, but for a trailing window, and never beyond
     /// `held`, nor beyond what the machine has applied, or has after a crash if it is durable by itself.
-    pub(crate) fn compact(&mut self, held: Index) {
+    pub(crate) fn compact(&mut self, limit: Index) {
         let window = self.log.window_start(self.config.keep_entries, self.config.keep_bytes);
         let applied = if planted(Mutant::CompactsUnapplied) {
             self.log.committed
         } else {
-            self.machine.applied.min(self.snapshot.index)
+            self.apply.applied.min(self.snapshot.index)
         };
-        let marked = self.machine.marked.filter(|_| !planted(Mutant::CompactsUnmarked));
-        let applied = applied.min(marked.unwrap_or(applied));
+        let checkpoint = self.apply.checkpoint.filter(|_| !planted(Mutant::CompactsUnmarked));
+        let applied = applied.min(checkpoint.unwrap_or(applied));
         let due = applied.min(self.log.durable).min(window);
-        let to = due.min(held);
-        self.withheld = if to < due { due } else { Index::ZERO };
+        let to = due.min(limit);
+        self.deferred_compaction = if to < due { due } else { Index::ZERO };
         if to <= self.log.base.index || planted(Mutant::KeepsTheLog) {
             return;
         }

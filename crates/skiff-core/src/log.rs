@@ -19,11 +19,11 @@ use crate::{
     config::Recovered,
     entry::Entry,
     error::StartError,
+    log_size::LogSize,
     mutants::{Mutant, planted},
     output::Write,
     term_history::TermHistory,
     types::{HardState, Index, LogTime, Position, Term, WriteId},
-    weights::Weights,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -46,14 +46,14 @@ pub(crate) struct Log {
     /// Where the store's log ends once the outstanding write is done.
     pub(crate) stored: Index,
     /// What the next write must do first.
-    pub(crate) cuts: Cuts,
-    pub(crate) outstanding: Option<Stretch>,
-    weights: Weights,
+    pub(crate) trims: Trims,
+    pub(crate) outstanding: Option<PendingWrite>,
+    size: LogSize,
 }
 
 /// What becomes of the store's log before entries are appended to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Cuts {
+pub(crate) struct Trims {
     /// It begins anew, after this.
     begin_after: Option<Position>,
     /// It is given up to here.
@@ -64,8 +64,8 @@ pub(crate) struct Cuts {
 
 /// The part of the log that the outstanding write carries.
 #[derive(Clone, Copy, Debug, Hash)]
-pub(crate) struct Stretch {
-    cuts: Cuts,
+pub(crate) struct PendingWrite {
+    trims: Trims,
     /// Where the store's log ended before, less what this write cuts.
     kept: Index,
     /// The last entry of the write that is still in the log.
@@ -77,7 +77,7 @@ impl Log {
         check(recovered)?;
         let Recovered { base, last, last_time, applied, begin_anew, .. } = *recovered;
         let mut terms = TermHistory::up_to(base.index, &recovered.past);
-        recovered.terms.iter().for_each(|(first, term)| terms.note(*first, *term));
+        recovered.terms.iter().for_each(|(first, term)| terms.record(*first, *term));
         Ok(Self {
             base,
             last,
@@ -87,7 +87,7 @@ impl Log {
             durable: last.index,
             committed: applied,
             stored: last.index,
-            cuts: Cuts { begin_after: begin_anew.then_some(base), ..Cuts::default() },
+            trims: Trims { begin_after: begin_anew.then_some(base), ..Trims::default() },
             ..Self::default()
         })
     }
@@ -99,12 +99,12 @@ impl Log {
 
     /// The term of the entry at `index`; `None` outside of the log. That of `base` is known too.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
-        if index < self.base.index { None } else { self.term_once_at(index) }
+        if index < self.base.index { None } else { self.historic_term_at(index) }
     }
 
     /// As [`term_at`](Self::term_at), also for entries that were given up, as far as their terms are
     /// remembered.
-    pub(crate) fn term_once_at(&self, index: Index) -> Option<Term> {
+    pub(crate) fn historic_term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
         }
@@ -130,7 +130,7 @@ impl Log {
     /// The last entry at or before `position.index` whose term is not above `position.term`: the
     /// furthest place at which this log and one that holds `position` can agree. Never before
     /// `base`.
-    pub(crate) fn agreement(&self, position: Position) -> Position {
+    pub(crate) fn last_possible_match(&self, position: Position) -> Position {
         let end = self.terms.first_above(position.term).map_or(self.last.index, Index::prev);
         self.position_at(end.min(position.index)).unwrap_or(self.base)
     }
@@ -138,15 +138,15 @@ impl Log {
     /// Appends an entry that follows the last.
     pub(crate) fn append(&mut self, entry: Entry) {
         debug_assert!(entry.index == self.last.index.next(), "an entry must follow the last");
-        self.terms.note(entry.index, entry.term);
+        self.terms.record(entry.index, entry.term);
         self.last = entry.position();
         // An entry that was cut may have been later.
-        let cut = if planted(Mutant::TimeOfCutStays) { self.last_time } else { LogTime::ZERO };
-        self.last_time = entry.time.max(cut);
+        let stale = if planted(Mutant::TimeOfCutStays) { self.last_time } else { LogTime::ZERO };
+        self.last_time = entry.time.max(stale);
         let size = entry.size();
         self.cache_bytes += size;
         self.uncommitted_bytes += size;
-        self.weights.add(entry.index, size);
+        self.size.add(entry.index, size);
         self.cache.push_back(entry);
     }
 
@@ -159,25 +159,25 @@ impl Log {
         self.cache_bytes -= bytes;
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(bytes);
         self.last = self.position_at(keep).unwrap_or(self.last);
-        self.terms.cut(from);
-        self.weights.cut(from);
+        self.terms.truncate(from);
+        self.size.truncate(from);
         if !planted(Mutant::CutStaysDurable) {
             self.durable = self.durable.min(keep);
         }
         if self.stored > keep {
             self.stored = keep;
-            self.cuts.truncate_from = earlier(self.cuts.truncate_from, Some(from));
+            self.trims.truncate_from = earlier(self.trims.truncate_from, Some(from));
         }
-        if let Some(stretch) = &mut self.outstanding
+        if let Some(write) = &mut self.outstanding
             && !planted(Mutant::PersistedAba)
         {
-            stretch.last = stretch.last.min(keep);
+            write.last = write.last.min(keep);
         }
     }
 
     /// Whether the store has yet to be told something.
     pub(crate) fn has_unwritten(&self) -> bool {
-        self.cuts != Cuts::default() || self.stored < self.last.index
+        self.trims != Trims::default() || self.stored < self.last.index
     }
 
     /// What the store has yet to be told, up to `bytes_max` bytes of entries or one entry, as the
@@ -189,37 +189,37 @@ impl Log {
         bytes_max: usize,
         is_full: bool,
     ) -> Write {
-        let makes_room = is_full && self.cuts.compact_to.is_some();
-        let end = if makes_room { self.stored } else { self.last.index };
+        let frees_space = is_full && self.trims.compact_to.is_some();
+        let end = if frees_space { self.stored } else { self.last.index };
         let entries = self.cached(self.stored.next(), end.next(), bytes_max);
         let last = entries.last().map_or(self.stored, |entry| entry.index);
-        let (cuts, kept) = (core::mem::take(&mut self.cuts), self.stored);
-        self.outstanding = Some(Stretch { cuts, kept, last });
+        let (trims, kept) = (core::mem::take(&mut self.trims), self.stored);
+        self.outstanding = Some(PendingWrite { trims, kept, last });
         self.stored = last;
-        let Cuts { begin_after, compact_to, truncate_from } = cuts;
+        let Trims { begin_after, compact_to, truncate_from } = trims;
         Write { id, hard_state, begin_after, compact_to, truncate_from, entries }
     }
 
     /// The outstanding write is durable.
     pub(crate) fn persisted(&mut self) {
-        if let Some(stretch) = self.outstanding.take() {
-            self.durable = self.durable.max(stretch.last);
+        if let Some(write) = self.outstanding.take() {
+            self.durable = self.durable.max(write.last);
             self.evict();
         }
     }
 
     /// The outstanding write left no trace: its content must be written again.
     pub(crate) fn refused(&mut self) {
-        let Some(Stretch { cuts, kept, .. }) = self.outstanding.take() else { return };
-        if self.cuts.begin_after.is_some() {
+        let Some(PendingWrite { trims, kept, .. }) = self.outstanding.take() else { return };
+        if self.trims.begin_after.is_some() {
             return; // All that it was to do is overtaken.
         }
         self.stored = self.stored.min(kept);
-        self.cuts = Cuts {
-            begin_after: cuts.begin_after,
+        self.trims = Trims {
+            begin_after: trims.begin_after,
             // What was decided since goes further.
-            compact_to: self.cuts.compact_to.or(cuts.compact_to),
-            truncate_from: earlier(self.cuts.truncate_from, cuts.truncate_from),
+            compact_to: self.trims.compact_to.or(trims.compact_to),
+            truncate_from: earlier(self.trims.truncate_from, trims.truncate_from),
         };
     }
 
@@ -274,9 +274,9 @@ impl Log {
     }
 
     /// Whether the store's log begins where this one does, or before.
-    pub(crate) fn has_begun(&self) -> bool {
-        let outstanding = self.outstanding.and_then(|stretch| stretch.cuts.begin_after);
-        self.cuts.begin_after.or(outstanding).is_none()
+    pub(crate) fn is_reset_durable(&self) -> bool {
+        let outstanding = self.outstanding.and_then(|write| write.trims.begin_after);
+        self.trims.begin_after.or(outstanding).is_none()
     }
 
     /// Begins anew after `position`, which a durable snapshot covers with all before it: entries of
@@ -287,8 +287,8 @@ impl Log {
         time: LogTime,
         terms: &[(Index, Term)],
     ) {
-        if let Some(stretch) = &mut self.outstanding {
-            stretch.last = stretch.last.min(position.index);
+        if let Some(write) = &mut self.outstanding {
+            write.last = write.last.min(position.index);
         }
         *self = Self {
             base: position,
@@ -299,7 +299,7 @@ impl Log {
             durable: position.index,
             committed: self.committed.max(position.index),
             stored: position.index,
-            cuts: Cuts { begin_after: Some(position), ..Cuts::default() },
+            trims: Trims { begin_after: Some(position), ..Trims::default() },
             outstanding: self.outstanding,
             ..Self::default()
         };
@@ -312,8 +312,8 @@ impl Log {
         self.terms.compact(index);
         let cached = self.cache.partition_point(|entry| entry.index <= index);
         self.cache_bytes -= self.cache.drain(..cached).map(|entry| entry.size()).sum::<usize>();
-        self.weights.forget(index);
-        self.cuts.compact_to = Some(base);
+        self.size.compact(index);
+        self.trims.compact_to = Some(base);
     }
 
     /// The terms up to `index` with the index of their first entry, as far as they are remembered.
@@ -323,7 +323,7 @@ impl Log {
 
     /// After this index stand at most so many entries, of at most so many bytes.
     pub(crate) fn window_start(&self, entries: u64, bytes: usize) -> Index {
-        Index(self.last.index.0.saturating_sub(entries)).max(self.weights.start_of(bytes))
+        Index(self.last.index.0.saturating_sub(entries)).max(self.size.start_of(bytes))
     }
 }
 

@@ -50,7 +50,7 @@ impl MembershipHistory {
     /// Whether it is news that members without `node` are committed as of `index`, where everything up to
     /// `committed` is known to be. It may know of its removal, but not that it was agreed on. Or it was a member at that
     /// place as far as it knows: then what its log holds there, and behind it, was never agreed on, and says nothing.
-    pub(crate) fn is_news(&self, index: Index, node: NodeId, committed: Index) -> bool {
+    pub(crate) fn confirms_removal(&self, index: Index, node: NodeId, committed: Index) -> bool {
         let is_out = !self.from(index).any(|membership| membership.contains(node));
         is_out || (index > committed && self.at(index).1.contains(node))
     }
@@ -90,28 +90,28 @@ mod tests {
     #[test]
     fn what_was_never_agreed_on_does_not_outweigh_a_removal() {
         let mut history = MembershipHistory::new(Index(10), of(&[1, 2, 3]), Vec::new());
-        let is_news = |history: &MembershipHistory, index, committed| {
-            history.is_news(Index(index), NodeId(3), Index(committed))
+        let confirms = |history: &MembershipHistory, index, committed| {
+            history.confirms_removal(Index(index), NodeId(3), Index(committed))
         };
-        assert!(is_news(&history, 12, 11));
+        assert!(confirms(&history, 12, 11));
         // As a leader of an earlier term it had begun another change.
         history.append(Index(15), of(&[1, 3]));
-        assert!(is_news(&history, 12, 11), "something else stands at 12 here");
-        assert!(!is_news(&history, 12, 12), "and it is what was committed");
-        assert!(is_news(&history, 16, 11));
+        assert!(confirms(&history, 12, 11), "something else stands at 12 here");
+        assert!(!confirms(&history, 12, 12), "and it is what was committed");
+        assert!(confirms(&history, 16, 11));
         // It was admitted after others had been removed.
         let mut history = MembershipHistory::new(Index(10), of(&[1, 2, 4]), Vec::new());
         history.append(Index(12), of(&[1, 2]));
         history.append(Index(15), of(&[1, 2, 3]));
-        assert!(!is_news(&history, 12, 10), "this is known, and what came of it");
+        assert!(!confirms(&history, 12, 10), "this is known, and what came of it");
         // Whoever begins with a snapshot says where that ends, not where the membership stands.
-        assert!(!is_news(&history, 13, 10), "nor is it between the two");
-        assert!(is_news(&history, 15, 10), "another change was agreed on in the place of its own");
+        assert!(!confirms(&history, 13, 10), "nor is it between the two");
+        assert!(confirms(&history, 15, 10), "another change was agreed on in the place of its own");
         // It knows of its removal, and a change that it saw after that was perhaps never agreed on.
         let mut history = MembershipHistory::new(Index(10), of(&[1, 2, 3]), Vec::new());
         history.append(Index(12), of(&[1, 2]));
         history.append(Index(15), of(&[1, 2, 4]));
-        assert!(is_news(&history, 12, 10), "it is out by whatever stands here");
+        assert!(confirms(&history, 12, 10), "it is out by whatever stands here");
     }
 
     #[test]

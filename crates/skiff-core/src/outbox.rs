@@ -16,76 +16,76 @@ use crate::{
 /// A message whose content was fixed when it was decided. It is dropped when the term or the role
 /// that made it is gone.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Promise {
+pub(crate) struct Queued {
     pub(crate) to: NodeId,
     message: Message,
 }
 
 /// Whether a vote stands in it, the own or another's. It must be durable before the message leaves.
-pub(crate) const fn holds_vote(message: &Message) -> bool {
+pub(crate) const fn carries_vote(message: &Message) -> bool {
     matches!(message, Message::Vote { .. } | Message::VoteReply { granted: true })
 }
 
 /// Whether somebody waits for this very message, and no later one will do.
 const fn is_granted(message: &Message) -> bool {
-    holds_vote(message) || matches!(message, Message::ReadIndexReply { index: Some(_), .. })
+    carries_vote(message) || matches!(message, Message::ReadIndexReply { index: Some(_), .. })
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
-    pub(crate) promises: VecDeque<Promise>,
+    pub(crate) messages: VecDeque<Queued>,
     /// Events and refusals, which wait for nothing.
-    pub(crate) news: VecDeque<Output>,
+    pub(crate) ready: VecDeque<Output>,
 }
 
 impl Outbox {
     pub(crate) fn event(&mut self, event: Event) {
-        self.news.push_back(Output::Event(event));
+        self.ready.push_back(Output::Event(event));
     }
 
-    pub(crate) fn tell(&mut self, output: Output) {
-        self.news.push_back(output);
+    pub(crate) fn emit(&mut self, output: Output) {
+        self.ready.push_back(output);
     }
 }
 
 impl Local {
-    pub(crate) fn promise(&mut self, to: NodeId, message: Message) {
+    pub(crate) fn send(&mut self, to: NodeId, message: Message) {
         // While the disk is stuck refusals would pile up: only the newest of a kind is kept for
         // each peer. What was granted stays as it is.
         let kind = discriminant(&message);
-        self.outbox.promises.retain(|one| {
+        self.outbox.messages.retain(|one| {
             one.to != to || is_granted(&one.message) || discriminant(&one.message) != kind
         });
-        self.outbox.promises.push_back(Promise { to, message });
+        self.outbox.messages.push_back(Queued { to, message });
     }
 
     /// Promises the same to every other member.
-    pub(crate) fn promise_others(&mut self, message: &Message) {
+    pub(crate) fn broadcast(&mut self, message: &Message) {
         let (me, membership) = (self.id(), Arc::clone(self.membership()));
         for id in membership.members().filter(|id| *id != me) {
-            self.promise(id, message.clone());
+            self.send(id, message.clone());
         }
     }
 
     /// The next promise that may leave.
-    pub(crate) fn next_promise(&mut self) -> Option<(NodeId, Message)> {
-        let may_leave = |promise: &Promise| {
-            let votes = holds_vote(&promise.message) && !planted(Mutant::VoteReplyUngated);
-            if votes { self.holds_vote() } else { self.holds_term() }
+    pub(crate) fn next_message(&mut self) -> Option<(NodeId, Message)> {
+        let may_send = |queued: &Queued| {
+            let votes = carries_vote(&queued.message) && !planted(Mutant::VoteReplyUngated);
+            if votes { self.is_vote_durable() } else { self.is_term_durable() }
         };
-        let next = self.outbox.promises.iter().position(may_leave)?;
-        self.outbox.promises.remove(next).map(|promise| (promise.to, promise.message))
+        let next = self.outbox.messages.iter().position(may_send)?;
+        self.outbox.messages.remove(next).map(|queued| (queued.to, queued.message))
     }
 
     pub(crate) fn reject(&mut self, token: Token, reason: Reject) {
-        self.outbox.tell(Output::Rejected { token, reason });
+        self.outbox.emit(Output::Rejected { token, reason });
     }
 
     /// Says what became of what was asked of the node itself. Zero is nobody: it did so of its own accord.
-    pub(crate) fn answer(&mut self, token: Token, outcome: Result<(), Reject>) {
+    pub(crate) fn respond(&mut self, token: Token, outcome: Result<(), Reject>) {
         match outcome {
             _ if token == Token::ZERO => {}
-            Ok(()) => self.outbox.tell(Output::Done { token }),
+            Ok(()) => self.outbox.emit(Output::Done { token }),
             Err(reason) => self.reject(token, reason),
         }
     }

@@ -44,17 +44,17 @@ pub(crate) struct Progress {
     pub(crate) round_sent: Round,
     pub(crate) round_acked: Round,
     /// When it was last heard; at first, when the term of office began.
-    pub(crate) heard: Instant,
-    pub(crate) was_heard: bool,
+    pub(crate) last_contact: Instant,
+    pub(crate) has_replied: bool,
     /// Old entries that were loaded for it.
     pub(crate) loaded: Vec<Entry>,
     /// A load failed: no other before the next sign of life.
     pub(crate) load_failed: bool,
     /// A heartbeat is due: that is all a member gets whose connection is broken.
-    pub(crate) life_due: bool,
+    pub(crate) heartbeat_due: bool,
     pub(crate) backoff: u32,
     /// The snapshot it is being sent, or will be.
-    pub(crate) supply: Supply,
+    pub(crate) snapshot: SnapshotProgress,
 }
 
 /// How a leader sees another member.
@@ -84,14 +84,14 @@ pub enum PeerState {
 
 /// A snapshot on its way to a member, or to come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Supply {
+pub(crate) struct SnapshotProgress {
     /// The one that is being sent.
     pub(crate) sending: Option<Position>,
     /// The next is not sent before.
-    pub(crate) again_at: Option<Instant>,
+    pub(crate) retry_at: Option<Instant>,
     pub(crate) failures: u32,
     /// The log after this index is kept for it, until it has caught up.
-    pub(crate) hold: Option<Index>,
+    pub(crate) retain_after: Option<Index>,
     /// How far it was, and since when.
     pub(crate) reached: (Index, Instant),
 }
@@ -100,7 +100,14 @@ impl Progress {
     /// A member of which nothing is known. `seq` is the highest number that was used for any member
     /// in this term: one that was removed and comes back must not take new Appends for old ones.
     pub(crate) fn new(next: Index, now: Instant, seq: u64) -> Self {
-        Self { next, heard: now, seq, matched_seq: seq, life_due: true, ..Self::default() }
+        Self {
+            next,
+            last_contact: now,
+            seq,
+            matched_seq: seq,
+            heartbeat_due: true,
+            ..Self::default()
+        }
     }
 
     /// From now on probes from `next` on, and from no entry that the leader's log no longer has: whether
@@ -145,17 +152,17 @@ impl Progress {
     }
 
     /// The member was heard.
-    pub(crate) fn hear(&mut self, now: Instant, round: Round) {
-        self.heard = now;
-        self.was_heard = true;
+    pub(crate) fn record_contact(&mut self, now: Instant, round: Round) {
+        self.last_contact = now;
+        self.has_replied = true;
         self.paused = false;
         let round = if planted(Mutant::AnyAnswerProves) { self.round_sent } else { round };
         self.round_acked = self.round_acked.max(round.min(self.round_sent));
     }
 
     /// Whether it was heard within the longest election timeout. One that is new counts so long too.
-    pub(crate) const fn answers(&self, local: &Local) -> bool {
-        local.now.since(self.heard) <= local.config.max_election_timeout
+    pub(crate) const fn is_active(&self, local: &Local) -> bool {
+        local.now.since(self.last_contact) <= local.config.max_election_timeout
     }
 
     /// The connection to the member broke: what was on its way may be lost.
@@ -171,8 +178,8 @@ impl Progress {
     /// Whether something sent so long ago must be taken for lost if the member's log does not yet
     /// hold it. The patience doubles with each loss until something arrives.
     pub(crate) fn is_overdue(&mut self, sent_at: Instant, local: &Local) -> bool {
-        let patience = local.config.min_election_timeout << self.backoff;
-        let overdue = local.now.since(sent_at) >= patience && !planted(Mutant::LostIsNotResent);
+        let timeout = local.config.min_election_timeout << self.backoff;
+        let overdue = local.now.since(sent_at) >= timeout && !planted(Mutant::LostIsNotResent);
         if overdue {
             self.backoff = (self.backoff + 1).min(BACKOFF_MAX);
         }
@@ -183,7 +190,7 @@ impl Progress {
         PeerStatus {
             matched: self.matched,
             next: self.next,
-            heard: self.was_heard.then_some(self.heard),
+            heard: self.has_replied.then_some(self.last_contact),
             state: self.state,
         }
     }

@@ -11,23 +11,23 @@ mod vote;
 
 use alloc::{boxed::Box, vec::Vec};
 
-use self::{compaction::SnapshotPoint, invariants::Witness};
+use self::{compaction::SnapshotPoint, invariants::PreviousState};
 use crate::{
+    apply::ApplyQueue,
     config::{Config, Recovered},
-    disk::Disk,
     entry::Entry,
     error::{Fatal, LoadError, Reject, StartError, TransferFailure},
     input::{Fault, Input},
     loads::{Loads, Purpose},
     local::Local,
     log::Log,
-    machine::Machine,
     membership::Membership,
     membership_history::MembershipHistory,
     message::Message,
     mutants::{Mutant, planted},
-    outbox::{Outbox, holds_vote},
+    outbox::{Outbox, carries_vote},
     output::{Event, Output, StateName},
+    persist::Disk,
     rng::Rng,
     role::{
         Role, Transition,
@@ -58,7 +58,7 @@ pub struct Raft {
     /// Why the node must not go on.
     pub(crate) stopped: Option<Fatal>,
     /// Whether that was told.
-    stop_told: bool,
+    stop_emitted: bool,
 }
 
 impl Raft {
@@ -81,19 +81,19 @@ impl Raft {
             members: MembershipHistory::new(base.index, membership, memberships),
             snapshot: if snapshot.index > base.index { snapshot } else { base },
             disk: Disk { durable: hard_state, ..Disk::default() },
-            machine: Machine::new(applied, marked),
+            apply: ApplyQueue::new(applied, marked),
             loads: Loads::default(),
             outbox: Outbox::default(),
             rng,
-            election_at: None,
-            failed_rounds: 0,
-            handed_over: None,
+            election_deadline: None,
+            failed_elections: 0,
+            pending_transfer: None,
             removed: false,
-            withheld: Index::ZERO,
+            deferred_compaction: Index::ZERO,
         };
         let role = Role::Follower(Follower::new(&mut local, None));
         local.outbox.event(Event::State(StateName::Follower));
-        Ok(Self { local, role, stopped: None, stop_told: false })
+        Ok(Self { local, role, stopped: None, stop_emitted: false })
     }
 
     /// Takes in one thing that happened. Time never goes back: an earlier `now` counts as the
@@ -103,11 +103,11 @@ impl Raft {
         if self.stopped.is_some() {
             return self.reject_stopped(&input);
         }
-        let before = self.local.config.check_invariants.then(|| Witness::of(self));
+        let before = self.local.config.check_invariants.then(|| PreviousState::of(self));
         self.local.now = self.local.now.max(now);
-        self.take(input);
+        self.dispatch(input);
         self.settle_transfer();
-        self.note_removal();
+        self.check_removal();
         if let Some(before) = before
             && let Err(broken) = before.check(self)
         {
@@ -115,7 +115,7 @@ impl Raft {
         }
     }
 
-    fn take(&mut self, input: Input) {
+    fn dispatch(&mut self, input: Input) {
         match input {
             Input::Message { from, term, message } => self.receive(from, term, message),
             Input::Timeout => self.timeout(),
@@ -137,9 +137,9 @@ impl Raft {
             Input::SetMembership { membership } => self.set_membership(*membership),
             Input::Persisted { write } => self.persisted(write),
             Input::Loaded { load, result } => self.loaded(load, result),
-            Input::Applied { index } => self.local.machine.applied_to(index),
+            Input::Applied { index } => self.local.apply.applied_to(index),
             Input::Marked { index } => {
-                self.local.machine.mark(index);
+                self.local.apply.set_checkpoint(index);
                 self.compact();
             }
             Input::SnapshotTaken { position } => self.snapshot_taken(position),
@@ -166,12 +166,12 @@ impl Raft {
 
     /// The next thing to do; `None` if there is nothing more for now.
     pub fn poll(&mut self) -> Option<Output> {
-        if let Some(news) = self.local.outbox.news.pop_front() {
-            return Some(news);
+        if let Some(ready) = self.local.outbox.ready.pop_front() {
+            return Some(ready);
         }
         if let Some(fatal) = &self.stopped {
-            let told = core::mem::replace(&mut self.stop_told, true);
-            return (!told).then(|| Output::Stop(fatal.clone()));
+            let emitted = core::mem::replace(&mut self.stop_emitted, true);
+            return (!emitted).then(|| Output::Stop(fatal.clone()));
         }
         if let Some(write) = self.local.next_write() {
             return Some(Output::Persist(write));
@@ -179,7 +179,7 @@ impl Raft {
         if let Some((to, message)) = self.next_send() {
             return Some(Output::Send { to, term: self.local.hard.term, message });
         }
-        self.next_work().or_else(|| self.local.outbox.news.pop_front())
+        self.next_work().or_else(|| self.local.outbox.ready.pop_front())
     }
 
     /// When [`Input::Timeout`] is due next, if nothing happens before.
@@ -189,19 +189,19 @@ impl Raft {
             return None;
         }
         let (role, disk) = (self.role.deadline(&self.local), self.local.disk_deadline());
-        let transfer = self.local.handed_over.map(|transfer| transfer.until);
+        let transfer = self.local.pending_transfer.map(|transfer| transfer.deadline);
         [role, disk, transfer].into_iter().flatten().min()
     }
 
     fn receive(&mut self, from: NodeId, term: Term, message: Message) {
-        if from == self.local.id() || !self.admits(from, term, &message) {
+        if from == self.local.id() || !self.check_term(from, term, &message) {
             return;
         }
         match message {
-            Message::Vote { last, .. } => return self.answer_vote(from, last),
+            Message::Vote { last, .. } => return self.handle_vote_request(from, last),
             Message::ReadIndex { batch } if !self.is_leader() => {
                 let reply = Message::ReadIndexReply { batch, index: None };
-                return self.local.promise(from, reply);
+                return self.local.send(from, reply);
             }
             // Whoever appends in this term has won it.
             Message::Append(_)
@@ -216,12 +216,12 @@ impl Raft {
     }
 
     fn timeout(&mut self) {
-        self.local.tend_disk();
+        self.local.tick_disk();
         if let Role::Leader(leader) = &mut self.role {
             let transition = leader.tick(&mut self.local);
             return self.transition(transition);
         }
-        if self.local.election_at.is_some_and(|at| at <= self.local.now) {
+        if self.local.election_deadline.is_some_and(|at| at <= self.local.now) {
             self.election_timeout();
         }
     }
@@ -232,12 +232,12 @@ impl Raft {
             if let Role::Follower(follower) = &mut self.role {
                 follower.lose_leader(&mut self.local);
             }
-            self.ask_whether_removed();
+            self.probe_removal();
             return self.local.restart_election_timer();
         }
         self.local.outbox.event(Event::ElectionTimeout);
         if matches!(self.role, Role::Candidate(_)) {
-            self.local.failed_rounds += 1;
+            self.local.failed_elections += 1;
         }
         self.transition(if self.local.config.options.pre_vote {
             Transition::PreCampaign
@@ -260,7 +260,7 @@ impl Raft {
         let old = core::mem::replace(&mut self.role, Role::Follower(Follower::default()));
         old.retire(&mut self.local, leader);
         if !planted(Mutant::PromisesOutliveTheTerm) {
-            self.local.outbox.promises.clear();
+            self.local.outbox.messages.clear();
         }
         let then = self.enter(transition);
         if self.state() != name {
@@ -315,10 +315,10 @@ impl Raft {
 
     /// The next message that may leave. Nothing labelled with a term leaves before it is durable.
     fn next_send(&mut self) -> Option<(NodeId, Message)> {
-        let Some((to, message)) = self.local.next_promise() else {
+        let Some((to, message)) = self.local.next_message() else {
             return self.role.next_send(&mut self.local);
         };
-        if holds_vote(&message) && !self.is_leader() {
+        if carries_vote(&message) && !self.is_leader() {
             self.local.restart_election_timer();
         }
         Some((to, message))
@@ -326,8 +326,8 @@ impl Raft {
 
     /// The next thing for the state machine.
     fn next_work(&mut self) -> Option<Output> {
-        let Local { machine, log, loads, config, .. } = &mut self.local;
-        machine.next_work(log, loads, config.apply_bytes).unwrap_or_else(|fatal| {
+        let Local { apply, log, loads, config, .. } = &mut self.local;
+        apply.next_work(log, loads, config.apply_bytes).unwrap_or_else(|fatal| {
             self.stop(fatal);
             self.poll()
         })
@@ -340,12 +340,12 @@ impl Raft {
         };
         match purpose {
             // A snapshot has taken their place meanwhile.
-            Purpose::Apply if from != local.machine.handed.next() => {}
+            Purpose::Apply if from != local.apply.dispatched.next() => {}
             // What is committed can only be applied from here: without it the node cannot go on.
             Purpose::Apply => {
                 let entries = result.map_err(|_| Fatal::StoreFailed);
-                match entries.and_then(|entries| local.machine.hand(entries)) {
-                    Ok(output) => local.outbox.tell(output),
+                match entries.and_then(|entries| local.apply.dispatch(entries)) {
+                    Ok(output) => local.outbox.emit(output),
                     Err(fatal) => self.stop(fatal),
                 }
             }
@@ -393,23 +393,23 @@ impl Raft {
 
     /// Tells who asked for a transfer what has become of it, once it is known who leads after this node.
     fn settle_transfer(&mut self) {
-        let Some(transfer) = self.local.handed_over else { return };
+        let Some(transfer) = self.local.pending_transfer else { return };
         let outcome = match self.leader() {
             Some(leader) if leader == transfer.to => Ok(()),
             None if planted(Mutant::TransferDoneTooEarly) => Ok(()),
             Some(_) => Err(TransferFailure::Elsewhere),
-            None if self.local.now >= transfer.until => Err(TransferFailure::NotTaken),
+            None if self.local.now >= transfer.deadline => Err(TransferFailure::NotTaken),
             None => return,
         };
-        self.local.handed_over = None;
+        self.local.pending_transfer = None;
         transfer.end(&mut self.local, outcome);
     }
 
     fn cancel(&mut self, token: Token) {
-        if self.local.machine.cancel(token) {
+        if self.local.apply.cancel(token) {
             return;
         }
-        self.local.handed_over.iter_mut().for_each(|transfer| transfer.cancel(token));
+        self.local.pending_transfer.iter_mut().for_each(|transfer| transfer.cancel(token));
         match &mut self.role {
             Role::Leader(leader) => leader.cancel(token),
             Role::Follower(follower) => follower.reads.cancel(token),
@@ -444,18 +444,18 @@ impl Raft {
         }
         self.stopped = Some(fatal);
         let local = &mut self.local;
-        for (index, token) in local.machine.take_proposals(Index::ZERO, local.log.last.index) {
+        for (index, token) in local.apply.take_proposals(Index::ZERO, local.log.last.index) {
             let position = local.log.position_at(index);
             local.reject(token, Reject::Stopped { position });
         }
-        for (_, token) in core::mem::take(&mut local.machine.reads) {
+        for (_, token) in core::mem::take(&mut local.apply.reads) {
             local.reject(token, Reject::Stopped { position: None });
         }
         let old = core::mem::replace(&mut self.role, Role::Follower(Follower::default()));
         old.retire(local, None);
-        if let Some(transfer) = local.handed_over.take() {
-            local.answer(transfer.token, Err(Reject::Stopped { position: None }));
+        if let Some(transfer) = local.pending_transfer.take() {
+            local.respond(transfer.token, Err(Reject::Stopped { position: None }));
         }
-        local.outbox.promises.clear();
+        local.outbox.messages.clear();
     }
 }

@@ -96,9 +96,9 @@ impl Role {
     }
 
     /// Whether a leader is heard, so that votes are refused (dissertation 4.2.3).
-    pub(crate) fn hears_leader(&self, local: &Local) -> bool {
+    pub(crate) fn has_recent_leader(&self, local: &Local) -> bool {
         match self {
-            Self::Follower(follower) => follower.hears_leader(local),
+            Self::Follower(follower) => follower.has_recent_leader(local),
             Self::Leader(_) => true,
             Self::PreCandidate(_) | Self::Candidate(_) => false,
         }
@@ -107,7 +107,9 @@ impl Role {
     pub(crate) fn deadline(&self, local: &Local) -> Option<Instant> {
         match self {
             Self::Leader(leader) => leader.deadline(local),
-            Self::Follower(_) | Self::PreCandidate(_) | Self::Candidate(_) => local.election_at,
+            Self::Follower(_) | Self::PreCandidate(_) | Self::Candidate(_) => {
+                local.election_deadline
+            }
         }
     }
 

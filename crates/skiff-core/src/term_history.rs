@@ -21,7 +21,7 @@ impl TermHistory {
     }
 
     /// An entry of this term stands at this index, behind all that were noted before.
-    pub(crate) fn note(&mut self, index: Index, term: Term) {
+    pub(crate) fn record(&mut self, index: Index, term: Term) {
         if self.runs.last().is_none_or(|run| run.1 != term) {
             self.runs.push((index, term));
         }
@@ -45,7 +45,7 @@ impl TermHistory {
     }
 
     /// The log was cut from `from` on.
-    pub(crate) fn cut(&mut self, from: Index) {
+    pub(crate) fn truncate(&mut self, from: Index) {
         self.runs.truncate(self.runs.partition_point(|(first, _)| *first < from));
     }
 
@@ -62,7 +62,7 @@ mod tests {
 
     fn history(pairs: &[(u64, u64)]) -> TermHistory {
         let mut history = TermHistory::default();
-        pairs.iter().for_each(|(index, term)| history.note(Index(*index), Term(*term)));
+        pairs.iter().for_each(|(index, term)| history.record(Index(*index), Term(*term)));
         history
     }
 
@@ -80,7 +80,7 @@ mod tests {
     fn the_oldest_are_forgotten_first_and_none_that_the_log_holds() {
         let most = PAST_MAX as u64;
         let mut history = TermHistory::default();
-        (1..=most + 9).for_each(|number| history.note(Index(10 * number), Term(number)));
+        (1..=most + 9).for_each(|number| history.record(Index(10 * number), Term(number)));
         history.compact(Index(10));
         assert_eq!(history.at(Index(10)), Some(Term(1)));
         history.compact(Index(10 * most + 10));

@@ -10,9 +10,9 @@ pub(crate) struct Transfer {
     pub(crate) token: Token,
     pub(crate) to: NodeId,
     /// Until then it must have come about.
-    pub(crate) until: Instant,
+    pub(crate) deadline: Instant,
     /// Whether the successor was told to campaign since the last sign of life.
-    pub(crate) told: bool,
+    pub(crate) timeout_now_sent: bool,
 }
 
 impl Transfer {

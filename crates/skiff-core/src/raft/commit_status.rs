@@ -35,7 +35,7 @@ impl Raft {
             let newest = by_term.or_else(|| log.term_at(log.committed));
             return if newest > Some(term) { Fate::Never } else { Fate::Undecided };
         }
-        match log.term_once_at(index) {
+        match log.historic_term_at(index) {
             Some(found) if found == term || planted(Mutant::AppliedByIndex) => Fate::Applied,
             Some(_) => Fate::Never,
             None => Fate::Forgotten,

@@ -49,9 +49,9 @@ impl Raft {
     #[must_use]
     pub fn mark_point(&self) -> Option<(Position, Membership)> {
         let local = &self.local;
-        let position = local.log.position_at(local.machine.handed)?;
+        let position = local.log.position_at(local.apply.dispatched)?;
         let membership = Membership::clone(&local.members.at(position.index).1);
-        local.machine.restore.is_none().then_some((position, membership))
+        local.apply.restore.is_none().then_some((position, membership))
     }
 
     /// Stops retaining all but the last `bytes` of the log for slow members, which then need a
@@ -75,7 +75,7 @@ impl Raft {
         // One that comes late never replaces a newer one.
         let is_late =
             position.index <= local.snapshot.index && !planted(Mutant::LateSnapshotCounts);
-        if is_late || position.index > local.machine.handed {
+        if is_late || position.index > local.apply.dispatched {
             return;
         }
         local.snapshot = position;
@@ -84,10 +84,10 @@ impl Raft {
 
     /// Gives up as much of the log as the newest snapshot stands for, but for what others will want.
     pub(crate) fn compact(&mut self) {
-        let held = match &self.role {
-            Role::Leader(leader) => leader.holds(&self.local),
+        let limit = match &self.role {
+            Role::Leader(leader) => leader.compaction_limit(&self.local),
             _ => Index(u64::MAX),
         };
-        self.local.compact(held);
+        self.local.compact(limit);
     }
 }

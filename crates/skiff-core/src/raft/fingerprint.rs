@@ -12,12 +12,12 @@
 use core::hash::{Hash, Hasher};
 
 use crate::{
-    disk::Disk,
     entry::Entry,
     inflights::Inflight,
     local::{DOUBLINGS_MAX, Local},
     log::Log,
     outbox::Outbox,
+    persist::Disk,
     progress::{BACKOFF_MAX, Progress},
     raft::Raft,
     rng::Rng,
@@ -26,8 +26,8 @@ use crate::{
         candidate::Candidate,
         follower::Follower,
         leader::{
-            DEAD, Leader,
-            change::{Changes, Leaving, Milestones, PATIENCE},
+            DEAD_DISK_TIMEOUTS, Leader,
+            membership_change::{CHANGE_TIMEOUTS, CatchUp, Changes, Leaving},
         },
         pre_candidate::PreCandidate,
     },
@@ -42,18 +42,18 @@ impl Raft {
     #[doc(hidden)]
     pub fn fingerprint(&self, members: &[NodeId], to: &mut impl Hasher) {
         let local = &self.local;
-        let due = local.election_at.map(|at| at.since(local.now));
+        let due = local.election_deadline.map(|at| at.since(local.now));
         (self.stopped.is_some(), local.removed).hash(to);
-        (local.hard, due, local.failed_rounds.min(DOUBLINGS_MAX)).hash(to);
+        (local.hard, due, local.failed_elections.min(DOUBLINGS_MAX)).hash(to);
         log(&local.log, to);
         disk(&local.disk, local, to);
-        let machine = &local.machine;
-        (machine.applied, machine.handed, machine.marked, &machine.batches).hash(to);
-        (&machine.proposals, &machine.reads, &machine.restore, local.snapshot).hash(to);
-        list(local.loads.under_way.values(), to);
+        let apply = &local.apply;
+        (apply.applied, apply.dispatched, apply.checkpoint, &apply.batches).hash(to);
+        (&apply.proposals, &apply.reads, &apply.restore, local.snapshot).hash(to);
+        list(local.loads.in_flight.values(), to);
         local.members.later.hash(to);
-        transfer(local.handed_over, local, to);
-        promises(&local.outbox, members, to);
+        transfer(local.pending_transfer, local, to);
+        messages(&local.outbox, members, to);
         core::mem::discriminant(&self.role).hash(to);
         match &self.role {
             Role::PreCandidate(PreCandidate { granted })
@@ -79,27 +79,25 @@ fn list<T: Hash>(items: impl ExactSizeIterator<Item = T>, to: &mut impl Hasher) 
 }
 
 /// Only the order of those for one member matters.
-fn promises(outbox: &Outbox, members: &[NodeId], to: &mut impl Hasher) {
+fn messages(outbox: &Outbox, members: &[NodeId], to: &mut impl Hasher) {
     for id in members {
-        let theirs = outbox.promises.iter().filter(|one| one.to == *id);
-        theirs.for_each(|promise| promise.hash(to));
+        let theirs = outbox.messages.iter().filter(|one| one.to == *id);
+        theirs.for_each(|message| message.hash(to));
         to.write_u8(u8::MAX);
     }
 }
 
 fn log(log: &Log, to: &mut impl Hasher) {
     (log.base, log.last, log.last_time, log.cached_from(), log.uncommitted_bytes).hash(to);
-    (log.durable, log.committed, log.stored, log.cuts, log.outstanding).hash(to);
-    let held = log.terms.runs.partition_point(|(first, _)| *first <= log.base.index);
-    log.terms.runs[held..].hash(to);
+    (log.durable, log.committed, log.stored, log.trims, log.outstanding).hash(to);
+    let first = log.terms.runs.partition_point(|(first, _)| *first <= log.base.index);
+    log.terms.runs[first..].hash(to);
 }
 
 fn disk(disk: &Disk, local: &Local, to: &mut impl Hasher) {
-    let patience = local.config.max_election_timeout;
+    let timeout = local.config.max_election_timeout;
     (disk.durable, disk.retry_at.map(|at| at.since(local.now)), disk.refusals).hash(to);
-    disk.outstanding
-        .map(|write| (write.hard_state, age(write.since, local, patience + 1)))
-        .hash(to);
+    disk.outstanding.map(|write| (write.hard_state, age(write.since, local, timeout + 1))).hash(to);
     // Whether it was told that the write takes long.
     local.disk_deadline().is_some().hash(to);
 }
@@ -110,41 +108,42 @@ fn age(at: Instant, local: &Local, matters: u64) -> u64 {
 }
 
 fn follower(role: &Follower, local: &Local, to: &mut impl Hasher) {
-    (role.leader, role.hears_leader(local), role.verified, role.seq, role.round).hash(to);
-    (role.told_round, role.told_matched, role.owes_reply, &role.mismatch).hash(to);
+    (role.leader, role.has_recent_leader(local), role.verified, role.seq, role.round).hash(to);
+    (role.acked_round, role.acked_index, role.reply_due, &role.mismatch).hash(to);
     role.reads.waiting.hash(to);
-    list(role.reads.asked.iter().map(|batch| (batch.id, &batch.tokens)), to);
+    list(role.reads.in_flight.iter().map(|batch| (batch.id, &batch.tokens)), to);
 }
 
 fn leader(role: &Leader, local: &Local, members: &[NodeId], to: &mut impl Hasher) {
     (role.round, role.seq_floor, role.term_start).hash(to);
-    let patience = 2 * local.config.max_election_timeout;
-    role.lagging.map(|(index, since)| (index, age(since, local, patience))).hash(to);
-    let dead = DEAD * local.config.max_election_timeout;
-    role.outdone.map(|(index, since)| (index, age(since, local, dead))).hash(to);
+    let timeout = 2 * local.config.max_election_timeout;
+    role.behind_commit.map(|(index, since)| (index, age(since, local, timeout))).hash(to);
+    let dead = DEAD_DISK_TIMEOUTS * local.config.max_election_timeout;
+    role.behind_voter.map(|(index, since)| (index, age(since, local, dead))).hash(to);
     role.reads.hash(to);
     transfer(role.transfer, local, to);
-    (role.tried_to_hand_over, role.released).hash(to);
+    (role.tried_disk_transfer, role.released).hash(to);
     changes(&role.changes, local, to);
     members.iter().filter_map(|id| role.peers.get(id)).for_each(|peer| progress(peer, local, to));
 }
 
 fn transfer(transfer: Option<Transfer>, local: &Local, to: &mut impl Hasher) {
-    let left = |one: Transfer| (one.token, one.to, one.until.since(local.now), one.told);
+    let left =
+        |one: Transfer| (one.token, one.to, one.deadline.since(local.now), one.timeout_now_sent);
     transfer.map(left).hash(to);
 }
 
 /// The milestones matter while somebody is to become a voter.
 fn changes(changes: &Changes, local: &Local, to: &mut impl Hasher) {
-    let patience = PATIENCE * local.config.max_election_timeout;
+    let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
     let waiting = changes.waiting.as_ref();
-    waiting.map(|(token, change, since)| (token, change, age(*since, local, patience))).hash(to);
-    (&changes.begun, &changes.asked).hash(to);
-    let left = |one: &Leaving| (age(one.since, local, patience), one.round, one.handed);
+    waiting.map(|(token, change, since)| (token, change, age(*since, local, timeout))).hash(to);
+    (&changes.started, &changes.active).hash(to);
+    let left = |one: &Leaving| (age(one.since, local, timeout), one.round, one.timeout_now_sent);
     changes.leaving.as_ref().map(left).hash(to);
-    let Milestones { close, next, at } = changes.milestones;
+    let CatchUp { target, next, at } = changes.catch_up;
     let matters = waiting.is_some() || !local.membership().wishes.is_empty();
-    matters.then(|| (close, next, at.since(local.now))).hash(to);
+    matters.then(|| (target, next, at.since(local.now))).hash(to);
 }
 
 fn progress(peer: &Progress, local: &Local, to: &mut impl Hasher) {
@@ -153,12 +152,12 @@ fn progress(peer: &Progress, local: &Local, to: &mut impl Hasher) {
     let sent = |one: &Inflight| (one.seq, one.last, one.bytes, age(one.sent_at, local, longest));
     (peer.matched, peer.next, peer.state, peer.paused, peer.seq, peer.matched_seq).hash(to);
     (peer.reverted, peer.commit_sent, peer.round_sent, peer.round_acked, peer.backoff).hash(to);
-    (peer.load_failed, peer.life_due).hash(to);
-    let again = peer.supply.again_at.map(|at| at.since(local.now));
-    (peer.supply.sending, again, peer.supply.failures, peer.supply.hold).hash(to);
+    (peer.load_failed, peer.heartbeat_due).hash(to);
+    let retry = peer.snapshot.retry_at.map(|at| at.since(local.now));
+    (peer.snapshot.sending, retry, peer.snapshot.failures, peer.snapshot.retain_after).hash(to);
     list(peer.loaded.iter().map(Entry::position), to);
     list(peer.inflights.queue.iter().map(sent), to);
-    age(peer.heard, local, config.max_election_timeout).hash(to);
+    age(peer.last_contact, local, config.max_election_timeout).hash(to);
 }
 
 #[cfg(test)]

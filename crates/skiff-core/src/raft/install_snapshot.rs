@@ -49,13 +49,13 @@ impl Raft {
         }
         let terms = if planted(Mutant::ForgetsTermsOfSnapshot) { Vec::new() } else { terms };
         let local = &mut self.local;
-        for (index, token) in local.machine.take_proposals(Index::ZERO, local.log.last.index) {
+        for (index, token) in local.apply.take_proposals(Index::ZERO, local.log.last.index) {
             // They were known to be committed, and the machine goes past them.
             let position = local.log.position_at(index).unwrap_or_default();
             local.reject(token, Reject::ResponseLost { position });
         }
         local.snapshot = position;
-        local.machine.begin_after(position);
+        local.apply.begin_after(position);
         if planted(Mutant::InstallKeepsLog) {
             local.log.commit(position.index);
         } else {
@@ -77,7 +77,7 @@ impl Raft {
 
     /// The machine's state is that of a snapshot.
     pub(crate) fn snapshot_restored(&mut self, position: Position) {
-        self.local.machine.restored(position);
+        self.local.apply.restored(position);
         self.compact();
     }
 }

@@ -8,22 +8,22 @@ use crate::{
     types::{HardState, Index, NodeId, Position},
 };
 
-type Verdict = Result<(), &'static str>;
+type Checked = Result<(), &'static str>;
 
 /// `Err` with the sentence unless it holds.
-fn must(holds: bool, sentence: &'static str) -> Verdict {
-    if holds { Ok(()) } else { Err(sentence) }
+fn must(holds: bool, invariant: &'static str) -> Checked {
+    if holds { Ok(()) } else { Err(invariant) }
 }
 
 /// What must hold at any moment.
-pub(crate) fn check(raft: &Raft) -> Verdict {
+pub(crate) fn check(raft: &Raft) -> Checked {
     let local = &raft.local;
-    let (log, machine, hard) = (&local.log, &local.machine, local.hard);
+    let (log, apply, hard) = (&local.log, &local.apply, local.hard);
     let last = log.last;
     must(log.base.index <= log.committed, "the log begins with what is committed")?;
     must(log.base.index <= local.snapshot.index, "a snapshot covers what the log lacks")?;
     must(
-        machine.restore.is_some() || log.base.index <= machine.applied,
+        apply.restore.is_some() || log.base.index <= apply.applied,
         "what is compacted is applied",
     )?;
     must(log.committed <= last.index, "what is committed is in the log")?;
@@ -35,8 +35,8 @@ pub(crate) fn check(raft: &Raft) -> Verdict {
         "an outstanding write carries no more than the log",
     )?;
     must(last.term <= hard.term, "no entry is of a term above the current one")?;
-    must(machine.applied <= machine.handed, "only what was handed out is applied")?;
-    must(machine.handed <= log.committed, "nothing is applied before it is committed")?;
+    must(apply.applied <= apply.dispatched, "only what was handed out is applied")?;
+    must(apply.dispatched <= log.committed, "nothing is applied before it is committed")?;
     must(local.disk.durable.term <= hard.term, "the durable term is not above the current one")?;
     must(log.cached_from() <= last.index.next(), "the cache ends where the log ends")?;
     match &raft.role {
@@ -49,12 +49,12 @@ pub(crate) fn check(raft: &Raft) -> Verdict {
     }
 }
 
-fn check_leader(raft: &Raft, leader: &Leader) -> Verdict {
+fn check_leader(raft: &Raft, leader: &Leader) -> Checked {
     let local = &raft.local;
     let last = local.log.last.index;
     must(local.hard.vote == Some(local.id()), "a leader voted for itself")?;
-    must(local.holds_vote(), "a leader's own vote is durable")?;
-    must(local.election_at.is_none(), "a leader does not campaign")?;
+    must(local.is_vote_durable(), "a leader's own vote is durable")?;
+    must(local.election_deadline.is_none(), "a leader does not campaign")?;
     for progress in leader.peers.values() {
         must(progress.matched <= last, "nobody matches more than the leader has")?;
         must(progress.next <= last.next(), "nothing beyond the log is sent")?;
@@ -83,7 +83,7 @@ fn check_leader(raft: &Raft, leader: &Leader) -> Verdict {
 }
 
 /// A leader begins a change once something of its term is committed, and one after the other (4.1).
-fn check_changes(raft: &Raft) -> Verdict {
+fn check_changes(raft: &Raft) -> Checked {
     let local = &raft.local;
     let (log, committed) = (&local.log, local.log.committed);
     let pending = local.members.later.iter().rev().take_while(|(index, _)| *index > committed);
@@ -96,20 +96,20 @@ fn check_changes(raft: &Raft) -> Verdict {
 
 /// What is remembered of a node from before a step.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Witness {
+pub(crate) struct PreviousState {
     hard: HardState,
     snapshot: Index,
     base: Index,
     committed: Index,
     applied: Index,
-    handed: Index,
+    dispatched: Index,
     last: Position,
     committed_at: Option<Position>,
     leads: bool,
     me: NodeId,
 }
 
-impl Witness {
+impl PreviousState {
     pub(crate) fn of(raft: &Raft) -> Self {
         let local = &raft.local;
         Self {
@@ -117,8 +117,8 @@ impl Witness {
             snapshot: local.snapshot.index,
             base: local.log.base.index,
             committed: local.log.committed,
-            applied: local.machine.applied,
-            handed: local.machine.handed,
+            applied: local.apply.applied,
+            dispatched: local.apply.dispatched,
             last: local.log.last,
             committed_at: local.log.position_at(local.log.committed),
             leads: raft.is_leader(),
@@ -127,7 +127,7 @@ impl Witness {
     }
 
     /// What must hold between then and now, and what must hold now.
-    pub(crate) fn check(&self, raft: &Raft) -> Verdict {
+    pub(crate) fn check(&self, raft: &Raft) -> Checked {
         let local = &raft.local;
         let hard = local.hard;
         must(hard.term >= self.hard.term, "a term never goes back")?;
@@ -138,8 +138,8 @@ impl Witness {
         must(local.snapshot.index >= self.snapshot, "the newest snapshot never goes back")?;
         must(local.log.base.index >= self.base, "what is compacted does not come back")?;
         must(local.log.committed >= self.committed, "the commit index never goes back")?;
-        must(local.machine.applied >= self.applied, "the applied index never goes back")?;
-        must(local.machine.handed >= self.handed, "nothing is applied twice")?;
+        must(local.apply.applied >= self.applied, "the applied index never goes back")?;
+        must(local.apply.dispatched >= self.dispatched, "nothing is applied twice")?;
         must(
             self.committed_at.is_none()
                 || self.committed < local.log.base.index

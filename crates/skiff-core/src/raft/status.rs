@@ -62,7 +62,7 @@ impl Raft {
             last: log.last,
             durable: log.durable,
             committed: log.committed,
-            applied: self.local.machine.applied,
+            applied: self.local.apply.applied,
             membership: Arc::clone(self.membership()),
             peers,
         }
@@ -169,7 +169,7 @@ impl Raft {
     #[must_use]
     pub fn transferring(&self) -> Option<(NodeId, Instant)> {
         match &self.role {
-            Role::Leader(leader) => leader.transfer.map(|one| (one.to, one.until)),
+            Role::Leader(leader) => leader.transfer.map(|one| (one.to, one.deadline)),
             _ => None,
         }
     }

@@ -16,29 +16,32 @@ impl Raft {
     /// Compares terms: a higher one is obeyed, a lower one is told so. Pre-votes change nothing,
     /// and a vote that is refused because a leader is heard does not raise the term. Whether the message
     /// is of the current term now, and for the role to take.
-    pub(crate) fn admits(&mut self, from: NodeId, term: Term, message: &Message) -> bool {
-        let mine = self.local.hard.term;
-        if term.0.saturating_sub(mine.0) > TERM_LEAP_MAX {
+    pub(crate) fn check_term(&mut self, from: NodeId, term: Term, message: &Message) -> bool {
+        let current = self.local.hard.term;
+        if term.0.saturating_sub(current.0) > TERM_LEAP_MAX {
             return false;
         }
         match message {
-            Message::PreVote { campaign, last } => self.answer_pre_vote(from, *campaign, *last),
+            Message::PreVote { campaign, last } => self.handle_pre_vote(from, *campaign, *last),
             // The answer of one whose term is lower is as good: the term asked for is in it.
-            Message::Removed { index } => self.hear_removed(*index),
-            Message::PreVoteReply { .. } if term <= mine || planted(Mutant::PreVoteTermIgnored) => {
+            Message::Removed { index } => self.handle_removed(*index),
+            Message::PreVoteReply { .. }
+                if term <= current || planted(Mutant::PreVoteTermIgnored) =>
+            {
                 return true;
             }
-            _ if term < mine => self.answer_stale(from, message),
+            _ if term < current => self.reject_stale_term(from, message),
             Message::Vote { transfer, .. }
-                if (self.tell_removed(from) || (term > mine && !transfer)) && self.is_led() =>
+                if (self.notify_if_removed(from) || (term > current && !transfer))
+                    && self.refuses_votes() =>
             {
                 if planted(Mutant::RefusalRaisesTerm) {
                     self.transition(Transition::Follow { term, leader: None });
                 }
-                self.local.promise(from, Message::VoteReply { granted: false });
+                self.local.send(from, Message::VoteReply { granted: false });
             }
             _ => {
-                if term > mine {
+                if term > current {
                     let leader = matches!(message, Message::Append(_)).then_some(from);
                     self.transition(Transition::Follow { term, leader });
                 }
@@ -49,34 +52,35 @@ impl Raft {
     }
 
     /// Whether votes are refused because a leader is heard.
-    fn is_led(&self) -> bool {
-        self.local.config.options.refuse_while_led && self.role.hears_leader(&self.local)
+    fn refuses_votes(&self) -> bool {
+        self.local.config.options.refuse_while_led && self.role.has_recent_leader(&self.local)
     }
 
     /// Would this node vote for `from` in `campaign`?
-    fn answer_pre_vote(&mut self, from: NodeId, campaign: Term, last: Position) {
+    fn handle_pre_vote(&mut self, from: NodeId, campaign: Term, last: Position) {
         let granted = campaign > self.local.hard.term
             && last.is_as_up_to_date_as(self.local.log.last)
-            && !self.is_led();
-        if granted && let Some(at) = self.local.election_at {
+            && !self.refuses_votes();
+        if granted && let Some(at) = self.local.election_deadline {
             // Two that ask at once would split the votes.
             let later = self.local.now.after(self.local.config.heartbeat_interval);
-            self.local.election_at =
+            self.local.election_deadline =
                 (!planted(Mutant::PreVoteGrantStopsTimer)).then_some(at.max(later));
         }
         if granted && planted(Mutant::PreVoteRaisesTerm) {
             self.transition(Transition::Follow { term: campaign, leader: None });
         }
-        self.local.promise(from, Message::PreVoteReply { campaign, granted });
-        self.tell_removed(from);
+        self.local.send(from, Message::PreVoteReply { campaign, granted });
+        self.notify_if_removed(from);
     }
 
     /// Somebody asks for this node's vote in the current term. Receivers do not look at their own
     /// membership: whether a vote counts is decided by who asked for it.
-    pub(crate) fn answer_vote(&mut self, from: NodeId, last: Position) {
+    pub(crate) fn handle_vote_request(&mut self, from: NodeId, last: Position) {
         let vote = self.local.hard.vote;
-        let led = self.role.leader(self.local.id()).is_some();
-        let free = vote == Some(from) || (vote.is_none() && !led) || planted(Mutant::VotesTwice);
+        let has_leader = self.role.leader(self.local.id()).is_some();
+        let free =
+            vote == Some(from) || (vote.is_none() && !has_leader) || planted(Mutant::VotesTwice);
         let may_vote = matches!(self.role, Role::Follower(_) | Role::PreCandidate(_));
         let up_to_date =
             last.is_as_up_to_date_as(self.local.log.last) || planted(Mutant::VotesForShorterLog);
@@ -88,15 +92,15 @@ impl Raft {
             self.local.hard.vote = Some(from);
             // The timer starts when the vote leaves, not before: the disk may take its time.
             if !planted(Mutant::TimerRunsDuringSync) {
-                self.local.election_at = None;
+                self.local.election_deadline = None;
             }
         }
-        self.local.promise(from, Message::VoteReply { granted });
+        self.local.send(from, Message::VoteReply { granted });
     }
 
     /// Tells the sender of an old term that there is a newer one, where it waits for an answer. It may
     /// lead the newer one by now: what it numbered in the old one must not pass for something of this.
-    fn answer_stale(&mut self, from: NodeId, message: &Message) {
+    fn reject_stale_term(&mut self, from: NodeId, message: &Message) {
         let reply = match message {
             Message::Append(_) if planted(Mutant::StaleAppendUnanswered) => return,
             Message::Append(append) => Message::AppendReply(AppendReply {
@@ -109,6 +113,6 @@ impl Raft {
             Message::ReadIndex { batch } => Message::ReadIndexReply { batch: *batch, index: None },
             _ => return,
         };
-        self.local.promise(from, reply);
+        self.local.send(from, reply);
     }
 }

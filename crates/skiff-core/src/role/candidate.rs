@@ -22,7 +22,7 @@ impl Candidate {
     pub(crate) fn new(local: &mut Local, transfer: bool) -> Self {
         let transfer = transfer && !planted(Mutant::TransferIsNoReason);
         let message = Message::Vote { last: local.log.last, transfer };
-        local.promise_others(&message);
+        local.broadcast(&message);
         Self { granted: BTreeSet::new() }
     }
 
@@ -36,7 +36,7 @@ impl Candidate {
 
     /// The own vote counts as soon as it is durable.
     pub(crate) fn persisted(&mut self, local: &Local) -> Transition {
-        if !local.holds_vote() {
+        if !local.is_vote_durable() {
             return Transition::Stay;
         }
         self.granted.insert(local.id());

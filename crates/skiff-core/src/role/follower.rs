@@ -1,8 +1,8 @@
 //! A node that follows a leader, or waits for one (dissertation 3.5, the receiver's side).
 
-pub(crate) mod reads;
+pub(crate) mod read_index;
 
-use self::reads::ForwardedReads;
+use self::read_index::ForwardedReads;
 use crate::{
     entry::Entry,
     error::{Fatal, Reject},
@@ -18,17 +18,17 @@ use crate::{
 pub(crate) struct Follower {
     pub(crate) leader: Option<NodeId>,
     /// When the leader was last heard; `None` also once its connection is known to be closed.
-    heard_at: Option<Instant>,
+    last_contact: Option<Instant>,
     /// The log equals this term's leader's up to here.
     pub(crate) verified: Index,
     /// The highest numbers received from the leader in this term.
     pub(crate) seq: u64,
     pub(crate) round: Round,
     /// What the leader was last told.
-    pub(crate) told_round: Round,
-    pub(crate) told_matched: Index,
+    pub(crate) acked_round: Round,
+    pub(crate) acked_index: Index,
     /// The leader waits for an answer although none of these has moved.
-    pub(crate) owes_reply: bool,
+    pub(crate) reply_due: bool,
     /// A refusal, fixed when it was decided.
     pub(crate) mismatch: Option<AppendReply>,
     pub(crate) reads: ForwardedReads,
@@ -38,16 +38,16 @@ impl Follower {
     /// The timer that runs goes on unless there is a leader to wait for: a candidate that only raises
     /// the term, again and again, must not keep a better one from its turn.
     pub(crate) fn new(local: &mut Local, leader: Option<NodeId>) -> Self {
-        if leader.is_some() || local.election_at.is_none() {
+        if leader.is_some() || local.election_deadline.is_none() {
             local.restart_election_timer();
         }
         Self { leader, verified: local.log.committed, ..Self::default() }
     }
 
-    pub(crate) fn hears_leader(&self, local: &Local) -> bool {
-        let patience = local.config.min_election_timeout;
+    pub(crate) fn has_recent_leader(&self, local: &Local) -> bool {
+        let timeout = local.config.min_election_timeout;
         self.leader.is_some()
-            && self.heard_at.is_some_and(|heard| local.now.since(heard) < patience)
+            && self.last_contact.is_some_and(|heard| local.now.since(heard) < timeout)
     }
 
     /// No leader was heard for an election timeout.
@@ -64,17 +64,17 @@ impl Follower {
         if self.leader != Some(node) || !local.config.options.pre_vote {
             return;
         }
-        self.heard_at = None;
-        if let Some(at) = local.election_at {
+        self.last_contact = None;
+        if let Some(at) = local.election_deadline {
             let soon = local.now.after(local.rng.between(0, local.config.heartbeat_interval));
-            local.election_at =
+            local.election_deadline =
                 (!planted(Mutant::BrokenConnectionStopsTimer)).then_some(at.min(soon));
         }
     }
 
     pub(crate) fn step(&mut self, local: &mut Local, from: NodeId, message: Message) -> Transition {
         match message {
-            Message::Append(append) => match self.append(local, from, append) {
+            Message::Append(append) => match self.append_entries(local, from, append) {
                 Ok(()) => Transition::Stay,
                 Err(fatal) => Transition::Stop(fatal),
             },
@@ -82,7 +82,7 @@ impl Follower {
                 Transition::Campaign { transfer: true }
             }
             Message::ReadIndexReply { batch, index } if self.leader == Some(from) => {
-                self.reads.answered(local, batch, index);
+                self.reads.handle_reply(local, batch, index);
                 Transition::Stay
             }
             _ => Transition::Stay,
@@ -90,15 +90,20 @@ impl Follower {
     }
 
     /// AppendEntries, the receiver (dissertation figure 3.1).
-    fn append(&mut self, local: &mut Local, from: NodeId, append: Append) -> Result<(), Fatal> {
-        if !self.obey(local, from) || !is_well_formed(&append, local) {
+    fn append_entries(
+        &mut self,
+        local: &mut Local,
+        from: NodeId,
+        append: Append,
+    ) -> Result<(), Fatal> {
+        if !self.accept_leader(local, from) || !is_well_formed(&append, local) {
             return Ok(());
         }
         let Append { seq, round, prev, entries, commit } = append;
         self.seq = self.seq.max(seq);
         if round > self.round {
             self.round = round;
-            self.reads.ask_again(local.now, local.config.heartbeat_interval);
+            self.reads.retry_expired(local.now, local.config.heartbeat_interval);
         }
         if local.log.conflicts_with_committed(prev) {
             return Err(local.committed_conflict(from, prev.index));
@@ -108,19 +113,22 @@ impl Follower {
                 seq,
                 round: self.round,
                 last: local.log.last.index,
-                outcome: AppendOutcome::Mismatch { prev: prev.index, hint: hint(local, prev) },
+                outcome: AppendOutcome::Mismatch {
+                    prev: prev.index,
+                    hint: conflict_hint(local, prev),
+                },
             });
             return Ok(());
         }
         let end = entries.last().map_or(prev.index, |entry| entry.index);
         // What is durable already will not become so again, but the leader waits for the answer.
-        self.owes_reply |= !entries.is_empty() && local.log.durable.min(self.verified) >= end;
+        self.reply_due |= !entries.is_empty() && local.log.durable.min(self.verified) >= end;
         for entry in entries {
             let known = local.log.term_at(entry.index).is_none_or(|term| term == entry.term);
             if !known && entry.index <= self.verified && entry.index > local.log.committed {
                 return Ok(()); // The leader contradicts itself, which no honest one does.
             }
-            splice(local, from, entry)?;
+            append_or_truncate(local, from, entry)?;
         }
         let end = if planted(Mutant::AcksWholeLog) { local.log.last.index } else { end };
         self.verified = self.verified.max(end);
@@ -131,7 +139,7 @@ impl Follower {
 
     /// Whether `from` is the leader to follow. Any message of it restarts the election timer, also
     /// one whose content is refused.
-    fn obey(&mut self, local: &mut Local, from: NodeId) -> bool {
+    fn accept_leader(&mut self, local: &mut Local, from: NodeId) -> bool {
         match self.leader {
             None => {
                 self.leader = Some(from);
@@ -141,8 +149,8 @@ impl Follower {
             Some(leader) if leader != from => return false,
             Some(_) => {}
         }
-        self.heard_at = Some(local.now);
-        local.failed_rounds = 0;
+        self.last_contact = Some(local.now);
+        local.failed_elections = 0;
         if !planted(Mutant::HeartbeatIgnoredByTimer) {
             local.restart_election_timer();
         }
@@ -162,18 +170,18 @@ impl Follower {
     pub(crate) fn next_send(&mut self, local: &mut Local) -> Option<(NodeId, Message)> {
         let leader = self.leader?;
         let waits = planted(Mutant::SignOfLifeWaits) && self.verified > local.log.durable;
-        if waits || !local.holds_term() {
+        if waits || !local.is_term_durable() {
             return None;
         }
         if let Some(reply) = self.mismatch.take() {
-            self.told_round = self.told_round.max(reply.round);
+            self.acked_round = self.acked_round.max(reply.round);
             return Some((leader, Message::AppendReply(reply)));
         }
         let matched = self.matched(local);
-        if self.owes_reply || self.round > self.told_round || matched > self.told_matched {
-            self.owes_reply = false;
-            self.told_round = self.round;
-            self.told_matched = matched;
+        if self.reply_due || self.round > self.acked_round || matched > self.acked_index {
+            self.reply_due = false;
+            self.acked_round = self.round;
+            self.acked_index = matched;
             let reply = AppendReply {
                 seq: self.seq,
                 round: self.round,
@@ -205,15 +213,15 @@ fn is_well_formed(append: &Append, local: &Local) -> bool {
 }
 
 /// Where the leader should look for agreement. What is committed agrees with every leader.
-fn hint(local: &Local, prev: Position) -> Position {
+fn conflict_hint(local: &Local, prev: Position) -> Position {
     let committed = local.log.position_at(local.log.committed).unwrap_or_default();
-    let agreement = local.log.agreement(prev);
-    if agreement.index >= committed.index { agreement } else { committed }
+    let hint = local.log.last_possible_match(prev);
+    if hint.index >= committed.index { hint } else { committed }
 }
 
 /// Puts one entry of the leader's in its place. Only a conflict cuts the log: an entry that is
 /// already there leaves it as it is, with all that follows.
-fn splice(local: &mut Local, leader: NodeId, entry: Entry) -> Result<(), Fatal> {
+fn append_or_truncate(local: &mut Local, leader: NodeId, entry: Entry) -> Result<(), Fatal> {
     let index = entry.index;
     match local.log.term_at(index) {
         Some(term) if term == entry.term && !planted(Mutant::TruncatesOnOverlap) => return Ok(()),

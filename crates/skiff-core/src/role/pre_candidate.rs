@@ -14,7 +14,7 @@ impl PreCandidate {
     /// Asks everybody. One's own agreement changes nothing on disk, so it counts at once.
     pub(crate) fn new(local: &mut Local) -> Self {
         let message = Message::PreVote { campaign: local.hard.term.next(), last: local.log.last };
-        local.promise_others(&message);
+        local.broadcast(&message);
         Self { granted: BTreeSet::from([local.id()]) }
     }
 

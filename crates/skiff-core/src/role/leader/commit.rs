@@ -16,16 +16,16 @@ impl Leader {
         let counts_all = planted(Mutant::LeaderCountsUndurable);
         let own = if counts_all { local.log.last.index } else { local.log.durable };
         // What a member has lost that it had acknowledged, it does not hold.
-        let held = |peer: &Progress| if peer.reverted { Index::ZERO } else { peer.matched };
-        let reached = self.reached(local, own, held);
+        let matched = |peer: &Progress| if peer.reverted { Index::ZERO } else { peer.matched };
+        let reached = self.reached(local, own, matched);
         if let Some(index) = reached
             && index > local.log.committed
             && (local.log.term_at(index) == Some(local.hard.term)
                 || planted(Mutant::CommitsOldTerms))
         {
-            let concerned = local.members.latest().0 > local.log.committed;
+            let change_pending = local.members.latest().0 > local.log.committed;
             local.log.commit(index);
-            if concerned {
+            if change_pending {
                 self.sync_peers(local);
             }
         }
@@ -42,7 +42,7 @@ impl Leader {
             let still = before.filter(|(index, _)| local.log.durable < *index);
             still.or_else(|| (local.log.durable < reached).then_some((reached, local.now)))
         };
-        self.lagging = behind(self.lagging, local.log.committed);
-        self.outdone = behind(self.outdone, best);
+        self.behind_commit = behind(self.behind_commit, local.log.committed);
+        self.behind_voter = behind(self.behind_voter, best);
     }
 }

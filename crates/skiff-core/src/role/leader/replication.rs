@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A sign of life is sent along with entries up to this size; with larger ones it goes ahead.
-const LIGHT_BYTES: usize = 16 << 10;
+const PIGGYBACK_BYTES: usize = 16 << 10;
 
 impl Leader {
     /// The next Append that may leave.
@@ -31,17 +31,22 @@ impl Leader {
     }
 
     /// A member answered.
-    pub(super) fn answered(&mut self, local: &mut Local, from: NodeId, reply: &AppendReply) {
-        self.take_answer(local, from, reply);
-        self.tend_changes(local);
+    pub(super) fn handle_append_reply(
+        &mut self,
+        local: &mut Local,
+        from: NodeId,
+        reply: &AppendReply,
+    ) {
+        self.update_progress(local, from, reply);
+        self.advance_changes(local);
     }
 
-    fn take_answer(&mut self, local: &mut Local, from: NodeId, reply: &AppendReply) {
+    fn update_progress(&mut self, local: &mut Local, from: NodeId, reply: &AppendReply) {
         let Some(progress) = self.peers.get_mut(&from) else { return };
         if reply.seq > progress.seq {
             return; // It answers what was never asked.
         }
-        progress.hear(local.now, reply.round);
+        progress.record_contact(local.now, reply.round);
         match reply.outcome {
             AppendOutcome::Matched(matched) if matched.max(reply.last) > local.log.last.index => {
                 return; // It claims what this log does not have.
@@ -51,13 +56,13 @@ impl Leader {
             }
             AppendOutcome::Matched(matched) => {
                 let grew = progress.match_to(matched);
-                progress.go_on(local, reply);
+                progress.handle_match(local, reply);
                 if grew {
                     self.advance_commit(local);
                 }
             }
             AppendOutcome::Mismatch { prev, hint } => {
-                progress.go_back(local, from, reply, (prev, hint));
+                progress.handle_mismatch(local, from, reply, (prev, hint));
             }
         }
         self.confirm_reads(local);
@@ -90,25 +95,25 @@ impl Progress {
             // What it was to get next was given up. Whether it has that by now, a probe tells.
             self.become_probe(self.next, local);
         }
-        let sign_of_life = self.round_sent < round && (self.life_due || !self.paused);
-        let (probes, takes_more) = (self.may_probe(), self.takes_more(local));
-        if self.next <= local.log.last.index && (probes || takes_more) {
+        let heartbeat = self.round_sent < round && (self.heartbeat_due || !self.paused);
+        let (probes, can_replicate) = (self.may_probe(), self.can_replicate(local));
+        if self.next <= local.log.last.index && (probes || can_replicate) {
             let entries = self.take_entries(id, local);
-            if sign_of_life && entries.iter().map(Entry::size).sum::<usize>() > LIGHT_BYTES {
+            if heartbeat && entries.iter().map(Entry::size).sum::<usize>() > PIGGYBACK_BYTES {
                 self.loaded = entries;
-                return Some(self.append_nothing(round, local));
+                return Some(self.empty_append(round, local));
             } else if !entries.is_empty() {
                 return Some(self.append_entries(round, local, entries));
             }
         }
-        let news = takes_more && self.commit_sent < local.log.committed;
-        if !sign_of_life && !news {
+        let commit_advanced = can_replicate && self.commit_sent < local.log.committed;
+        if !heartbeat && !commit_advanced {
             return None;
         }
         Some(if probes {
             self.append_entries(round, local, Vec::new())
         } else {
-            self.append_nothing(round, local)
+            self.empty_append(round, local)
         })
     }
 
@@ -118,7 +123,7 @@ impl Progress {
 
     /// Whether the member takes what comes: a silent one is told nothing but signs of life once the
     /// window is full.
-    fn takes_more(&self, local: &Local) -> bool {
+    fn can_replicate(&self, local: &Local) -> bool {
         let (messages, bytes) = (local.config.window_messages, local.config.window_bytes);
         !self.paused
             && self.state == PeerState::Replicate
@@ -144,7 +149,7 @@ impl Progress {
         if !self.load_failed
             && let Some(load) = local.loads.begin(purpose, next, cached.min(end), bytes_max)
         {
-            local.outbox.tell(load);
+            local.outbox.emit(load);
         }
         Vec::new()
     }
@@ -165,7 +170,7 @@ impl Progress {
 
     /// An Append without entries. It names what is known to match, so that it fits wherever it
     /// overtakes others.
-    fn append_nothing(&mut self, round: Round, local: &Local) -> Append {
+    fn empty_append(&mut self, round: Round, local: &Local) -> Append {
         let known = if self.reverted { Index::ZERO } else { self.matched };
         self.append(round, local, known, Vec::new())
     }
@@ -174,12 +179,12 @@ impl Progress {
         let commit = local.log.committed;
         let prev = local.log.position_at(prev).unwrap_or(Position::ZERO);
         self.seq += 1;
-        (self.round_sent, self.life_due, self.commit_sent) = (round, false, commit);
+        (self.round_sent, self.heartbeat_due, self.commit_sent) = (round, false, commit);
         Append { seq: self.seq, round, prev, entries, commit }
     }
 
     /// The member's log equals ours up to `reply.last`: where to go on.
-    fn go_on(&mut self, local: &Local, reply: &AppendReply) {
+    fn handle_match(&mut self, local: &Local, reply: &AppendReply) {
         let verified = if self.reverted { reply.last } else { reply.last.max(self.matched) };
         let oldest = self.inflights.queue.front().copied();
         match (self.state, oldest) {
@@ -198,7 +203,7 @@ impl Progress {
     }
 
     /// The member's log does not hold what an Append named as its predecessor.
-    fn go_back(
+    fn handle_mismatch(
         &mut self,
         local: &mut Local,
         node: NodeId,
@@ -228,6 +233,6 @@ impl Progress {
         if has < base || prev <= base {
             return self.need_snapshot(local, node);
         }
-        self.become_probe(local.log.agreement(hint).index.next(), local);
+        self.become_probe(local.log.last_possible_match(hint).index.next(), local);
     }
 }

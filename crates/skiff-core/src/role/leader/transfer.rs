@@ -22,7 +22,7 @@ impl Transfer {
             Ok(()) => Event::TransferDone { to },
             Err(why) => Event::TransferAborted { to, why },
         });
-        local.answer(token, outcome.map_err(|why| Reject::NotTransferred { to: Some(to), why }));
+        local.respond(token, outcome.map_err(|why| Reject::NotTransferred { to: Some(to), why }));
     }
 }
 
@@ -35,30 +35,30 @@ impl Leader {
     /// Somebody wants another to lead.
     pub(crate) fn begin_transfer(&mut self, local: &mut Local, token: Token, to: Option<NodeId>) {
         if to == Some(local.id()) {
-            return local.answer(token, Ok(()));
+            return local.respond(token, Ok(()));
         }
         let successor = match to {
             _ if self.transfer.is_some() => Err(TransferFailure::InProgress),
-            Some(to) => self.judge_successor(local, to),
+            Some(to) => self.validate_successor(local, to),
             None => self.best_successor(local).ok_or(TransferFailure::Nobody),
         };
         match successor {
             Ok(to) => {
-                let until = local.now.after(local.config.max_election_timeout);
-                self.transfer = Some(Transfer { token, to, until, told: false });
+                let deadline = local.now.after(local.config.max_election_timeout);
+                self.transfer = Some(Transfer { token, to, deadline, timeout_now_sent: false });
                 local.outbox.event(Event::TransferStarted { to });
             }
-            Err(why) => local.answer(token, Err(Reject::NotTransferred { to, why })),
+            Err(why) => local.respond(token, Err(Reject::NotTransferred { to, why })),
         }
     }
 
     /// Whether this member can lead.
-    fn judge_successor(&self, local: &Local, to: NodeId) -> Result<NodeId, TransferFailure> {
+    fn validate_successor(&self, local: &Local, to: NodeId) -> Result<NodeId, TransferFailure> {
         let members = local.membership();
         match self.peers.get(&to) {
             _ if !members.contains(to) => Err(TransferFailure::Unknown),
             _ if !members.voters.contains(&to) => Err(TransferFailure::NotVoter),
-            Some(progress) if is_able(progress, local) => Ok(to),
+            Some(progress) if is_reachable(progress, local) => Ok(to),
             _ => Err(TransferFailure::Silent),
         }
     }
@@ -66,12 +66,13 @@ impl Leader {
     /// The voter that needs least to be brought up to date, of those that were heard lately.
     pub(crate) fn best_successor(&self, local: &Local) -> Option<NodeId> {
         let voters = &local.membership().voters;
-        let able = self.peers.iter().filter(|(id, progress)| {
+        let reachable = self.peers.iter().filter(|(id, progress)| {
             voters.contains(id)
-                && is_able(progress, local)
+                && is_reachable(progress, local)
                 && progress.state != PeerState::NeedsSnapshot
         });
-        able.max_by_key(|(id, progress)| (progress.matched, progress.heard, **id))
+        reachable
+            .max_by_key(|(id, progress)| (progress.matched, progress.last_contact, **id))
             .map(|(id, _)| *id)
     }
 
@@ -79,11 +80,11 @@ impl Leader {
     /// and in the end this node stays in office.
     pub(super) fn tick_transfer(&mut self, local: &mut Local, heartbeat: bool) {
         let Some(transfer) = &mut self.transfer else { return };
-        transfer.told &= !heartbeat;
+        transfer.timeout_now_sent &= !heartbeat;
         let transfer = *transfer;
         let why = if !local.membership().voters.contains(&transfer.to) {
             TransferFailure::NotVoter
-        } else if local.now < transfer.until || planted(Mutant::TransferNeverEnds) {
+        } else if local.now < transfer.deadline || planted(Mutant::TransferNeverEnds) {
             return;
         } else if self.is_up_to_date(local, transfer.to) {
             TransferFailure::NotTaken
@@ -96,11 +97,13 @@ impl Leader {
 
     /// Whom to tell to campaign now.
     pub(super) fn timeout_now(&mut self, local: &Local) -> Option<(NodeId, Message)> {
-        let Transfer { to, told, .. } = self.transfer?;
-        if told || !(self.is_up_to_date(local, to) || planted(Mutant::TimeoutNowTooEarly)) {
+        let Transfer { to, timeout_now_sent, .. } = self.transfer?;
+        if timeout_now_sent
+            || !(self.is_up_to_date(local, to) || planted(Mutant::TimeoutNowTooEarly))
+        {
             return None;
         }
-        self.transfer.as_mut()?.told = true;
+        self.transfer.as_mut()?.timeout_now_sent = true;
         Some((to, Message::TimeoutNow))
     }
 
@@ -113,6 +116,6 @@ impl Leader {
 }
 
 /// Whether a member answers, or has had no time to, and its connection holds.
-fn is_able(progress: &Progress, local: &Local) -> bool {
-    !progress.paused && progress.answers(local)
+fn is_reachable(progress: &Progress, local: &Local) -> bool {
+    !progress.paused && progress.is_active(local)
 }

@@ -42,7 +42,7 @@ impl Leader {
     }
 
     /// Whether reads wait for a round that has not begun.
-    pub(super) fn owes_round(&self) -> bool {
+    pub(super) fn needs_round(&self) -> bool {
         self.reads.back().is_some_and(|read| read.round > self.round)
     }
 
@@ -63,10 +63,10 @@ impl Leader {
         let confirmed = self.reads.partition_point(counts);
         for Read { reader, index, .. } in self.reads.drain(..confirmed) {
             match reader {
-                Reader::Local(token) => local.machine.read_at(index, token),
+                Reader::Local(token) => local.apply.read_at(index, token),
                 Reader::Follower { from, batch } => {
                     let reply = Message::ReadIndexReply { batch, index: Some(index) };
-                    local.promise(from, reply);
+                    local.send(from, reply);
                 }
             }
         }

@@ -20,20 +20,20 @@ use crate::{
 };
 
 /// A change whose voters to be do not answer is given up after so many longest election timeouts.
-pub(crate) const PATIENCE: u64 = 4;
+pub(crate) const CHANGE_TIMEOUTS: u64 = 4;
 /// A leader that is no member any more leaves after so many longest election timeouts, whoever knows.
-const LEAVES: u64 = 2;
+const LEAVE_TIMEOUTS: u64 = 2;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
     /// A change that has not begun yet, and since when it waits.
     pub(crate) waiting: Option<(Token, Change, Instant)>,
     /// Callers whose change has begun.
-    pub(crate) begun: Vec<(Token, Change)>,
+    pub(crate) started: Vec<(Token, Change)>,
     /// The change under way, if a caller here has asked for it.
-    pub(crate) asked: Option<Change>,
+    pub(crate) active: Option<Change>,
     pub(crate) leaving: Option<Leaving>,
-    pub(crate) milestones: Milestones,
+    pub(crate) catch_up: CatchUp,
 }
 
 /// A leader that is no member any more, on its way out.
@@ -43,27 +43,27 @@ pub(crate) struct Leaving {
     /// Who answers this round knows that all this leader has is committed.
     pub(crate) round: Option<Round>,
     /// Somebody was told to take over.
-    pub(crate) handed: bool,
+    pub(crate) timeout_now_sent: bool,
 }
 
 /// Where the log ended at least a longest election timeout ago: who holds that is close (4.2.1).
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Milestones {
-    pub(crate) close: Index,
+pub(crate) struct CatchUp {
+    pub(crate) target: Index,
     pub(crate) next: Index,
     pub(crate) at: Instant,
 }
 
 impl Changes {
     pub(crate) fn new(last: Index, at: Instant) -> Self {
-        Self { milestones: Milestones { close: last, next: last, at }, ..Self::default() }
+        Self { catch_up: CatchUp { target: last, next: last, at }, ..Self::default() }
     }
 
     /// Whether nobody waits and nothing is to be done that the membership does not say.
     pub(crate) const fn is_idle(&self) -> bool {
         self.waiting.is_none()
-            && self.begun.is_empty()
-            && self.asked.is_none()
+            && self.started.is_empty()
+            && self.active.is_none()
             && self.leaving.is_none()
     }
 }
@@ -72,26 +72,27 @@ impl Leader {
     /// Somebody wants the membership changed. It waits while a change is under way that no caller here
     /// asked for, and until something of this term is committed (dissertation 4.1 and its erratum).
     pub(crate) fn change(&mut self, local: &mut Local, token: Token, change: Change) {
-        let is_other = |under_way: &Change| *under_way != change;
-        let waits = |(one, ..): &(Token, Change, Instant)| *one != Token::ZERO;
-        let Changes { waiting, begun, asked, leaving, .. } = &mut self.changes;
+        let is_other = |active: &Change| *active != change;
+        let has_caller = |(one, ..): &(Token, Change, Instant)| *one != Token::ZERO;
+        let Changes { waiting, started, active, leaving, .. } = &mut self.changes;
         if local.config.options.fixed_membership {
-            return local.answer(token, Err(Reject::FixedMembership));
+            return local.respond(token, Err(Reject::FixedMembership));
         } else if leaving.is_some() {
-            return local.answer(token, Err(Reject::NotLeader { leader: None }));
-        } else if waiting.as_ref().is_some_and(waits) || asked.as_ref().is_some_and(is_other) {
-            return local.answer(token, Err(Reject::ChangeInProgress));
+            return local.respond(token, Err(Reject::NotLeader { leader: None }));
+        } else if waiting.as_ref().is_some_and(has_caller) || active.as_ref().is_some_and(is_other)
+        {
+            return local.respond(token, Err(Reject::ChangeInProgress));
         }
-        if asked.is_some() {
+        if active.is_some() {
             // Whoever asks for it once more, since an answer was lost, waits for the same.
-            return begun.extend((token != Token::ZERO).then_some((token, change)));
+            return started.extend((token != Token::ZERO).then_some((token, change)));
         }
         self.changes.waiting = Some((token, change, local.now));
-        self.tend_changes(local);
+        self.advance_changes(local);
     }
 
     /// Does what is to be done next, if it can be done.
-    pub(crate) fn tend_changes(&mut self, local: &mut Local) {
+    pub(crate) fn advance_changes(&mut self, local: &mut Local) {
         // While leadership is handed over nothing is appended: the next leader does what is to be done.
         if local.config.options.fixed_membership || self.transfer.is_some() {
             return;
@@ -104,7 +105,7 @@ impl Leader {
             return;
         }
         let too_early = membership.is_joint() && planted(Mutant::ExitBeforeJoint);
-        if !self.is_established(local) && !too_early {
+        if !self.has_committed_in_term(local) && !too_early {
             // Without a first entry of its own, and without callers, this leader would never learn what is
             // committed: a change that waits, or that another leader began, is reason enough for one.
             if local.log.last.term < local.hard.term {
@@ -115,15 +116,15 @@ impl Leader {
         if membership.is_joint() {
             // What is not committed by both halves may yet be undone by one of them.
             if is_committed || too_early {
-                self.append_membership(local, membership.exit());
+                self.append_membership(local, membership.leave_joint());
             }
             return;
         }
         if !is_committed && !planted(Mutant::TwoChanges) {
             return;
         }
-        self.changes.asked = None;
-        self.answer_changes(local, &membership);
+        self.changes.active = None;
+        self.complete_changes(local, &membership);
         if !membership.contains(local.id()) && !planted(Mutant::RemovedLeaderStays) {
             return self.leave(local, &membership);
         }
@@ -134,7 +135,7 @@ impl Leader {
     }
 
     /// Whether something of this term is committed: only then does this leader know what is.
-    fn is_established(&self, local: &Local) -> bool {
+    fn has_committed_in_term(&self, local: &Local) -> bool {
         let committed = local.log.term_at(local.log.committed);
         committed == Some(local.hard.term) || planted(Mutant::ChangesBeforeNoop)
     }
@@ -145,12 +146,12 @@ impl Leader {
     }
 
     /// Answers the callers whose change is done, or undone by another.
-    fn answer_changes(&mut self, local: &mut Local, membership: &Membership) {
-        self.changes.begun.retain(|(token, change)| {
+    fn complete_changes(&mut self, local: &mut Local, membership: &Membership) {
+        self.changes.started.retain(|(token, change)| {
             if change.is_done(membership) {
-                local.answer(*token, Ok(()));
-            } else if let Some(reason) = change.is_undone(membership) {
-                local.answer(*token, Err(reason));
+                local.respond(*token, Ok(()));
+            } else if let Some(reason) = change.superseded(membership) {
+                local.respond(*token, Err(reason));
             } else {
                 return true;
             }
@@ -161,41 +162,41 @@ impl Leader {
     /// The membership by which the change that waits begins, if it can.
     fn begin_waiting(&mut self, local: &mut Local, members: &Membership) -> Option<Membership> {
         let (token, change, since) = self.changes.waiting.take()?;
-        let removed = change.newcomer().filter(|id| local.members.was_removed(*id));
+        let removed = change.added_node().filter(|id| local.members.was_removed(*id));
         let next = match removed {
             Some(node) => Err(Reject::WasRemoved { node }),
             None => change.begin(members),
         };
-        let next = next.map_err(|reason| local.answer(token, Err(reason))).ok()?;
+        let next = next.map_err(|reason| local.respond(token, Err(reason))).ok()?;
         if next == *members && change.is_done(members) {
-            local.answer(token, Ok(()));
+            local.respond(token, Ok(()));
             return None;
         }
-        if next.is_joint() && self.unready(local, &next.voters).is_some() {
+        if next.is_joint() && self.first_unready(local, &next.voters).is_some() {
             self.changes.waiting = Some((token, change, since));
             return None;
         }
-        let is_asked = token != Token::ZERO;
-        if is_asked {
-            self.changes.begun.push((token, change.clone()));
+        let has_caller = token != Token::ZERO;
+        if has_caller {
+            self.changes.started.push((token, change.clone()));
         }
         if next == *members {
             return None; // It stands in the log already that it is wanted.
         }
-        self.changes.asked = is_asked.then_some(change);
+        self.changes.active = has_caller.then_some(change);
         Some(next)
     }
 
     /// Gives up a change whose voters to be have not answered for long.
-    pub(super) fn give_up_waiting(&mut self, local: &mut Local) {
-        let patience = PATIENCE * local.config.max_election_timeout;
+    pub(super) fn expire_waiting(&mut self, local: &mut Local) {
+        let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
         let overdue =
-            |(_, _, since): &mut (Token, Change, Instant)| local.now >= since.after(patience);
+            |(_, _, since): &mut (Token, Change, Instant)| local.now >= since.after(timeout);
         let Some((token, change, _)) = self.changes.waiting.take_if(overdue) else { return };
         let next = change.begin(local.membership());
-        let node = next.ok().and_then(|next| self.unready(local, &next.voters));
+        let node = next.ok().and_then(|next| self.first_unready(local, &next.voters));
         let reason = node.map_or(Reject::ChangeInProgress, |node| Reject::Unready { node });
-        local.answer(token, Err(reason));
+        local.respond(token, Err(reason));
     }
 
     /// The membership by which the next learner becomes a voter that is to be one and can be.
@@ -203,17 +204,17 @@ impl Leader {
         membership.wishes.iter().find_map(|(id, replaces)| {
             let next = membership.promote(*id);
             // A dead voter is no reason to make quorums larger, unless it is what is replaced.
-            let all_answer = || membership.voters.iter().all(|voter| self.answers(local, *voter));
-            let may = membership.learners.contains(id)
+            let all_active = || membership.voters.iter().all(|voter| self.is_active(local, *voter));
+            let eligible = membership.learners.contains(id)
                 && (self.is_ready(local, *id) || planted(Mutant::PromotesUnready))
-                && (replaces.is_some() || all_answer())
-                && self.unready(local, &next.voters).is_none();
-            may.then_some(next)
+                && (replaces.is_some() || all_active())
+                && self.first_unready(local, &next.voters).is_none();
+            eligible.then_some(next)
         })
     }
 
     /// Why these cannot become the voters: the first of them that is not ready, unless a majority is.
-    fn unready(&self, local: &Local, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+    fn first_unready(&self, local: &Local, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
         if quorum::is_majority(voters, |id| self.is_ready(local, id)) {
             return None;
         }
@@ -222,24 +223,25 @@ impl Leader {
 
     /// Whether it answers and its log is close, durably.
     fn is_ready(&self, local: &Local, id: NodeId) -> bool {
-        let close = self.changes.milestones.close;
-        let is_close =
-            |peer: &Progress| peer.state == PeerState::Replicate && peer.matched >= close;
-        id == local.id() || (self.answers(local, id) && self.peers.get(&id).is_some_and(is_close))
+        let target = self.changes.catch_up.target;
+        let caught_up =
+            |peer: &Progress| peer.state == PeerState::Replicate && peer.matched >= target;
+        id == local.id()
+            || (self.is_active(local, id) && self.peers.get(&id).is_some_and(caught_up))
     }
 
     /// Whether it was heard within the longest election timeout.
-    fn answers(&self, local: &Local, id: NodeId) -> bool {
-        let answers = |peer: &Progress| peer.was_heard && peer.answers(local);
-        id == local.id() || self.peers.get(&id).is_some_and(answers)
+    fn is_active(&self, local: &Local, id: NodeId) -> bool {
+        let active = |peer: &Progress| peer.has_replied && peer.is_active(local);
+        id == local.id() || self.peers.get(&id).is_some_and(active)
     }
 
-    pub(super) fn pass_milestone(&mut self, local: &Local) {
-        let milestones = &mut self.changes.milestones;
-        if local.now >= milestones.at {
-            milestones.close = milestones.next;
-            milestones.next = local.log.last.index;
-            milestones.at = local.now.after(local.config.max_election_timeout);
+    pub(super) fn advance_catch_up(&mut self, local: &Local) {
+        let catch_up = &mut self.changes.catch_up;
+        if local.now >= catch_up.at {
+            catch_up.target = catch_up.next;
+            catch_up.next = local.log.last.index;
+            catch_up.at = local.now.after(local.config.max_election_timeout);
         }
     }
 
@@ -247,12 +249,12 @@ impl Leader {
     /// committed and another knows, and makes that one its successor.
     fn leave(&mut self, local: &mut Local, membership: &Membership) {
         if let Some((token, ..)) = self.changes.waiting.take() {
-            local.answer(token, Err(Reject::NotLeader { leader: None }));
+            local.respond(token, Err(Reject::NotLeader { leader: None }));
         }
-        let start = Leaving { since: local.now, round: None, handed: false };
+        let start = Leaving { since: local.now, round: None, timeout_now_sent: false };
         let leaving = self.changes.leaving.get_or_insert(start);
         let last = local.log.last.index;
-        if leaving.handed || local.log.committed < last {
+        if leaving.timeout_now_sent || local.log.committed < last {
             return;
         }
         let (round, next) = (leaving.round, self.round.next());
@@ -260,39 +262,40 @@ impl Leader {
             (leaving.round, self.round) = (Some(next), next);
             return;
         };
-        let knows = |id: &&NodeId| {
+        let is_informed = |id: &&NodeId| {
             let progress = self.peers.get(*id);
             progress.is_some_and(|one| one.round_acked >= round && one.matched == last)
                 || planted(Mutant::HeirUninformed)
         };
-        if let Some(heir) = membership.voters.iter().find(knows) {
-            leaving.handed = true;
-            local.promise(*heir, Message::TimeoutNow);
+        if let Some(successor) = membership.voters.iter().find(is_informed) {
+            leaving.timeout_now_sent = true;
+            local.send(*successor, Message::TimeoutNow);
         }
     }
 
     /// Whether this leader is no member any more and has done what it could.
     pub(super) fn has_left(&self, local: &Local) -> bool {
-        let patience = LEAVES * local.config.max_election_timeout;
-        self.changes
-            .leaving
-            .is_some_and(|leaving| leaving.handed || local.now >= leaving.since.after(patience))
+        let timeout = LEAVE_TIMEOUTS * local.config.max_election_timeout;
+        self.changes.leaving.is_some_and(|leaving| {
+            leaving.timeout_now_sent || local.now >= leaving.since.after(timeout)
+        })
     }
 
     pub(super) fn cancel_change(&mut self, token: Token) {
         self.changes.waiting.take_if(|(one, ..)| *one == token);
-        self.changes.begun.retain(|(one, _)| *one != token);
+        self.changes.started.retain(|(one, _)| *one != token);
     }
 
     /// This node does not lead any more: others may finish what has begun.
     pub(super) fn retire_changes(&mut self, local: &mut Local, leader: Option<NodeId>) {
         if let Some((token, ..)) = self.changes.waiting.take() {
-            local.answer(token, Err(Reject::NotLeader { leader }));
+            local.respond(token, Err(Reject::NotLeader { leader }));
         }
         let index = local.members.latest().0;
-        let position = Position { term: local.log.term_once_at(index).unwrap_or_default(), index };
-        for (token, _) in core::mem::take(&mut self.changes.begun) {
-            local.answer(token, Err(Reject::LeadershipLost { position, leader }));
+        let position =
+            Position { term: local.log.historic_term_at(index).unwrap_or_default(), index };
+        for (token, _) in core::mem::take(&mut self.changes.started) {
+            local.respond(token, Err(Reject::LeadershipLost { position, leader }));
         }
     }
 }

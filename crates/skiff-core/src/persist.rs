@@ -33,12 +33,12 @@ pub(crate) struct Outstanding {
 
 impl Local {
     /// The durability gate for whatever carries a term.
-    pub(crate) fn holds_term(&self) -> bool {
+    pub(crate) fn is_term_durable(&self) -> bool {
         self.disk.durable.term == self.hard.term || planted(Mutant::TermUngated)
     }
 
     /// The durability gate for whatever carries a vote.
-    pub(crate) fn holds_vote(&self) -> bool {
+    pub(crate) fn is_vote_durable(&self) -> bool {
         self.disk.durable == self.hard
     }
 
@@ -80,7 +80,7 @@ impl Local {
     }
 
     /// Time passes: ends the pause after a refused write, and tells once that a write takes long.
-    pub(crate) fn tend_disk(&mut self) {
+    pub(crate) fn tick_disk(&mut self) {
         self.disk.retry_at.take_if(|at| *at <= self.now);
         if let Some(write) = &mut self.disk.outstanding
             && !write.reported
@@ -99,8 +99,8 @@ impl Local {
     }
 
     pub(crate) fn disk_deadline(&self) -> Option<Instant> {
-        let untold = self.disk.outstanding.filter(|write| !write.reported);
-        let slow = untold.map(|write| write.since.after(self.config.max_election_timeout));
+        let unreported = self.disk.outstanding.filter(|write| !write.reported);
+        let slow = unreported.map(|write| write.since.after(self.config.max_election_timeout));
         slow.into_iter().chain(self.disk.retry_at).min()
     }
 }

@@ -17,13 +17,13 @@ use crate::{
 const BATCH_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Machine {
+pub(crate) struct ApplyQueue {
     /// The state machine has applied everything up to here.
     pub(crate) applied: Index,
     /// It was handed everything up to here.
-    pub(crate) handed: Index,
+    pub(crate) dispatched: Index,
     /// It has everything up to here after a crash, if it is durable by itself.
-    pub(crate) marked: Option<Index>,
+    pub(crate) checkpoint: Option<Index>,
     /// What it was handed and has not finished: last index and bytes of each batch.
     pub(crate) batches: VecDeque<(Index, usize)>,
     batch_bytes: usize,
@@ -40,23 +40,23 @@ pub(crate) struct Machine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Restore {
     /// It waits until the log begins after it, durably.
-    Due(Position),
+    Pending(Position),
     /// The state machine is being given it.
-    UnderWay(Position),
+    InProgress(Position),
 }
 
-impl Machine {
-    pub(crate) fn new(applied: Index, marked: Option<Index>) -> Self {
-        Self { applied, handed: applied, marked, ..Self::default() }
+impl ApplyQueue {
+    pub(crate) fn new(applied: Index, checkpoint: Option<Index>) -> Self {
+        Self { applied, dispatched: applied, checkpoint, ..Self::default() }
     }
 
     /// It has everything up to here after a crash.
-    pub(crate) fn mark(&mut self, index: Index) {
-        self.marked = self.marked.map(|marked| marked.max(index.min(self.applied)));
+    pub(crate) fn set_checkpoint(&mut self, index: Index) {
+        self.checkpoint = self.checkpoint.map(|checkpoint| checkpoint.max(index.min(self.applied)));
     }
 
     /// A request was appended at `index`.
-    pub(crate) fn expect(&mut self, index: Index, token: Token, size: usize) {
+    pub(crate) fn track_proposal(&mut self, index: Index, token: Token, size: usize) {
         self.proposals.push_back((index, token, size));
         self.proposal_bytes += size;
     }
@@ -90,7 +90,7 @@ impl Machine {
 
     /// The state machine has applied everything up to `index`.
     pub(crate) fn applied_to(&mut self, index: Index) {
-        self.applied = self.applied.max(index.min(self.handed));
+        self.applied = self.applied.max(index.min(self.dispatched));
         while let Some((_, bytes)) = self.batches.front().filter(|(last, _)| *last <= self.applied)
         {
             self.batch_bytes -= bytes;
@@ -100,16 +100,16 @@ impl Machine {
 
     /// The log begins after a snapshot, whose state comes next.
     pub(crate) const fn begin_after(&mut self, position: Position) {
-        self.restore = Some(Restore::Due(position));
-        self.handed = position.index;
+        self.restore = Some(Restore::Pending(position));
+        self.dispatched = position.index;
     }
 
     /// The state machine's state is that of a snapshot.
     pub(crate) fn restored(&mut self, position: Position) {
-        if self.restore == Some(Restore::UnderWay(position)) {
+        if self.restore == Some(Restore::InProgress(position)) {
             self.restore = None;
             self.applied_to(position.index);
-            self.mark(position.index);
+            self.set_checkpoint(position.index);
         }
     }
 
@@ -125,8 +125,8 @@ impl Machine {
             return Ok(Some(Output::ReadReady { token, index }));
         }
         match self.restore {
-            Some(Restore::Due(position)) if log.has_begun() => {
-                self.restore = Some(Restore::UnderWay(position));
+            Some(Restore::Pending(position)) if log.is_reset_durable() => {
+                self.restore = Some(Restore::InProgress(position));
                 return Ok(Some(Output::RestoreSnapshot { position }));
             }
             // What follows is applied to that state, and to no other.
@@ -135,20 +135,20 @@ impl Machine {
         }
         let durable = if planted(Mutant::AppliesUndurable) { log.last.index } else { log.durable };
         let end = log.committed.min(durable);
-        if self.handed >= end || self.batch_bytes >= window {
+        if self.dispatched >= end || self.batch_bytes >= window {
             return Ok(None);
         }
-        let from = self.handed.next();
+        let from = self.dispatched.next();
         if from < log.cached_from() {
             let to = log.cached_from().min(end.next());
             return Ok(loads.begin(Purpose::Apply, from, to, window));
         }
-        self.hand(log.cached(from, end.next(), BATCH_BYTES)).map(Some)
+        self.dispatch(log.cached(from, end.next(), BATCH_BYTES)).map(Some)
     }
 
     /// Hands these entries to the state machine, up to the first of an unknown kind, or to a digest: the state
     /// is looked at as it is right after that.
-    pub(crate) fn hand(&mut self, mut entries: Vec<Entry>) -> Result<Output, Fatal> {
+    pub(crate) fn dispatch(&mut self, mut entries: Vec<Entry>) -> Result<Output, Fatal> {
         let ends = |e: &Entry| matches!(e.payload, Payload::Unknown { .. } | Payload::Digest);
         let end = entries.iter().position(ends).unwrap_or(entries.len());
         match entries.get(end) {
@@ -158,10 +158,10 @@ impl Machine {
             Some(Entry { payload: Payload::Digest, .. }) => entries.truncate(end + 1),
             _ => entries.truncate(end),
         }
-        let last = entries.last().map_or(self.handed, |entry| entry.index);
+        let last = entries.last().map_or(self.dispatched, |entry| entry.index);
         let bytes = entries.iter().map(Entry::size).sum();
-        let tokens = self.take_proposals(self.handed, last);
-        self.handed = last;
+        let tokens = self.take_proposals(self.dispatched, last);
+        self.dispatched = last;
         self.batches.push_back((last, bytes));
         self.batch_bytes += bytes;
         Ok(Output::Apply(Apply { entries, tokens }))
@@ -169,6 +169,6 @@ impl Machine {
 }
 
 /// Takes one out of a queue. Callers mostly give up in the order they came, from the front.
-pub(crate) fn remove_first<T>(queue: &mut VecDeque<T>, is_it: impl Fn(&T) -> bool) -> Option<T> {
-    queue.iter().position(is_it).and_then(|at| queue.remove(at))
+pub(crate) fn remove_first<T>(queue: &mut VecDeque<T>, matches: impl Fn(&T) -> bool) -> Option<T> {
+    queue.iter().position(matches).and_then(|at| queue.remove(at))
 }

@@ -1,0 +1,115 @@
+//! Members that need what the log no longer has get a snapshot (dissertation chapter 5,
+//! InstallSnapshot). The core says to whom and when; the bytes travel elsewhere.
+
+use super::Leader;
+use crate::{
+    inflights::Inflights,
+    local::Local,
+    mutants::{Mutant, planted},
+    output::{Event, Output},
+    progress::{PeerState, Progress},
+    types::{Index, NodeId, Position},
+};
+
+/// The log is kept for a member that is on its way back as long as it was heard within so many longest
+/// election timeouts.
+const RETAIN_TIMEOUTS: u64 = 20;
+/// Behind a member that follows the log is kept up to so many bytes: if it lacks more it gets a snapshot.
+const LEARNER_RETAINED_BYTES: usize = 64 << 20;
+/// After a failure the next try waits for a longest election timeout, and for twice as long each time up
+/// to so many doublings.
+const DOUBLINGS_MAX: u32 = 5;
+
+impl Leader {
+    /// No entry after this one may be given up: members that are being brought back need them next.
+    pub(crate) fn compaction_limit(&self, local: &Local) -> Index {
+        let timeout = RETAIN_TIMEOUTS * local.config.max_election_timeout;
+        let floor = local.log.window_start(u64::MAX, LEARNER_RETAINED_BYTES);
+        let needed = |(id, peer): (&NodeId, &Progress)| match peer.snapshot.retain_after {
+            // All that comes while a snapshot travels is needed next. The receiver may have lost
+            // entries that it once had.
+            Some(index) if peer.state != PeerState::Replicate || peer.reverted => Some(index),
+            Some(index) => Some(index.max(peer.matched)),
+            None if peer.state == PeerState::NeedsSnapshot => None,
+            None => local.membership().learners.contains(id).then(|| peer.matched.max(floor)),
+        };
+        let is_recent =
+            |peer: &(&NodeId, &Progress)| local.now.since(peer.1.last_contact) <= timeout;
+        let limit = self.peers.iter().filter(is_recent).filter_map(needed).min();
+        let limit = limit.map(|limit| limit.max(self.released));
+        limit.filter(|_| !planted(Mutant::CompactsUnderTransfer)).unwrap_or(Index(u64::MAX))
+    }
+
+    /// Sends snapshots to whoever needs one and gets none, and lets go of the log that was kept for those
+    /// who have caught up.
+    pub(super) fn tick_snapshots(&mut self, local: &mut Local) {
+        // Who is behind this would be passed by the next compaction.
+        let window_start =
+            local.log.window_start(local.config.keep_entries, local.config.keep_bytes);
+        for (id, progress) in &mut self.peers {
+            if progress.state == PeerState::NeedsSnapshot {
+                progress.send_snapshot(local, *id);
+            } else if progress.snapshot.retain_after.is_some()
+                && progress.snapshot.sending.is_none()
+                && (progress.matched >= window_start || progress.is_stalled(local))
+            {
+                progress.snapshot.retain_after = None;
+            }
+        }
+        // No snapshot may follow that would do it: a full disk takes no commands.
+        if local.deferred_compaction > Index::ZERO
+            && self.compaction_limit(local) >= local.deferred_compaction
+        {
+            local.compact(self.compaction_limit(local));
+        }
+    }
+}
+
+impl Progress {
+    /// Whether a member that has a snapshot has got no further since for long, as if its disk hung.
+    fn is_stalled(&mut self, local: &Local) -> bool {
+        if self.reverted || self.matched > self.snapshot.reached.0 {
+            self.snapshot.reached = (self.matched, local.now);
+        }
+        local.now.since(self.snapshot.reached.1)
+            > RETAIN_TIMEOUTS * local.config.max_election_timeout
+    }
+
+    /// A snapshot has arrived at the member and is durable there, or it has not and will not.
+    pub(crate) fn snapshot_sent(&mut self, local: &Local, position: Position, arrived: bool) {
+        let snapshot = &mut self.snapshot;
+        if snapshot.sending.take_if(|sending| *sending == position).is_none() {
+            return;
+        }
+        if !arrived {
+            let pause = local.config.max_election_timeout << snapshot.failures.min(DOUBLINGS_MAX);
+            snapshot.failures = snapshot.failures.saturating_add(1);
+            (snapshot.retry_at, snapshot.retain_after) = (Some(local.now.after(pause)), None);
+        } else if self.state == PeerState::NeedsSnapshot {
+            (snapshot.failures, snapshot.reached) = (0, (self.matched, local.now));
+            self.become_probe(position.index.next(), local);
+        }
+    }
+
+    /// The member needs what the log no longer has.
+    pub(super) fn need_snapshot(&mut self, local: &mut Local, node: NodeId) {
+        if self.state != PeerState::NeedsSnapshot {
+            self.state = PeerState::NeedsSnapshot;
+            self.inflights = Inflights::default();
+            local.outbox.event(Event::NeedsSnapshot { node, next: self.next });
+        }
+        self.send_snapshot(local, node);
+    }
+
+    fn send_snapshot(&mut self, local: &mut Local, to: NodeId) {
+        let position = local.snapshot;
+        let snapshot = &mut self.snapshot;
+        let waits = snapshot.retry_at.is_some_and(|at| local.now < at);
+        if waits || position == Position::ZERO || snapshot.sending.is_some() {
+            return;
+        }
+        (snapshot.retry_at, snapshot.sending) = (None, Some(position));
+        snapshot.retain_after = Some(position.index);
+        local.outbox.emit(Output::SendSnapshot { to, position });
+    }
+}
