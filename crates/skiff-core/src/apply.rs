@@ -1,5 +1,4 @@
-//! The machine lane: committed entries on their way to the state machine, the requests they
-//! answer, and the reads that wait for them.
+//! Dispatches committed entries to the state machine, and releases the reads that wait for them.
 
 use alloc::{collections::VecDeque, vec::Vec};
 
@@ -13,35 +12,31 @@ use crate::{
     types::{Index, Position, Token},
 };
 
-/// At most this many bytes go to the state machine at once, so that readers get their turn.
+/// Maximum size of one batch, so that reads can run between batches.
 const BATCH_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApplyQueue {
-    /// The state machine has applied everything up to here.
     pub(crate) applied: Index,
-    /// It was handed everything up to here.
+    /// The last index sent to the state machine.
     pub(crate) dispatched: Index,
-    /// It has everything up to here after a crash, if it is durable by itself.
+    /// The last index that a durable state machine keeps across a crash.
     pub(crate) checkpoint: Option<Index>,
-    /// What it was handed and has not finished: last index and bytes of each batch.
+    /// Last index and size of each batch that is dispatched but not yet applied.
     pub(crate) batches: VecDeque<(Index, usize)>,
     batch_bytes: usize,
-    /// Requests accepted here, by the index of their entry, ascending, with its size.
+    /// Index, token and size of each unanswered local proposal, in ascending order.
     pub(crate) proposals: VecDeque<(Index, Token, usize)>,
-    /// Bytes of these.
     pub(crate) proposal_bytes: usize,
-    /// A snapshot that the state machine is to be given next, or is being given.
     pub(crate) restore: Option<Restore>,
-    /// Confirmed reads and the index they wait for, ascending.
+    /// Confirmed reads with their read index, in ascending order.
     pub(crate) reads: VecDeque<(Index, Token)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Restore {
-    /// It waits until the log begins after it, durably.
+    /// The snapshot is restored once the log reset is durable.
     Pending(Position),
-    /// The state machine is being given it.
     InProgress(Position),
 }
 
@@ -50,24 +45,22 @@ impl ApplyQueue {
         Self { applied, dispatched: applied, checkpoint, ..Self::default() }
     }
 
-    /// It has everything up to here after a crash.
     pub(crate) fn set_checkpoint(&mut self, index: Index) {
         self.checkpoint = self.checkpoint.map(|checkpoint| checkpoint.max(index.min(self.applied)));
     }
 
-    /// A request was appended at `index`.
     pub(crate) fn track_proposal(&mut self, index: Index, token: Token, size: usize) {
         self.proposals.push_back((index, token, size));
         self.proposal_bytes += size;
     }
 
-    /// A read was confirmed: it may be served once `index` is applied.
+    /// Queues a confirmed read until `index` is applied.
     pub(crate) fn read_at(&mut self, index: Index, token: Token) {
         let place = self.reads.partition_point(|(earlier, _)| *earlier <= index);
         self.reads.insert(place, (index, token));
     }
 
-    /// The caller is gone. Whether it was here.
+    /// Drops a read or proposal. Returns whether the token was found.
     pub(crate) fn cancel(&mut self, token: Token) -> bool {
         if remove_first(&mut self.reads, |(_, one)| *one == token).is_some() {
             return true;
@@ -77,7 +70,7 @@ impl ApplyQueue {
         proposal.is_some()
     }
 
-    /// Takes out the requests whose entries stand behind `after`, up to `last`.
+    /// Removes and returns the proposals with an index in `after + 1..=last`.
     pub(crate) fn take_proposals(&mut self, after: Index, last: Index) -> Vec<(Index, Token)> {
         let place = |index| self.proposals.partition_point(|(one, ..)| *one <= index);
         let (from, to) = (place(after), place(last));
@@ -88,7 +81,6 @@ impl ApplyQueue {
         taken.collect()
     }
 
-    /// The state machine has applied everything up to `index`.
     pub(crate) fn applied_to(&mut self, index: Index) {
         self.applied = self.applied.max(index.min(self.dispatched));
         while let Some((_, bytes)) = self.batches.front().filter(|(last, _)| *last <= self.applied)
@@ -98,13 +90,12 @@ impl ApplyQueue {
         }
     }
 
-    /// The log begins after a snapshot, whose state comes next.
+    /// Schedules a restore from the snapshot at `position`.
     pub(crate) const fn begin_after(&mut self, position: Position) {
         self.restore = Some(Restore::Pending(position));
         self.dispatched = position.index;
     }
 
-    /// The state machine's state is that of a snapshot.
     pub(crate) fn restored(&mut self, position: Position) {
         if self.restore == Some(Restore::InProgress(position)) {
             self.restore = None;
@@ -113,7 +104,7 @@ impl ApplyQueue {
         }
     }
 
-    /// The next thing to do, in the order of the lane. Nothing passes what is durable here.
+    /// Returns the next read, restore or batch. Only locally durable entries are applied.
     pub(crate) fn next_work(
         &mut self,
         log: &Log,
@@ -129,7 +120,7 @@ impl ApplyQueue {
                 self.restore = Some(Restore::InProgress(position));
                 return Ok(Some(Output::RestoreSnapshot { position }));
             }
-            // What follows is applied to that state, and to no other.
+            // Later entries must be applied on top of the snapshot.
             Some(_) => return Ok(None),
             None => {}
         }
@@ -146,8 +137,8 @@ impl ApplyQueue {
         self.dispatch(log.cached(from, end.next(), BATCH_BYTES)).map(Some)
     }
 
-    /// Hands these entries to the state machine, up to the first of an unknown kind, or to a digest: the state
-    /// is looked at as it is right after that.
+    /// Builds a batch from `entries`. The batch ends before an entry of an unknown kind, and after
+    /// a digest entry, because the digest covers the state at exactly that index.
     pub(crate) fn dispatch(&mut self, mut entries: Vec<Entry>) -> Result<Output, Fatal> {
         let ends = |e: &Entry| matches!(e.payload, Payload::Unknown { .. } | Payload::Digest);
         let end = entries.iter().position(ends).unwrap_or(entries.len());
@@ -168,7 +159,7 @@ impl ApplyQueue {
     }
 }
 
-/// Takes one out of a queue. Callers mostly give up in the order they came, from the front.
+/// Removes the first match. Requests mostly time out in arrival order, so the search is short.
 pub(crate) fn remove_first<T>(queue: &mut VecDeque<T>, matches: impl Fn(&T) -> bool) -> Option<T> {
     queue.iter().position(matches).and_then(|at| queue.remove(at))
 }

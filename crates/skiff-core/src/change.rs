@@ -1,8 +1,7 @@
-//! Changes of the membership (dissertation chapter 4): what each makes of the members there are.
+//! Computes the membership that results from a change (dissertation chapter 4).
 //!
-//! A change of voters goes through a joint membership, whatever it adds and removes: one half of it is
-//! enough for nothing. Who is to become a voter is a learner first, and the wish to make it one stands
-//! in the membership itself: whoever leads when it can be done does it.
+//! Every change of voters uses joint consensus. A new voter starts as a learner. Its pending
+//! promotion is stored in the membership, so any later leader can complete it.
 
 use alloc::collections::BTreeSet;
 
@@ -13,49 +12,49 @@ use crate::{
     types::NodeId,
 };
 
-/// A change of the membership, for [`Input::ChangeMembership`](crate::Input::ChangeMembership). Asking
-/// for what is so already is answered as done.
+/// A membership change, for [`Input::ChangeMembership`](crate::Input::ChangeMembership). A change
+/// that is already in effect succeeds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Change {
-    /// A node is to receive the log without counting. A wish to make it a voter is withdrawn.
+    /// Adds a non-voting member, or cancels the pending promotion of an existing learner.
     AddLearner {
         /// The node.
         id: NodeId,
         /// Its name and address.
         node: Node,
     },
-    /// A node is to become a voter: a learner first, and a voter as soon as its log is close, it
-    /// answers, and so do all voters there are.
+    /// Adds a learner and promotes it once it has caught up and both it and all current voters are
+    /// responding.
     AddVoter {
         /// The node.
         id: NodeId,
         /// Its name and address.
         node: Node,
     },
-    /// A member is to be one no longer.
+    /// Removes a member.
     Remove {
         /// The member.
         id: NodeId,
     },
-    /// A node is to take the place of a member, in one step: a learner first, and as soon as its log is
-    /// close and a quorum of those to come answers, the other's successor. A learner that was
-    /// to replace the same voter is removed.
+    /// Adds a learner that replaces a member in one step, once it has caught up and a quorum of the
+    /// new voters is responding. A learner that was to replace the same voter is removed.
     Replace {
-        /// The member that goes.
+        /// The member to remove.
         old: NodeId,
-        /// The node that comes.
+        /// The node to add.
         id: NodeId,
         /// Its name and address.
         node: Node,
     },
-    /// A member is known otherwise: it is at another address, or runs another version. No quorum changes.
+    /// Updates a member's address or version. Quorums are unaffected.
+    #[doc(alias = "update")]
     Renew {
         /// The member.
         id: NodeId,
-        /// What is known of it now.
+        /// Its new details.
         node: Node,
     },
-    /// The log is to hold what only members know that have this feature level. There is no way back.
+    /// Raises the cluster's feature level. This cannot be undone.
     Raise {
         /// The level.
         level: u32,
@@ -63,7 +62,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// The members once this change has begun, given those there are, who are not joint.
+    /// Returns the first membership of this change. `members` must not be joint.
     pub(crate) fn begin(&self, members: &Membership) -> Result<Membership, Reject> {
         match self {
             Self::AddLearner { id, .. } if members.voters.contains(id) => {
@@ -95,7 +94,6 @@ impl Change {
         }
     }
 
-    /// The node that comes, if one does.
     pub(crate) const fn added_node(&self) -> Option<NodeId> {
         match self {
             Self::AddLearner { id, .. } | Self::AddVoter { id, .. } | Self::Replace { id, .. } => {
@@ -105,7 +103,7 @@ impl Change {
         }
     }
 
-    /// Whether what is wanted is so.
+    /// Whether `members` already reflects this change.
     pub(crate) fn is_done(&self, members: &Membership) -> bool {
         !members.is_joint()
             && match self {
@@ -121,7 +119,7 @@ impl Change {
             }
     }
 
-    /// Whether what is wanted will not come to be, because of what was changed since it began.
+    /// Returns a rejection if a later change has removed the node that this one concerns.
     pub(crate) fn superseded(&self, members: &Membership) -> Option<Reject> {
         let (Self::AddLearner { id, .. }
         | Self::AddVoter { id, .. }
@@ -134,7 +132,7 @@ impl Change {
     }
 }
 
-/// Who knows less than is in use would meet what it does not know.
+/// Rejects a node that could not read the entries allowed at `level`.
 fn require_level(level: u32, id: NodeId, node: &Node) -> Result<(), Reject> {
     if node.feature_level() >= level { Ok(()) } else { Err(Reject::TooOld { node: id }) }
 }
@@ -146,7 +144,7 @@ fn replace(
     node: &Node,
 ) -> Result<Membership, Reject> {
     if old == id || !members.contains(old) {
-        // It may have been done before, or may be half done: who comes is what matters.
+        // A retry of a partly or fully completed replacement succeeds if the new node is a member.
         let known = members.contains(id);
         return if known { Ok(members.clone()) } else { Err(Reject::UnknownNode { node: old }) };
     }
@@ -162,7 +160,7 @@ fn replace(
         next.wishes.insert(id, Some(old));
         return Ok(next);
     }
-    // What the other was to become is what this one is to become, be it in somebody's place.
+    // The new node inherits the old learner's pending promotion, including the voter to replace.
     let promotion = members.wishes.get(&old).copied();
     let leaves = [old, promotion.flatten().unwrap_or(old)];
     let mut next = members.with_learner(id, node, &leaves)?;
@@ -172,7 +170,7 @@ fn replace(
 }
 
 impl Membership {
-    /// With a learner more, unless it is one already. `leaves` are members that will go.
+    /// Adds a learner, if absent. It may reuse the name or address of a member in `leaves`.
     fn with_learner(&self, id: NodeId, node: &Node, leaves: &[NodeId]) -> Result<Self, Reject> {
         require_level(self.level, id, node)?;
         let mut others =
@@ -192,7 +190,7 @@ impl Membership {
         Ok(next)
     }
 
-    /// Without this member: at once if it counts for nothing, else by way of a joint membership.
+    /// Removes a learner directly, or a voter through a joint membership.
     fn without(&self, id: NodeId) -> Result<Self, Reject> {
         if !self.voters.contains(&id) {
             let mut next = self.clone();
@@ -215,21 +213,21 @@ impl Membership {
         self.forget_promotions(id);
     }
 
-    /// Nobody wishes any more to make it a voter, or to replace it.
+    /// Cancels the promotion of `id`. Learners that were to replace `id` are simply promoted.
     fn forget_promotions(&mut self, id: NodeId) {
         self.wishes.remove(&id);
         let replacing = self.wishes.values_mut().filter(|replaces| **replaces == Some(id));
         replacing.for_each(|replaces| *replaces = None);
     }
 
-    /// The joint membership that leads from these voters to others (4.3).
+    /// Returns C(old,new), with `voters` as the new set (dissertation 4.3).
     fn enter_joint(&self, voters: BTreeSet<NodeId>) -> Self {
         let mut next = Self { outgoing: self.voters.clone(), voters, ..self.clone() };
         next.learners.retain(|id| !next.voters.contains(id));
         next
     }
 
-    /// The joint membership by which a learner becomes a voter, in place of whom it replaces.
+    /// Returns the joint membership that promotes `id` and removes the voter it replaces.
     pub(crate) fn promote(&self, id: NodeId) -> Self {
         let mut voters = self.voters.clone();
         voters.insert(id);
@@ -246,7 +244,6 @@ impl Membership {
         next
     }
 
-    /// The membership that a joint one leads to.
     pub(crate) fn leave_joint(&self) -> Self {
         let mut next = Self { outgoing: BTreeSet::new(), ..self.clone() };
         next.nodes.retain(|id, _| next.voters.contains(id) || next.learners.contains(id));

@@ -1,8 +1,8 @@
-//! The bytes of an entry's payload, the same on disk and on the wire: a kind number and a body.
+//! Payload encoding, shared by the disk and wire formats: a kind number and a body.
 //!
-//! A membership is three lists of ids and one of nodes, each preceded by its length, and then further
-//! fields, each a number, a length and so many bytes. A field whose number is not known is ignored. All
-//! numbers are little-endian. A length is checked against the bytes that are left before it is believed.
+//! A membership is three length-prefixed lists of IDs, one of nodes, and optional fields (number,
+//! length, bytes). Unknown fields are ignored. Integers are little-endian. Every length is checked
+//! against the remaining input before use.
 
 use alloc::{
     boxed::Box,
@@ -27,22 +27,21 @@ const MEMBERSHIP: u32 = 2;
 const SESSION: u32 = 3;
 const DIGEST: u32 = 4;
 
-/// The field of a membership that holds its wishes: a list of two ids each, the second zero if nobody is
-/// to be replaced.
+/// Membership field: pairs of learner ID and ID of the voter it replaces (zero for none).
 const PROMOTIONS: u32 = 1;
-/// That of its feature levels: the one in use, and a list of members with what each knows.
+/// Membership field: the feature level in use, then each member's level.
 const LEVELS: u32 = 2;
 
-/// Bytes that do not make a payload.
+/// A payload could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("malformed {what}")]
 pub struct Malformed {
-    /// Which part is wrong.
+    /// The part that is malformed.
     pub what: &'static str,
 }
 
 impl Payload {
-    /// The number of its kind, on disk and on the wire.
+    /// The kind number used on disk and on the wire.
     #[must_use]
     pub const fn kind(&self) -> u32 {
         match self {
@@ -55,7 +54,7 @@ impl Payload {
         }
     }
 
-    /// Its content as bytes. A command is not copied.
+    /// The encoded body. A command is not copied.
     #[must_use]
     pub fn body(&self) -> Bytes {
         match self {
@@ -67,11 +66,11 @@ impl Payload {
         }
     }
 
-    /// The payload of this kind and content. A kind that is not known is kept as it is.
+    /// Decodes a payload. An unknown kind is preserved as [`Payload::Unknown`].
     ///
     /// # Errors
     ///
-    /// If the kind is known and the content is not of its form.
+    /// Fails if `body` is not valid for a known `kind`.
     pub fn from_parts(kind: u32, body: Bytes) -> Result<Self, Malformed> {
         match kind {
             NOOP if body.is_empty() => Ok(Self::Noop),
@@ -86,7 +85,7 @@ impl Payload {
 }
 
 impl Membership {
-    /// Its bytes.
+    /// Encodes the membership.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.size() + 16);
@@ -124,11 +123,11 @@ impl Membership {
         out
     }
 
-    /// The membership that these bytes are, all of them.
+    /// Decodes a membership from the whole of `from`.
     ///
     /// # Errors
     ///
-    /// If they are not exactly one membership, or a member is not among its nodes.
+    /// Fails if the input is not exactly one membership, or a member is missing from `nodes`.
     pub fn decode(mut from: &[u8]) -> Result<Self, Malformed> {
         const MALFORMED: Malformed = Malformed { what: "membership" };
         let voters = take_ids(&mut from).ok_or(MALFORMED)?;
@@ -166,11 +165,11 @@ impl Membership {
 }
 
 fn put_length(out: &mut Vec<u8>, length: usize) {
-    // Nothing in a membership comes near 2^32: it is limited by the size of a command.
+    // A membership is limited to the size of a command, far below 2^32 bytes.
     out.put_u32_le(u32::try_from(length).unwrap_or(u32::MAX));
 }
 
-/// A count of things that take at least `each` bytes, if so many bytes are there.
+/// Reads a count, and checks that the input can hold that many items of `each` bytes.
 fn take_length(from: &mut &[u8], each: usize) -> Option<usize> {
     let length = usize::try_from(from.try_get_u32_le().ok()?).ok()?;
     (length.checked_mul(each)? <= from.len()).then_some(length)

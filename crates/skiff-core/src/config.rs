@@ -1,4 +1,4 @@
-//! What can be set, and what a node starts from.
+//! Configuration, and the state that a node starts from.
 
 use alloc::vec::Vec;
 
@@ -10,61 +10,60 @@ use crate::{
 
 const MILLISECOND: u64 = 1_000_000;
 
-/// The settings of one node. All spans are in nanoseconds.
+/// The configuration of one node. All durations are in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Who this node is.
+    /// This node's ID.
     pub id: NodeId,
-    /// How often a leader gives a sign of life. The original's default: 50 ms.
+    /// Interval between a leader's heartbeats. Default: 50 ms.
     pub heartbeat_interval: u64,
-    /// The shortest time without a leader after which a node campaigns. Default: 150 ms.
+    /// Lower bound of the randomized election timeout. Default: 150 ms.
     pub min_election_timeout: u64,
-    /// The longest such time. Default: 300 ms.
+    /// Upper bound of the randomized election timeout. Default: 300 ms.
     pub max_election_timeout: u64,
-    /// How many Appends with entries may be on their way to one peer.
+    /// Maximum number of Appends with entries in flight to one peer.
     pub window_messages: usize,
-    /// How many bytes of entries may be on their way to one peer.
+    /// Maximum bytes of entries in flight to one peer.
     pub window_bytes: usize,
-    /// How many bytes of entries one Append carries, or one entry if that is larger.
+    /// Maximum bytes of entries in one Append. A larger entry is sent alone.
     pub append_bytes: usize,
-    /// How many bytes of entries one write carries, or one entry if that is larger.
+    /// Maximum bytes of entries in one write. A larger entry is written alone.
     pub write_bytes: usize,
-    /// How many bytes of entries may be handed to the state machine before it is done with them.
+    /// Maximum bytes of entries dispatched to the state machine but not yet applied.
     pub apply_bytes: usize,
-    /// How many bytes of recent entries are kept in memory. Others are loaded when needed.
+    /// Size of the cache of recent entries, in bytes. Older entries are loaded on demand.
     pub cache_bytes: usize,
-    /// How many bytes may wait to be committed before proposals are refused as busy.
+    /// Maximum uncommitted bytes. Beyond it, proposals are rejected as busy.
     pub uncommitted_bytes: usize,
-    /// At most so many entries are kept behind the newest snapshot, for members that are a little
-    /// behind.
+    /// Maximum number of entries that compaction keeps for slightly lagging members.
     pub keep_entries: u64,
-    /// At most so many bytes of entries are kept behind it.
+    /// Maximum bytes of entries that compaction keeps for them.
     pub keep_bytes: usize,
     /// The largest command accepted, in bytes.
     pub command_bytes: usize,
-    /// What jitter is drawn from. The same seed and inputs give the same outputs.
+    /// Seed of the random number generator. The same seed and inputs give the same outputs.
     pub seed: u64,
-    /// Which rules are in force.
+    /// The enabled protocol extensions.
     pub options: Options,
-    /// Whether every invariant is checked at every step; a broken one stops the node. Default: in
-    /// debug builds. Simulations switch it on.
+    /// Whether to check all invariants after every step, and stop the node on a violation. On by
+    /// default in debug builds only. The simulator enables it.
     pub check_invariants: bool,
 }
 
-/// Rules that can be switched off, each for peers that do not know them (the protocol of the
-/// original library). All are on by default, `fixed_membership` is off.
+/// Protocol extensions, which can be disabled for peers that speak the 2014 protocol. All are on by
+/// default, except `fixed_membership`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Ask whether an election makes sense before raising the term (dissertation 9.6).
+    /// Run a pre-vote before incrementing the term (dissertation 9.6).
     pub pre_vote: bool,
-    /// A leader that does not hear a quorum for an election timeout steps down (6.2).
+    /// A leader steps down after an election timeout without contact with a quorum (6.2).
     pub check_quorum: bool,
-    /// Votes are refused while a leader is heard (4.2.3).
+    /// Reject vote requests while in contact with a leader (4.2.3).
+    #[doc(alias = "leader stickiness")]
     pub refuse_while_led: bool,
-    /// A leader begins its term with an empty entry (6.4).
+    /// A leader starts its term with a no-op entry (6.4).
     pub noop: bool,
-    /// The members are set from outside by [`SetMembership`](crate::Input::SetMembership), at any
-    /// time and without agreement.
+    /// The membership is set by [`SetMembership`](crate::Input::SetMembership), without consensus.
     pub fixed_membership: bool,
 }
 
@@ -81,7 +80,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The rules that the original library's peers understand. With exactly these, the election
+    /// The options for peers that speak the 2014 protocol. With exactly these options, the election
     /// timeout never leaves its configured range.
     #[must_use]
     pub const fn foreign() -> Self {
@@ -96,7 +95,7 @@ impl Options {
 }
 
 impl Config {
-    /// The defaults for this node.
+    /// The default configuration for node `id`.
     #[must_use]
     pub fn new(id: NodeId) -> Self {
         Self {
@@ -120,11 +119,11 @@ impl Config {
         }
     }
 
-    /// Checks the settings against each other.
+    /// Checks that the settings are consistent.
     ///
     /// # Errors
     ///
-    /// Names the first contradiction, with the values in it.
+    /// Returns the first invalid setting found.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let ms = |nanos: u64| nanos / MILLISECOND;
         if self.max_election_timeout < self.min_election_timeout {
@@ -133,7 +132,7 @@ impl Config {
                 max_ms: ms(self.max_election_timeout),
             });
         }
-        // The original took any, and whoever replaces it must not refuse to start.
+        // The 2014 library accepted any timing, so its configurations must still start.
         let strict = !self.options.fixed_membership;
         if strict && self.min_election_timeout <= self.heartbeat_interval {
             return Err(ConfigError::HeartbeatTooSlow {
@@ -158,33 +157,33 @@ impl Config {
     }
 }
 
-/// What a node finds when it starts: what its log store held, and how far its machine is.
+/// The state recovered from the log store and the state machine at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// Term and vote.
     pub hard_state: HardState,
-    /// The log begins after this position: that of the snapshot the state machine was restored
-    /// from, or zero.
+    /// The position before the first log entry: that of the restored snapshot, or zero.
     pub base: Position,
-    /// Where the log ends; `base` if it is empty.
+    /// The position of the last entry; `base` if the log is empty.
     pub last: Position,
-    /// Each term that occurs after `base`, with the index of its first entry there, ascending.
+    /// The first index after `base` of each term in the log, in ascending order.
     pub terms: Vec<(Index, Term)>,
-    /// The members at `base`.
+    /// The membership at `base`.
     pub membership: Membership,
-    /// The membership entries after `base`, with their indices, ascending.
+    /// The membership entries after `base`, ascending. The core needs them before it reads the log.
     pub memberships: Vec<(Index, Membership)>,
     /// The time of the last entry, or that of the snapshot at `base`.
     pub last_time: LogTime,
-    /// What the state machine has applied. Never below `base`.
+    /// The last applied index. Must not be below `base`.
     pub applied: Index,
-    /// What the state machine has after a crash, if it is durable by itself: the log is kept from there.
+    /// The checkpoint of a durable state machine. The log after it is retained.
+    #[doc(alias = "checkpoint")]
     pub marked: Option<Index>,
-    /// The newest snapshot that is durable; `base` if that is later.
+    /// The latest durable snapshot. `base` is used if it is later.
     pub snapshot: Position,
-    /// The store's log is not the one that follows `base`, and must begin anew after it.
+    /// Whether the stored log does not continue from `base` and must be reset.
+    #[doc(alias = "reset")]
     pub begin_anew: bool,
-    /// The terms up to `base` with the index of their first entry, ascending, as far as they are
-    /// remembered.
+    /// The first index of each known term up to `base`, in ascending order.
     pub past: Vec<(Index, Term)>,
 }

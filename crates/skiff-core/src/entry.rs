@@ -1,4 +1,4 @@
-//! What the log is made of.
+//! Log entries.
 
 use alloc::boxed::Box;
 
@@ -12,36 +12,35 @@ use crate::{
 /// One entry of the replicated log.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// Its place in the log.
+    /// The entry's index in the log.
     pub index: Index,
-    /// The log's time when it was made.
+    /// The log time at which the entry was created.
     pub time: LogTime,
-    /// What it holds.
+    /// The entry's content.
     pub payload: Payload,
 }
 
-/// What an entry holds.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Payload {
-    /// Nothing: the first entry of a leader's term, by which it learns what is committed
-    /// (dissertation 6.4).
+    /// The first entry of a leader's term. Committing it establishes the commit index (6.4).
     Noop,
     /// A command for the state machine, opaque here.
     Command(Bytes),
-    /// The members from here on (dissertation 4.1: used as soon as it is in the log).
+    /// A new membership, effective as soon as it is appended (dissertation 4.1).
     Membership(Box<Membership>),
-    /// Something of a session of a client (dissertation 6.3), opaque here.
+    /// A client session operation (dissertation 6.3), opaque here.
     Session(Bytes),
-    /// Nothing but its place: all members compare what their state machines hold right after it.
+    /// Asks all members to compare digests of their state machines at this index.
     Digest,
-    /// An entry of a kind that this version does not know. It is stored and replicated as it came,
-    /// and the node stops before applying it: skipping it would let replicas drift apart.
+    /// An entry of a kind unknown to this version. It is stored and replicated unchanged. The node
+    /// stops before applying it, because skipping it would make replicas diverge.
     Unknown {
-        /// The number of the kind.
+        /// The kind number.
         kind: u32,
-        /// Its content.
+        /// The encoded body.
         body: Bytes,
     },
 }
@@ -59,7 +58,7 @@ impl Clone for Entry {
 }
 
 impl Entry {
-    /// Bytes that every entry is counted with beside its payload.
+    /// Bytes counted for each entry in addition to its payload.
     pub const OVERHEAD: usize = 32;
 
     /// Index and term of this entry.
@@ -68,8 +67,7 @@ impl Entry {
         Position { term: self.term, index: self.index }
     }
 
-    /// About how many bytes this entry takes in memory, on disk and on the wire. All limits in
-    /// bytes are counted with it.
+    /// Approximate size in memory, on disk and on the wire. All byte limits use this measure.
     #[must_use]
     pub fn size(&self) -> usize {
         Self::OVERHEAD + self.payload.size()
@@ -77,7 +75,7 @@ impl Entry {
 }
 
 impl Payload {
-    /// About how many bytes it takes.
+    /// Approximate size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {

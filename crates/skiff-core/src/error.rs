@@ -1,127 +1,126 @@
-//! Why a request was refused, and why a node stops.
+//! Request rejections and fatal errors.
 
 use thiserror::Error;
 
 use crate::types::{Index, NodeId, Position, Term};
 
-/// Why a request got no result.
+/// The reason a request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Reject {
-    /// This node does not lead. Not appended.
+    /// This node is not the leader. Nothing was appended.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Who does, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Too many bytes are waiting to be committed, or for the state machine. Not appended; try again later.
+    /// Too many bytes are waiting to be committed or applied. Nothing was appended; retry later.
     #[error("too much is waiting to be committed or applied ({bytes} bytes)")]
     Busy {
-        /// Bytes appended and not yet committed, or not yet taken by the state machine.
+        /// Bytes not yet committed, or not yet dispatched to the state machine.
         bytes: usize,
     },
-    /// The command is larger than allowed. Not appended.
+    /// The command exceeds the size limit. Nothing was appended.
     #[error("the command has {size} bytes, the limit is {limit}")]
     TooLarge {
-        /// Bytes of the command.
+        /// The size of the command in bytes.
         size: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// Leadership is being handed over. Not appended; try again once it is known who leads.
+    /// A leadership transfer is in progress. Nothing was appended; retry when it ends.
     #[error("leadership is being handed over to {to}")]
     Transferring {
-        /// Who is to lead.
+        /// The transfer target.
         to: NodeId,
     },
-    /// Leadership was not handed over.
+    /// The leadership transfer failed.
     #[error("leadership was not handed over: {why}")]
     NotTransferred {
-        /// Who was to lead, if that was said.
+        /// The transfer target, if known.
         to: Option<NodeId>,
-        /// What stood in the way.
+        /// The cause.
         why: TransferFailure,
     },
-    /// Another change of the membership is under way. Try again once it is done.
+    /// Another membership change is in progress. Retry when it completes.
     #[error("another change of the membership is under way")]
     ChangeInProgress,
-    /// No member is of this id, or it ceased to be one meanwhile.
+    /// The node is not a member, or was removed while the request was pending.
     #[error("{node} is not a member")]
     UnknownNode {
         /// The node.
         node: NodeId,
     },
-    /// The node was a member once. It can be one again only with another id.
+    /// The node was removed, and can rejoin only with a new ID.
     #[error("{node} was removed once, and can come back only as a new node")]
     WasRemoved {
         /// The node.
         node: NodeId,
     },
-    /// The log holds, or is to hold, what its version does not know.
+    /// The node does not support the feature level that is in use or requested.
     #[error("{node} runs a version that is too old for what the log holds, or is to hold")]
     TooOld {
         /// The node.
         node: NodeId,
     },
-    /// A member has this name already.
+    /// Another member already has this name.
     #[error("the member {by} has this name already")]
     NameTaken {
         /// The member.
         by: NodeId,
     },
-    /// A member is at this address already.
+    /// Another member already has this address.
     #[error("the member {by} is at this address already")]
     AddressTaken {
         /// The member.
         by: NodeId,
     },
-    /// A voter cannot be made a learner, nor take another's place.
+    /// A voter cannot be demoted to learner or replace another member.
     #[error("{node} is a voter already")]
     AlreadyVoter {
         /// The node.
         node: NodeId,
     },
-    /// Without it there would be no cluster.
+    /// The last voter cannot be removed.
     #[error("{node} is the last voter, without which there is no cluster")]
     LastVoter {
         /// The node.
         node: NodeId,
     },
-    /// Of the voters to be too few answer, or their logs are too far behind.
+    /// The change would lose quorum: too few of the new voters are responding and caught up.
     #[error("too few of the voters to be answer and have caught up: {node} does not")]
     Unready {
-        /// One that does not.
+        /// One voter that is not ready.
         node: NodeId,
     },
-    /// The members are set from outside.
+    /// The membership is set externally ([`Options::fixed_membership`](crate::Options)).
     #[error("the members are set from outside, not by agreement")]
     FixedMembership,
     /// Leadership was lost after the entry was appended: it may or may not be committed later.
     #[error("leadership was lost after the entry {position} was appended")]
     LeadershipLost {
-        /// Where the entry stands, or stood.
+        /// The position at which the entry was appended.
         position: Position,
-        /// Who leads now, if known.
+        /// The new leader, if known.
         leader: Option<NodeId>,
     },
-    /// The entry is committed, but this node was brought past it by a snapshot: what the machine
-    /// answered is not known here.
+    /// The entry is committed, but this node installed a snapshot instead of applying it, so the
+    /// state machine's response is not available here.
     #[error("the entry {position} is committed, its response is not known here")]
     ResponseLost {
-        /// Where the entry stands.
+        /// The entry's position.
         position: Position,
     },
-    /// The node stops before this is known to be committed. With a position it may still be.
+    /// The node stopped. If the entry was appended, it may still be committed.
     #[error("the node stopped")]
     Stopped {
-        /// Where the entry stands if it was appended.
+        /// The entry's position, if it was appended.
         position: Option<Position>,
     },
 }
 
 impl Reject {
-    /// Where the entry of the request stands, if it was appended before the refusal: it may then
-    /// still take effect.
+    /// The position of the request's entry, if it was appended and so may still take effect.
     #[must_use]
     pub const fn position(&self) -> Option<Position> {
         match self {
@@ -134,37 +133,39 @@ impl Reject {
     }
 }
 
-/// Why leadership was not handed over.
+/// The reason a leadership transfer failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum TransferFailure {
-    /// No member is called so.
+    /// The target is not a member.
     #[error("no member is called so")]
     Unknown,
-    /// The member has no vote, or will have none.
+    /// The target is not a voter, or is about to lose its vote.
     #[error("the member has no vote")]
     NotVoter,
-    /// The member was not heard for an election timeout.
+    /// The target is disconnected or has not responded for an election timeout.
+    #[doc(alias = "unreachable")]
     #[error("the member does not answer")]
     Silent,
-    /// No other voter answers that could be brought up to date.
+    /// No other voter is responding and able to catch up from the log.
+    #[doc(alias = "no target")]
     #[error("no other voter answers that could be brought up to date")]
     Nobody,
-    /// Leadership is being handed over already.
+    /// Another transfer is in progress.
     #[error("leadership is being handed over already")]
     InProgress,
-    /// The member could not be brought up to date within an election timeout.
+    /// The target did not catch up within an election timeout.
     #[error("the member was not up to date within an election timeout")]
     Behind,
-    /// The member was told, and did not come to lead within an election timeout.
+    /// The target caught up but did not become leader within an election timeout.
     #[error("the member did not take over within an election timeout")]
     NotTaken,
-    /// Another than the one that was to lead has come to.
+    /// A member other than the target became leader.
     #[error("another member leads now")]
     Elsewhere,
 }
 
-/// Why a node must not go on.
+/// An error that stops the node.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Fatal {
@@ -174,19 +175,19 @@ pub enum Fatal {
     /// The state machine failed.
     #[error("the state machine failed at index {index}")]
     MachineFailed {
-        /// The entry.
+        /// The index of the entry.
         index: Index,
     },
     /// A committed entry has a kind that this version does not know.
     #[error("entry {index} has kind {kind}, which this version does not know: upgrade this node")]
     UnknownEntry {
-        /// The entry.
+        /// The index of the entry.
         index: Index,
         /// Its kind.
         kind: u32,
     },
-    /// A leader asked to replace an entry that is known to be committed: this node's log and the
-    /// leader's have nothing to do with each other, or a quorum lost its data.
+    /// A leader tried to overwrite a committed entry. Either the two logs belong to different
+    /// clusters or a quorum lost data.
     #[error(
         "the leader {leader} of term {term} wants entry {index} replaced, but {committed} is committed here: a majority lost data, or belongs to another cluster; keep this node's directory, it may be the last to hold it"
     )]
@@ -195,21 +196,21 @@ pub enum Fatal {
         leader: NodeId,
         /// Its term.
         term: Term,
-        /// The entry.
+        /// The index of the conflicting entry.
         index: Index,
-        /// Up to where the log is committed here.
+        /// This node's commit index.
         committed: Index,
     },
-    /// An invariant of the algorithm is broken: an error in Skiff itself.
+    /// An invariant was violated, which is a bug in Skiff.
     #[error("broken invariant: {0}; please report this")]
     Broken(&'static str),
 }
 
-/// Why a node cannot start from what it found.
+/// The reason a node cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting contradicts another.
+    /// The configuration is invalid.
     #[error("{0}")]
     Config(#[from] ConfigError),
     /// The state machine has applied more than the log holds: the log lost entries.
@@ -217,19 +218,19 @@ pub enum StartError {
         "the state machine has applied {applied}, but the log ends at {last}: the log lost entries; put back the log and the machine that belong together"
     )]
     AppliedBeyondLog {
-        /// What the machine has applied.
+        /// The last applied index.
         applied: Index,
-        /// Where the log ends.
+        /// The last log index.
         last: Index,
     },
-    /// The state machine stands before the log begins, and nothing can bring it there.
+    /// Entries are missing between the last applied index and the start of the log.
     #[error(
         "the state machine has applied {applied}, but the log begins after {base}: put back the log and the machine that belong together"
     )]
     AppliedBeforeLog {
-        /// What the machine has applied.
+        /// The last applied index.
         applied: Index,
-        /// The log begins after it.
+        /// The index before the first log entry.
         base: Index,
     },
     /// The recovered terms and positions contradict each other.
@@ -237,7 +238,7 @@ pub enum StartError {
     Inconsistent(&'static str),
 }
 
-/// A setting that contradicts another.
+/// An invalid configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -249,7 +250,7 @@ pub enum ConfigError {
         /// The upper end in milliseconds.
         max_ms: u64,
     },
-    /// Followers would give up on a leader that does all it should.
+    /// Followers would time out between the heartbeats of a healthy leader.
     #[error(
         "min election timeout ({min_ms} ms) must be above the heartbeat interval ({heartbeat_ms} ms)"
     )]
@@ -259,21 +260,21 @@ pub enum ConfigError {
         /// The heartbeat interval in milliseconds.
         heartbeat_ms: u64,
     },
-    /// A number that must not be zero is.
+    /// The named setting must not be zero.
     #[error("{0} must not be zero")]
     Zero(&'static str),
 }
 
-/// Why entries could not be read back from the log store.
+/// The reason entries could not be read from the log store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum LoadError {
-    /// The log begins after the entry.
+    /// The entry was compacted.
     #[error("compacted")]
     Compacted,
-    /// The entry was cut off.
+    /// The entry was truncated.
     #[error("truncated")]
     Truncated,
-    /// The store could not read.
+    /// The read failed.
     #[error("the store could not read")]
     Failed,
 }

@@ -1,4 +1,4 @@
-//! The Appends with entries that are on their way to one peer: a window in messages and bytes.
+//! The flow-control window: Appends with entries that one peer has not yet acknowledged.
 
 use alloc::collections::VecDeque;
 
@@ -27,7 +27,6 @@ impl Inflights {
         self.queue.push_back(inflight);
     }
 
-    /// Everything up to `matched` has arrived.
     pub(crate) fn acknowledge(&mut self, matched: Index) {
         while let Some(first) = self.queue.front().filter(|first| first.last <= matched) {
             self.bytes -= first.bytes;

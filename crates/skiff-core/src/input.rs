@@ -1,4 +1,4 @@
-//! Everything that can happen to a node.
+//! Inputs to the core.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -11,77 +11,76 @@ use crate::{
     types::{Index, LoadId, LogTime, NodeId, Position, Term, Token, WriteId},
 };
 
-/// One thing that happened, for [`Raft::step`](crate::Raft::step).
+/// An input for [`Raft::step`](crate::Raft::step).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Another node said something.
+    /// A message arrived from another node.
     Message {
-        /// Who said it.
+        /// The sender.
         from: NodeId,
-        /// Its term when it said so.
+        /// The sender's term.
         term: Term,
-        /// What it said.
+        /// The message.
         message: Message,
     },
-    /// The moment given by [`Raft::deadline`](crate::Raft::deadline) has come. Too early is
-    /// harmless. What has arrived before must be stepped before.
+    /// The [`Raft::deadline`](crate::Raft::deadline) has passed. An early timeout is harmless.
+    /// Inputs that arrived earlier must be stepped first.
     Timeout,
-    /// A caller wants something replicated: a command, something of a session, or a digest. Answered by an
-    /// [`Apply`](crate::Apply) that carries the token, or by [`Rejected`](crate::Output::Rejected).
+    /// Proposes a command, session operation or digest. The response is an [`Apply`](crate::Apply)
+    /// that carries the token, or [`Rejected`](crate::Output::Rejected).
     Propose {
-        /// Names the request.
+        /// Identifies the request.
         token: Token,
-        /// What to replicate.
+        /// The payload to replicate.
         payload: Payload,
-        /// The caller's clock in log time. An entry never gets a time below its predecessor's.
+        /// The caller's clock in log time. Raised to the previous entry's time if it is lower.
         time: LogTime,
     },
-    /// A caller wants to read the newest state. Answered by
-    /// [`ReadReady`](crate::Output::ReadReady) or [`Rejected`](crate::Output::Rejected).
+    /// Requests a linearizable read. The response is [`ReadReady`](crate::Output::ReadReady) or
+    /// [`Rejected`](crate::Output::Rejected).
     Read {
-        /// Names the request.
+        /// Identifies the request.
         token: Token,
     },
-    /// Somebody wants another voter to lead: this one, or the one that is best up to date. Answered by
-    /// [`Done`](crate::Output::Done) once it is known to lead, or by
-    /// [`Rejected`](crate::Output::Rejected), after the longest election timeout at the latest. No
-    /// proposal is taken meanwhile.
+    /// Transfers leadership to another voter. The response is [`Done`](crate::Output::Done) once
+    /// the target is known to be leader, or [`Rejected`](crate::Output::Rejected) within
+    /// `max_election_timeout`. Proposals are rejected during the transfer.
     TransferLeadership {
-        /// Names the request.
+        /// Identifies the request.
         token: Token,
-        /// Who is to lead.
+        /// The target; `None` selects the most up-to-date voter.
         to: Option<NodeId>,
     },
-    /// The caller is gone: nothing is answered to it any more. What is in the log stays there.
+    /// Suppresses the response to a request. An entry that was appended stays in the log.
     Cancel {
-        /// Names the request.
+        /// The request.
         token: Token,
     },
-    /// Change who the members are, by agreement. Answered by [`Done`](crate::Output::Done) or
-    /// [`Rejected`](crate::Output::Rejected). Once begun, a change is carried on by whoever leads.
+    /// Changes the membership. The response is [`Done`](crate::Output::Done) or
+    /// [`Rejected`](crate::Output::Rejected). Any later leader continues a change that has started.
     ChangeMembership {
-        /// Names the request; zero if nobody waits for it, and a caller's goes first.
+        /// Identifies the request. Zero marks an internal change, which yields to a caller's.
         token: Token,
         /// The change.
         change: Change,
     },
-    /// Set who the members are, at once and without agreement. Only for the peers of the original's
-    /// protocol ([`Options::fixed_membership`](crate::Options)); ignored otherwise. Two nodes that are
-    /// told different sets can elect two leaders: that is the original's risk.
+    /// Sets the membership immediately, without consensus, as the 2014 protocol does. Ignored
+    /// unless [`Options::fixed_membership`](crate::Options) is set. Nodes that are given different
+    /// memberships can elect two leaders.
     SetMembership {
-        /// The members from now on.
+        /// The new membership.
         membership: Box<Membership>,
     },
-    /// This write and all before it are durable.
+    /// This write and all earlier ones are durable.
     Persisted {
-        /// The newest of them.
+        /// The latest durable write.
         write: WriteId,
     },
-    /// The answer to a [`Load`](crate::Output::Load).
+    /// Completes a [`Load`](crate::Output::Load).
     Loaded {
-        /// Which one.
+        /// The request.
         load: LoadId,
-        /// The entries from the index asked for, in order, at least one.
+        /// At least one entry, in order, starting at the requested index.
         result: Result<Vec<Entry>, LoadError>,
     },
     /// The state machine has applied everything up to this index.
@@ -89,63 +88,62 @@ pub enum Input {
         /// The last index applied.
         index: Index,
     },
-    /// The state machine, durable by itself, has everything up to this index also after a crash.
+    /// A durable state machine has made a checkpoint.
+    #[doc(alias = "checkpoint")]
     Marked {
-        /// The last index it has.
+        /// The last index that survives a crash.
         index: Index,
     },
-    /// A snapshot of this node's own machine is durable.
+    /// A snapshot of the local state machine is durable.
     SnapshotTaken {
         /// The last entry it covers.
         position: Position,
     },
-    /// A snapshot from another member is durable here, and verified.
+    /// A snapshot received from another member is durable and verified.
+    #[doc(alias = "InstallSnapshot")]
     SnapshotReceived {
         /// The last entry it covers.
         position: Position,
-        /// The members in force at that entry.
+        /// The membership at that entry.
         membership: Box<Membership>,
-        /// The log's time at that entry.
+        /// The log time at that entry.
         time: LogTime,
-        /// The terms up to that entry with the index of their first entry, ascending, as far as they
-        /// are remembered.
+        /// The first index of each known term up to that entry, in ascending order.
         terms: Vec<(Index, Term)>,
     },
-    /// The answer to a [`RestoreSnapshot`](crate::Output::RestoreSnapshot): the state machine has
-    /// applied everything up to it.
+    /// Completes a [`RestoreSnapshot`](crate::Output::RestoreSnapshot).
     SnapshotRestored {
-        /// The last entry it covers.
+        /// The last entry the snapshot covers.
         position: Position,
     },
-    /// The answer to a [`SendSnapshot`](crate::Output::SendSnapshot).
+    /// Completes a [`SendSnapshot`](crate::Output::SendSnapshot).
     SnapshotSent {
-        /// The member.
+        /// The recipient.
         node: NodeId,
         /// The snapshot.
         position: Position,
-        /// Whether it is durable there. If not, it is sent again later, or a newer one.
+        /// Whether the recipient stored it durably. If not, the leader retries later.
         arrived: bool,
     },
-    /// A hint of the transport: there is no connection to this node any more. What was under way
-    /// may be lost.
+    /// The connection to a node closed. Messages in flight may be lost.
     Unreachable {
         /// The node.
         node: NodeId,
     },
-    /// Something below the core failed.
+    /// The log store or the state machine failed.
     Fault(Fault),
 }
 
-/// What can fail below the core.
+/// A failure of the log store or the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The store refused this write as a whole and can go on (no space). The core keeps what it
-    /// holds, leads no longer, and tries again later.
+    /// The store rejected the whole write for lack of space, and is still usable. The core keeps
+    /// its entries and retries later. A leader steps down unless it is the only voter.
     WriteRefused {
         /// The write.
         write: WriteId,
     },
-    /// The store failed: nothing is durable any more. The node stops.
+    /// The store failed and cannot persist anything more. The node stops.
     StoreFailed,
     /// The state machine failed at this index. The node stops.
     MachineFailed {

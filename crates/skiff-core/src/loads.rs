@@ -1,5 +1,5 @@
-//! Old entries that were asked back from the log store: for whom, and whether what came is what
-//! was asked for. An error or a short answer is never taken for the end of the log.
+//! Tracks and validates reads of uncached entries from the log store. An error or a short result is
+//! never interpreted as the end of the log.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -11,12 +11,10 @@ use crate::{
     types::{Index, LoadId, NodeId, Term},
 };
 
-/// Who needs the entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
-    /// The state machine.
     Apply,
-    /// A follower of this node as leader of this term.
+    /// The follower that needs the entries, and the leader's term.
     Replicate(NodeId, Term),
 }
 
@@ -34,8 +32,7 @@ pub(crate) struct Loads {
 }
 
 impl Loads {
-    /// Asks for entries from `from` up to but not including `to`, unless some are on their way for the
-    /// same purpose.
+    /// Requests the entries in `from..to`, unless a load with the same purpose is in flight.
     pub(crate) fn begin(
         &mut self,
         purpose: Purpose,
@@ -51,7 +48,7 @@ impl Loads {
         Some(Output::Load { load: self.last_id, from, to, bytes_max })
     }
 
-    /// Ends a load: for whom it was, where it began, and what came of it.
+    /// Completes a load. Returns its purpose, its first index and the validated result.
     pub(crate) fn end(
         &mut self,
         load: LoadId,
@@ -60,7 +57,7 @@ impl Loads {
     ) -> Option<(Purpose, Index, Result<Vec<Entry>, LoadError>)> {
         let Load { purpose, from, to } = self.in_flight.remove(&load)?;
         let result = result.and_then(|mut entries| {
-            // More than was asked for may not even be committed.
+            // Entries beyond the requested range may be uncommitted.
             entries.retain(|entry| entry.index < to);
             if fits(&entries, from, log) { Ok(entries) } else { Err(LoadError::Failed) }
         });
@@ -68,7 +65,7 @@ impl Loads {
     }
 }
 
-/// Whether these are entries of the log as it stands, from `from` on and without a gap.
+/// Whether `entries` is a non-empty, contiguous part of the current log that starts at `from`.
 fn fits(entries: &[Entry], from: Index, log: &Log) -> bool {
     let in_order = (from.0..).zip(entries).all(|(index, entry)| {
         entry.index == Index(index) && log.term_at(entry.index) == Some(entry.term)

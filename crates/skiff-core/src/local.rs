@@ -1,4 +1,4 @@
-//! What a node has whatever its role: its log and state, the lanes, its clock and its dice.
+//! State shared by all roles: hard state, log, membership, output queues, clock and RNG.
 
 use alloc::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::{
     types::{HardState, Index, Instant, LogTime, NodeId, Position},
 };
 
-/// After so many failed rounds the election timeout no longer doubles.
+/// The election timeout stops doubling after this many failed elections.
 pub(crate) const DOUBLINGS_MAX: u32 = 3;
 
 #[derive(Clone, Debug)]
@@ -30,22 +30,21 @@ pub(crate) struct Local {
     pub(crate) hard: HardState,
     pub(crate) log: Log,
     pub(crate) members: MembershipHistory,
-    /// The newest snapshot that is durable here.
+    /// The latest durable snapshot.
     pub(crate) snapshot: Position,
     pub(crate) disk: Disk,
     pub(crate) apply: ApplyQueue,
     pub(crate) loads: Loads,
     pub(crate) outbox: Outbox,
     pub(crate) rng: Rng,
-    /// When to campaign; `None` for a leader, and while a vote is on its way to the disk.
+    /// `None` on a leader, and while a granted vote is being persisted.
     pub(crate) election_deadline: Option<Instant>,
-    /// Elections this node has lost in a row.
     pub(crate) failed_elections: u32,
-    /// Leadership that was on its way to another when this node left its office.
+    /// A transfer that was still in progress when this node stepped down.
     pub(crate) pending_transfer: Option<Transfer>,
-    /// This node is a member no longer, and that is committed.
+    /// Whether this node's removal is known to be committed.
     pub(crate) removed: bool,
-    /// The log would have been compacted up to here, but for what others need; zero if it was.
+    /// The compaction index that retention for other members is blocking; zero if none.
     pub(crate) deferred_compaction: Index,
 }
 
@@ -58,9 +57,9 @@ impl Local {
         &self.members.latest().1
     }
 
-    /// Starts the election timer anew, with fresh jitter. After lost elections the range is wider
-    /// (up to eight times), so that slow disks and slow networks elect too. With
-    /// [`Options::foreign`] the range is exactly the configured one, as the 2014 API promises.
+    /// Draws a new random election deadline. Failed elections widen the range up to eight times, so
+    /// that elections succeed on slow disks and networks. With [`Options::foreign`] the range is
+    /// exactly the configured one, as the 2014 API promises.
     pub(crate) fn restart_election_timer(&mut self) {
         let (min, max) = self.election_timeout_range();
         self.election_deadline = Some(self.now.after(self.rng.between(min, max)));
@@ -73,16 +72,16 @@ impl Local {
         let doublings = if planted(Mutant::NoBackOff) { 0 } else { DOUBLINGS_MAX };
         let factor = 1 << self.failed_elections.min(doublings);
         let Config { min_election_timeout: min, heartbeat_interval, .. } = self.config;
-        // Two nodes that always waited for the same time could split the votes for ever.
+        // Without jitter, two nodes could split the vote forever.
         let max = self.config.max_election_timeout.max(min.saturating_add(heartbeat_interval));
         (min.saturating_mul(factor), max.saturating_mul(factor))
     }
 
-    /// Whether this node may try to become leader: it is a voter, or it is outside of a membership
-    /// that is not committed yet (dissertation 4.2.2); its disk answers; and there is a term left.
+    /// Whether this node may start an election: it is a voter or its removal is still uncommitted
+    /// (dissertation 4.2.2), its disk is working, and its term can be incremented.
     pub(crate) fn may_campaign(&self) -> bool {
         let (index, membership) = self.members.latest();
-        // One that never was a member, as far as it knows, is one to be, or was one and missed it.
+        // A node that no known membership includes is joining, or missed its time as a member.
         let outside = !membership.contains(self.id())
             && !membership.voters.is_empty()
             && *index > self.log.committed
@@ -93,14 +92,14 @@ impl Local {
             && !self.is_disk_stuck()
     }
 
-    /// Appends an entry of this node's own making, as leader.
+    /// Appends a new entry as leader.
     pub(crate) fn append_own(&mut self, payload: Payload, time: LogTime) -> Index {
         let (term, index) = (self.hard.term, self.log.last.index.next());
         self.append(Entry { term, index, time: time.max(self.log.last_time), payload });
         index
     }
 
-    /// Appends an entry, and follows the membership in it from now on.
+    /// Appends an entry. A membership takes effect at once, before it is committed (4.1).
     pub(crate) fn append(&mut self, entry: Entry) {
         if let Payload::Membership(membership) = &entry.payload
             && !self.config.options.fixed_membership
@@ -110,7 +109,7 @@ impl Local {
         self.log.append(entry);
     }
 
-    /// Cuts the log from `from` on, and the memberships with it.
+    /// Truncates the log from `from` on, and rolls back the memberships in those entries.
     pub(crate) fn truncate(&mut self, from: Index) {
         self.log.truncate(from);
         if !planted(Mutant::CutKeepsMembers) {
@@ -118,21 +117,20 @@ impl Local {
         }
     }
 
-    /// Where the membership stands that is without `node`, if that is committed.
+    /// Returns the index of the latest membership if it is committed and excludes `node`.
     pub(crate) fn removal_index(&self, node: NodeId) -> Option<Index> {
         let (index, membership) = self.members.latest();
         let is_removed = *index <= self.log.committed && !membership.contains(node);
         (is_removed && !self.config.options.fixed_membership).then_some(*index)
     }
 
-    /// `leader` wants something else at this index, where everything is committed.
     pub(crate) const fn committed_conflict(&self, leader: NodeId, index: Index) -> Fatal {
         let (term, committed) = (self.hard.term, self.log.committed);
         Fatal::CommittedConflict { leader, term, index, committed }
     }
 
-    /// Compacts the log behind the newest snapshot, but for a trailing window, and never beyond
-    /// `held`, nor beyond what the machine has applied, or has after a crash if it is durable by itself.
+    /// Compacts the log up to the latest snapshot, except for a trailing window. Never passes
+    /// `limit`, the applied index, or the checkpoint of a durable state machine.
     pub(crate) fn compact(&mut self, limit: Index) {
         let window = self.log.window_start(self.config.keep_entries, self.config.keep_bytes);
         let applied = if planted(Mutant::CompactsUnapplied) {

@@ -1,14 +1,13 @@
-//! The log as the core sees it: where it begins and ends, which term stands where, what is
-//! durable and what is committed, and its recent entries.
+//! The log's bounds, terms, durable and commit indexes, and a cache of recent entries.
 //!
 //! ```text
 //! base ... | applied ... committed ... verified ... last
 //!          |        durable ... stored ... last
 //! ```
 //!
-//! `durable` is what a finished write covers, `stored` what has been handed to the log store. Each
-//! undurable stretch belongs to the write that carries it: if it is cut and comes again, the old
-//! write's completion says nothing about it, also when term and index are the same.
+//! `stored` is the last index sent to the log store, `durable` the last one it has confirmed. If
+//! entries are truncated and appended again while a write is outstanding, that write does not make
+//! them durable, even if their terms and indexes are the same.
 
 use alloc::{
     collections::{VecDeque, vec_deque},
@@ -28,45 +27,38 @@ use crate::{
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
-    /// The log begins after this.
+    /// The position before the first entry.
     pub(crate) base: Position,
-    /// Where it ends; `base` if it is empty.
+    /// The position of the last entry; `base` if the log is empty.
     pub(crate) last: Position,
-    /// The time of the last entry.
     pub(crate) last_time: LogTime,
     pub(crate) terms: TermHistory,
-    /// The newest entries without a gap up to `last`. Older ones are with the store.
+    /// The most recent entries, contiguous up to `last`.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
     cache_limit: usize,
-    /// Bytes of the cached entries behind `committed`.
+    /// Bytes of the cached entries after `committed`.
     pub(crate) uncommitted_bytes: usize,
     pub(crate) durable: Index,
     pub(crate) committed: Index,
-    /// Where the store's log ends once the outstanding write is done.
     pub(crate) stored: Index,
-    /// What the next write must do first.
     pub(crate) trims: Trims,
     pub(crate) outstanding: Option<PendingWrite>,
     size: LogSize,
 }
 
-/// What becomes of the store's log before entries are appended to it.
+/// Removals that the next write performs before it appends. See [`Write`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Trims {
-    /// It begins anew, after this.
     begin_after: Option<Position>,
-    /// It is given up to here.
     compact_to: Option<Position>,
-    /// It is cut from here on.
     truncate_from: Option<Index>,
 }
 
-/// The part of the log that the outstanding write carries.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct PendingWrite {
     trims: Trims,
-    /// Where the store's log ended before, less what this write cuts.
+    /// The store's last index after `trims`, before the new entries.
     kept: Index,
     /// The last entry of the write that is still in the log.
     pub(crate) last: Index,
@@ -92,18 +84,17 @@ impl Log {
         })
     }
 
-    /// The first entry that is still in memory, or the one after the last.
+    /// The first cached index, or the index after `last` if the cache is empty.
     pub(crate) fn cached_from(&self) -> Index {
         self.cache.front().map_or_else(|| self.last.index.next(), |entry| entry.index)
     }
 
-    /// The term of the entry at `index`; `None` outside of the log. That of `base` is known too.
+    /// The term at `index`; `None` outside `base..=last`.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         if index < self.base.index { None } else { self.historic_term_at(index) }
     }
 
-    /// As [`term_at`](Self::term_at), also for entries that were given up, as far as their terms are
-    /// remembered.
+    /// Like [`term_at`](Self::term_at), but includes the known terms of compacted entries.
     pub(crate) fn historic_term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -115,32 +106,30 @@ impl Log {
         self.term_at(index).map(|term| Position { term, index })
     }
 
-    /// Whether an entry with this term stands at this index, or the index is known to be
-    /// committed: then every leader's log has the same entry there (dissertation 3.5, 3.6.3).
+    /// The AppendEntries consistency check (dissertation 3.5). A committed index always passes,
+    /// because every leader has the same entry there (Leader Completeness, 3.6.3).
     pub(crate) fn contains(&self, position: Position) -> bool {
         position.index <= self.committed || self.term_at(position.index) == Some(position.term)
     }
 
-    /// Whether something else is committed at this place.
+    /// Whether a different entry is committed at this index.
     pub(crate) fn conflicts_with_committed(&self, position: Position) -> bool {
         position.index <= self.committed
             && self.term_at(position.index).is_some_and(|term| term != position.term)
     }
 
-    /// The last entry at or before `position.index` whose term is not above `position.term`: the
-    /// furthest place at which this log and one that holds `position` can agree. Never before
-    /// `base`.
+    /// The last position at which this log can match a log that contains `position`: neither its
+    /// index nor its term is greater. Never before `base`.
     pub(crate) fn last_possible_match(&self, position: Position) -> Position {
         let end = self.terms.first_above(position.term).map_or(self.last.index, Index::prev);
         self.position_at(end.min(position.index)).unwrap_or(self.base)
     }
 
-    /// Appends an entry that follows the last.
     pub(crate) fn append(&mut self, entry: Entry) {
         debug_assert!(entry.index == self.last.index.next(), "an entry must follow the last");
         self.terms.record(entry.index, entry.term);
         self.last = entry.position();
-        // An entry that was cut may have been later.
+        // Not the maximum of both: `last_time` may belong to a truncated entry.
         let stale = if planted(Mutant::TimeOfCutStays) { self.last_time } else { LogTime::ZERO };
         self.last_time = entry.time.max(stale);
         let size = entry.size();
@@ -150,7 +139,7 @@ impl Log {
         self.cache.push_back(entry);
     }
 
-    /// Cuts everything from `from` on. The caller has made sure that none of it is committed.
+    /// Removes the entries from `from` on. None of them may be committed.
     pub(crate) fn truncate(&mut self, from: Index) {
         debug_assert!(from > self.committed, "what is committed is never cut");
         let keep = from.prev();
@@ -175,13 +164,12 @@ impl Log {
         }
     }
 
-    /// Whether the store has yet to be told something.
     pub(crate) fn has_unwritten(&self) -> bool {
         self.trims != Trims::default() || self.stored < self.last.index
     }
 
-    /// What the store has yet to be told, up to `bytes_max` bytes of entries or one entry, as the
-    /// content of write `id`. Only when no other write is outstanding. On a full disk what makes room goes first.
+    /// Builds write `id`, with up to `bytes_max` bytes of entries or one larger entry. No write may
+    /// be outstanding. On a full disk, a pending compaction is written alone to free space.
     pub(crate) fn next_write(
         &mut self,
         id: WriteId,
@@ -200,7 +188,6 @@ impl Log {
         Write { id, hard_state, begin_after, compact_to, truncate_from, entries }
     }
 
-    /// The outstanding write is durable.
     pub(crate) fn persisted(&mut self) {
         if let Some(write) = self.outstanding.take() {
             self.durable = self.durable.max(write.last);
@@ -208,28 +195,28 @@ impl Log {
         }
     }
 
-    /// The outstanding write left no trace: its content must be written again.
+    /// Requeues the content of the outstanding write, which the store rejected as a whole.
     pub(crate) fn refused(&mut self) {
         let Some(PendingWrite { trims, kept, .. }) = self.outstanding.take() else { return };
         if self.trims.begin_after.is_some() {
-            return; // All that it was to do is overtaken.
+            return; // A later log reset supersedes the whole write.
         }
         self.stored = self.stored.min(kept);
         self.trims = Trims {
             begin_after: trims.begin_after,
-            // What was decided since goes further.
+            // A newer compaction covers the older one.
             compact_to: self.trims.compact_to.or(trims.compact_to),
             truncate_from: earlier(self.trims.truncate_from, trims.truncate_from),
         };
     }
 
-    /// Marks everything up to `index` committed, as far as it is in the log. Never goes back.
+    /// Advances the commit index to `index`, or to the end of the log if that is lower.
     pub(crate) fn commit(&mut self, index: Index) {
         let index = index.min(self.last.index);
         if index <= self.committed {
             return;
         }
-        // What was recovered is not cached, and was never counted.
+        // Recovered entries are not cached and were never counted.
         let counted = self.committed.next().max(self.cached_from());
         let freed: usize = self.cached_range(counted, index.next()).map(Entry::size).sum();
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(freed);
@@ -237,8 +224,8 @@ impl Log {
         self.evict();
     }
 
-    /// The cached entries from `from` up to but not including `to`, up to `bytes_max` bytes or one
-    /// entry. Empty if the first is not cached.
+    /// The cached entries in `from..to`, up to `bytes_max` bytes or one larger entry. Empty if
+    /// `from` is not cached.
     pub(crate) fn cached(&self, from: Index, to: Index, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0_usize;
         let fits = |entry: &&Entry| {
@@ -246,7 +233,7 @@ impl Log {
             bytes += entry.size();
             first || bytes <= bytes_max
         };
-        // Counted first, so that the copy is made at once and with room for all.
+        // Count first, so that the vector is allocated once.
         let count = self.cached_range(from, to).take_while(fits).count();
         self.cached_range(from, to).take(count).cloned().collect()
     }
@@ -261,7 +248,7 @@ impl Log {
         self.cache.range(place(from).min(end)..end)
     }
 
-    /// Forgets the oldest entries beyond the limit, as long as the store can give them back.
+    /// Shrinks the cache to its limit. Only durable, committed entries are evicted.
     fn evict(&mut self) {
         let replaceable = self.durable.min(self.committed);
         while self.cache_bytes > self.cache_limit
@@ -273,14 +260,13 @@ impl Log {
         }
     }
 
-    /// Whether the store's log begins where this one does, or before.
+    /// Whether no log reset is queued or being written.
     pub(crate) fn is_reset_durable(&self) -> bool {
         let outstanding = self.outstanding.and_then(|write| write.trims.begin_after);
         self.trims.begin_after.or(outstanding).is_none()
     }
 
-    /// Begins anew after `position`, which a durable snapshot covers with all before it: entries of
-    /// these terms.
+    /// Discards all entries and restarts the log after the durable snapshot at `position`.
     pub(crate) fn begin_after(
         &mut self,
         position: Position,
@@ -305,7 +291,7 @@ impl Log {
         };
     }
 
-    /// Gives up the entries up to `index`, which are applied and durable.
+    /// Discards the entries up to `index`, which must be applied and durable.
     pub(crate) fn compact(&mut self, index: Index) {
         let Some(base) = self.position_at(index) else { return };
         self.base = base;
@@ -316,23 +302,22 @@ impl Log {
         self.trims.compact_to = Some(base);
     }
 
-    /// The terms up to `index` with the index of their first entry, as far as they are remembered.
+    /// The first index of each known term up to `index`.
     pub(crate) fn terms_to(&self, index: Index) -> Vec<(Index, Term)> {
         TermHistory::up_to(index, &self.terms.runs).runs
     }
 
-    /// After this index stand at most so many entries, of at most so many bytes.
+    /// The index after which the log holds at most `entries` entries and `bytes` bytes.
     pub(crate) fn window_start(&self, entries: u64, bytes: usize) -> Index {
         Index(self.last.index.0.saturating_sub(entries)).max(self.size.start_of(bytes))
     }
 }
 
-/// What must be cut is cut from the first of these on.
 fn earlier(one: Option<Index>, other: Option<Index>) -> Option<Index> {
     one.into_iter().chain(other).min()
 }
 
-/// Whether what a store recovered can be a log.
+/// Checks that the recovered state describes a valid log.
 fn check(recovered: &Recovered) -> Result<(), StartError> {
     let Recovered { base, last, terms, applied, hard_state, .. } = recovered;
     let must = |holds, broken| {

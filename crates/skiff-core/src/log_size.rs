@@ -1,25 +1,23 @@
-//! How much the entries of the log weigh that came since the node started: enough to know where the last
-//! so many bytes of it begin, without a number for each entry.
+//! Estimates where the last N bytes of the log start, without storing a size per entry. Counts only
+//! the entries appended since startup.
 
 use alloc::collections::VecDeque;
 
 use crate::types::Index;
 
-/// A mark is made each time so many bytes have come.
+/// Bytes between two sample points.
 const STEP: u64 = 64 << 10;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogSize {
-    /// All bytes that came.
     total: u64,
-    /// Up to this index so many bytes had come; ascending in both.
+    /// Samples of `total` by index, in ascending order.
     points: VecDeque<(Index, u64)>,
-    /// So many bytes had come where the log begins, at the most.
+    /// The last sample at or before the start of the log.
     floor: u64,
 }
 
 impl LogSize {
-    /// An entry was appended.
     pub(crate) fn add(&mut self, index: Index, size: usize) {
         self.total = self.total.saturating_add(size as u64);
         let recorded = self.points.back().map_or(self.floor, |point| point.1);
@@ -28,7 +26,6 @@ impl LogSize {
         }
     }
 
-    /// The log was cut from `from` on.
     pub(crate) fn truncate(&mut self, from: Index) {
         while self.points.back().is_some_and(|(index, _)| *index >= from) {
             self.points.pop_back();
@@ -36,7 +33,6 @@ impl LogSize {
         self.total = self.points.back().map_or(self.floor, |point| point.1);
     }
 
-    /// The log begins after `index`.
     pub(crate) fn compact(&mut self, index: Index) {
         while let Some((_, bytes)) = self.points.front().filter(|point| point.0 <= index) {
             self.floor = *bytes;
@@ -44,7 +40,7 @@ impl LogSize {
         }
     }
 
-    /// The first index known after which no more than `bytes` have come; zero if all that came is less.
+    /// The first sampled index followed by at most `bytes` bytes; zero if the whole log fits.
     pub(crate) fn start_of(&self, bytes: usize) -> Index {
         if self.total - self.floor <= bytes as u64 {
             return Index::ZERO;

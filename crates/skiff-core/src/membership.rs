@@ -1,4 +1,4 @@
-//! Who belongs to the cluster (dissertation chapter 4): plain sets, and the quorum they ask for.
+//! Cluster membership and its quorums (dissertation chapter 4).
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -11,37 +11,37 @@ use crate::{
     types::NodeId,
 };
 
-/// The members of a cluster at one place in the log.
+/// The members of a cluster at one log index. The dissertation calls this a configuration.
 ///
-/// While `outgoing` is not empty the membership is *joint* (dissertation 4.3): everything needs a
-/// majority of `voters` and a majority of `outgoing`.
+/// While `outgoing` is not empty the membership is *joint* (dissertation 4.3): elections and
+/// commits need a majority of `voters` and a majority of `outgoing`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
-    /// Those whose votes and acknowledgements count; the incoming half while joint.
+    /// The voting members; the new set while joint.
     pub voters: BTreeSet<NodeId>,
-    /// The outgoing half of a joint membership; otherwise empty.
+    /// The old voters while joint; otherwise empty.
     pub outgoing: BTreeSet<NodeId>,
-    /// Those who receive the log without counting.
+    /// Members that receive the log but do not count towards a quorum.
     pub learners: BTreeSet<NodeId>,
-    /// Name and address of each, for all of the above.
+    /// The details of every member.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// The learners that are to become voters as soon as they can, each with the voter whose place it
-    /// is to take, if any. It stands in the log, so that any leader can see to it.
+    /// Pending promotions: learners that become voters once ready, each with the voter it replaces,
+    /// if any. They are stored in the log so that any leader can complete them.
+    #[doc(alias = "pending promotions")]
     pub wishes: BTreeMap<NodeId, Option<NodeId>>,
-    /// The feature level in use. The log may hold what only those know who have this level, so nobody
-    /// below it can be a member.
+    /// The feature level in use. Every member must support it.
     pub level: u32,
 }
 
-/// What is known of a member besides its [`NodeId`].
+/// A member's details.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Node {
-    /// The name its user gave it.
+    /// The name chosen by the user.
     pub name: String,
-    /// Where it listens, in the transport's own notation; empty if it does not.
+    /// The listen address in the transport's notation; empty if the node does not listen.
     pub address: String,
-    /// The feature level that it was last known to have; zero if that is not known. The upper bits
-    /// hold the [state machine version](Self::machine_version).
+    /// The last reported feature level; zero if unknown. The upper bits hold the [state machine
+    /// version](Self::machine_version).
     pub level: u32,
 }
 
@@ -75,7 +75,7 @@ impl Node {
 }
 
 impl Membership {
-    /// A membership of these voters, nameless. For tests and for peers known by id only.
+    /// A membership of unnamed voters, for tests and for peers known only by ID.
     #[must_use]
     pub fn of(voters: impl IntoIterator<Item = NodeId>) -> Self {
         let voters: BTreeSet<NodeId> = voters.into_iter().collect();
@@ -83,25 +83,25 @@ impl Membership {
         Self { voters, nodes, ..Self::default() }
     }
 
-    /// Whether both halves are in force.
+    /// Whether this is a joint membership.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether the vote and the acknowledgement of `id` count.
+    /// Whether `id` is a voter in either the old or the new set.
     #[must_use]
     pub fn is_voter(&self, id: NodeId) -> bool {
         self.voters.contains(&id) || self.outgoing.contains(&id)
     }
 
-    /// Whether `id` has any part in the cluster.
+    /// Whether `id` is a voter or a learner.
     #[must_use]
     pub fn contains(&self, id: NodeId) -> bool {
         self.is_voter(id) || self.learners.contains(&id)
     }
 
-    /// Everybody, each once, in ascending order.
+    /// All members in ascending order, without duplicates.
     pub fn members(&self) -> impl Iterator<Item = NodeId> {
         let mut all: BTreeSet<NodeId> = self.voters.clone();
         all.extend(&self.outgoing);
@@ -109,16 +109,17 @@ impl Membership {
         all.into_iter()
     }
 
-    /// Whether those for whom `agrees` holds are a quorum: a majority of each half in force.
-    /// A membership without voters has no quorum.
+    /// Whether the voters for which `agrees` holds form a quorum. False if there are no voters.
+    ///
+    /// Joint consensus (dissertation 4.3) requires separate majorities of the old and new voters. A
+    /// joint quorum overlaps every quorum of either set, so the two never decide independently.
     #[must_use]
     pub fn has_quorum(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
         quorum::is_majority(&self.voters, &agrees)
             && (self.outgoing.is_empty() || quorum::is_majority(&self.outgoing, &agrees))
     }
 
-    /// The largest value that a quorum has reached, where `value` tells each one's own.
-    /// `None` if there are no voters.
+    /// The largest `value` that a quorum has reached; `None` if there are no voters.
     #[must_use]
     pub fn reached<T: Ord + Copy>(&self, value: impl Fn(NodeId) -> T) -> Option<T> {
         if planted(Mutant::LearnersCount) {
@@ -131,7 +132,7 @@ impl Membership {
         }
     }
 
-    /// About how many bytes this takes.
+    /// Approximate size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         let ids = self.voters.len() + self.outgoing.len() + self.learners.len();

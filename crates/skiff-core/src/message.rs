@@ -1,6 +1,5 @@
-//! What nodes say to each other. Every message travels with the sender's current term, which is
-//! part of the envelope ([`Output::Send`](crate::Output::Send),
-//! [`Input::Message`](crate::Input::Message)) and not repeated in here.
+//! Raft messages. The sender's term travels in the envelope ([`Output::Send`](crate::Output::Send),
+//! [`Input::Message`](crate::Input::Message)).
 
 use alloc::vec::Vec;
 
@@ -12,56 +11,55 @@ use crate::{
 /// A message between the cores of two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
-    /// Would you vote for me in `campaign`? Changes nothing at the receiver (dissertation 9.6).
+    /// Asks whether the receiver would grant a vote, without changing its term (dissertation 9.6).
     PreVote {
-        /// The term the sender would campaign in: its own plus one.
+        /// The term of the proposed election: the sender's term plus one.
         campaign: Term,
-        /// Where the sender's log ends.
+        /// The sender's last log position.
         last: Position,
     },
-    /// The answer to a [`PreVote`](Self::PreVote).
+    /// The reply to a [`PreVote`](Self::PreVote).
     PreVoteReply {
-        /// The term that was asked for.
+        /// The term of the proposed election.
         campaign: Term,
-        /// Whether the vote would be given.
+        /// Whether the vote would be granted.
         granted: bool,
     },
-    /// Vote for me in the term of this message (RequestVote, dissertation 3.4).
+    /// Requests a vote in the sender's term (dissertation 3.4).
+    #[doc(alias = "RequestVote")]
     Vote {
-        /// Where the sender's log ends.
+        /// The candidate's last log position.
         last: Position,
-        /// Whether the sender was told to campaign by the leader it succeeds (3.10); voters then
-        /// waive that they hear a leader.
+        /// Set in a leadership transfer (3.10): contact with a leader does not block the vote.
         transfer: bool,
     },
-    /// The answer to a [`Vote`](Self::Vote) of the same term.
+    /// The reply to a [`Vote`](Self::Vote) of the same term.
     VoteReply {
-        /// Whether the vote was given.
+        /// Whether the vote was granted.
         granted: bool,
     },
-    /// Entries, a sign of life, or both (AppendEntries, dissertation 3.5).
+    /// Replicates entries, serves as a heartbeat, or both (dissertation 3.5).
+    #[doc(alias = "AppendEntries")]
     Append(Append),
-    /// The answer to [`Append`](Self::Append)s.
+    /// The reply to one or more [`Append`](Self::Append)s.
     AppendReply(AppendReply),
-    /// Campaign now, without pre-vote (leadership transfer, dissertation 3.10).
+    /// Makes the receiver start an election without a pre-vote (leadership transfer, 3.10).
     TimeoutNow,
-    /// The answer to somebody's wish to campaign who is no member any more. It is one no longer as of
-    /// this index, and that is committed.
+    /// Notifies the receiver that a committed membership excludes it.
     Removed {
-        /// Where the membership stands that is without the receiver.
+        /// The index of that membership.
         index: Index,
     },
-    /// A follower asks the leader for an index at which its waiting reads are linearizable.
+    /// A follower requests a read index for its pending linearizable reads.
     ReadIndex {
-        /// Names the batch of reads. Never used twice by one node, over restarts too.
+        /// Identifies the batch of reads. Never reused by a node, even across restarts.
         batch: u64,
     },
-    /// The leader's answer to a [`ReadIndex`](Self::ReadIndex).
+    /// The reply to a [`ReadIndex`](Self::ReadIndex).
     ReadIndexReply {
-        /// The batch that was asked for.
+        /// The batch from the request.
         batch: u64,
-        /// Reads of this batch may be served once this index is applied; `None` if the node that
-        /// was asked does not lead.
+        /// The index to apply before serving the reads; `None` if the sender is not the leader.
         index: Option<Index>,
     },
 }
@@ -69,44 +67,43 @@ pub enum Message {
 /// The body of [`Message::Append`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Append {
-    /// The number of this Append among all that its sender sent to this peer in this term.
+    /// Sequence number among the leader's Appends to this peer in this term.
     pub seq: u64,
-    /// The newest round of signs of life this Append belongs to.
+    /// The leader's current heartbeat round.
     pub round: Round,
-    /// What must stand before the entries.
+    /// The position before `entries` (`prevLogIndex` and `prevLogTerm`).
     pub prev: Position,
-    /// The entries that follow `prev`, without a gap.
+    /// Contiguous entries that follow `prev`.
     pub entries: Vec<Entry>,
-    /// How far the leader knows the log to be committed.
+    /// The leader's commit index.
     pub commit: Index,
 }
 
-/// The body of [`Message::AppendReply`]: facts about the follower as they stood when it left.
+/// The body of [`Message::AppendReply`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AppendReply {
-    /// The highest [`Append::seq`] received from this leader in this term; zero if none was, and
-    /// this only tells of the term.
+    /// The highest [`Append::seq`] received in this term; zero in a reply to a stale term.
     pub seq: u64,
     /// The highest [`Append::round`] received from this leader in this term.
     pub round: Round,
-    /// How far the follower's log goes, durable or not: where it is known to equal the leader's if
-    /// it [matched](AppendOutcome::Matched), where it ends if not.
+    /// After a [match](AppendOutcome::Matched), the last index known to match the leader's log,
+    /// durable or not. After a mismatch, the follower's last index.
     pub last: Index,
-    /// What became of it.
+    /// The result of the consistency check.
     pub outcome: AppendOutcome,
 }
 
-/// What an [`AppendReply`] says about the follower's log.
+/// The state of the follower's log, as reported by an [`AppendReply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AppendOutcome {
-    /// The follower's log equals the leader's up to and including this index, and is durable there.
+    /// The follower's log matches the leader's and is durable up to and including this index.
     Matched(Index),
-    /// The Append numbered [`AppendReply::seq`] did not fit.
+    /// The Append numbered [`AppendReply::seq`] failed the consistency check.
     Mismatch {
         /// Its [`Append::prev`].
         prev: Index,
-        /// The follower's last entry at or before `prev` whose term is not above `prev`'s: where
-        /// the logs may agree. One round trip per term at most (dissertation 3.5).
+        /// The follower's last entry whose index and term do not exceed those of `prev`. It lets
+        /// the leader skip a whole term per round trip (dissertation 3.5).
         hint: Position,
     },
 }

@@ -1,5 +1,7 @@
-//! What waits to leave: promises that are held back until they are durable, and what can be told
-//! at once.
+//! Output queues, and the persist-before-send rule.
+//!
+//! A node persists its term and vote before it sends a message that depends on them (dissertation
+//! 3.8). Otherwise it could restart in an older term, or vote twice in one term.
 
 use alloc::{collections::VecDeque, sync::Arc};
 use core::mem::discriminant;
@@ -13,20 +15,19 @@ use crate::{
     types::{NodeId, Token},
 };
 
-/// A message whose content was fixed when it was decided. It is dropped when the term or the role
-/// that made it is gone.
+/// A message with fixed content. It is dropped if the term or role changes before it is sent.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Queued {
     pub(crate) to: NodeId,
     message: Message,
 }
 
-/// Whether a vote stands in it, the own or another's. It must be durable before the message leaves.
+/// Whether the message depends on the sender's vote, for itself or for another candidate.
 pub(crate) const fn carries_vote(message: &Message) -> bool {
     matches!(message, Message::Vote { .. } | Message::VoteReply { granted: true })
 }
 
-/// Whether somebody waits for this very message, and no later one will do.
+/// Whether the message grants something, so that a later one cannot replace it.
 const fn is_granted(message: &Message) -> bool {
     carries_vote(message) || matches!(message, Message::ReadIndexReply { index: Some(_), .. })
 }
@@ -34,7 +35,7 @@ const fn is_granted(message: &Message) -> bool {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
     pub(crate) messages: VecDeque<Queued>,
-    /// Events and refusals, which wait for nothing.
+    /// Outputs that do not wait for the disk.
     pub(crate) ready: VecDeque<Output>,
 }
 
@@ -50,8 +51,8 @@ impl Outbox {
 
 impl Local {
     pub(crate) fn send(&mut self, to: NodeId, message: Message) {
-        // While the disk is stuck refusals would pile up: only the newest of a kind is kept for
-        // each peer. What was granted stays as it is.
+        // Unless granted, a message replaces the peer's previous one of the same kind. This bounds
+        // the queue while the disk is stalled.
         let kind = discriminant(&message);
         self.outbox.messages.retain(|one| {
             one.to != to || is_granted(&one.message) || discriminant(&one.message) != kind
@@ -59,7 +60,6 @@ impl Local {
         self.outbox.messages.push_back(Queued { to, message });
     }
 
-    /// Promises the same to every other member.
     pub(crate) fn broadcast(&mut self, message: &Message) {
         let (me, membership) = (self.id(), Arc::clone(self.membership()));
         for id in membership.members().filter(|id| *id != me) {
@@ -67,7 +67,7 @@ impl Local {
         }
     }
 
-    /// The next promise that may leave.
+    /// Removes and returns the first message whose term and vote are durable.
     pub(crate) fn next_message(&mut self) -> Option<(NodeId, Message)> {
         let may_send = |queued: &Queued| {
             let votes = carries_vote(&queued.message) && !planted(Mutant::VoteReplyUngated);
@@ -81,7 +81,7 @@ impl Local {
         self.outbox.emit(Output::Rejected { token, reason });
     }
 
-    /// Says what became of what was asked of the node itself. Zero is nobody: it did so of its own accord.
+    /// Completes a transfer or membership request. Token zero is internal and gets no response.
     pub(crate) fn respond(&mut self, token: Token, outcome: Result<(), Reject>) {
         match outcome {
             _ if token == Token::ZERO => {}

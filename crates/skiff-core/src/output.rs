@@ -1,4 +1,4 @@
-//! Everything a node may ask of its driver, as plain data.
+//! Outputs of the core.
 
 use alloc::vec::Vec;
 
@@ -9,101 +9,98 @@ use crate::{
     types::{HardState, Index, LoadId, NodeId, Position, Term, Token, WriteId},
 };
 
-/// One thing to do, from [`Raft::poll`](crate::Raft::poll).
+/// An action for the driver, from [`Raft::poll`](crate::Raft::poll).
 ///
-/// Outputs belong to lanes. Within a lane the driver works in the order polled; between lanes there
-/// is no order to keep, because whatever must wait for something is held back by the core itself.
+/// The driver must execute the outputs of each lane in the order polled. Lanes are independent,
+/// because the core holds back any output that depends on another lane.
 ///
 /// | lane | outputs |
 /// |---|---|
 /// | disk | [`Persist`](Self::Persist) |
-/// | machine | [`Apply`](Self::Apply), [`RestoreSnapshot`](Self::RestoreSnapshot), [`ReadReady`](Self::ReadReady) |
-/// | net | [`Send`](Self::Send) |
-/// | free | [`Load`](Self::Load), [`SendSnapshot`](Self::SendSnapshot), [`Done`](Self::Done), [`Rejected`](Self::Rejected), [`Event`](Self::Event), [`Stop`](Self::Stop) |
+/// | state machine | [`Apply`](Self::Apply), [`RestoreSnapshot`](Self::RestoreSnapshot), [`ReadReady`](Self::ReadReady) |
+/// | network | [`Send`](Self::Send) |
+/// | unordered | all others |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Make this durable, then say [`Persisted`](crate::Input::Persisted). One is outstanding at a
-    /// time.
+    /// Persist this write, then step [`Persisted`](crate::Input::Persisted). At most one write is
+    /// outstanding.
     Persist(Write),
-    /// Read entries back from the log store and answer with [`Loaded`](crate::Input::Loaded).
+    /// Read entries from the log store, then step [`Loaded`](crate::Input::Loaded).
     Load {
-        /// Names the request.
+        /// Identifies the request.
         load: LoadId,
-        /// The first entry wanted. It is durable.
+        /// The first index to read. The entry is durable.
         from: Index,
-        /// No entry at or beyond this one is wanted.
+        /// The end of the range, exclusive.
         to: Index,
-        /// Stop after this many bytes, but give at least one entry.
+        /// Stop after this many bytes, but return at least one entry.
         bytes_max: usize,
     },
-    /// Apply these committed entries to the state machine, then say
-    /// [`Applied`](crate::Input::Applied).
+    /// Apply these committed entries, then step [`Applied`](crate::Input::Applied).
     Apply(Apply),
-    /// Replace the state machine's state by that of this snapshot, which is durable, then say
+    /// Restore the state machine from this durable snapshot, then step
     /// [`SnapshotRestored`](crate::Input::SnapshotRestored).
     RestoreSnapshot {
         /// The last entry it covers.
         position: Position,
     },
-    /// Send this snapshot to a member, at leisure, then say
+    /// Send this snapshot in the background, then step
     /// [`SnapshotSent`](crate::Input::SnapshotSent).
     SendSnapshot {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
         /// The last entry it covers.
         position: Position,
     },
-    /// The state machine has applied enough: the reader may read now.
+    /// A linearizable read may now be served from the state machine.
     ReadReady {
         /// The request.
         token: Token,
-        /// The index up to which the read is linearizable; it is applied.
+        /// The read index, which has been applied.
         index: Index,
     },
-    /// Say this to another node. It may be lost, repeated and reordered.
+    /// Send a message. It may be lost, duplicated or reordered.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// The sender's term, which travels along.
+        /// The sender's term, to be delivered with the message.
         term: Term,
-        /// What to say.
+        /// The message.
         message: Message,
     },
-    /// What this request asked of the node itself, not of its machine, is done: another leads, or a change
-    /// of membership is committed.
+    /// A leadership transfer or membership change completed.
     Done {
         /// The request.
         token: Token,
     },
-    /// This request will get no other answer.
+    /// A request failed. This is its only response.
     Rejected {
         /// The request.
         token: Token,
-        /// Why, and whether it may still take effect.
+        /// The reason, which also shows whether the request may still take effect.
         reason: Reject,
     },
-    /// Something worth telling happened.
+    /// A notification, which needs no action.
     Event(Event),
-    /// The node must not go on. Nothing is put out after it but the rejection of later requests.
+    /// The node has stopped. The only later outputs are rejections of new requests.
     Stop(Fatal),
 }
 
 /// The body of [`Output::Persist`]: one batch for the log store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {
-    /// Names the write.
+    /// Identifies the write.
     pub id: WriteId,
-    /// Term and vote from now on.
+    /// The current term and vote.
     pub hard_state: HardState,
-    /// First drop every entry there is: the log begins after this position, whose content is in a
-    /// snapshot that is durable already.
+    /// First, discard all entries and restart the log after the durable snapshot at this position.
+    #[doc(alias = "reset")]
     pub begin_after: Option<Position>,
-    /// Then forget the entries up to this one, which a durable snapshot covers: the log begins after
-    /// it.
+    /// Then discard the entries up to this position, which a durable snapshot covers.
     pub compact_to: Option<Position>,
-    /// Then drop every entry from this index on.
+    /// Then discard the entries from this index on.
     pub truncate_from: Option<Index>,
-    /// Then append these, which follow what is left without a gap.
+    /// Then append these entries, which follow the remaining log without a gap.
     pub entries: Vec<Entry>,
 }
 
@@ -112,98 +109,98 @@ pub struct Write {
 pub struct Apply {
     /// Committed entries, in order and without a gap.
     pub entries: Vec<Entry>,
-    /// The requests accepted here that these entries answer, in ascending order of index.
+    /// The local proposals among these entries, in ascending order of index.
     pub tokens: Vec<(Index, Token)>,
 }
 
-/// The names of the states that the original's users saw.
+/// A node's role, named as in the 2014 API.
+#[doc(alias = "Role")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StateName {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Tries to become leader; asking whether an election makes sense (pre-vote) is part of it.
+    /// Runs a pre-vote or an election.
     Candidate,
-    /// Leads.
+    /// Replicates its log to the other members.
     Leader,
 }
 
-/// Something worth telling.
+/// A notable change in a node's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
     /// The role changed.
     State(StateName),
-    /// No leader was heard for an election timeout.
+    /// The election timer expired without contact with a leader.
     ElectionTimeout,
-    /// This node now follows this leader, or none.
+    /// The known leader changed.
     Leader {
         /// The leader, if one is known.
         leader: Option<NodeId>,
         /// The term.
         term: Term,
     },
-    /// This node leads, and hands leadership over: no proposals are taken meanwhile.
+    /// This leader started a leadership transfer, and rejects proposals until it ends.
     TransferStarted {
-        /// Who is to lead.
+        /// The transfer target.
         to: NodeId,
     },
-    /// Leadership was handed over.
+    /// The leadership transfer succeeded.
     TransferDone {
-        /// Who leads.
+        /// The new leader.
         to: NodeId,
     },
-    /// Leadership was not handed over. Whoever leads takes proposals.
+    /// The leadership transfer failed. The current leader accepts proposals.
     TransferAborted {
-        /// Who was to lead.
+        /// The transfer target.
         to: NodeId,
-        /// What stood in the way.
+        /// The cause.
         why: TransferFailure,
     },
     /// A member lost entries that it had acknowledged.
     Reverted {
         /// The member.
         node: NodeId,
-        /// What it had acknowledged.
+        /// The last index it had acknowledged.
         matched: Index,
-        /// Where its log ends now.
+        /// Its last index now.
         last: Index,
     },
-    /// This node is a member no longer, and that is committed.
+    /// This node's removal from the cluster is committed.
     Removed {
-        /// Where the membership stands that is without it.
+        /// The index of the membership that excludes it.
         index: Index,
     },
-    /// A follower needs entries that this node's log no longer has.
+    /// A follower needs entries that this node has compacted.
     NeedsSnapshot {
         /// The follower.
         node: NodeId,
         /// The first entry it needs.
         next: Index,
     },
-    /// The log was given up as far as a snapshot stands for it.
+    /// The log was compacted.
     LogCompacted {
-        /// It begins after this.
+        /// The position before the first remaining entry.
         base: Position,
     },
-    /// The log begins after a snapshot that came from another member; the state machine gets that
-    /// state next.
+    /// A snapshot from another member replaced the log. The state machine is restored next.
     SnapshotInstalled {
         /// The last entry it covers.
         position: Position,
     },
-    /// The local disk is slow: this write has been pending for longer than an election timeout.
+    /// A write has been pending for longer than an election timeout.
     SlowDisk {
         /// The write.
         write: WriteId,
     },
-    /// The store had no room for a write, which will be tried again.
+    /// The store had no space for a write. The write will be retried.
     WriteRefused {
         /// The write.
         write: WriteId,
     },
-    /// Old entries could not be read back; it will be tried again.
+    /// Entries could not be read from the log store. The read will be retried.
     LoadFailed {
-        /// The first entry wanted.
+        /// The first index requested.
         from: Index,
     },
 }

@@ -1,4 +1,4 @@
-//! The disk lane: one write outstanding at a time, and which term and vote are durable.
+//! Issues log store writes, one at a time, and tracks which term and vote are durable.
 
 use crate::{
     local::Local,
@@ -7,18 +7,17 @@ use crate::{
     types::{HardState, Instant, WriteId},
 };
 
-/// Where there is no room, a write is tried again after this long at the latest, in nanoseconds.
+/// Upper bound of the retry delay on a full disk, in nanoseconds.
 const RETRY_MAX: u64 = 1_000_000_000;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
-    /// Term and vote as the last finished write left them.
     pub(crate) durable: HardState,
     pub(crate) outstanding: Option<Outstanding>,
     pub(crate) last_id: WriteId,
-    /// After a refused write: when to try again.
+    /// When to retry a refused write.
     pub(crate) retry_at: Option<Instant>,
-    /// So many writes were refused since the last that was not.
+    /// Consecutive refused writes.
     pub(crate) refusals: u32,
 }
 
@@ -27,22 +26,20 @@ pub(crate) struct Outstanding {
     id: WriteId,
     pub(crate) hard_state: HardState,
     pub(crate) since: Instant,
-    /// Whether it was told that this takes long.
+    /// Whether `SlowDisk` was emitted for this write.
     reported: bool,
 }
 
 impl Local {
-    /// The durability gate for whatever carries a term.
     pub(crate) fn is_term_durable(&self) -> bool {
         self.disk.durable.term == self.hard.term || planted(Mutant::TermUngated)
     }
 
-    /// The durability gate for whatever carries a vote.
     pub(crate) fn is_vote_durable(&self) -> bool {
         self.disk.durable == self.hard
     }
 
-    /// The next write, if there is something to write and nothing outstanding.
+    /// Returns the next write, if there is unwritten state and no write is outstanding.
     pub(crate) fn next_write(&mut self) -> Option<Write> {
         let disk = &mut self.disk;
         let idle = disk.outstanding.is_none() && disk.retry_at.is_none();
@@ -55,7 +52,6 @@ impl Local {
         Some(self.log.next_write(id, hard_state, self.config.write_bytes, disk.refusals > 0))
     }
 
-    /// A write and all before it are durable.
     pub(crate) fn write_persisted(&mut self, write: WriteId) {
         if let Some(done) = self.disk.outstanding.take_if(|one| one.id <= write) {
             self.disk.durable = done.hard_state;
@@ -64,8 +60,8 @@ impl Local {
         }
     }
 
-    /// A write was refused and left no trace. Whether it was the outstanding one. It is tried again
-    /// after a heartbeat, then after twice as long, and so on.
+    /// Schedules a retry with exponential backoff, starting at one heartbeat interval. Returns
+    /// false if `write` is not the outstanding write.
     pub(crate) fn write_refused(&mut self, write: WriteId) -> bool {
         if self.disk.outstanding.take_if(|one| one.id == write).is_none() {
             return false;
@@ -79,7 +75,7 @@ impl Local {
         true
     }
 
-    /// Time passes: ends the pause after a refused write, and tells once that a write takes long.
+    /// Ends an expired retry delay, and reports a slow write once.
     pub(crate) fn tick_disk(&mut self) {
         self.disk.retry_at.take_if(|at| *at <= self.now);
         if let Some(write) = &mut self.disk.outstanding
@@ -91,7 +87,7 @@ impl Local {
         }
     }
 
-    /// Whether the outstanding write has taken longer than an election, or was refused.
+    /// Whether a write was refused or has been pending for longer than `max_election_timeout`.
     pub(crate) fn is_disk_stuck(&self) -> bool {
         let is_slow =
             |write: Outstanding| self.now.since(write.since) > self.config.max_election_timeout;

@@ -1,11 +1,11 @@
-//! What a leader knows of one other member, and how entries are sent to it.
+//! The leader's replication state for one peer.
 //!
 //! ```text
-//!             answered: it fits                 needs what is cut off
+//!                logs match                     needs compacted entries
 //!   Probe ────────────────────────▶ Replicate        (any) ────▶ NeedsSnapshot
 //!     ▲                                 │
 //!     └─────────────────────────────────┘
-//!        a refusal, a lost message, a closed connection
+//!      mismatch, lost message or closed connection
 //! ```
 
 use alloc::vec::Vec;
@@ -18,87 +18,81 @@ use crate::{
     types::{Index, Instant, Position, Round},
 };
 
-/// A resend waits at most this many times the shortest election timeout.
+/// The retransmission timeout doubles at most this many times.
 pub(crate) const BACKOFF_MAX: u32 = 3;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
-    /// The member's log equals the leader's up to here, durably. Never goes back.
+    /// `matchIndex`: the peer's log matches and is durable up to here. Never decreases.
     pub(crate) matched: Index,
-    /// The next entry to send.
+    /// `nextIndex`: the next entry to send.
     pub(crate) next: Index,
     pub(crate) state: PeerState,
-    /// Appends with entries that are on their way; while probing, the one probe.
+    /// Unacknowledged Appends with entries; while probing, the single probe.
     pub(crate) inflights: Inflights,
-    /// The connection broke: send signs of life only, until one is answered.
+    /// The connection broke: send only heartbeats until the peer replies.
     pub(crate) paused: bool,
-    /// The number of the last Append sent.
+    /// The sequence number of the last Append sent.
     pub(crate) seq: u64,
-    /// The number of the last Append that had been sent when `matched` last grew.
+    /// The value of `seq` when `matched` last increased.
     pub(crate) matched_seq: u64,
-    /// The member was seen to have lost what it had acknowledged, and gets it again.
+    /// The peer lost entries that it had acknowledged, and is receiving them again.
     pub(crate) reverted: bool,
-    /// The newest commit index it was told.
     pub(crate) commit_sent: Index,
-    /// The newest round it was sent, and the newest it answered.
     pub(crate) round_sent: Round,
     pub(crate) round_acked: Round,
-    /// When it was last heard; at first, when the term of office began.
+    /// The time of the last reply; initially, when the leader started tracking the peer.
     pub(crate) last_contact: Instant,
     pub(crate) has_replied: bool,
-    /// Old entries that were loaded for it.
+    /// Entries read from the log store for this peer.
     pub(crate) loaded: Vec<Entry>,
-    /// A load failed: no other before the next sign of life.
+    /// A load failed, and is not retried before the next heartbeat.
     pub(crate) load_failed: bool,
-    /// A heartbeat is due: that is all a member gets whose connection is broken.
+    /// The heartbeat interval elapsed, so even a paused peer gets a heartbeat.
     pub(crate) heartbeat_due: bool,
     pub(crate) backoff: u32,
-    /// The snapshot it is being sent, or will be.
     pub(crate) snapshot: SnapshotProgress,
 }
 
-/// How a leader sees another member.
+/// The leader's view of another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// What it has acknowledged as durable.
+    /// The last index it has acknowledged as durable.
     pub matched: Index,
     /// The next entry to send.
     pub next: Index,
-    /// When it was last heard in this term.
+    /// The time of its last reply in this term.
     pub heard: Option<Instant>,
-    /// How entries are sent to it.
+    /// Its replication mode.
     pub state: PeerState,
 }
 
-/// How entries are sent to a member.
+/// The replication mode of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum PeerState {
-    /// One at a time, until it is known where the logs agree.
+    /// One Append at a time, until the leader finds where the logs match.
     #[default]
     Probe,
-    /// As fast as the window allows.
+    /// Pipelined Appends, up to the flow-control window.
     Replicate,
-    /// Not at all: it needs a snapshot.
+    /// No entries, because the member needs a snapshot first.
     NeedsSnapshot,
 }
 
-/// A snapshot on its way to a member, or to come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct SnapshotProgress {
-    /// The one that is being sent.
     pub(crate) sending: Option<Position>,
-    /// The next is not sent before.
     pub(crate) retry_at: Option<Instant>,
     pub(crate) failures: u32,
-    /// The log after this index is kept for it, until it has caught up.
+    /// The log after this index is retained until the peer has caught up.
     pub(crate) retain_after: Option<Index>,
-    /// How far it was, and since when.
+    /// The match index and when it last advanced, to detect a stalled peer.
     pub(crate) reached: (Index, Instant),
 }
 
 impl Progress {
-    /// A member of which nothing is known. `seq` is the highest number that was used for any member
-    /// in this term: one that was removed and comes back must not take new Appends for old ones.
+    /// `seq` must be at least the last sequence number sent to any removed peer in this term, so
+    /// that a peer that is added again does not mistake new Appends for old ones.
     pub(crate) fn new(next: Index, now: Instant, seq: u64) -> Self {
         Self {
             next,
@@ -110,8 +104,8 @@ impl Progress {
         }
     }
 
-    /// From now on probes from `next` on, and from no entry that the leader's log no longer has: whether
-    /// the member's log reaches so far, the refusal of that probe tells.
+    /// Starts probing at `next`, but not before the start of the log. If the peer needs compacted
+    /// entries, it rejects that probe.
     pub(crate) fn become_probe(&mut self, next: Index, local: &Local) {
         let base = local.log.base.index;
         let floor = if self.reverted { base } else { self.matched.max(base) };
@@ -121,13 +115,12 @@ impl Progress {
         self.loaded.clear();
     }
 
-    /// From now on sends as fast as the window allows, from `next` on.
     pub(crate) fn become_replicate(&mut self, next: Index, local: &Local) {
         self.state = PeerState::Replicate;
         self.next = next;
         let seq = self.inflights.queue.front().map_or(self.seq, |probe| probe.seq);
         self.inflights = Inflights::default();
-        // Verified is not durable: the member may still lose it, so it counts as on its way.
+        // The peer may still lose entries that are not durable, so they count as in flight.
         if next.prev() > self.matched {
             let (last, sent_at) = (next.prev(), local.now);
             self.inflights.push(Inflight { seq, last, bytes: 0, sent_at });
@@ -135,7 +128,7 @@ impl Progress {
         self.loaded.clear();
     }
 
-    /// The member's log is known to equal the leader's up to `index`, durably. Whether that is news.
+    /// Records a durable match up to `index`. Returns whether the match index increased.
     pub(crate) fn match_to(&mut self, index: Index) -> bool {
         let grew = index > self.matched;
         if grew {
@@ -151,7 +144,6 @@ impl Progress {
         grew
     }
 
-    /// The member was heard.
     pub(crate) fn record_contact(&mut self, now: Instant, round: Round) {
         self.last_contact = now;
         self.has_replied = true;
@@ -160,23 +152,23 @@ impl Progress {
         self.round_acked = self.round_acked.max(round.min(self.round_sent));
     }
 
-    /// Whether it was heard within the longest election timeout. One that is new counts so long too.
+    /// Whether the peer replied, or was added, within `max_election_timeout`.
     pub(crate) const fn is_active(&self, local: &Local) -> bool {
         local.now.since(self.last_contact) <= local.config.max_election_timeout
     }
 
-    /// The connection to the member broke: what was on its way may be lost.
+    /// Falls back to probing, because the messages in flight may be lost.
     pub(crate) fn lose_connection(&mut self, local: &Local) {
         if self.state != PeerState::NeedsSnapshot {
-            // Before the first answer nothing is known but where the logs were thought to agree.
+            // Without a known match, keep the current estimate.
             let unknown = self.reverted || self.matched == Index::ZERO;
             self.become_probe(if unknown { self.next } else { self.matched.next() }, local);
         }
         self.paused = true;
     }
 
-    /// Whether something sent so long ago must be taken for lost if the member's log does not yet
-    /// hold it. The patience doubles with each loss until something arrives.
+    /// Whether an Append sent at `sent_at` counts as lost. Each loss doubles the timeout, until the
+    /// match index advances.
     pub(crate) fn is_overdue(&mut self, sent_at: Instant, local: &Local) -> bool {
         let timeout = local.config.min_election_timeout << self.backoff;
         let overdue = local.now.since(sent_at) >= timeout && !planted(Mutant::LostIsNotResent);

@@ -1,4 +1,8 @@
-//! The arithmetic of majorities, free of messages and roles.
+//! Majority arithmetic.
+//!
+//! Elections and commits both need a majority of the voters (dissertation 3.4, 3.5). Any two
+//! majorities share a voter, so a term has one leader at most, and every election involves a voter
+//! that holds each committed entry.
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
@@ -7,13 +11,13 @@ use crate::{
     types::NodeId,
 };
 
-/// How many of `voters` make a majority.
+/// The size of the smallest majority of `voters`.
 #[must_use]
 pub const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Whether those of `voters` for whom `agrees` holds are a majority. Nobody is none.
+/// Whether `agrees` holds for a majority of `voters`. False if there are no voters.
 pub fn is_majority(voters: &BTreeSet<NodeId>, agrees: impl Fn(NodeId) -> bool) -> bool {
     let half = planted(Mutant::HalfIsMajority) && voters.len().is_multiple_of(2);
     voters.iter().filter(|id| agrees(**id)).count() + usize::from(half) >= majority(voters.len())

@@ -1,4 +1,4 @@
-//! The state machine as a whole: inputs in, outputs out, and the one place where the role changes.
+//! The entry points of the core, input dispatch and role transitions.
 
 pub(crate) mod commit_status;
 pub(crate) mod compaction;
@@ -41,32 +41,24 @@ use crate::{
 
 /// One node of a Raft cluster, without I/O.
 ///
-/// | to | call |
-/// |---|---|
-/// | begin | [`new`](Self::new) |
-/// | take something in | [`step`](Self::step) |
-/// | give something out | [`poll`](Self::poll) |
-/// | know when to come back | [`deadline`](Self::deadline) |
-/// | look | [`status`](Self::status) and the short accessors |
-///
-/// A driver steps all that has happened, then polls until there is nothing more, then waits for an
-/// input or the deadline. The same inputs at the same instants give the same outputs.
+/// A driver passes all pending inputs to [`step`](Self::step), calls [`poll`](Self::poll) until it
+/// returns `None`, then waits for the next input or the [`deadline`](Self::deadline). The same
+/// inputs at the same instants give the same outputs. [`status`](Self::status) and the accessors
+/// expose the node's state.
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(crate) local: Local,
     pub(crate) role: Role,
-    /// Why the node must not go on.
     pub(crate) stopped: Option<Fatal>,
-    /// Whether that was told.
     stop_emitted: bool,
 }
 
 impl Raft {
-    /// A node that begins with what was recovered, as follower.
+    /// Starts a follower from the recovered state.
     ///
     /// # Errors
     ///
-    /// If the settings contradict each other, or the recovered log cannot be one.
+    /// Fails if the configuration is invalid or the recovered state is inconsistent.
     pub fn new(now: Instant, config: Config, recovered: Recovered) -> Result<Self, StartError> {
         config.validate()?;
         let log = Log::new(&recovered, config.cache_bytes)?;
@@ -96,9 +88,8 @@ impl Raft {
         Ok(Self { local, role, stopped: None, stop_emitted: false })
     }
 
-    /// Takes in one thing that happened. Time never goes back: an earlier `now` counts as the
-    /// latest one seen. Once [`Output::Stop`] is due nothing is taken in any more, and requests are
-    /// rejected.
+    /// Processes one input. A `now` earlier than a previous one is treated as that previous one.
+    /// After a fatal error ([`Output::Stop`]), requests are rejected and other inputs are ignored.
     pub fn step(&mut self, now: Instant, input: Input) {
         if self.stopped.is_some() {
             return self.reject_stopped(&input);
@@ -164,7 +155,7 @@ impl Raft {
         }
     }
 
-    /// The next thing to do; `None` if there is nothing more for now.
+    /// Returns the next output, or `None` if there is nothing to do until the next input.
     pub fn poll(&mut self) -> Option<Output> {
         if let Some(ready) = self.local.outbox.ready.pop_front() {
             return Some(ready);
@@ -182,7 +173,7 @@ impl Raft {
         self.next_work().or_else(|| self.local.outbox.ready.pop_front())
     }
 
-    /// When [`Input::Timeout`] is due next, if nothing happens before.
+    /// The time at which the driver must next step [`Input::Timeout`].
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         if self.stopped.is_some() {
@@ -203,7 +194,7 @@ impl Raft {
                 let reply = Message::ReadIndexReply { batch, index: None };
                 return self.local.send(from, reply);
             }
-            // Whoever appends in this term has won it.
+            // Only the winner of this term's election sends Appends (dissertation 3.4).
             Message::Append(_)
                 if matches!(self.role, Role::PreCandidate(_) | Role::Candidate(_)) =>
             {
@@ -226,7 +217,7 @@ impl Raft {
         }
     }
 
-    /// No leader was heard, or none was elected, for an election timeout (dissertation 3.4).
+    /// Starts a pre-vote or an election, if this node may campaign (dissertation 3.4).
     fn election_timeout(&mut self) {
         if !self.local.may_campaign() {
             if let Role::Follower(follower) = &mut self.role {
@@ -246,8 +237,7 @@ impl Raft {
         });
     }
 
-    /// The one place where the role changes. Whatever the old role still owed is answered, and what
-    /// it promised and did not yet send is dropped.
+    /// Changes the role. Completes the old role's pending requests and drops its unsent messages.
     pub(crate) fn transition(&mut self, transition: Transition) {
         let leader = match &transition {
             Transition::Stay => return,
@@ -272,13 +262,13 @@ impl Raft {
         self.transition(then);
     }
 
-    /// Follows nobody, in the current term.
+    /// Becomes a follower in the current term, with no known leader.
     pub(crate) fn step_down(&mut self) {
         let term = self.local.hard.term;
         self.transition(Transition::Follow { term, leader: None });
     }
 
-    /// Becomes what the transition says. Whether that leads on at once: alone, one is a quorum.
+    /// Enters the new role. Returns a follow-up transition: a sole voter wins its pre-vote at once.
     fn enter(&mut self, transition: Transition) -> Transition {
         let local = &mut self.local;
         match transition {
@@ -313,7 +303,7 @@ impl Raft {
         self.transition(transition);
     }
 
-    /// The next message that may leave. Nothing labelled with a term leaves before it is durable.
+    /// Returns the next message whose term and vote are durable.
     fn next_send(&mut self) -> Option<(NodeId, Message)> {
         let Some((to, message)) = self.local.next_message() else {
             return self.role.next_send(&mut self.local);
@@ -324,7 +314,6 @@ impl Raft {
         Some((to, message))
     }
 
-    /// The next thing for the state machine.
     fn next_work(&mut self) -> Option<Output> {
         let Local { apply, log, loads, config, .. } = &mut self.local;
         apply.next_work(log, loads, config.apply_bytes).unwrap_or_else(|fatal| {
@@ -339,9 +328,9 @@ impl Raft {
             return;
         };
         match purpose {
-            // A snapshot has taken their place meanwhile.
+            // A snapshot replaced these entries during the load.
             Purpose::Apply if from != local.apply.dispatched.next() => {}
-            // What is committed can only be applied from here: without it the node cannot go on.
+            // The node cannot proceed without its committed entries.
             Purpose::Apply => {
                 let entries = result.map_err(|_| Fatal::StoreFailed);
                 match entries.and_then(|entries| local.apply.dispatch(entries)) {
@@ -379,9 +368,9 @@ impl Raft {
                 if self.is_leader() && planted(Mutant::FailedWriteIsCut) {
                     return self.local.truncate(self.local.log.durable.next());
                 }
-                // What others were sent already cannot be taken back: this node must never put
-                // other entries in its place in this term. A sole voter has no successor, so it
-                // keeps serving reads while it retries the write.
+                // Followers may already hold these entries, so this node must never replace them in
+                // this term. A sole voter has no successor, so it keeps serving reads while it
+                // retries the write.
                 if self.is_leader() && !self.membership().has_quorum(|id| id == self.id()) {
                     self.step_down();
                 }
@@ -391,7 +380,7 @@ impl Raft {
         }
     }
 
-    /// Tells who asked for a transfer what has become of it, once it is known who leads after this node.
+    /// Completes a transfer after stepping down, once the new leader is known or time runs out.
     fn settle_transfer(&mut self) {
         let Some(transfer) = self.local.pending_transfer else { return };
         let outcome = match self.leader() {
@@ -417,7 +406,7 @@ impl Raft {
         }
     }
 
-    /// Does what only a leader can do, or says who leads.
+    /// Runs `request` on a leader, and otherwise rejects it with `NotLeader`.
     fn as_leader(&mut self, token: Token, request: impl FnOnce(&mut Leader, &mut Local)) {
         let leader = self.leader();
         match &mut self.role {
@@ -426,7 +415,6 @@ impl Raft {
         }
     }
 
-    /// A request that came too late.
     fn reject_stopped(&mut self, input: &Input) {
         if let Input::Propose { token, .. }
         | Input::Read { token }
@@ -437,7 +425,7 @@ impl Raft {
         }
     }
 
-    /// The node must not go on: everything pending is answered, and nothing else happens.
+    /// Stops the node and rejects all pending requests.
     pub(crate) fn stop(&mut self, fatal: Fatal) {
         if self.stopped.is_some() {
             return;

@@ -1,6 +1,5 @@
-//! Jitter: a small deterministic generator (SplitMix64), seeded by the configuration.
+//! A deterministic random number generator (SplitMix64).
 
-/// A generator of numbers. The same seed gives the same numbers.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
@@ -17,7 +16,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number from `low` to `high`, both included. `low` if the range is empty.
+    /// Returns a number in `low..=high`, or `low` if the range is empty.
     pub(crate) const fn between(&mut self, low: u64, high: u64) -> u64 {
         match high.saturating_sub(low).checked_add(1) {
             Some(width) => low.saturating_add(self.next() % width),

@@ -1,4 +1,4 @@
-//! The roles (dissertation figure 3.3). What belongs to a role lives in it and goes with it.
+//! The roles (dissertation figure 3.3). Role-specific state is dropped when the role changes.
 
 pub(crate) mod candidate;
 pub(crate) mod follower;
@@ -24,30 +24,28 @@ pub(crate) enum Role {
     Leader(Box<Leader>),
 }
 
-/// What a step means for the role. Only [`Raft::transition`](crate::Raft) acts on it.
+/// A role change, which only `Raft::transition` carries out.
 #[derive(Debug)]
 #[must_use]
 pub(crate) enum Transition {
     Stay,
-    /// Follow in this term, which may be the current one.
+    /// Become a follower in `term`, which may be the current term.
     Follow {
         term: Term,
         leader: Option<NodeId>,
     },
-    /// Ask whether an election makes sense.
+    /// Start a pre-vote.
     PreCampaign,
-    /// Raise the term and ask for votes.
+    /// Increment the term and request votes.
     Campaign {
         transfer: bool,
     },
-    /// The votes are a quorum.
     Lead,
-    /// The node must not go on.
     Stop(Fatal),
 }
 
 impl Role {
-    /// Takes a message of the current term.
+    /// Handles a message of the current term.
     pub(crate) fn step(&mut self, local: &mut Local, from: NodeId, message: Message) -> Transition {
         match self {
             Self::Follower(follower) => follower.step(local, from, message),
@@ -57,7 +55,6 @@ impl Role {
         }
     }
 
-    /// Something became durable here.
     pub(crate) fn persisted(&mut self, local: &mut Local) -> Transition {
         match self {
             Self::Candidate(candidate) => candidate.persisted(local),
@@ -69,7 +66,7 @@ impl Role {
         }
     }
 
-    /// The next message this role owes, built from the state as it stands.
+    /// Builds the role's next message from its current state.
     pub(crate) fn next_send(&mut self, local: &mut Local) -> Option<(NodeId, Message)> {
         match self {
             Self::Follower(follower) => follower.next_send(local),
@@ -78,7 +75,7 @@ impl Role {
         }
     }
 
-    /// Answers whatever the role still owes to callers, as it ends. `leader` leads now.
+    /// Ends the role and completes its pending requests. `leader` is the new leader, if known.
     pub(crate) fn retire(self, local: &mut Local, leader: Option<NodeId>) {
         match self {
             Self::Follower(mut follower) => follower.reads.reject(local, leader),
@@ -95,7 +92,6 @@ impl Role {
         }
     }
 
-    /// Whether a leader is heard, so that votes are refused (dissertation 4.2.3).
     pub(crate) fn has_recent_leader(&self, local: &Local) -> bool {
         match self {
             Self::Follower(follower) => follower.has_recent_leader(local),

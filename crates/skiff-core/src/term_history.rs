@@ -1,35 +1,34 @@
-//! Of which terms the entries of a log are, also of those that were given up: enough to say what
-//! became of an entry long ago.
+//! The term of each log index, including compacted ones, for commit status queries.
 
 use alloc::vec::Vec;
 
 use crate::types::{Index, Term};
 
-/// So many terms are remembered that began before the log does.
+/// Maximum number of terms kept from before the start of the log.
 const PAST_MAX: usize = 65_536;
 
-/// Each term with the index of its first entry, ascending in both, as far as they are remembered.
+/// The first index of each known term, in ascending order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TermHistory {
     pub(crate) runs: Vec<(Index, Term)>,
 }
 
 impl TermHistory {
-    /// What these say of the entries up to `last`.
+    /// The part of `runs` that covers the entries up to `last`.
     pub(crate) fn up_to(last: Index, runs: &[(Index, Term)]) -> Self {
         Self { runs: runs.iter().copied().take_while(|(first, _)| *first <= last).collect() }
     }
 
-    /// An entry of this term stands at this index, behind all that were noted before.
+    /// Records an entry. Entries must be recorded in log order.
     pub(crate) fn record(&mut self, index: Index, term: Term) {
         if self.runs.last().is_none_or(|run| run.1 != term) {
             self.runs.push((index, term));
         }
     }
 
-    /// The term of the entry at this index, if it is not behind what was noted.
+    /// The term at `index`; `None` before the first known term.
     pub(crate) fn at(&self, index: Index) -> Option<Term> {
-        // Most that is asked for is new.
+        // Most lookups are for the latest term.
         if let Some((first, term)) = self.runs.last()
             && *first <= index
         {
@@ -39,17 +38,15 @@ impl TermHistory {
         self.runs.get(after.checked_sub(1)?).map(|run| run.1)
     }
 
-    /// The first entry of a term above this one.
+    /// The first index with a term greater than `term`.
     pub(crate) fn first_above(&self, term: Term) -> Option<Index> {
         self.runs.get(self.runs.partition_point(|run| run.1 <= term)).map(|run| run.0)
     }
 
-    /// The log was cut from `from` on.
     pub(crate) fn truncate(&mut self, from: Index) {
         self.runs.truncate(self.runs.partition_point(|(first, _)| *first < from));
     }
 
-    /// The log begins after `base`: of what stood there only the newest terms are remembered.
     pub(crate) fn compact(&mut self, base: Index) {
         let past = self.runs.partition_point(|(first, _)| *first <= base);
         self.runs.drain(..past.saturating_sub(PAST_MAX));

@@ -1,4 +1,4 @@
-//! The small words everything else is written in: terms, indices, identities, time.
+//! Basic types: terms, indexes, identifiers and time.
 
 use core::fmt;
 
@@ -9,16 +9,16 @@ macro_rules! number {
         pub struct $name(pub u64);
 
         impl $name {
-            /// Zero: before the first.
+            /// Zero, which precedes the first valid value.
             pub const ZERO: Self = Self(0);
 
-            /// The one after this; stays at the largest number there is.
+            /// The next value, saturating at `u64::MAX`.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
             }
 
-            /// The one before this; stays at zero.
+            /// The previous value, saturating at zero.
             #[must_use]
             pub const fn prev(self) -> Self {
                 Self(self.0.saturating_sub(1))
@@ -44,35 +44,35 @@ number! {
     Term
 }
 number! {
-    /// A place in the log. The first entry has index 1; 0 means "before the first".
+    /// A log index. The first entry has index 1; 0 means "before the first".
     Index
 }
 number! {
-    /// Names one caller's request, chosen by the driver. The core only hands it back.
+    /// Identifies a request. The driver chooses it, and the core returns it in the response.
     Token
 }
 number! {
-    /// Names one [`Write`](crate::Write). They are numbered from 1 in the order issued.
+    /// Identifies a [`Write`](crate::Write). Writes are numbered from 1 in the order issued.
     WriteId
 }
 number! {
-    /// Names one request to read old entries back from the log store.
+    /// Identifies a request to read entries from the log store.
     LoadId
 }
 number! {
-    /// A number of rounds of signs of life a leader has sent. An answer that echoes a round
-    /// proves that the leader was still followed after it sent that round (dissertation 6.4).
+    /// A leader's heartbeat round. A reply that echoes a round proves that the follower still
+    /// accepted the leader after that round started (dissertation 6.4).
     Round
 }
 number! {
-    /// The log's own time in nanoseconds, carried by each entry. It never goes back along the log.
+    /// The timestamp of an entry, in nanoseconds. It never decreases along the log.
     LogTime
 }
 
-/// The incarnation of a member: 128 random bits drawn together with its data directory.
+/// Identifies one incarnation of a node: 128 random bits generated with its data directory.
 ///
-/// A node whose data was wiped draws a new one, so it has no vote to give twice. The name that a
-/// user gives to a node is kept in the [`Membership`](crate::Membership), not here.
+/// A wiped node gets a new ID, so it cannot vote twice under the old one. The name chosen by the
+/// user is stored in the [`Membership`](crate::Membership).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u128);
 
@@ -83,14 +83,14 @@ impl fmt::Debug for NodeId {
 }
 
 impl fmt::Display for NodeId {
-    /// The short form, as in logs: small numbers as they are, others by their first eight digits.
+    /// The short form used in logs: small IDs in decimal, others as their first eight hex digits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0 < 1 << 32 { write!(f, "n{}", self.0) } else { write!(f, "{:08x}", self.0 >> 96) }
     }
 }
 
-/// Where an entry stands: its index and the term it was made in. By the log matching property
-/// (dissertation 3.5) two logs that share a position share everything before it.
+/// The index and term of an entry. By the Log Matching property (dissertation 3.5), two logs that
+/// share a position are identical up to it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Position {
     /// The term of the entry.
@@ -103,7 +103,7 @@ impl Position {
     /// Before the first entry of a log.
     pub const ZERO: Self = Self { term: Term::ZERO, index: Index::ZERO };
 
-    /// The position of term `term` and index `index`.
+    /// Creates a position from a term and an index.
     #[must_use]
     pub const fn new(term: u64, index: u64) -> Self {
         Self { term: Term(term), index: Index(index) }
@@ -129,28 +129,27 @@ impl fmt::Display for Position {
     }
 }
 
-/// What must survive a crash besides the log: the current term and the vote given in it
-/// (dissertation figure 3.1, "persistent state").
+/// The current term and vote, which must survive a crash (dissertation 3.8).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// The highest term this node has seen.
     pub term: Term,
-    /// Whom this node voted for in that term.
+    /// The candidate that this node voted for in that term.
     pub vote: Option<NodeId>,
 }
 
-/// A moment on the driver's monotonic clock, in nanoseconds from an origin of its choice.
+/// A time on the driver's monotonic clock, in nanoseconds from an arbitrary origin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(pub u64);
 
 impl Instant {
-    /// This moment and a span of nanoseconds; stays at the end of time.
+    /// Adds `nanos`, saturating at the maximum.
     #[must_use]
     pub const fn after(self, nanos: u64) -> Self {
         Self(self.0.saturating_add(nanos))
     }
 
-    /// How many nanoseconds have passed since `earlier`; zero if it lies ahead.
+    /// Nanoseconds elapsed since `earlier`; zero if `earlier` is later.
     #[must_use]
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)

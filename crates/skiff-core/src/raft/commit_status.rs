@@ -1,4 +1,4 @@
-//! What became of an entry whose fate was unknown when its caller was told.
+//! Resolves the commit status of an entry whose request ended with an unknown outcome.
 
 use crate::{
     mutants::{Mutant, planted},
@@ -6,29 +6,30 @@ use crate::{
     types::{Index, Position},
 };
 
-/// What became of an entry, as far as a node knows.
+/// The commit status of an entry, as known to one node.
+#[doc(alias = "commit status")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fate {
-    /// It is committed: it was applied, or will be shortly.
+    /// The entry is committed. It has been applied or soon will be.
     Applied,
-    /// It is not in the log, and never will be again.
+    /// The entry is not committed and never will be.
     Never,
-    /// Neither is known here yet.
+    /// This node does not know yet.
     Undecided,
-    /// It was decided so long ago that nobody remembers.
+    /// The entry was compacted so long ago that its term is no longer known.
     Forgotten,
 }
 
 impl Raft {
-    /// What became of the entry at this position. A committed entry of a later term at its index, or
-    /// before that, proves that it is in no leader's log any more (dissertation 3.5, 3.6.3): this is so
-    /// at the latest when the first entry of the next leader is committed.
+    /// Returns the commit status of the entry at `position`. A committed entry of a later term at
+    /// or before its index proves that no future leader has it (dissertation 3.5, 3.6.3). The
+    /// status is therefore decided at the latest when the next leader commits its first entry.
     #[must_use]
     pub fn fate(&self, position: Position) -> Fate {
         let Position { term, index } = position;
         let log = &self.local.log;
         if index == Index::ZERO {
-            return Fate::Never; // Nothing ever stood there.
+            return Fate::Never; // Index zero never holds an entry.
         }
         if index > log.committed {
             let by_term = planted(Mutant::NeverByTerm).then_some(self.local.hard.term);

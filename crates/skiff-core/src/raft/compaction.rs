@@ -10,28 +10,27 @@ use crate::{
     types::{Index, Position, Term},
 };
 
-/// What a snapshot that is taken now stands for: all that the machine was handed.
+/// The metadata of a snapshot of all entries dispatched to the state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotPoint {
     /// The last entry it covers.
     pub position: Position,
-    /// The members in force at that entry. Those of a later entry may never be committed.
+    /// The membership at that entry. A later membership might never be committed.
     pub membership: Membership,
-    /// The terms of the log up to that entry with the index of their first entry, as far as they
-    /// are remembered.
+    /// The first index of each known term up to that entry.
     pub terms: Vec<(Index, Term)>,
 }
 
 impl Raft {
-    /// The newest snapshot that is durable here.
+    /// The position of the latest durable snapshot.
     #[must_use]
     pub const fn snapshot(&self) -> Position {
         self.local.snapshot
     }
 
-    /// What a snapshot would stand for that is taken after all work that was polled for the state
-    /// machine so far: perhaps no more than the newest does, whose file it can replace. `None` while the machine is
-    /// about to be given another state.
+    /// The metadata for a snapshot taken after all state machine outputs polled so far. It may
+    /// equal that of the latest snapshot, whose file can then be replaced. `None` while a restore
+    /// is pending or the state machine is behind the latest snapshot.
     #[must_use]
     pub fn snapshot_point(&self) -> Option<SnapshotPoint> {
         let (position, mut membership) = self.mark_point()?;
@@ -44,8 +43,9 @@ impl Raft {
         Some(SnapshotPoint { position, membership, terms: self.local.log.terms_to(position.index) })
     }
 
-    /// Where a state machine stands that is durable by itself, after all work that was polled for it so
-    /// far, with the members in force there. `None` while it is about to be given another state.
+    /// The position and membership for a checkpoint of a durable state machine, made after all
+    /// state machine outputs polled so far. `None` while a restore is pending.
+    #[doc(alias = "checkpoint")]
     #[must_use]
     pub fn mark_point(&self) -> Option<(Position, Membership)> {
         let local = &self.local;
@@ -69,10 +69,10 @@ impl Raft {
         self.local.config.keep_entries = entries;
     }
 
-    /// A snapshot of the machine here is durable.
+    /// Records a durable local snapshot and compacts the log.
     pub(crate) fn snapshot_taken(&mut self, position: Position) {
         let local = &mut self.local;
-        // One that comes late never replaces a newer one.
+        // A snapshot that finishes late must not replace a newer one.
         let is_late =
             position.index <= local.snapshot.index && !planted(Mutant::LateSnapshotCounts);
         if is_late || position.index > local.apply.dispatched {
@@ -82,7 +82,7 @@ impl Raft {
         self.compact();
     }
 
-    /// Gives up as much of the log as the newest snapshot stands for, but for what others will want.
+    /// Compacts the log, except for the entries that a leader retains for its peers.
     pub(crate) fn compact(&mut self) {
         let limit = match &self.role {
             Role::Leader(leader) => leader.compaction_limit(&self.local),

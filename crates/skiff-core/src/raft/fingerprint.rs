@@ -1,13 +1,10 @@
-//! What of a node decides its future, for searches that must know whether they were here before.
+//! Hashes the state that determines a node's future behaviour, so that a model checker can
+//! recognise states it has visited.
 //!
-//! Of the time it counts how long ago things were, or how soon they will be, and no longer than it
-//! matters. Left out are the numbers of writes and loads, the settings, and the dice, which a search
-//! loads ([`Raft::load_dice`]). Left out too is when a leader next gives a sign of life: that is for the
-//! searcher, who must let the heartbeat interval go by each time. What an entry holds is taken to follow
-//! from its place, as log matching says.
-//!
-//! Two nodes taken for the same by mistake hide what only one of them would do; no search is led to a
-//! state that cannot be, as each has steps of its own.
+//! Times are hashed relative to now, and capped where a larger value makes no difference. Omitted
+//! are write and load IDs, the configuration, the RNG (see [`Raft::load_dice`]), payloads (implied
+//! by Log Matching) and the next heartbeat time, so the checker must always advance by a full
+//! heartbeat interval. A collision can hide states, but cannot produce an unreachable one.
 
 use core::hash::{Hash, Hasher};
 
@@ -36,9 +33,9 @@ use crate::{
 };
 
 impl Raft {
-    /// Feeds `to` what decides what this node will do, once nothing is left to poll. `members` are
-    /// looked up in this order; ids are written as they are, by `write_u128`, which nothing else
-    /// uses, so that a hasher can rename them. Not the same in other builds.
+    /// Hashes the node's state into `to`. Call it only when `poll` returns `None`. Peers are
+    /// visited in the order of `members`. Only node IDs use `write_u128`, so a hasher can permute
+    /// them. The result is not stable across builds.
     #[doc(hidden)]
     pub fn fingerprint(&self, members: &[NodeId], to: &mut impl Hasher) {
         let local = &self.local;
@@ -65,20 +62,20 @@ impl Raft {
         }
     }
 
-    /// From now on the dice fall as with this seed. Nodes that are alike then do the same.
+    /// Reseeds the RNG, so that nodes with equal fingerprints behave identically.
     #[doc(hidden)]
     pub const fn load_dice(&mut self, seed: u64) {
         self.local.rng = Rng::new(seed);
     }
 }
 
-/// Lists begin with their length, so that no two of them together look like another two.
+/// Hashes a list with a length prefix, so that adjacent lists are unambiguous.
 fn list<T: Hash>(items: impl ExactSizeIterator<Item = T>, to: &mut impl Hasher) {
     items.len().hash(to);
     items.for_each(|item| item.hash(to));
 }
 
-/// Only the order of those for one member matters.
+/// Hashes the queued messages. Their order matters only per recipient.
 fn messages(outbox: &Outbox, members: &[NodeId], to: &mut impl Hasher) {
     for id in members {
         let theirs = outbox.messages.iter().filter(|one| one.to == *id);
@@ -98,11 +95,10 @@ fn disk(disk: &Disk, local: &Local, to: &mut impl Hasher) {
     let timeout = local.config.max_election_timeout;
     (disk.durable, disk.retry_at.map(|at| at.since(local.now)), disk.refusals).hash(to);
     disk.outstanding.map(|write| (write.hard_state, age(write.since, local, timeout + 1))).hash(to);
-    // Whether it was told that the write takes long.
+    // Whether `SlowDisk` is still to be emitted.
     local.disk_deadline().is_some().hash(to);
 }
 
-/// How long ago that was, as far as it matters.
 fn age(at: Instant, local: &Local, matters: u64) -> u64 {
     local.now.since(at).min(matters)
 }
@@ -133,7 +129,7 @@ fn transfer(transfer: Option<Transfer>, local: &Local, to: &mut impl Hasher) {
     transfer.map(left).hash(to);
 }
 
-/// The milestones matter while somebody is to become a voter.
+/// The catch-up target matters only while a change or promotion is pending.
 fn changes(changes: &Changes, local: &Local, to: &mut impl Hasher) {
     let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
     let waiting = changes.waiting.as_ref();
@@ -249,7 +245,7 @@ mod tests {
         Input::Message { from: NodeId(2), term: Term(term), message }
     }
 
-    /// Polls everything, and lets the write be done that is among it.
+    /// Polls all outputs and completes any write among them.
     fn written(node: &mut Raft) {
         while let Some(output) = node.poll() {
             if let Output::Persist(write) = output {

@@ -1,5 +1,8 @@
-//! Snapshots (dissertation chapter 5): which one is the newest here, how far the log is compacted
-//! behind it, and what becomes of one that came from another node. Their bytes never come here.
+//! The receiver's side of InstallSnapshot (dissertation 5.1).
+//!
+//! If the log contains the snapshot's last entry, the log is kept: by Log Matching it agrees with
+//! the snapshot. Otherwise the snapshot replaces the whole log. No committed entry is lost, because
+//! the snapshot is committed, so entries that follow a conflict with it cannot be.
 
 use alloc::vec::Vec;
 
@@ -14,12 +17,12 @@ use crate::{
 };
 
 impl Raft {
-    /// A snapshot from another node is durable here, and verified.
+    /// Handles a snapshot from another node, which is already durable and verified.
     pub(crate) fn snapshot_received(&mut self, point: SnapshotPoint, time: LogTime) {
         let position = point.position;
         let local = &self.local;
         let is_old = position.index <= local.snapshot.index.max(local.log.base.index);
-        // A leader has all that is committed; and nobody has heard of a term that is to come.
+        // A leader already has every committed entry. A snapshot from a future term is invalid.
         let is_old = is_old && !planted(Mutant::InstallsOlderSnapshot);
         if is_old || self.is_leader() || position.term > local.hard.term {
             return;
@@ -31,7 +34,7 @@ impl Raft {
         let known = local.log.term_at(position.index);
         let keeps = known.is_some() && planted(Mutant::KeepsConflictingLog);
         if known == Some(position.term) || keeps {
-            // The log holds all that the snapshot stands for: the machine gets there by itself.
+            // No restore is needed: the state machine catches up by applying the log.
             self.local.snapshot = position;
             self.local.log.commit(position.index);
             self.verify_to(position.index);
@@ -40,17 +43,17 @@ impl Raft {
         self.install(point, time);
     }
 
-    /// The log begins after a snapshot from now on: nothing of it is known to follow.
+    /// Replaces the log with the snapshot, and schedules a restore of the state machine.
     fn install(&mut self, point: SnapshotPoint, time: LogTime) {
         let SnapshotPoint { position, membership, terms } = point;
         if matches!(self.role, Role::PreCandidate(_) | Role::Candidate(_)) {
-            // It asked for votes with another log.
+            // Its vote requests described the log that is being discarded.
             self.step_down();
         }
         let terms = if planted(Mutant::ForgetsTermsOfSnapshot) { Vec::new() } else { terms };
         let local = &mut self.local;
         for (index, token) in local.apply.take_proposals(Index::ZERO, local.log.last.index) {
-            // They were known to be committed, and the machine goes past them.
+            // These proposals are committed, but this node will never apply them itself.
             let position = local.log.position_at(index).unwrap_or_default();
             local.reject(token, Reject::ResponseLost { position });
         }
@@ -68,14 +71,13 @@ impl Raft {
         self.verify_to(position.index);
     }
 
-    /// What a snapshot stands for is committed, so it equals every leader's log.
+    /// Marks the log as matching the leader's up to `index`, which a snapshot proves committed.
     fn verify_to(&mut self, index: Index) {
         if let Role::Follower(follower) = &mut self.role {
             follower.verified = follower.verified.max(index);
         }
     }
 
-    /// The machine's state is that of a snapshot.
     pub(crate) fn snapshot_restored(&mut self, position: Position) {
         self.local.apply.restored(position);
         self.compact();

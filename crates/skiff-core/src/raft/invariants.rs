@@ -1,5 +1,4 @@
-//! What must hold, apart from the code that makes it hold. Two kinds: what must hold at any moment
-//! ([`check`]), and what must hold between before and after a step ([`Witness`]).
+//! Invariants of a single state ([`check`]) and of a step ([`PreviousState`]).
 
 use crate::{
     progress::PeerState,
@@ -10,12 +9,10 @@ use crate::{
 
 type Checked = Result<(), &'static str>;
 
-/// `Err` with the sentence unless it holds.
 fn must(holds: bool, invariant: &'static str) -> Checked {
     if holds { Ok(()) } else { Err(invariant) }
 }
 
-/// What must hold at any moment.
 pub(crate) fn check(raft: &Raft) -> Checked {
     let local = &raft.local;
     let (log, apply, hard) = (&local.log, &local.apply, local.hard);
@@ -68,7 +65,7 @@ fn check_leader(raft: &Raft, leader: &Leader) -> Checked {
             progress.inflights.queue.len() <= local.config.window_messages,
             "no more is on its way than the window allows",
         )?;
-        // The newest Append may have filled the window.
+        // The last Append may exceed the window.
         let before_newest = progress.inflights.queue.iter().rev().skip(1);
         must(
             before_newest.map(|one| one.bytes).sum::<usize>() < local.config.window_bytes,
@@ -82,7 +79,7 @@ fn check_leader(raft: &Raft, leader: &Leader) -> Checked {
     check_changes(raft)
 }
 
-/// A leader begins a change once something of its term is committed, and one after the other (4.1).
+/// A leader makes one change at a time, and only after a commit in its own term (4.1).
 fn check_changes(raft: &Raft) -> Checked {
     let local = &raft.local;
     let (log, committed) = (&local.log, local.log.committed);
@@ -94,7 +91,6 @@ fn check_changes(raft: &Raft) -> Checked {
     must(!any_own || own(&committed), "no change begins before the term's first entry is committed")
 }
 
-/// What is remembered of a node from before a step.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PreviousState {
     hard: HardState,
@@ -126,7 +122,7 @@ impl PreviousState {
         }
     }
 
-    /// What must hold between then and now, and what must hold now.
+    /// Checks the step from this state to `raft`, and then `raft` itself.
     pub(crate) fn check(&self, raft: &Raft) -> Checked {
         let local = &raft.local;
         let hard = local.hard;

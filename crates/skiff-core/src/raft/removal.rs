@@ -9,23 +9,23 @@ use crate::{
 };
 
 impl Raft {
-    /// Where the newest membership stands, if it is without `node` and that is committed. Whoever says that
-    /// it is a member was removed then, or knows of a later one: it obeys only what is above its own.
+    /// Returns the index of the latest membership if it is committed and excludes `node`. The node
+    /// was either removed or added by a later membership, so it checks this index against its log.
     #[must_use]
     pub fn removed_as_of(&self, node: NodeId) -> Option<Index> {
         self.local.removal_index(node).filter(|_| !planted(Mutant::RemovedUntold))
     }
 
-    /// Tells somebody who wants to campaign that it is no member any more, if that is so and committed. It
-    /// is answered all the same: it may know of a later membership. Whether it was told.
+    /// Sends `Removed` if a committed membership excludes `from`, and returns whether it did. The
+    /// vote request still needs a reply, because the sender may know a later membership.
     pub(crate) fn notify_if_removed(&mut self, from: NodeId) -> bool {
         let Some(index) = self.removed_as_of(from) else { return false };
         self.local.send(from, Message::Removed { index });
         true
     }
 
-    /// A node that cannot campaign and hears nobody asks whether it is still a member. It names no log, so
-    /// that nobody grants it anything.
+    /// Lets a non-voter without a leader find out whether it was removed. Its pre-vote claims an
+    /// empty log, so no node grants it.
     pub(crate) fn probe_removal(&mut self) {
         let (me, local) = (self.id(), &mut self.local);
         let is_member = local.members.ever_contained(me) && !local.removed;
@@ -35,9 +35,9 @@ impl Raft {
         }
     }
 
-    /// Somebody says that this node is no member any more. What is known here may be newer.
+    /// Handles `Removed`, unless the local log has a later membership that includes this node.
     pub(crate) fn handle_removed(&mut self, index: Index) {
-        // After a start that may still be behind the snapshot.
+        // After a restart, the commit index may still be behind the snapshot.
         let committed = self.local.log.committed.max(self.local.snapshot.index);
         let confirmed = self.local.members.confirms_removal(index, self.id(), committed);
         if (confirmed || planted(Mutant::OldRemovalObeyed)) && !self.is_leader() {
@@ -45,7 +45,7 @@ impl Raft {
         }
     }
 
-    /// What is committed here may say that this node is no member any more. A leader leaves first.
+    /// Detects a committed removal in the local log. A leader steps down first.
     pub(crate) fn check_removal(&mut self) {
         if !self.local.removed
             && !self.is_leader()
@@ -55,7 +55,7 @@ impl Raft {
         }
     }
 
-    /// A node that was never a member, as far as it knows, is one to be.
+    /// Ignores the removal if no known membership included this node: it is still joining.
     fn become_removed(&mut self, index: Index) {
         let local = &mut self.local;
         if local.removed || !local.members.ever_contained(local.id()) {

@@ -1,4 +1,4 @@
-//! What can be seen of a node from outside.
+//! Read-only access to a node's state.
 
 use alloc::{collections::BTreeMap, sync::Arc};
 
@@ -11,39 +11,39 @@ use crate::{
     types::{HardState, Index, Instant, LogTime, NodeId, Position, Term},
 };
 
-/// How a node stands, as told by [`Raft::status`](crate::Raft::status).
+/// A node's state, as returned by [`Raft::status`](crate::Raft::status).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Who this is.
+    /// This node's ID.
     pub id: NodeId,
     /// The current term.
     pub term: Term,
-    /// Whom this node voted for in it.
+    /// The candidate that this node voted for in the current term.
     pub vote: Option<NodeId>,
-    /// The role, by the name the original's users know.
+    /// The current role.
     pub state: StateName,
-    /// Who leads, if known.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// The log begins after this.
+    /// The position before the first log entry.
     pub base: Position,
-    /// The newest snapshot that is durable here.
+    /// The position of the latest durable snapshot.
     pub snapshot: Position,
-    /// Where the log ends.
+    /// The position of the last log entry.
     pub last: Position,
-    /// Up to where the log is durable here.
+    /// The last locally durable index.
     pub durable: Index,
-    /// Up to where the log is known to be committed.
+    /// The commit index.
     pub committed: Index,
-    /// Up to where the state machine has applied it.
+    /// The last applied index.
     pub applied: Index,
-    /// The members in force, committed or not.
+    /// The latest membership, committed or not.
     pub membership: Arc<Membership>,
-    /// A leader's view of the others; empty on other nodes.
+    /// The replication state of each peer; empty unless this node is the leader.
     pub peers: BTreeMap<NodeId, PeerStatus>,
 }
 
 impl Raft {
-    /// How the node stands.
+    /// Returns the node's current state.
     #[must_use]
     pub fn status(&self) -> Status {
         let log = &self.local.log;
@@ -68,7 +68,7 @@ impl Raft {
         }
     }
 
-    /// Who this node is.
+    /// This node's ID.
     #[must_use]
     pub const fn id(&self) -> NodeId {
         self.local.id()
@@ -80,92 +80,91 @@ impl Raft {
         self.local.hard.term
     }
 
-    /// The role, by the name the original's users know.
+    /// The current role.
     #[must_use]
     pub const fn state(&self) -> StateName {
         self.role.name()
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Whether this node believes it is the leader.
     #[must_use]
     pub const fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Who leads the current term, if known.
+    /// The leader of the current term, if known.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.role.leader(self.local.id())
     }
 
-    /// Up to where the log is known to be committed.
+    /// The commit index.
     #[must_use]
     pub const fn committed(&self) -> Index {
         self.local.log.committed
     }
 
-    /// The position the log begins after.
+    /// The position before the first log entry.
     #[must_use]
     pub const fn base(&self) -> Position {
         self.local.log.base
     }
 
-    /// Where the log ends.
+    /// The position of the last log entry.
     #[must_use]
     pub const fn last(&self) -> Position {
         self.local.log.last
     }
 
-    /// The log's time where it ends. It never goes back.
+    /// The log time of the last entry. Log time never decreases along the log.
     #[must_use]
     pub const fn last_time(&self) -> LogTime {
         self.local.log.last_time
     }
 
-    /// The term of the entry at `index`, or of the position the log begins after; `None` elsewhere.
+    /// The term at `index`; `None` outside the range from [`base`](Self::base) to the last entry.
     #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.local.log.term_at(index)
     }
 
-    /// Up to where the log is durable.
+    /// The last locally durable index.
     #[must_use]
     pub const fn durable(&self) -> Index {
         self.local.log.durable
     }
 
-    /// The members in force: the newest in the log, committed or not (dissertation 4.1).
+    /// The latest membership in the log, committed or not (dissertation 4.1).
     #[must_use]
     pub fn membership(&self) -> &Arc<Membership> {
         self.local.membership()
     }
 
-    /// Whether this node was a member once and is none in the newest membership, as far as the log tells.
-    /// It may not become one again: others may still speak of its first time.
+    /// Whether the log shows `node` as a former member. Its ID must not be added again, because
+    /// peers may still report the earlier removal.
     #[must_use]
     pub fn was_removed(&self, node: NodeId) -> bool {
         self.local.members.was_removed(node)
     }
 
-    /// The memberships that an entry at `index` may have been committed by: the one in force there, and
-    /// all after it.
+    /// The memberships that may have committed `index`: the one in effect there and all later ones.
     pub fn memberships_from(&self, index: Index) -> impl Iterator<Item = &Membership> {
         self.local.members.from(index)
     }
 
-    /// The newest members that are known to be committed, and where they stand in the log.
+    /// The latest committed membership and its index.
     #[must_use]
     pub fn committed_membership(&self) -> &(Index, Arc<Membership>) {
         self.local.members.at(self.local.log.committed)
     }
 
-    /// Whether it is no use to propose anything now, since leadership is being handed over.
+    /// Whether proposals are being rejected because of a leadership transfer.
     #[must_use]
     pub fn holds_proposals(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.holds_proposals())
     }
 
-    /// To whom this node is handing leadership over, if it is, and until when.
+    /// The target and deadline of this leader's transfer, if one is in progress.
     #[must_use]
     pub fn transferring(&self) -> Option<(NodeId, Instant)> {
         match &self.role {
@@ -180,12 +179,12 @@ impl Raft {
         self.local.disk.durable
     }
 
-    /// Checks what must hold at any moment. Debug builds do so after every step, and compare with
-    /// before it.
+    /// Checks the invariants of the current state. With
+    /// [`Config::check_invariants`](crate::Config), every step does this and more.
     ///
     /// # Errors
     ///
-    /// A sentence about the first invariant that is broken: an error in this crate.
+    /// Returns the first violated invariant, which indicates a bug in this crate.
     pub fn check_invariants(&self) -> Result<(), &'static str> {
         super::invariants::check(self)
     }

@@ -1,4 +1,4 @@
-//! How a node judges the terms and votes of others (dissertation 3.4, 3.6.1, 4.2.3, 9.6).
+//! Term checks, pre-votes and the granting of votes (dissertation 3.3, 3.4, 3.6.1, 4.2.3, 9.6).
 
 use crate::{
     message::{AppendOutcome, AppendReply, Message},
@@ -8,14 +8,13 @@ use crate::{
     types::{Index, NodeId, Position, Round, Term},
 };
 
-/// No honest node is so many elections ahead: whoever claims to be would use up all terms there are,
-/// and leave none to campaign in.
+/// Messages further ahead than this are ignored, or one forged message could exhaust the terms.
 const TERM_LEAP_MAX: u64 = 1 << 32;
 
 impl Raft {
-    /// Compares terms: a higher one is obeyed, a lower one is told so. Pre-votes change nothing,
-    /// and a vote that is refused because a leader is heard does not raise the term. Whether the message
-    /// is of the current term now, and for the role to take.
+    /// Adopts a higher term and rejects a lower one (3.3). Neither a pre-vote nor a vote request
+    /// rejected because of an active leader raises the term. Returns whether the caller should go
+    /// on to process the message.
     pub(crate) fn check_term(&mut self, from: NodeId, term: Term, message: &Message) -> bool {
         let current = self.local.hard.term;
         if term.0.saturating_sub(current.0) > TERM_LEAP_MAX {
@@ -23,8 +22,8 @@ impl Raft {
         }
         match message {
             Message::PreVote { campaign, last } => self.handle_pre_vote(from, *campaign, *last),
-            // The answer of one whose term is lower is as good: the term asked for is in it.
             Message::Removed { index } => self.handle_removed(*index),
+            // A reply from a lower term is valid, because it names the term of the election.
             Message::PreVoteReply { .. }
                 if term <= current || planted(Mutant::PreVoteTermIgnored) =>
             {
@@ -51,18 +50,18 @@ impl Raft {
         false
     }
 
-    /// Whether votes are refused because a leader is heard.
+    /// Whether vote requests are rejected because a leader is active (4.2.3).
     fn refuses_votes(&self) -> bool {
         self.local.config.options.refuse_while_led && self.role.has_recent_leader(&self.local)
     }
 
-    /// Would this node vote for `from` in `campaign`?
+    /// Replies whether this node would vote for `from` in term `campaign`.
     fn handle_pre_vote(&mut self, from: NodeId, campaign: Term, last: Position) {
         let granted = campaign > self.local.hard.term
             && last.is_as_up_to_date_as(self.local.log.last)
             && !self.refuses_votes();
         if granted && let Some(at) = self.local.election_deadline {
-            // Two that ask at once would split the votes.
+            // Delay this node's own election, to avoid a split vote.
             let later = self.local.now.after(self.local.config.heartbeat_interval);
             self.local.election_deadline =
                 (!planted(Mutant::PreVoteGrantStopsTimer)).then_some(at.max(later));
@@ -74,14 +73,18 @@ impl Raft {
         self.notify_if_removed(from);
     }
 
-    /// Somebody asks for this node's vote in the current term. Receivers do not look at their own
-    /// membership: whether a vote counts is decided by who asked for it.
+    /// Handles RequestVote in the current term. The receiver's membership may be out of date, so it
+    /// is not consulted: the candidate decides whether the vote counts (4.1).
     pub(crate) fn handle_vote_request(&mut self, from: NodeId, last: Position) {
+        // A node votes for at most one candidate per term (3.4). Any two majorities overlap, so at
+        // most one candidate wins the term (Election Safety).
         let vote = self.local.hard.vote;
         let has_leader = self.role.leader(self.local.id()).is_some();
         let free =
             vote == Some(from) || (vote.is_none() && !has_leader) || planted(Mutant::VotesTwice);
         let may_vote = matches!(self.role, Role::Follower(_) | Role::PreCandidate(_));
+        // The candidate's log must be at least as up to date as the voter's (3.6.1). Every majority
+        // includes a holder of each committed entry, so the winner has them all.
         let up_to_date =
             last.is_as_up_to_date_as(self.local.log.last) || planted(Mutant::VotesForShorterLog);
         let granted = free && may_vote && up_to_date;
@@ -90,7 +93,7 @@ impl Raft {
                 self.step_down();
             }
             self.local.hard.vote = Some(from);
-            // The timer starts when the vote leaves, not before: the disk may take its time.
+            // The timer restarts when the reply is sent, which a slow disk may delay.
             if !planted(Mutant::TimerRunsDuringSync) {
                 self.local.election_deadline = None;
             }
@@ -98,8 +101,8 @@ impl Raft {
         self.local.send(from, Message::VoteReply { granted });
     }
 
-    /// Tells the sender of an old term that there is a newer one, where it waits for an answer. It may
-    /// lead the newer one by now: what it numbered in the old one must not pass for something of this.
+    /// Replies to a request from an older term, so that the sender learns the current one. The
+    /// reply has `seq` zero: the sender may lead the current term by now, with new numbering.
     fn reject_stale_term(&mut self, from: NodeId, message: &Message) {
         let reply = match message {
             Message::Append(_) if planted(Mutant::StaleAppendUnanswered) => return,

@@ -1,4 +1,4 @@
-//! A node that asks for votes (dissertation 3.4).
+//! The candidate role (dissertation 3.4).
 
 use alloc::collections::BTreeSet;
 
@@ -13,12 +13,12 @@ use crate::{
 
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
-    /// Those who voted for this node, itself included once its own vote is durable.
+    /// The votes received, including this node's own once it is durable.
     pub(crate) granted: BTreeSet<NodeId>,
 }
 
 impl Candidate {
-    /// Asks everybody, once term and own vote are durable. Both are set already.
+    /// Queues the vote requests. The caller has already incremented the term and voted for itself.
     pub(crate) fn new(local: &mut Local, transfer: bool) -> Self {
         let transfer = transfer && !planted(Mutant::TransferIsNoReason);
         let message = Message::Vote { last: local.log.last, transfer };
@@ -34,7 +34,6 @@ impl Candidate {
         Transition::Stay
     }
 
-    /// The own vote counts as soon as it is durable.
     pub(crate) fn persisted(&mut self, local: &Local) -> Transition {
         if !local.is_vote_durable() {
             return Transition::Stay;
@@ -43,8 +42,8 @@ impl Candidate {
         self.tally(local)
     }
 
-    /// Whether the votes are a quorum. Nobody leads before its own vote is durable: it could vote
-    /// for another in the same term after a crash.
+    /// A candidate wins with votes from a quorum (3.4). Its own vote must be durable first, or it
+    /// could vote for another candidate in the same term after a crash.
     fn tally(&self, local: &Local) -> Transition {
         let granted = |id| self.granted.contains(&id);
         let members = local.membership();

@@ -1,4 +1,4 @@
-//! A node that follows a leader, or waits for one (dissertation 3.5, the receiver's side).
+//! The follower role: the receiver's side of AppendEntries (dissertation 3.5).
 
 pub(crate) mod read_index;
 
@@ -17,26 +17,26 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Follower {
     pub(crate) leader: Option<NodeId>,
-    /// When the leader was last heard; `None` also once its connection is known to be closed.
+    /// When the leader's last Append arrived; `None` once its connection has closed.
     last_contact: Option<Instant>,
-    /// The log equals this term's leader's up to here.
+    /// The log is known to match the current leader's up to this index.
     pub(crate) verified: Index,
-    /// The highest numbers received from the leader in this term.
+    /// The highest sequence number and round received in this term.
     pub(crate) seq: u64,
     pub(crate) round: Round,
-    /// What the leader was last told.
+    /// The round and match index last reported to the leader.
     pub(crate) acked_round: Round,
     pub(crate) acked_index: Index,
-    /// The leader waits for an answer although none of these has moved.
+    /// The leader needs a reply although neither value has changed.
     pub(crate) reply_due: bool,
-    /// A refusal, fixed when it was decided.
+    /// An unsent rejection.
     pub(crate) mismatch: Option<AppendReply>,
     pub(crate) reads: ForwardedReads,
 }
 
 impl Follower {
-    /// The timer that runs goes on unless there is a leader to wait for: a candidate that only raises
-    /// the term, again and again, must not keep a better one from its turn.
+    /// Keeps a running election timer unless there is a leader. Otherwise a candidate that cannot
+    /// win could keep a better one from campaigning by raising the term repeatedly.
     pub(crate) fn new(local: &mut Local, leader: Option<NodeId>) -> Self {
         if leader.is_some() || local.election_deadline.is_none() {
             local.restart_election_timer();
@@ -50,7 +50,6 @@ impl Follower {
             && self.last_contact.is_some_and(|heard| local.now.since(heard) < timeout)
     }
 
-    /// No leader was heard for an election timeout.
     pub(crate) fn lose_leader(&mut self, local: &mut Local) {
         if self.leader.take().is_some() {
             local.outbox.event(Event::Leader { leader: None, term: local.hard.term });
@@ -58,8 +57,8 @@ impl Follower {
         self.reads.reject(local, None);
     }
 
-    /// The connection to `node` was closed. If it leads, that is a reason to ask soon whether an
-    /// election makes sense; others are asked first, so a mere broken connection disturbs nobody.
+    /// Starts a pre-vote early if the connection to the leader closed. If the leader is still
+    /// healthy, the pre-vote fails without disrupting it.
     pub(crate) fn unreachable(&mut self, local: &mut Local, node: NodeId) {
         if self.leader != Some(node) || !local.config.options.pre_vote {
             return;
@@ -89,7 +88,7 @@ impl Follower {
         }
     }
 
-    /// AppendEntries, the receiver (dissertation figure 3.1).
+    /// Handles AppendEntries (dissertation figure 3.1).
     fn append_entries(
         &mut self,
         local: &mut Local,
@@ -108,6 +107,8 @@ impl Follower {
         if local.log.conflicts_with_committed(prev) {
             return Err(local.committed_conflict(from, prev.index));
         }
+        // Reject the entries unless the log contains `prev` (3.5). By induction, logs that share an
+        // index and term are then identical up to that entry (Log Matching).
         if !local.log.contains(prev) {
             self.mismatch = Some(AppendReply {
                 seq,
@@ -121,31 +122,32 @@ impl Follower {
             return Ok(());
         }
         let end = entries.last().map_or(prev.index, |entry| entry.index);
-        // What is durable already will not become so again, but the leader waits for the answer.
+        // Entries that are already durable cause no write, so no completion would trigger a reply.
         self.reply_due |= !entries.is_empty() && local.log.durable.min(self.verified) >= end;
         for entry in entries {
             let known = local.log.term_at(entry.index).is_none_or(|term| term == entry.term);
             if !known && entry.index <= self.verified && entry.index > local.log.committed {
-                return Ok(()); // The leader contradicts itself, which no honest one does.
+                return Ok(()); // A correct leader never contradicts its earlier Appends.
             }
             append_or_truncate(local, from, entry)?;
         }
         let end = if planted(Mutant::AcksWholeLog) { local.log.last.index } else { end };
         self.verified = self.verified.max(end);
+        // Entries after `verified` may come from an earlier leader, so they must not be committed.
         let verified = if planted(Mutant::CommitsUnverified) { commit } else { self.verified };
         local.log.commit(commit.min(verified));
         Ok(())
     }
 
-    /// Whether `from` is the leader to follow. Any message of it restarts the election timer, also
-    /// one whose content is refused.
+    /// Returns whether `from` is this term's leader. If so, restarts the election timer, even if
+    /// the Append is then rejected.
     fn accept_leader(&mut self, local: &mut Local, from: NodeId) -> bool {
         match self.leader {
             None => {
                 self.leader = Some(from);
                 local.outbox.event(Event::Leader { leader: Some(from), term: local.hard.term });
             }
-            // Two leaders in one term cannot be: this is not ours to judge, and not to be obeyed.
+            // A term has only one leader, so ignore a second node that claims to lead it.
             Some(leader) if leader != from => return false,
             Some(_) => {}
         }
@@ -157,7 +159,8 @@ impl Follower {
         true
     }
 
-    /// What may be reported as matching: verified by this term's leader, and durable.
+    /// The index to acknowledge. Entries must be durable first (3.8), because the leader counts
+    /// them towards a commit.
     fn matched(&self, local: &Local) -> Index {
         match local.log.durable {
             _ if planted(Mutant::AcksUndurable) => self.verified,
@@ -166,7 +169,7 @@ impl Follower {
         }
     }
 
-    /// The next thing the leader is owed. A sign of life waits for no write but the term's.
+    /// Builds the next message for the leader. A heartbeat reply waits only for a durable term.
     pub(crate) fn next_send(&mut self, local: &mut Local) -> Option<(NodeId, Message)> {
         let leader = self.leader?;
         let waits = planted(Mutant::SignOfLifeWaits) && self.verified > local.log.durable;
@@ -193,7 +196,6 @@ impl Follower {
         self.reads.next_batch(local).map(|batch| (leader, Message::ReadIndex { batch }))
     }
 
-    /// A caller wants to read: the leader is asked for an index.
     pub(crate) fn read(&mut self, local: &mut Local, token: Token) {
         match self.leader {
             Some(_) => self.reads.wait(token),
@@ -202,7 +204,7 @@ impl Follower {
     }
 }
 
-/// Whether the entries follow `prev` without a gap, in terms that can be.
+/// Whether the entries follow `prev` without a gap, in non-decreasing terms up to the current one.
 fn is_well_formed(append: &Append, local: &Local) -> bool {
     let positions = append.entries.iter().map(Entry::position);
     let before = [append.prev].into_iter().chain(positions.clone());
@@ -212,15 +214,16 @@ fn is_well_formed(append: &Append, local: &Local) -> bool {
     })
 }
 
-/// Where the leader should look for agreement. What is committed agrees with every leader.
+/// The position at which the leader should probe next. Committed entries match every leader's log.
 fn conflict_hint(local: &Local, prev: Position) -> Position {
     let committed = local.log.position_at(local.log.committed).unwrap_or_default();
     let hint = local.log.last_possible_match(prev);
     if hint.index >= committed.index { hint } else { committed }
 }
 
-/// Puts one entry of the leader's in its place. Only a conflict cuts the log: an entry that is
-/// already there leaves it as it is, with all that follows.
+/// Appends one entry. An existing entry with the same index but a different term is deleted with
+/// all that follow it (3.5). This is safe because the leader has every committed entry. A matching
+/// entry is kept, so a delayed Append cannot remove entries that were already acknowledged.
 fn append_or_truncate(local: &mut Local, leader: NodeId, entry: Entry) -> Result<(), Fatal> {
     let index = entry.index;
     match local.log.term_at(index) {

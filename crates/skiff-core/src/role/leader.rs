@@ -1,5 +1,4 @@
-//! The leader (dissertation 3.5): replicates its log, decides what is committed, and makes sure
-//! that it is still followed.
+//! The leader role (dissertation 3.5): proposals, heartbeats, check-quorum and stepping down.
 
 mod commit;
 pub(crate) mod membership_change;
@@ -26,34 +25,30 @@ use crate::{
     types::{Index, Instant, LogTime, NodeId, Round, Token},
 };
 
-/// So many longest election timeouts what the others have committed may take to be durable here. One
-/// would not do where all disks are equally slow: the own write may have begun a whole write later.
+/// How long the local disk may lag the commit index, in multiples of `max_election_timeout`. One is
+/// too few: with equally slow disks, the local write may start a whole write after the others.
 pub(crate) const SLOW_DISK_TIMEOUTS: u64 = 2;
-/// A disk that has been behind another for so many longest election timeouts, twelve seconds by default,
-/// is taken for dead. Where all disks stall for ten seconds one may be a whole stall behind.
+/// How long the local disk may lag another voter before it counts as dead, in the same unit (12 s
+/// by default). If all disks stall for ten seconds, one may be a whole stall behind.
 pub(crate) const DEAD_DISK_TIMEOUTS: u64 = 40;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leader {
-    /// Everybody else.
     pub(crate) peers: BTreeMap<NodeId, Progress>,
-    /// The newest round of signs of life.
+    /// The current heartbeat round.
     pub(crate) round: Round,
-    /// The highest number of an Append to a member that is gone.
+    /// The highest sequence number sent to a peer that has since been removed.
     pub(crate) seq_floor: u64,
-    /// An index that is committed once anything of this term is: no read may be served below it.
+    /// The index of this term's no-op (without one, the last index at election).
     pub(crate) term_start: Index,
     heartbeat_at: Instant,
     quorum_check_at: Instant,
-    /// What was committed by the others alone, and since when.
+    /// A committed index that is not yet durable locally, and since when.
     pub(crate) behind_commit: Option<(Index, Instant)>,
-    /// What another voter had, and since when.
+    /// An index that another voter holds but is not yet durable locally, and since when.
     pub(crate) behind_voter: Option<(Index, Instant)>,
-    /// In the order they came.
     pub(crate) reads: VecDeque<Read>,
-    /// Leadership on its way to another.
     pub(crate) transfer: Option<Transfer>,
-    /// It was tried already to hand over because of the own disk.
     pub(crate) tried_disk_transfer: bool,
     pub(crate) changes: Changes,
     /// Entries up to this index are not retained for slow members.
@@ -80,8 +75,8 @@ impl Leader {
         leader
     }
 
-    /// Brings the list of peers in line with the membership. Whoever is removed stays on it until that is
-    /// committed, and is told then.
+    /// Updates `peers` from the membership. A removed member stays until its removal is committed,
+    /// and is then notified.
     pub(crate) fn sync_peers(&mut self, local: &mut Local) {
         let memberships = local.members.from(local.log.committed).flat_map(Membership::members);
         let others: BTreeSet<NodeId> = memberships.filter(|id| *id != local.id()).collect();
@@ -108,7 +103,6 @@ impl Leader {
         Transition::Stay
     }
 
-    /// A caller wants a command replicated.
     pub(crate) fn propose(
         &mut self,
         local: &mut Local,
@@ -129,9 +123,9 @@ impl Leader {
         if size > limit {
             return local.reject(token, Reject::TooLarge { size, limit });
         }
-        // What a slow machine has not taken counts like what is not committed.
+        // A slow state machine causes backpressure just as slow replication does.
         let bytes = local.log.uncommitted_bytes.max(local.apply.proposal_bytes);
-        // Without an entry of its own term a leader commits nothing: the first is always taken.
+        // Always accept the term's first entry: without one, the leader cannot commit the backlog.
         let has_own = local.log.last.term == local.hard.term;
         if bytes > 0 && has_own && bytes + size + Entry::OVERHEAD > local.config.uncommitted_bytes {
             return local.reject(token, Reject::Busy { bytes });
@@ -147,7 +141,6 @@ impl Leader {
         self.cancel_change(token);
     }
 
-    /// Something became durable here.
     pub(crate) fn persisted(&mut self, local: &mut Local) {
         if !planted(Mutant::OwnWriteCommitsNothing) {
             self.advance_commit(local);
@@ -156,15 +149,13 @@ impl Leader {
         self.advance_changes(local);
     }
 
-    /// The connection to a member broke.
     pub(crate) fn unreachable(&mut self, local: &Local, node: NodeId) {
         if let Some(progress) = self.peers.get_mut(&node) {
             progress.lose_connection(local);
         }
     }
 
-    /// Time passes: signs of life, check-quorum (dissertation 6.2), and a look at the own disk.
-    /// And snapshots.
+    /// Runs the timers for heartbeats, transfer, membership changes, stepping down and snapshots.
     pub(crate) fn tick(&mut self, local: &mut Local) -> Transition {
         let heartbeat = local.now >= self.heartbeat_at;
         if heartbeat {
@@ -187,7 +178,7 @@ impl Leader {
         Transition::Stay
     }
 
-    /// Lets another lead whose disk is better, once. Whether it is under way.
+    /// Transfers leadership away from a failing disk, once. Returns whether a transfer is running.
     fn transfer_for_disk(&mut self, local: &mut Local) -> bool {
         if !core::mem::replace(&mut self.tried_disk_transfer, true) && self.transfer.is_none() {
             self.begin_transfer(local, Token::ZERO, None);
@@ -195,7 +186,7 @@ impl Leader {
         self.transfer.is_some()
     }
 
-    /// Whether a quorum was heard within the longest election timeout.
+    /// Returns false if no quorum has replied within `max_election_timeout` (dissertation 6.2).
     fn check_quorum(&mut self, local: &Local) -> bool {
         if !local.config.options.check_quorum || local.now < self.quorum_check_at {
             return true;
@@ -207,7 +198,7 @@ impl Leader {
         local.now < self.quorum_check_at
     }
 
-    /// What a quorum has reached, if this node has reached `own` and each other what `others` tells.
+    /// The largest value that a quorum has reached, given this node's value and each peer's.
     fn reached<T: Copy + Default + Ord>(
         &self,
         local: &Local,
@@ -218,11 +209,9 @@ impl Leader {
         local.membership().reached(|id| if id == local.id() { own } else { theirs(id) })
     }
 
-    /// Whether another would do better, for the own disk. Either it hides a fault: something that the
-    /// others committed has long not been durable here. Or it must be dead: another voter has had what is
-    /// not durable here for much longer. It may be that nothing is committed meanwhile, because a third
-    /// one needs old entries from this disk. That counts only if the others are enough to elect one of
-    /// them.
+    /// Whether the local disk has lagged the commit index, or another voter, for too long. The
+    /// second test catches a dead disk that blocks all commits because a third node needs old
+    /// entries from it. It applies only if the other voters can elect a leader among themselves.
     fn has_failing_disk(&self, local: &Local) -> bool {
         let timeout = local.config.max_election_timeout;
         let since = |behind: Option<(Index, Instant)>| behind.map_or(local.now, |(_, since)| since);
@@ -237,13 +226,12 @@ impl Leader {
         let timeout = local.config.max_election_timeout;
         let quorum_check = local.config.options.check_quorum.then_some(self.quorum_check_at);
         let disk = self.behind_commit.map(|(_, since)| since.after(SLOW_DISK_TIMEOUTS * timeout));
-        // Whoever is handing over has nothing else to do about its disk.
+        // During a transfer, the transfer's deadline replaces the disk's.
         let ends = self.transfer.map(|transfer| transfer.deadline).or(disk);
         [Some(self.heartbeat_at), quorum_check, ends].into_iter().flatten().min()
     }
 
-    /// What may leave next: to followers whose reads were confirmed, then to each peer what it
-    /// lacks.
+    /// Builds the next Append or `TimeoutNow`. Starts a heartbeat round if reads need one.
     pub(crate) fn next_send(&mut self, local: &mut Local) -> Option<(NodeId, Message)> {
         if self.needs_round() {
             self.begin_round(local);
@@ -254,10 +242,10 @@ impl Leader {
         self.next_append(local).or_else(|| self.timeout_now(local))
     }
 
-    /// Answers everything that is pending: this node does not lead any more.
+    /// Ends leadership. Rejects unconfirmed reads, pending changes and uncommitted proposals.
     pub(crate) fn retire(mut self, local: &mut Local, leader: Option<NodeId>) {
         local.pending_transfer = self.transfer.or(local.pending_transfer);
-        local.compact(Index(u64::MAX)); // Only a leader keeps the log for others.
+        local.compact(Index(u64::MAX)); // Only a leader retains entries for its peers.
         for read in core::mem::take(&mut self.reads) {
             if let Reader::Local(token) = read.reader {
                 local.reject(token, Reject::NotLeader { leader });

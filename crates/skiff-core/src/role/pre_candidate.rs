@@ -1,5 +1,5 @@
-//! A node that asks whether an election makes sense, before it raises its term and disturbs
-//! anyone (dissertation 9.6).
+//! The pre-vote phase (dissertation 9.6). A node increments its term only if a quorum would vote
+//! for it, so a partitioned node cannot disrupt the cluster.
 
 use alloc::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ pub(crate) struct PreCandidate {
 }
 
 impl PreCandidate {
-    /// Asks everybody. One's own agreement changes nothing on disk, so it counts at once.
+    /// Queues the requests. A pre-vote is not persisted, so this node's own counts at once.
     pub(crate) fn new(local: &mut Local) -> Self {
         let message = Message::PreVote { campaign: local.hard.term.next(), last: local.log.last };
         local.broadcast(&message);
@@ -28,7 +28,6 @@ impl PreCandidate {
         Transition::Stay
     }
 
-    /// Whether enough would vote for this node.
     pub(crate) fn tally(&self, local: &Local) -> Transition {
         if local.membership().has_quorum(|id| self.granted.contains(&id)) {
             Transition::Campaign { transfer: false }

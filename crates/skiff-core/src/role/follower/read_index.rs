@@ -1,4 +1,4 @@
-//! Reads that wait at a follower for an index from the leader (dissertation 6.4).
+//! Linearizable reads on a follower, which gets its read index from the leader (dissertation 6.4).
 
 use alloc::{collections::VecDeque, vec::Vec};
 
@@ -12,9 +12,7 @@ use crate::{
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ForwardedReads {
-    /// Not asked for yet.
     pub(crate) waiting: VecDeque<Token>,
-    /// Asked for, each batch under a name that is never used again.
     pub(crate) in_flight: Vec<Batch>,
 }
 
@@ -30,7 +28,7 @@ impl ForwardedReads {
         self.waiting.push_back(token);
     }
 
-    /// Closes the next batch and names it: what is asked later cannot profit from its answer.
+    /// Closes a batch and returns its unique ID. A later read must not use this batch's index.
     pub(crate) fn next_batch(&mut self, local: &mut Local) -> Option<u64> {
         if self.waiting.is_empty() {
             return None;
@@ -41,7 +39,7 @@ impl ForwardedReads {
         Some(id)
     }
 
-    /// The leader answered: served once `index` is applied, or it does not lead any more.
+    /// Queues the batch until `index` is applied, or rejects it if the peer is no longer leader.
     pub(crate) fn handle_reply(&mut self, local: &mut Local, id: u64, index: Option<Index>) {
         let Some(at) = self.in_flight.iter().position(|batch| batch.id == id) else { return };
         for token in self.in_flight.swap_remove(at).tokens {
@@ -52,7 +50,7 @@ impl ForwardedReads {
         }
     }
 
-    /// Questions that were not answered for two heartbeats are asked again, under another name.
+    /// Requeues batches that got no reply within two heartbeat intervals. They get a new ID.
     pub(crate) fn retry_expired(&mut self, now: Instant, heartbeat: u64) {
         for batch in self
             .in_flight
@@ -68,7 +66,6 @@ impl ForwardedReads {
         all.any(|tokens| remove_first(tokens, |one| *one == token).is_some());
     }
 
-    /// There is nobody left to answer.
     pub(crate) fn reject(&mut self, local: &mut Local, leader: Option<NodeId>) {
         let in_flight =
             core::mem::take(&mut self.in_flight).into_iter().flat_map(|batch| batch.tokens);

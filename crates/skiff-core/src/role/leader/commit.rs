@@ -1,5 +1,4 @@
-//! The commit rule (dissertation 3.6.2): an entry is committed once a quorum holds it durably and
-//! it is of the leader's own term. What comes before it is committed with it.
+//! The commit rule (dissertation 3.6.2).
 
 use super::Leader;
 use crate::{
@@ -10,14 +9,17 @@ use crate::{
 };
 
 impl Leader {
-    /// Commits what a quorum holds. The own log counts as far as it is durable, and only if this
-    /// node is a voter.
+    /// Commits the highest index that a quorum holds durably. The leader counts only if it is a
+    /// voter, and only up to its own durable index.
     pub(super) fn advance_commit(&mut self, local: &mut Local) {
         let counts_all = planted(Mutant::LeaderCountsUndurable);
         let own = if counts_all { local.log.last.index } else { local.log.durable };
-        // What a member has lost that it had acknowledged, it does not hold.
+        // A peer that lost acknowledged entries does not count until it has them again.
         let matched = |peer: &Progress| if peer.reverted { Index::ZERO } else { peer.matched };
         let reached = self.reached(local, own, matched);
+        // Only an entry of the current term is committed by counting replicas (3.6.2). An older
+        // entry on a majority can still be overwritten by a candidate with a later last term
+        // (figure 3.7). Earlier entries are committed along with this one, by Log Matching.
         if let Some(index) = reached
             && index > local.log.committed
             && (local.log.term_at(index) == Some(local.hard.term)
@@ -32,12 +34,10 @@ impl Leader {
         self.watch_own_disk(local);
     }
 
-    /// Remembers since when the others have been ahead of the own disk: all of them together, and the
-    /// best of them alone.
+    /// Records since when the local disk has lagged the commit index and the most advanced voter.
     fn watch_own_disk(&mut self, local: &Local) {
         let voters = self.peers.iter().filter(|(id, _)| local.membership().is_voter(**id));
         let best = voters.map(|(_, progress)| progress.matched).max().unwrap_or_default();
-        // Since when something that others have has not been durable here, and what.
         let behind = |before: Option<(Index, Instant)>, reached: Index| {
             let still = before.filter(|(index, _)| local.log.durable < *index);
             still.or_else(|| (local.log.durable < reached).then_some((reached, local.now)))

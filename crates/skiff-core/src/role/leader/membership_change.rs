@@ -1,7 +1,7 @@
-//! Changes of the membership, as the leader drives them (dissertation chapter 4).
+//! The leader's side of membership changes (dissertation chapter 4).
 //!
-//! Nothing here waits for a caller: the state of the log says what is to be done next, and whoever leads
-//! does it. So it is looked at whenever something may have changed: an answer, a write, a tick.
+//! The log determines the next step, so any leader can continue a change. The leader re-evaluates
+//! it after every reply, write and tick.
 
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
@@ -19,34 +19,33 @@ use crate::{
     types::{Index, Instant, LogTime, NodeId, Position, Round, Token},
 };
 
-/// A change whose voters to be do not answer is given up after so many longest election timeouts.
+/// How long a change may wait to start, in multiples of `max_election_timeout`.
 pub(crate) const CHANGE_TIMEOUTS: u64 = 4;
-/// A leader that is no member any more leaves after so many longest election timeouts, whoever knows.
+/// How long a removed leader waits for a successor, in multiples of `max_election_timeout`.
 const LEAVE_TIMEOUTS: u64 = 2;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
-    /// A change that has not begun yet, and since when it waits.
+    /// A change that has not started, and when it was requested.
     pub(crate) waiting: Option<(Token, Change, Instant)>,
-    /// Callers whose change has begun.
+    /// Requests whose change has started.
     pub(crate) started: Vec<(Token, Change)>,
-    /// The change under way, if a caller here has asked for it.
+    /// The change in progress, if it was requested through this leader.
     pub(crate) active: Option<Change>,
     pub(crate) leaving: Option<Leaving>,
     pub(crate) catch_up: CatchUp,
 }
 
-/// A leader that is no member any more, on its way out.
+/// The state of a leader whose own removal is committed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leaving {
     pub(crate) since: Instant,
-    /// Who answers this round knows that all this leader has is committed.
+    /// A peer that acknowledges this round knows that the leader's whole log is committed.
     pub(crate) round: Option<Round>,
-    /// Somebody was told to take over.
     pub(crate) timeout_now_sent: bool,
 }
 
-/// Where the log ended at least a longest election timeout ago: who holds that is close (4.2.1).
+/// A peer has caught up if it holds `target`, the last index of an election timeout ago (4.2.1).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchUp {
     pub(crate) target: Index,
@@ -59,7 +58,6 @@ impl Changes {
         Self { catch_up: CatchUp { target: last, next: last, at }, ..Self::default() }
     }
 
-    /// Whether nobody waits and nothing is to be done that the membership does not say.
     pub(crate) const fn is_idle(&self) -> bool {
         self.waiting.is_none()
             && self.started.is_empty()
@@ -69,8 +67,7 @@ impl Changes {
 }
 
 impl Leader {
-    /// Somebody wants the membership changed. It waits while a change is under way that no caller here
-    /// asked for, and until something of this term is committed (dissertation 4.1 and its erratum).
+    /// Accepts a change request. It waits for any change that no local caller requested.
     pub(crate) fn change(&mut self, local: &mut Local, token: Token, change: Change) {
         let is_other = |active: &Change| *active != change;
         let has_caller = |(one, ..): &(Token, Change, Instant)| *one != Token::ZERO;
@@ -84,16 +81,16 @@ impl Leader {
             return local.respond(token, Err(Reject::ChangeInProgress));
         }
         if active.is_some() {
-            // Whoever asks for it once more, since an answer was lost, waits for the same.
+            // A retry of the active change waits for the same result.
             return started.extend((token != Token::ZERO).then_some((token, change)));
         }
         self.changes.waiting = Some((token, change, local.now));
         self.advance_changes(local);
     }
 
-    /// Does what is to be done next, if it can be done.
+    /// Takes the next step of the current change, if possible.
     pub(crate) fn advance_changes(&mut self, local: &mut Local) {
-        // While leadership is handed over nothing is appended: the next leader does what is to be done.
+        // Nothing is appended during a transfer. The next leader continues the change.
         if local.config.options.fixed_membership || self.transfer.is_some() {
             return;
         }
@@ -106,15 +103,15 @@ impl Leader {
         }
         let too_early = membership.is_joint() && planted(Mutant::ExitBeforeJoint);
         if !self.has_committed_in_term(local) && !too_early {
-            // Without a first entry of its own, and without callers, this leader would never learn what is
-            // committed: a change that waits, or that another leader began, is reason enough for one.
+            // With no-ops disabled and no proposals, the term would never get its first commit.
             if local.log.last.term < local.hard.term {
                 local.append_own(Payload::Noop, LogTime::ZERO);
             }
             return;
         }
         if membership.is_joint() {
-            // What is not committed by both halves may yet be undone by one of them.
+            // Append C(new) only after C(old,new) is committed (4.3). From then on every leader has
+            // C(old,new), so the old voters can no longer decide alone.
             if is_committed || too_early {
                 self.append_membership(local, membership.leave_joint());
             }
@@ -134,7 +131,8 @@ impl Leader {
         }
     }
 
-    /// Whether something of this term is committed: only then does this leader know what is.
+    /// A change requires a commit in the current term (4.1 and its erratum). Before that, an
+    /// earlier leader's uncommitted change could still compete with it.
     fn has_committed_in_term(&self, local: &Local) -> bool {
         let committed = local.log.term_at(local.log.committed);
         committed == Some(local.hard.term) || planted(Mutant::ChangesBeforeNoop)
@@ -145,7 +143,7 @@ impl Leader {
         self.sync_peers(local);
     }
 
-    /// Answers the callers whose change is done, or undone by another.
+    /// Responds to the requests whose change is complete or superseded.
     fn complete_changes(&mut self, local: &mut Local, membership: &Membership) {
         self.changes.started.retain(|(token, change)| {
             if change.is_done(membership) {
@@ -159,7 +157,7 @@ impl Leader {
         });
     }
 
-    /// The membership by which the change that waits begins, if it can.
+    /// Starts the waiting change if possible, and returns the membership to append.
     fn begin_waiting(&mut self, local: &mut Local, members: &Membership) -> Option<Membership> {
         let (token, change, since) = self.changes.waiting.take()?;
         let removed = change.added_node().filter(|id| local.members.was_removed(*id));
@@ -181,13 +179,13 @@ impl Leader {
             self.changes.started.push((token, change.clone()));
         }
         if next == *members {
-            return None; // It stands in the log already that it is wanted.
+            return None; // The promotion is already pending in the log.
         }
         self.changes.active = has_caller.then_some(change);
         Some(next)
     }
 
-    /// Gives up a change whose voters to be have not answered for long.
+    /// Rejects the waiting change after `CHANGE_TIMEOUTS`.
     pub(super) fn expire_waiting(&mut self, local: &mut Local) {
         let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
         let overdue =
@@ -199,11 +197,11 @@ impl Leader {
         local.respond(token, Err(reason));
     }
 
-    /// The membership by which the next learner becomes a voter that is to be one and can be.
+    /// Returns the joint membership that promotes the first eligible learner.
     fn promotion(&self, local: &Local, membership: &Membership) -> Option<Membership> {
         membership.wishes.iter().find_map(|(id, replaces)| {
             let next = membership.promote(*id);
-            // A dead voter is no reason to make quorums larger, unless it is what is replaced.
+            // Do not enlarge the quorum while a voter is down, except to replace a voter.
             let all_active = || membership.voters.iter().all(|voter| self.is_active(local, *voter));
             let eligible = membership.learners.contains(id)
                 && (self.is_ready(local, *id) || planted(Mutant::PromotesUnready))
@@ -213,7 +211,7 @@ impl Leader {
         })
     }
 
-    /// Why these cannot become the voters: the first of them that is not ready, unless a majority is.
+    /// Returns a voter that is not ready, or `None` if a majority of `voters` is ready.
     fn first_unready(&self, local: &Local, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
         if quorum::is_majority(voters, |id| self.is_ready(local, id)) {
             return None;
@@ -221,7 +219,7 @@ impl Leader {
         voters.iter().copied().find(|id| !self.is_ready(local, *id))
     }
 
-    /// Whether it answers and its log is close, durably.
+    /// Whether the node is responding and has durably caught up.
     fn is_ready(&self, local: &Local, id: NodeId) -> bool {
         let target = self.changes.catch_up.target;
         let caught_up =
@@ -230,7 +228,6 @@ impl Leader {
             || (self.is_active(local, id) && self.peers.get(&id).is_some_and(caught_up))
     }
 
-    /// Whether it was heard within the longest election timeout.
     fn is_active(&self, local: &Local, id: NodeId) -> bool {
         let active = |peer: &Progress| peer.has_replied && peer.is_active(local);
         id == local.id() || self.peers.get(&id).is_some_and(active)
@@ -245,8 +242,8 @@ impl Leader {
         }
     }
 
-    /// This leader is no member any more, and that is committed. It sees to it that all it has is
-    /// committed and another knows, and makes that one its successor.
+    /// Transfers leadership after this leader's removal is committed (4.2.2). The successor must
+    /// hold the whole log and know that it is committed.
     fn leave(&mut self, local: &mut Local, membership: &Membership) {
         if let Some((token, ..)) = self.changes.waiting.take() {
             local.respond(token, Err(Reject::NotLeader { leader: None }));
@@ -273,7 +270,7 @@ impl Leader {
         }
     }
 
-    /// Whether this leader is no member any more and has done what it could.
+    /// Whether a removed leader has sent `TimeoutNow` or run out of time.
     pub(super) fn has_left(&self, local: &Local) -> bool {
         let timeout = LEAVE_TIMEOUTS * local.config.max_election_timeout;
         self.changes.leaving.is_some_and(|leaving| {
@@ -286,7 +283,7 @@ impl Leader {
         self.changes.started.retain(|(one, _)| *one != token);
     }
 
-    /// This node does not lead any more: others may finish what has begun.
+    /// Rejects pending changes on stepping down. The next leader may complete those that started.
     pub(super) fn retire_changes(&mut self, local: &mut Local, leader: Option<NodeId>) {
         if let Some((token, ..)) = self.changes.waiting.take() {
             local.respond(token, Err(Reject::NotLeader { leader }));

@@ -1,5 +1,8 @@
-//! Reads that wait for proof that this node still leads (ReadIndex, dissertation 6.4): a quorum must answer a
-//! round of signs of life that was begun after they came. One round serves all that came before it.
+//! ReadIndex: linearizable reads without a log entry (dissertation 6.4).
+//!
+//! The leader records its commit index, waits for a quorum to acknowledge a heartbeat round that
+//! started after the read arrived, and serves the read once that index is applied. The quorum
+//! proves that no newer leader had committed anything when the read arrived.
 
 use alloc::collections::BTreeMap;
 
@@ -11,29 +14,25 @@ use crate::{
     types::{Index, NodeId, Round, Token},
 };
 
-/// So many batches of a follower wait on from heartbeat to heartbeat.
+/// Maximum number of read batches per follower that are kept across a heartbeat.
 const BATCHES_MAX: usize = 128;
 
-/// Who wants to read.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) enum Reader {
-    /// A caller here.
     Local(Token),
-    /// A batch of callers at a follower.
     Follower { from: NodeId, batch: u64 },
 }
 
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Read {
     pub(crate) reader: Reader,
-    /// The round that must be answered.
+    /// The heartbeat round that a quorum must acknowledge.
     round: Round,
-    /// What must be applied then.
     index: Index,
 }
 
 impl Leader {
-    /// A caller, here or at a follower, wants to read.
+    /// Queues a read. A new leader's commit index may be stale, so `term_start` is a lower bound.
     pub(crate) fn read(&mut self, local: &Local, reader: Reader) {
         let start = if planted(Mutant::ReadsBeforeNoop) { Index::ZERO } else { self.term_start };
         let old = planted(Mutant::ReadJoinsOldRound);
@@ -41,19 +40,18 @@ impl Leader {
         self.reads.push_back(Read { reader, round, index: local.log.committed.max(start) });
     }
 
-    /// Whether reads wait for a round that has not begun.
     pub(super) fn needs_round(&self) -> bool {
         self.reads.back().is_some_and(|read| read.round > self.round)
     }
 
     pub(super) fn begin_round(&mut self, local: &mut Local) {
         self.round = self.round.next();
-        // A leader without others is followed by everybody there is.
+        // A sole voter confirms its own round.
         self.confirm_reads(local);
     }
 
-    /// Serves the reads whose rounds a quorum has answered. Not before something of this term is
-    /// committed: until then the index they wait for may yet be cut off.
+    /// Releases the reads whose round a quorum has acknowledged. Waits until `term_start` is
+    /// committed, because until then the entry at the read index could still be truncated.
     pub(super) fn confirm_reads(&mut self, local: &mut Local) {
         if self.reads.is_empty() || local.log.committed < self.term_start {
             return;
@@ -72,8 +70,8 @@ impl Leader {
         }
     }
 
-    /// Forgets all but the newest batches of each follower. What a follower did not get for two heartbeats
-    /// it asks again under another name, so that the answer to the old one finds nobody.
+    /// Keeps only the latest batches of each follower. A follower retries an unanswered batch under
+    /// a new ID after two heartbeat intervals, and ignores a reply to the old ID.
     pub(super) fn forget_old_batches(&mut self) {
         let mut counts = BTreeMap::new();
         for read in core::mem::take(&mut self.reads).into_iter().rev() {

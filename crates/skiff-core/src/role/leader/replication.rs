@@ -1,5 +1,4 @@
-//! How the log gets to the others: what each lacks is put together when it is asked for, so that
-//! all that came meanwhile goes in one Append.
+//! The leader's side of AppendEntries. Appends are built when polled, which batches new entries.
 
 use alloc::vec::Vec;
 
@@ -17,11 +16,10 @@ use crate::{
     types::{Index, NodeId, Position, Round},
 };
 
-/// A sign of life is sent along with entries up to this size; with larger ones it goes ahead.
+/// Entries up to this size ride on a heartbeat. Larger batches follow it, so as not to delay it.
 const PIGGYBACK_BYTES: usize = 16 << 10;
 
 impl Leader {
-    /// The next Append that may leave.
     pub(super) fn next_append(&mut self, local: &mut Local) -> Option<(NodeId, Message)> {
         let round = self.round;
         self.peers.iter_mut().find_map(|(id, progress)| {
@@ -30,7 +28,6 @@ impl Leader {
         })
     }
 
-    /// A member answered.
     pub(super) fn handle_append_reply(
         &mut self,
         local: &mut Local,
@@ -44,14 +41,14 @@ impl Leader {
     fn update_progress(&mut self, local: &mut Local, from: NodeId, reply: &AppendReply) {
         let Some(progress) = self.peers.get_mut(&from) else { return };
         if reply.seq > progress.seq {
-            return; // It answers what was never asked.
+            return; // No such Append was sent.
         }
         progress.record_contact(local.now, reply.round);
         match reply.outcome {
             AppendOutcome::Matched(matched) if matched.max(reply.last) > local.log.last.index => {
-                return; // It claims what this log does not have.
+                return; // The peer claims entries that the leader does not have.
             }
-            // It tells of before the loss.
+            // The reply predates the peer's data loss.
             AppendOutcome::Matched(_) if progress.reverted && reply.seq <= progress.matched_seq => {
             }
             AppendOutcome::Matched(matched) => {
@@ -68,7 +65,6 @@ impl Leader {
         self.confirm_reads(local);
     }
 
-    /// Old entries for a member were read back.
     pub(crate) fn loaded(
         &mut self,
         local: &mut Local,
@@ -89,10 +85,10 @@ impl Leader {
 }
 
 impl Progress {
-    /// What to send to this member now.
     fn next_append(&mut self, id: NodeId, round: Round, local: &mut Local) -> Option<Append> {
         if self.next.prev() < local.log.base.index && self.state != PeerState::NeedsSnapshot {
-            // What it was to get next was given up. Whether it has that by now, a probe tells.
+            // The next entry was compacted. Probe whether the peer has it before sending a
+            // snapshot.
             self.become_probe(self.next, local);
         }
         let heartbeat = self.round_sent < round && (self.heartbeat_due || !self.paused);
@@ -121,8 +117,7 @@ impl Progress {
         !self.paused && self.state == PeerState::Probe && self.inflights.queue.is_empty()
     }
 
-    /// Whether the member takes what comes: a silent one is told nothing but signs of life once the
-    /// window is full.
+    /// Whether more entries may be pipelined. With a full window the peer gets only heartbeats.
     fn can_replicate(&self, local: &Local) -> bool {
         let (messages, bytes) = (local.config.window_messages, local.config.window_bytes);
         !self.paused
@@ -130,11 +125,11 @@ impl Progress {
             && !self.inflights.is_full(messages, bytes)
     }
 
-    /// The entries from `next` on, as many as fit. Empty if they must be loaded first.
+    /// Returns one batch of entries from `next` on, or none if they must be loaded first.
     fn take_entries(&mut self, id: NodeId, local: &mut Local) -> Vec<Entry> {
         let (next, log, bytes_max) = (self.next, &local.log, local.config.append_bytes);
         let loaded = core::mem::take(&mut self.loaded);
-        // They may have been cut meanwhile.
+        // The log may have been truncated during the load.
         let fits = |last: &Entry| log.term_at(last.index) == Some(last.term);
         if loaded.first().is_some_and(|first| first.index == next)
             && loaded.last().is_some_and(fits)
@@ -154,8 +149,7 @@ impl Progress {
         Vec::new()
     }
 
-    /// An Append of these entries, which are on their way from now on. Without any it asks whether the
-    /// logs agree before `next`.
+    /// Builds an Append and tracks it as in flight. Without entries, it is a probe.
     fn append_entries(&mut self, round: Round, local: &Local, entries: Vec<Entry>) -> Append {
         let prev = self.next.prev();
         let last = entries.last().map_or(prev, |entry| entry.index);
@@ -168,8 +162,8 @@ impl Progress {
         append
     }
 
-    /// An Append without entries. It names what is known to match, so that it fits wherever it
-    /// overtakes others.
+    /// Builds a heartbeat. Its `prev` is the match index, so it is accepted even if it overtakes
+    /// Appends with entries.
     fn empty_append(&mut self, round: Round, local: &Local) -> Append {
         let known = if self.reverted { Index::ZERO } else { self.matched };
         self.append(round, local, known, Vec::new())
@@ -183,18 +177,18 @@ impl Progress {
         Append { seq: self.seq, round, prev, entries, commit }
     }
 
-    /// The member's log equals ours up to `reply.last`: where to go on.
+    /// Updates the replication state from a reply that matches up to `reply.last`.
     fn handle_match(&mut self, local: &Local, reply: &AppendReply) {
         let verified = if self.reverted { reply.last } else { reply.last.max(self.matched) };
         let oldest = self.inflights.queue.front().copied();
         match (self.state, oldest) {
-            // It may be on its way yet, unless one that was sent later was faster.
+            // The oldest Append counts as lost only if it is overdue and a later one has arrived.
             (PeerState::Probe | PeerState::Replicate, Some(oldest)) if reply.last < oldest.last => {
                 if reply.seq > oldest.seq && self.is_overdue(oldest.sent_at, local) {
                     self.become_probe(verified.next(), local);
                 }
             }
-            // Its commit index is no reason to begin below where the logs were thought to agree.
+            // The reply may only reflect the peer's commit index, so keep the better estimate.
             (PeerState::Probe, None) if verified.next() < self.next => {}
             (PeerState::NeedsSnapshot, _) if reply.last < local.log.base.index => {}
             (PeerState::Replicate, _) => {}
@@ -202,7 +196,7 @@ impl Progress {
         }
     }
 
-    /// The member's log does not hold what an Append named as its predecessor.
+    /// Handles a failed consistency check by probing further back or sending a snapshot.
     fn handle_mismatch(
         &mut self,
         local: &mut Local,
@@ -211,8 +205,8 @@ impl Progress {
         (prev, hint): (Index, Position),
     ) {
         if prev <= self.matched && !self.reverted {
-            // Only an Append sent after the match was acknowledged proves that it is lost, however long
-            // the log is that it found. Any other refusal is a late one.
+            // The rejection proves data loss only if its Append was sent after the match was
+            // acknowledged. Otherwise it is stale.
             if reply.seq <= self.matched_seq && !planted(Mutant::LateRefusalObeyed) {
                 return;
             }
@@ -220,7 +214,7 @@ impl Progress {
             self.reverted = true;
             self.matched_seq = self.seq;
             if local.config.options.fixed_membership {
-                // Such a peer is known by its name only: it may be a new one.
+                // A 2014 peer is identified only by name, so this may be a new node.
                 self.matched = Index::ZERO;
                 self.reverted = false;
             }
@@ -228,7 +222,7 @@ impl Progress {
             return;
         }
         let base = local.log.base.index;
-        // It may have more by now than when it refused.
+        // The peer may have received more entries since the rejection.
         let has = if self.reverted { hint.index } else { hint.index.max(self.matched) };
         if has < base || prev <= base {
             return self.need_snapshot(local, node);

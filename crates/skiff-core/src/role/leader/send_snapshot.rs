@@ -1,5 +1,5 @@
-//! Members that need what the log no longer has get a snapshot (dissertation chapter 5,
-//! InstallSnapshot). The core says to whom and when; the bytes travel elsewhere.
+//! The leader's side of InstallSnapshot (dissertation chapter 5): when to send a snapshot, and
+//! which entries to retain meanwhile. The driver transfers the data.
 
 use super::Leader;
 use crate::{
@@ -11,23 +11,22 @@ use crate::{
     types::{Index, NodeId, Position},
 };
 
-/// The log is kept for a member that is on its way back as long as it was heard within so many longest
-/// election timeouts.
+/// How long entries are retained for a silent or stalled peer, in multiples of
+/// `max_election_timeout`.
 const RETAIN_TIMEOUTS: u64 = 20;
-/// Behind a member that follows the log is kept up to so many bytes: if it lacks more it gets a snapshot.
+/// Maximum bytes retained for a learner. A learner that lags further gets a snapshot.
 const LEARNER_RETAINED_BYTES: usize = 64 << 20;
-/// After a failure the next try waits for a longest election timeout, and for twice as long each time up
-/// to so many doublings.
+/// The retry delay starts at `max_election_timeout` and doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 5;
 
 impl Leader {
-    /// No entry after this one may be given up: members that are being brought back need them next.
+    /// The last index that may be compacted. Peers that are catching up need the later entries.
     pub(crate) fn compaction_limit(&self, local: &Local) -> Index {
         let timeout = RETAIN_TIMEOUTS * local.config.max_election_timeout;
         let floor = local.log.window_start(u64::MAX, LEARNER_RETAINED_BYTES);
         let needed = |(id, peer): (&NodeId, &Progress)| match peer.snapshot.retain_after {
-            // All that comes while a snapshot travels is needed next. The receiver may have lost
-            // entries that it once had.
+            // The peer needs every entry after the snapshot. Ignore `matched`: it may have lost
+            // entries.
             Some(index) if peer.state != PeerState::Replicate || peer.reverted => Some(index),
             Some(index) => Some(index.max(peer.matched)),
             None if peer.state == PeerState::NeedsSnapshot => None,
@@ -40,10 +39,9 @@ impl Leader {
         limit.filter(|_| !planted(Mutant::CompactsUnderTransfer)).unwrap_or(Index(u64::MAX))
     }
 
-    /// Sends snapshots to whoever needs one and gets none, and lets go of the log that was kept for those
-    /// who have caught up.
+    /// Sends snapshots that are due, and stops retaining entries for peers that have caught up.
     pub(super) fn tick_snapshots(&mut self, local: &mut Local) {
-        // Who is behind this would be passed by the next compaction.
+        // The next compaction would overtake a peer that is behind this index.
         let window_start =
             local.log.window_start(local.config.keep_entries, local.config.keep_bytes);
         for (id, progress) in &mut self.peers {
@@ -56,7 +54,7 @@ impl Leader {
                 progress.snapshot.retain_after = None;
             }
         }
-        // No snapshot may follow that would do it: a full disk takes no commands.
+        // Compact now: on a full disk no commands are accepted, so no further snapshot may come.
         if local.deferred_compaction > Index::ZERO
             && self.compaction_limit(local) >= local.deferred_compaction
         {
@@ -66,7 +64,7 @@ impl Leader {
 }
 
 impl Progress {
-    /// Whether a member that has a snapshot has got no further since for long, as if its disk hung.
+    /// Whether the peer has made no progress for `RETAIN_TIMEOUTS`, as with a hung disk.
     fn is_stalled(&mut self, local: &Local) -> bool {
         if self.reverted || self.matched > self.snapshot.reached.0 {
             self.snapshot.reached = (self.matched, local.now);
@@ -75,7 +73,7 @@ impl Progress {
             > RETAIN_TIMEOUTS * local.config.max_election_timeout
     }
 
-    /// A snapshot has arrived at the member and is durable there, or it has not and will not.
+    /// Handles the end of a snapshot transfer: probes after success, backs off after failure.
     pub(crate) fn snapshot_sent(&mut self, local: &Local, position: Position, arrived: bool) {
         let snapshot = &mut self.snapshot;
         if snapshot.sending.take_if(|sending| *sending == position).is_none() {
@@ -91,7 +89,6 @@ impl Progress {
         }
     }
 
-    /// The member needs what the log no longer has.
     pub(super) fn need_snapshot(&mut self, local: &mut Local, node: NodeId) {
         if self.state != PeerState::NeedsSnapshot {
             self.state = PeerState::NeedsSnapshot;

@@ -1,6 +1,8 @@
-//! Leadership transfer (dissertation 3.10): another voter is brought up to date and then told to campaign
-//! at once. Meanwhile no proposal is taken, so that it can get there; and nothing is left behind, since
-//! it is told only once everything in the log is committed.
+//! Leadership transfer (dissertation 3.10).
+//!
+//! The leader stops accepting proposals, brings the target up to date and sends it `TimeoutNow`.
+//! The target then runs an ordinary election in a higher term, so all voting rules still apply. The
+//! leader also waits until its whole log is committed, so no proposal has an unknown outcome.
 
 use super::Leader;
 use crate::{
@@ -15,7 +17,7 @@ use crate::{
 };
 
 impl Transfer {
-    /// Tells what has become of it.
+    /// Emits the outcome and responds to the request.
     pub(crate) fn end(self, local: &mut Local, outcome: Result<(), TransferFailure>) {
         let Self { token, to, .. } = self;
         local.outbox.event(match outcome {
@@ -27,12 +29,10 @@ impl Transfer {
 }
 
 impl Leader {
-    /// Whether nothing is to be proposed, since leadership is being handed over.
     pub(crate) fn holds_proposals(&self) -> bool {
         self.transfer.is_some() && !planted(Mutant::AppendsInTransfer)
     }
 
-    /// Somebody wants another to lead.
     pub(crate) fn begin_transfer(&mut self, local: &mut Local, token: Token, to: Option<NodeId>) {
         if to == Some(local.id()) {
             return local.respond(token, Ok(()));
@@ -52,7 +52,6 @@ impl Leader {
         }
     }
 
-    /// Whether this member can lead.
     fn validate_successor(&self, local: &Local, to: NodeId) -> Result<NodeId, TransferFailure> {
         let members = local.membership();
         match self.peers.get(&to) {
@@ -63,7 +62,7 @@ impl Leader {
         }
     }
 
-    /// The voter that needs least to be brought up to date, of those that were heard lately.
+    /// The most up-to-date reachable voter that does not need a snapshot.
     pub(crate) fn best_successor(&self, local: &Local) -> Option<NodeId> {
         let voters = &local.membership().voters;
         let reachable = self.peers.iter().filter(|(id, progress)| {
@@ -76,8 +75,8 @@ impl Leader {
             .map(|(id, _)| *id)
     }
 
-    /// Time passes. The successor is told again in each heartbeat, since what it was told may be lost;
-    /// and in the end this node stays in office.
+    /// Resends `TimeoutNow` on each heartbeat, in case it was lost. Aborts the transfer at its
+    /// deadline, or if the target is no longer a voter.
     pub(super) fn tick_transfer(&mut self, local: &mut Local, heartbeat: bool) {
         let Some(transfer) = &mut self.transfer else { return };
         transfer.timeout_now_sent &= !heartbeat;
@@ -95,7 +94,6 @@ impl Leader {
         transfer.end(local, Err(why));
     }
 
-    /// Whom to tell to campaign now.
     pub(super) fn timeout_now(&mut self, local: &Local) -> Option<(NodeId, Message)> {
         let Transfer { to, timeout_now_sent, .. } = self.transfer?;
         if timeout_now_sent
@@ -107,7 +105,7 @@ impl Leader {
         Some((to, Message::TimeoutNow))
     }
 
-    /// Whether a member has the whole log, and all of it is committed.
+    /// Whether `node` holds the whole log and all of it is committed.
     fn is_up_to_date(&self, local: &Local, node: NodeId) -> bool {
         let matched = self.peers.get(&node).map_or(Index::ZERO, |progress| progress.matched);
         let last = local.log.last.index;
@@ -115,7 +113,6 @@ impl Leader {
     }
 }
 
-/// Whether a member answers, or has had no time to, and its connection holds.
 fn is_reachable(progress: &Progress, local: &Local) -> bool {
     !progress.paused && progress.is_active(local)
 }
