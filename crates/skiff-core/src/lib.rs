@@ -4,22 +4,18 @@
 
 extern crate alloc;
 
+mod apply;
 mod change;
 mod codec;
 mod config;
-mod disk;
-mod election;
 mod entry;
 mod error;
-mod fate;
-mod fingerprint;
 mod inflights;
 mod input;
-mod invariants;
 mod loads;
 mod local;
 mod log;
-mod machine;
+mod log_size;
 mod membership;
 mod membership_history;
 mod message;
@@ -27,30 +23,27 @@ mod message;
 pub mod mutants;
 mod outbox;
 mod output;
+mod persist;
 mod progress;
 pub mod quorum;
 mod raft;
 mod rng;
 mod role;
-mod snapshot;
-mod status;
 mod term_history;
+mod transfer;
 mod types;
-mod weights;
 
 pub use change::Change;
 pub use codec::Malformed;
 pub use config::{Config, Options, Recovered};
 pub use entry::{Entry, Payload};
 pub use error::{ConfigError, Fatal, LoadError, Reject, StartError, TransferFailure};
-pub use fate::Fate;
 pub use input::{Fault, Input};
 pub use membership::{Membership, Node};
 pub use message::{Append, AppendOutcome, AppendReply, Message};
 pub use output::{Apply, Event, Output, StateName, Write};
-pub use raft::Raft;
-pub use snapshot::SnapshotPoint;
-pub use status::{PeerState, PeerStatus, Status};
+pub use progress::{PeerState, PeerStatus};
+pub use raft::{Raft, commit_status::Fate, compaction::SnapshotPoint, status::Status};
 pub use types::{
     HardState, Index, Instant, LoadId, LogTime, NodeId, Position, Round, Term, Token, WriteId,
 };

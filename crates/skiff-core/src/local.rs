@@ -1,25 +1,26 @@
-//! What a node has whatever its role: its log and state, the lanes, its clock and its dice.
+//! State shared by all roles: hard state, log, membership, output queues, clock and RNG.
 
 use alloc::sync::Arc;
 
 use crate::{
+    apply::ApplyQueue,
     config::{Config, Options},
-    disk::Disk,
     entry::{Entry, Payload},
     error::Fatal,
     loads::Loads,
     log::Log,
-    machine::Machine,
     membership::Membership,
     membership_history::MembershipHistory,
     mutants::{Mutant, planted},
     outbox::Outbox,
+    output::Event,
+    persist::Disk,
     rng::Rng,
-    role::leader::transfer::Transfer,
+    transfer::Transfer,
     types::{HardState, Index, Instant, LogTime, NodeId, Position},
 };
 
-/// After so many failed rounds the election timeout no longer doubles.
+/// The election timeout stops doubling after this many failed elections.
 pub(crate) const DOUBLINGS_MAX: u32 = 3;
 
 #[derive(Clone, Debug)]
@@ -29,23 +30,22 @@ pub(crate) struct Local {
     pub(crate) hard: HardState,
     pub(crate) log: Log,
     pub(crate) members: MembershipHistory,
-    /// The newest snapshot that is durable here.
+    /// The latest durable snapshot.
     pub(crate) snapshot: Position,
     pub(crate) disk: Disk,
-    pub(crate) machine: Machine,
+    pub(crate) apply: ApplyQueue,
     pub(crate) loads: Loads,
     pub(crate) outbox: Outbox,
     pub(crate) rng: Rng,
-    /// When to campaign; `None` for a leader, and while a vote is on its way to the disk.
-    pub(crate) election_at: Option<Instant>,
-    /// Elections this node has lost in a row.
-    pub(crate) failed_rounds: u32,
-    /// Leadership that was on its way to another when this node left its office.
-    pub(crate) handed_over: Option<Transfer>,
-    /// This node is a member no longer, and that is committed.
+    /// `None` on a leader, and while a granted vote is being persisted.
+    pub(crate) election_deadline: Option<Instant>,
+    pub(crate) failed_elections: u32,
+    /// A transfer that was still in progress when this node stepped down.
+    pub(crate) pending_transfer: Option<Transfer>,
+    /// Whether this node's removal is known to be committed.
     pub(crate) removed: bool,
-    /// The log would have been compacted up to here, but for what others need; zero if it was.
-    pub(crate) withheld: Index,
+    /// The compaction index that retention for other members is blocking; zero if none.
+    pub(crate) deferred_compaction: Index,
 }
 
 impl Local {
@@ -57,12 +57,12 @@ impl Local {
         &self.members.latest().1
     }
 
-    /// Starts the election timer anew, with fresh jitter. After lost elections the range is wider
-    /// (up to eight times), so that slow disks and slow networks elect too. With
-    /// [`Options::foreign`] the range is exactly the configured one, as the 2014 API promises.
+    /// Draws a new random election deadline. Failed elections widen the range up to eight times, so
+    /// that elections succeed on slow disks and networks. With [`Options::foreign`] the range is
+    /// exactly the configured one, as the 2014 API promises.
     pub(crate) fn restart_election_timer(&mut self) {
         let (min, max) = self.election_timeout_range();
-        self.election_at = Some(self.now.after(self.rng.between(min, max)));
+        self.election_deadline = Some(self.now.after(self.rng.between(min, max)));
     }
 
     fn election_timeout_range(&self) -> (u64, u64) {
@@ -70,18 +70,18 @@ impl Local {
             return (self.config.min_election_timeout, self.config.max_election_timeout);
         }
         let doublings = if planted(Mutant::NoBackOff) { 0 } else { DOUBLINGS_MAX };
-        let factor = 1 << self.failed_rounds.min(doublings);
+        let factor = 1 << self.failed_elections.min(doublings);
         let Config { min_election_timeout: min, heartbeat_interval, .. } = self.config;
-        // Two nodes that always waited for the same time could split the votes for ever.
+        // Without jitter, two nodes could split the vote forever.
         let max = self.config.max_election_timeout.max(min.saturating_add(heartbeat_interval));
         (min.saturating_mul(factor), max.saturating_mul(factor))
     }
 
-    /// Whether this node may try to become leader: it is a voter, or it is outside of a membership
-    /// that is not committed yet (dissertation 4.2.2); its disk answers; and there is a term left.
+    /// Whether this node may start an election: it is a voter or its removal is still uncommitted
+    /// (dissertation 4.2.2), its disk is working, and its term can be incremented.
     pub(crate) fn may_campaign(&self) -> bool {
         let (index, membership) = self.members.latest();
-        // One that never was a member, as far as it knows, is one to be, or was one and missed it.
+        // A node that no known membership includes is joining, or missed its time as a member.
         let outside = !membership.contains(self.id())
             && !membership.voters.is_empty()
             && *index > self.log.committed
@@ -92,14 +92,14 @@ impl Local {
             && !self.is_disk_stuck()
     }
 
-    /// Appends an entry of this node's own making, as leader.
+    /// Appends a new entry as leader.
     pub(crate) fn append_own(&mut self, payload: Payload, time: LogTime) -> Index {
         let (term, index) = (self.hard.term, self.log.last.index.next());
         self.append(Entry { term, index, time: time.max(self.log.last_time), payload });
         index
     }
 
-    /// Appends an entry, and follows the membership in it from now on.
+    /// Appends an entry. A membership takes effect at once, before it is committed (4.1).
     pub(crate) fn append(&mut self, entry: Entry) {
         if let Payload::Membership(membership) = &entry.payload
             && !self.config.options.fixed_membership
@@ -109,7 +109,7 @@ impl Local {
         self.log.append(entry);
     }
 
-    /// Cuts the log from `from` on, and the memberships with it.
+    /// Truncates the log from `from` on, and rolls back the memberships in those entries.
     pub(crate) fn truncate(&mut self, from: Index) {
         self.log.truncate(from);
         if !planted(Mutant::CutKeepsMembers) {
@@ -117,16 +117,37 @@ impl Local {
         }
     }
 
-    /// Where the membership stands that is without `node`, if that is committed.
-    pub(crate) fn is_without(&self, node: NodeId) -> Option<Index> {
+    /// Returns the index of the latest membership if it is committed and excludes `node`.
+    pub(crate) fn removal_index(&self, node: NodeId) -> Option<Index> {
         let (index, membership) = self.members.latest();
-        let is_so = *index <= self.log.committed && !membership.contains(node);
-        (is_so && !self.config.options.fixed_membership).then_some(*index)
+        let is_removed = *index <= self.log.committed && !membership.contains(node);
+        (is_removed && !self.config.options.fixed_membership).then_some(*index)
     }
 
-    /// `leader` wants something else at this index, where everything is committed.
     pub(crate) const fn committed_conflict(&self, leader: NodeId, index: Index) -> Fatal {
         let (term, committed) = (self.hard.term, self.log.committed);
         Fatal::CommittedConflict { leader, term, index, committed }
+    }
+
+    /// Compacts the log up to the latest snapshot, except for a trailing window. Never passes
+    /// `limit`, the applied index, or the checkpoint of a durable state machine.
+    pub(crate) fn compact(&mut self, limit: Index) {
+        let window = self.log.window_start(self.config.keep_entries, self.config.keep_bytes);
+        let applied = if planted(Mutant::CompactsUnapplied) {
+            self.log.committed
+        } else {
+            self.apply.applied.min(self.snapshot.index)
+        };
+        let checkpoint = self.apply.checkpoint.filter(|_| !planted(Mutant::CompactsUnmarked));
+        let applied = applied.min(checkpoint.unwrap_or(applied));
+        let due = applied.min(self.log.durable).min(window);
+        let to = due.min(limit);
+        self.deferred_compaction = if to < due { due } else { Index::ZERO };
+        if to <= self.log.base.index || planted(Mutant::KeepsTheLog) {
+            return;
+        }
+        self.log.compact(to);
+        self.members.compact(to);
+        self.outbox.event(Event::LogCompacted { base: self.log.base });
     }
 }

@@ -1,24 +1,33 @@
-//! The state machine as a whole: inputs in, outputs out, and the one place where the role changes.
+//! The entry points of the core, input dispatch and role transitions.
+
+pub(crate) mod commit_status;
+pub(crate) mod compaction;
+mod fingerprint;
+mod install_snapshot;
+mod invariants;
+mod removal;
+pub(crate) mod status;
+mod vote;
 
 use alloc::{boxed::Box, vec::Vec};
 
+use self::{compaction::SnapshotPoint, invariants::PreviousState};
 use crate::{
+    apply::ApplyQueue,
     config::{Config, Recovered},
-    disk::Disk,
     entry::Entry,
-    error::{Fatal, LoadError, Reject, StartError},
+    error::{Fatal, LoadError, Reject, StartError, TransferFailure},
     input::{Fault, Input},
-    invariants::Witness,
     loads::{Loads, Purpose},
     local::Local,
     log::Log,
-    machine::Machine,
     membership::Membership,
     membership_history::MembershipHistory,
     message::Message,
     mutants::{Mutant, planted},
-    outbox::{Outbox, holds_vote},
+    outbox::{Outbox, carries_vote},
     output::{Event, Output, StateName},
+    persist::Disk,
     rng::Rng,
     role::{
         Role, Transition,
@@ -27,38 +36,29 @@ use crate::{
         leader::{Leader, Reader},
         pre_candidate::PreCandidate,
     },
-    snapshot::SnapshotPoint,
     types::{HardState, Index, Instant, LoadId, NodeId, Term, Token, WriteId},
 };
 
 /// One node of a Raft cluster, without I/O.
 ///
-/// | to | call |
-/// |---|---|
-/// | begin | [`new`](Self::new) |
-/// | take something in | [`step`](Self::step) |
-/// | give something out | [`poll`](Self::poll) |
-/// | know when to come back | [`deadline`](Self::deadline) |
-/// | look | [`status`](Self::status) and the short accessors |
-///
-/// A driver steps all that has happened, then polls until there is nothing more, then waits for an
-/// input or the deadline. The same inputs at the same instants give the same outputs.
+/// A driver passes all pending inputs to [`step`](Self::step), calls [`poll`](Self::poll) until it
+/// returns `None`, then waits for the next input or the [`deadline`](Self::deadline). The same
+/// inputs at the same instants give the same outputs. [`status`](Self::status) and the accessors
+/// expose the node's state.
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(crate) local: Local,
     pub(crate) role: Role,
-    /// Why the node must not go on.
     pub(crate) stopped: Option<Fatal>,
-    /// Whether that was told.
-    stop_told: bool,
+    stop_emitted: bool,
 }
 
 impl Raft {
-    /// A node that begins with what was recovered, as follower.
+    /// Starts a follower from the recovered state.
     ///
     /// # Errors
     ///
-    /// If the settings contradict each other, or the recovered log cannot be one.
+    /// Fails if the configuration is invalid or the recovered state is inconsistent.
     pub fn new(now: Instant, config: Config, recovered: Recovered) -> Result<Self, StartError> {
         config.validate()?;
         let log = Log::new(&recovered, config.cache_bytes)?;
@@ -73,33 +73,32 @@ impl Raft {
             members: MembershipHistory::new(base.index, membership, memberships),
             snapshot: if snapshot.index > base.index { snapshot } else { base },
             disk: Disk { durable: hard_state, ..Disk::default() },
-            machine: Machine::new(applied, marked),
+            apply: ApplyQueue::new(applied, marked),
             loads: Loads::default(),
             outbox: Outbox::default(),
             rng,
-            election_at: None,
-            failed_rounds: 0,
-            handed_over: None,
+            election_deadline: None,
+            failed_elections: 0,
+            pending_transfer: None,
             removed: false,
-            withheld: Index::ZERO,
+            deferred_compaction: Index::ZERO,
         };
         let role = Role::Follower(Follower::new(&mut local, None));
         local.outbox.event(Event::State(StateName::Follower));
-        Ok(Self { local, role, stopped: None, stop_told: false })
+        Ok(Self { local, role, stopped: None, stop_emitted: false })
     }
 
-    /// Takes in one thing that happened. Time never goes back: an earlier `now` counts as the
-    /// latest one seen. Once [`Output::Stop`] is due nothing is taken in any more, and requests are
-    /// rejected.
+    /// Processes one input. A `now` earlier than a previous one is treated as that previous one.
+    /// After a fatal error ([`Output::Stop`]), requests are rejected and other inputs are ignored.
     pub fn step(&mut self, now: Instant, input: Input) {
         if self.stopped.is_some() {
             return self.reject_stopped(&input);
         }
-        let before = self.local.config.check_invariants.then(|| Witness::of(self));
+        let before = self.local.config.check_invariants.then(|| PreviousState::of(self));
         self.local.now = self.local.now.max(now);
-        self.take(input);
+        self.dispatch(input);
         self.settle_transfer();
-        self.note_removal();
+        self.check_removal();
         if let Some(before) = before
             && let Err(broken) = before.check(self)
         {
@@ -107,7 +106,7 @@ impl Raft {
         }
     }
 
-    fn take(&mut self, input: Input) {
+    fn dispatch(&mut self, input: Input) {
         match input {
             Input::Message { from, term, message } => self.receive(from, term, message),
             Input::Timeout => self.timeout(),
@@ -129,9 +128,9 @@ impl Raft {
             Input::SetMembership { membership } => self.set_membership(*membership),
             Input::Persisted { write } => self.persisted(write),
             Input::Loaded { load, result } => self.loaded(load, result),
-            Input::Applied { index } => self.local.machine.applied_to(index),
+            Input::Applied { index } => self.local.apply.applied_to(index),
             Input::Marked { index } => {
-                self.local.machine.mark(index);
+                self.local.apply.set_checkpoint(index);
                 self.compact();
             }
             Input::SnapshotTaken { position } => self.snapshot_taken(position),
@@ -156,14 +155,14 @@ impl Raft {
         }
     }
 
-    /// The next thing to do; `None` if there is nothing more for now.
+    /// Returns the next output, or `None` if there is nothing to do until the next input.
     pub fn poll(&mut self) -> Option<Output> {
-        if let Some(news) = self.local.outbox.news.pop_front() {
-            return Some(news);
+        if let Some(ready) = self.local.outbox.ready.pop_front() {
+            return Some(ready);
         }
         if let Some(fatal) = &self.stopped {
-            let told = core::mem::replace(&mut self.stop_told, true);
-            return (!told).then(|| Output::Stop(fatal.clone()));
+            let emitted = core::mem::replace(&mut self.stop_emitted, true);
+            return (!emitted).then(|| Output::Stop(fatal.clone()));
         }
         if let Some(write) = self.local.next_write() {
             return Some(Output::Persist(write));
@@ -171,31 +170,31 @@ impl Raft {
         if let Some((to, message)) = self.next_send() {
             return Some(Output::Send { to, term: self.local.hard.term, message });
         }
-        self.next_work().or_else(|| self.local.outbox.news.pop_front())
+        self.next_work().or_else(|| self.local.outbox.ready.pop_front())
     }
 
-    /// When [`Input::Timeout`] is due next, if nothing happens before.
+    /// The time at which the driver must next step [`Input::Timeout`].
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         if self.stopped.is_some() {
             return None;
         }
         let (role, disk) = (self.role.deadline(&self.local), self.local.disk_deadline());
-        let transfer = self.local.handed_over.map(|transfer| transfer.until);
+        let transfer = self.local.pending_transfer.map(|transfer| transfer.deadline);
         [role, disk, transfer].into_iter().flatten().min()
     }
 
     fn receive(&mut self, from: NodeId, term: Term, message: Message) {
-        if from == self.local.id() || !self.admits(from, term, &message) {
+        if from == self.local.id() || !self.check_term(from, term, &message) {
             return;
         }
         match message {
-            Message::Vote { last, .. } => return self.answer_vote(from, last),
+            Message::Vote { last, .. } => return self.handle_vote_request(from, last),
             Message::ReadIndex { batch } if !self.is_leader() => {
                 let reply = Message::ReadIndexReply { batch, index: None };
-                return self.local.promise(from, reply);
+                return self.local.send(from, reply);
             }
-            // Whoever appends in this term has won it.
+            // Only the winner of this term's election sends Appends (dissertation 3.4).
             Message::Append(_)
                 if matches!(self.role, Role::PreCandidate(_) | Role::Candidate(_)) =>
             {
@@ -208,28 +207,28 @@ impl Raft {
     }
 
     fn timeout(&mut self) {
-        self.local.tend_disk();
+        self.local.tick_disk();
         if let Role::Leader(leader) = &mut self.role {
             let transition = leader.tick(&mut self.local);
             return self.transition(transition);
         }
-        if self.local.election_at.is_some_and(|at| at <= self.local.now) {
+        if self.local.election_deadline.is_some_and(|at| at <= self.local.now) {
             self.election_timeout();
         }
     }
 
-    /// No leader was heard, or none was elected, for an election timeout (dissertation 3.4).
+    /// Starts a pre-vote or an election, if this node may campaign (dissertation 3.4).
     fn election_timeout(&mut self) {
         if !self.local.may_campaign() {
             if let Role::Follower(follower) = &mut self.role {
                 follower.lose_leader(&mut self.local);
             }
-            self.ask_whether_removed();
+            self.probe_removal();
             return self.local.restart_election_timer();
         }
         self.local.outbox.event(Event::ElectionTimeout);
         if matches!(self.role, Role::Candidate(_)) {
-            self.local.failed_rounds += 1;
+            self.local.failed_elections += 1;
         }
         self.transition(if self.local.config.options.pre_vote {
             Transition::PreCampaign
@@ -238,8 +237,7 @@ impl Raft {
         });
     }
 
-    /// The one place where the role changes. Whatever the old role still owed is answered, and what
-    /// it promised and did not yet send is dropped.
+    /// Changes the role. Completes the old role's pending requests and drops its unsent messages.
     pub(crate) fn transition(&mut self, transition: Transition) {
         let leader = match &transition {
             Transition::Stay => return,
@@ -252,7 +250,7 @@ impl Raft {
         let old = core::mem::replace(&mut self.role, Role::Follower(Follower::default()));
         old.retire(&mut self.local, leader);
         if !planted(Mutant::PromisesOutliveTheTerm) {
-            self.local.outbox.promises.clear();
+            self.local.outbox.messages.clear();
         }
         let then = self.enter(transition);
         if self.state() != name {
@@ -264,13 +262,13 @@ impl Raft {
         self.transition(then);
     }
 
-    /// Follows nobody, in the current term.
+    /// Becomes a follower in the current term, with no known leader.
     pub(crate) fn step_down(&mut self) {
         let term = self.local.hard.term;
         self.transition(Transition::Follow { term, leader: None });
     }
 
-    /// Becomes what the transition says. Whether that leads on at once: alone, one is a quorum.
+    /// Enters the new role. Returns a follow-up transition: a sole voter wins its pre-vote at once.
     fn enter(&mut self, transition: Transition) -> Transition {
         let local = &mut self.local;
         match transition {
@@ -305,21 +303,20 @@ impl Raft {
         self.transition(transition);
     }
 
-    /// The next message that may leave. Nothing labelled with a term leaves before it is durable.
+    /// Returns the next message whose term and vote are durable.
     fn next_send(&mut self) -> Option<(NodeId, Message)> {
-        let Some((to, message)) = self.local.next_promise() else {
+        let Some((to, message)) = self.local.next_message() else {
             return self.role.next_send(&mut self.local);
         };
-        if holds_vote(&message) && !self.is_leader() {
+        if carries_vote(&message) && !self.is_leader() {
             self.local.restart_election_timer();
         }
         Some((to, message))
     }
 
-    /// The next thing for the state machine.
     fn next_work(&mut self) -> Option<Output> {
-        let Local { machine, log, loads, config, .. } = &mut self.local;
-        machine.next_work(log, loads, config.apply_bytes).unwrap_or_else(|fatal| {
+        let Local { apply, log, loads, config, .. } = &mut self.local;
+        apply.next_work(log, loads, config.apply_bytes).unwrap_or_else(|fatal| {
             self.stop(fatal);
             self.poll()
         })
@@ -331,13 +328,13 @@ impl Raft {
             return;
         };
         match purpose {
-            // A snapshot has taken their place meanwhile.
-            Purpose::Apply if from != local.machine.handed.next() => {}
-            // What is committed can only be applied from here: without it the node cannot go on.
+            // A snapshot replaced these entries during the load.
+            Purpose::Apply if from != local.apply.dispatched.next() => {}
+            // The node cannot proceed without its committed entries.
             Purpose::Apply => {
                 let entries = result.map_err(|_| Fatal::StoreFailed);
-                match entries.and_then(|entries| local.machine.hand(entries)) {
-                    Ok(output) => local.outbox.tell(output),
+                match entries.and_then(|entries| local.apply.dispatch(entries)) {
+                    Ok(output) => local.outbox.emit(output),
                     Err(fatal) => self.stop(fatal),
                 }
             }
@@ -371,9 +368,9 @@ impl Raft {
                 if self.is_leader() && planted(Mutant::FailedWriteIsCut) {
                     return self.local.truncate(self.local.log.durable.next());
                 }
-                // What others were sent already cannot be taken back: this node must never put
-                // other entries in its place in this term. A sole voter has no successor, so it
-                // keeps serving reads while it retries the write.
+                // Followers may already hold these entries, so this node must never replace them in
+                // this term. A sole voter has no successor, so it keeps serving reads while it
+                // retries the write.
                 if self.is_leader() && !self.membership().has_quorum(|id| id == self.id()) {
                     self.step_down();
                 }
@@ -383,11 +380,25 @@ impl Raft {
         }
     }
 
+    /// Completes a transfer after stepping down, once the new leader is known or time runs out.
+    fn settle_transfer(&mut self) {
+        let Some(transfer) = self.local.pending_transfer else { return };
+        let outcome = match self.leader() {
+            Some(leader) if leader == transfer.to => Ok(()),
+            None if planted(Mutant::TransferDoneTooEarly) => Ok(()),
+            Some(_) => Err(TransferFailure::Elsewhere),
+            None if self.local.now >= transfer.deadline => Err(TransferFailure::NotTaken),
+            None => return,
+        };
+        self.local.pending_transfer = None;
+        transfer.end(&mut self.local, outcome);
+    }
+
     fn cancel(&mut self, token: Token) {
-        if self.local.machine.cancel(token) {
+        if self.local.apply.cancel(token) {
             return;
         }
-        self.local.handed_over.iter_mut().for_each(|transfer| transfer.cancel(token));
+        self.local.pending_transfer.iter_mut().for_each(|transfer| transfer.cancel(token));
         match &mut self.role {
             Role::Leader(leader) => leader.cancel(token),
             Role::Follower(follower) => follower.reads.cancel(token),
@@ -395,7 +406,7 @@ impl Raft {
         }
     }
 
-    /// Does what only a leader can do, or says who leads.
+    /// Runs `request` on a leader, and otherwise rejects it with `NotLeader`.
     fn as_leader(&mut self, token: Token, request: impl FnOnce(&mut Leader, &mut Local)) {
         let leader = self.leader();
         match &mut self.role {
@@ -404,7 +415,6 @@ impl Raft {
         }
     }
 
-    /// A request that came too late.
     fn reject_stopped(&mut self, input: &Input) {
         if let Input::Propose { token, .. }
         | Input::Read { token }
@@ -415,25 +425,25 @@ impl Raft {
         }
     }
 
-    /// The node must not go on: everything pending is answered, and nothing else happens.
+    /// Stops the node and rejects all pending requests.
     pub(crate) fn stop(&mut self, fatal: Fatal) {
         if self.stopped.is_some() {
             return;
         }
         self.stopped = Some(fatal);
         let local = &mut self.local;
-        for (index, token) in local.machine.take_proposals(Index::ZERO, local.log.last.index) {
+        for (index, token) in local.apply.take_proposals(Index::ZERO, local.log.last.index) {
             let position = local.log.position_at(index);
             local.reject(token, Reject::Stopped { position });
         }
-        for (_, token) in core::mem::take(&mut local.machine.reads) {
+        for (_, token) in core::mem::take(&mut local.apply.reads) {
             local.reject(token, Reject::Stopped { position: None });
         }
         let old = core::mem::replace(&mut self.role, Role::Follower(Follower::default()));
         old.retire(local, None);
-        if let Some(transfer) = local.handed_over.take() {
-            local.answer(transfer.token, Err(Reject::Stopped { position: None }));
+        if let Some(transfer) = local.pending_transfer.take() {
+            local.respond(transfer.token, Err(Reject::Stopped { position: None }));
         }
-        local.outbox.promises.clear();
+        local.outbox.messages.clear();
     }
 }

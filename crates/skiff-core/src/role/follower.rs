@@ -1,8 +1,8 @@
-//! A node that follows a leader, or waits for one (dissertation 3.5, the receiver's side).
+//! The follower role: the receiver's side of AppendEntries (dissertation 3.5).
 
-pub(crate) mod reads;
+pub(crate) mod read_index;
 
-use self::reads::ForwardedReads;
+use self::read_index::ForwardedReads;
 use crate::{
     entry::Entry,
     error::{Fatal, Reject},
@@ -17,40 +17,39 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Follower {
     pub(crate) leader: Option<NodeId>,
-    /// When the leader was last heard; `None` also once its connection is known to be closed.
-    heard_at: Option<Instant>,
-    /// The log equals this term's leader's up to here.
+    /// When the leader's last Append arrived; `None` once its connection has closed.
+    last_contact: Option<Instant>,
+    /// The log is known to match the current leader's up to this index.
     pub(crate) verified: Index,
-    /// The highest numbers received from the leader in this term.
+    /// The highest sequence number and round received in this term.
     pub(crate) seq: u64,
     pub(crate) round: Round,
-    /// What the leader was last told.
-    pub(crate) told_round: Round,
-    pub(crate) told_matched: Index,
-    /// The leader waits for an answer although none of these has moved.
-    pub(crate) owes_reply: bool,
-    /// A refusal, fixed when it was decided.
+    /// The round and match index last reported to the leader.
+    pub(crate) acked_round: Round,
+    pub(crate) acked_index: Index,
+    /// The leader needs a reply although neither value has changed.
+    pub(crate) reply_due: bool,
+    /// An unsent rejection.
     pub(crate) mismatch: Option<AppendReply>,
     pub(crate) reads: ForwardedReads,
 }
 
 impl Follower {
-    /// The timer that runs goes on unless there is a leader to wait for: a candidate that only raises
-    /// the term, again and again, must not keep a better one from its turn.
+    /// Keeps a running election timer unless there is a leader. Otherwise a candidate that cannot
+    /// win could keep a better one from campaigning by raising the term repeatedly.
     pub(crate) fn new(local: &mut Local, leader: Option<NodeId>) -> Self {
-        if leader.is_some() || local.election_at.is_none() {
+        if leader.is_some() || local.election_deadline.is_none() {
             local.restart_election_timer();
         }
         Self { leader, verified: local.log.committed, ..Self::default() }
     }
 
-    pub(crate) fn hears_leader(&self, local: &Local) -> bool {
-        let patience = local.config.min_election_timeout;
+    pub(crate) fn has_recent_leader(&self, local: &Local) -> bool {
+        let timeout = local.config.min_election_timeout;
         self.leader.is_some()
-            && self.heard_at.is_some_and(|heard| local.now.since(heard) < patience)
+            && self.last_contact.is_some_and(|heard| local.now.since(heard) < timeout)
     }
 
-    /// No leader was heard for an election timeout.
     pub(crate) fn lose_leader(&mut self, local: &mut Local) {
         if self.leader.take().is_some() {
             local.outbox.event(Event::Leader { leader: None, term: local.hard.term });
@@ -58,23 +57,23 @@ impl Follower {
         self.reads.reject(local, None);
     }
 
-    /// The connection to `node` was closed. If it leads, that is a reason to ask soon whether an
-    /// election makes sense; others are asked first, so a mere broken connection disturbs nobody.
+    /// Starts a pre-vote early if the connection to the leader closed. If the leader is still
+    /// healthy, the pre-vote fails without disrupting it.
     pub(crate) fn unreachable(&mut self, local: &mut Local, node: NodeId) {
         if self.leader != Some(node) || !local.config.options.pre_vote {
             return;
         }
-        self.heard_at = None;
-        if let Some(at) = local.election_at {
+        self.last_contact = None;
+        if let Some(at) = local.election_deadline {
             let soon = local.now.after(local.rng.between(0, local.config.heartbeat_interval));
-            local.election_at =
+            local.election_deadline =
                 (!planted(Mutant::BrokenConnectionStopsTimer)).then_some(at.min(soon));
         }
     }
 
     pub(crate) fn step(&mut self, local: &mut Local, from: NodeId, message: Message) -> Transition {
         match message {
-            Message::Append(append) => match self.append(local, from, append) {
+            Message::Append(append) => match self.append_entries(local, from, append) {
                 Ok(()) => Transition::Stay,
                 Err(fatal) => Transition::Stop(fatal),
             },
@@ -82,74 +81,86 @@ impl Follower {
                 Transition::Campaign { transfer: true }
             }
             Message::ReadIndexReply { batch, index } if self.leader == Some(from) => {
-                self.reads.answered(local, batch, index);
+                self.reads.handle_reply(local, batch, index);
                 Transition::Stay
             }
             _ => Transition::Stay,
         }
     }
 
-    /// AppendEntries, the receiver (dissertation figure 3.1).
-    fn append(&mut self, local: &mut Local, from: NodeId, append: Append) -> Result<(), Fatal> {
-        if !self.obey(local, from) || !is_well_formed(&append, local) {
+    /// Handles AppendEntries (dissertation figure 3.1).
+    fn append_entries(
+        &mut self,
+        local: &mut Local,
+        from: NodeId,
+        append: Append,
+    ) -> Result<(), Fatal> {
+        if !self.accept_leader(local, from) || !is_well_formed(&append, local) {
             return Ok(());
         }
         let Append { seq, round, prev, entries, commit } = append;
         self.seq = self.seq.max(seq);
         if round > self.round {
             self.round = round;
-            self.reads.ask_again(local.now, local.config.heartbeat_interval);
+            self.reads.retry_expired(local.now, local.config.heartbeat_interval);
         }
         if local.log.conflicts_with_committed(prev) {
             return Err(local.committed_conflict(from, prev.index));
         }
+        // Reject the entries unless the log contains `prev` (3.5). By induction, logs that share an
+        // index and term are then identical up to that entry (Log Matching).
         if !local.log.contains(prev) {
             self.mismatch = Some(AppendReply {
                 seq,
                 round: self.round,
                 last: local.log.last.index,
-                outcome: AppendOutcome::Mismatch { prev: prev.index, hint: hint(local, prev) },
+                outcome: AppendOutcome::Mismatch {
+                    prev: prev.index,
+                    hint: conflict_hint(local, prev),
+                },
             });
             return Ok(());
         }
         let end = entries.last().map_or(prev.index, |entry| entry.index);
-        // What is durable already will not become so again, but the leader waits for the answer.
-        self.owes_reply |= !entries.is_empty() && local.log.durable.min(self.verified) >= end;
+        // Entries that are already durable cause no write, so no completion would trigger a reply.
+        self.reply_due |= !entries.is_empty() && local.log.durable.min(self.verified) >= end;
         for entry in entries {
             let known = local.log.term_at(entry.index).is_none_or(|term| term == entry.term);
             if !known && entry.index <= self.verified && entry.index > local.log.committed {
-                return Ok(()); // The leader contradicts itself, which no honest one does.
+                return Ok(()); // A correct leader never contradicts its earlier Appends.
             }
-            splice(local, from, entry)?;
+            append_or_truncate(local, from, entry)?;
         }
         let end = if planted(Mutant::AcksWholeLog) { local.log.last.index } else { end };
         self.verified = self.verified.max(end);
+        // Entries after `verified` may come from an earlier leader, so they must not be committed.
         let verified = if planted(Mutant::CommitsUnverified) { commit } else { self.verified };
         local.log.commit(commit.min(verified));
         Ok(())
     }
 
-    /// Whether `from` is the leader to follow. Any message of it restarts the election timer, also
-    /// one whose content is refused.
-    fn obey(&mut self, local: &mut Local, from: NodeId) -> bool {
+    /// Returns whether `from` is this term's leader. If so, restarts the election timer, even if
+    /// the Append is then rejected.
+    fn accept_leader(&mut self, local: &mut Local, from: NodeId) -> bool {
         match self.leader {
             None => {
                 self.leader = Some(from);
                 local.outbox.event(Event::Leader { leader: Some(from), term: local.hard.term });
             }
-            // Two leaders in one term cannot be: this is not ours to judge, and not to be obeyed.
+            // A term has only one leader, so ignore a second node that claims to lead it.
             Some(leader) if leader != from => return false,
             Some(_) => {}
         }
-        self.heard_at = Some(local.now);
-        local.failed_rounds = 0;
+        self.last_contact = Some(local.now);
+        local.failed_elections = 0;
         if !planted(Mutant::HeartbeatIgnoredByTimer) {
             local.restart_election_timer();
         }
         true
     }
 
-    /// What may be reported as matching: verified by this term's leader, and durable.
+    /// The index to acknowledge. Entries must be durable first (3.8), because the leader counts
+    /// them towards a commit.
     fn matched(&self, local: &Local) -> Index {
         match local.log.durable {
             _ if planted(Mutant::AcksUndurable) => self.verified,
@@ -158,22 +169,22 @@ impl Follower {
         }
     }
 
-    /// The next thing the leader is owed. A sign of life waits for no write but the term's.
+    /// Builds the next message for the leader. A heartbeat reply waits only for a durable term.
     pub(crate) fn next_send(&mut self, local: &mut Local) -> Option<(NodeId, Message)> {
         let leader = self.leader?;
         let waits = planted(Mutant::SignOfLifeWaits) && self.verified > local.log.durable;
-        if waits || !local.holds_term() {
+        if waits || !local.is_term_durable() {
             return None;
         }
         if let Some(reply) = self.mismatch.take() {
-            self.told_round = self.told_round.max(reply.round);
+            self.acked_round = self.acked_round.max(reply.round);
             return Some((leader, Message::AppendReply(reply)));
         }
         let matched = self.matched(local);
-        if self.owes_reply || self.round > self.told_round || matched > self.told_matched {
-            self.owes_reply = false;
-            self.told_round = self.round;
-            self.told_matched = matched;
+        if self.reply_due || self.round > self.acked_round || matched > self.acked_index {
+            self.reply_due = false;
+            self.acked_round = self.round;
+            self.acked_index = matched;
             let reply = AppendReply {
                 seq: self.seq,
                 round: self.round,
@@ -185,7 +196,6 @@ impl Follower {
         self.reads.next_batch(local).map(|batch| (leader, Message::ReadIndex { batch }))
     }
 
-    /// A caller wants to read: the leader is asked for an index.
     pub(crate) fn read(&mut self, local: &mut Local, token: Token) {
         match self.leader {
             Some(_) => self.reads.wait(token),
@@ -194,7 +204,7 @@ impl Follower {
     }
 }
 
-/// Whether the entries follow `prev` without a gap, in terms that can be.
+/// Whether the entries follow `prev` without a gap, in non-decreasing terms up to the current one.
 fn is_well_formed(append: &Append, local: &Local) -> bool {
     let positions = append.entries.iter().map(Entry::position);
     let before = [append.prev].into_iter().chain(positions.clone());
@@ -204,16 +214,17 @@ fn is_well_formed(append: &Append, local: &Local) -> bool {
     })
 }
 
-/// Where the leader should look for agreement. What is committed agrees with every leader.
-fn hint(local: &Local, prev: Position) -> Position {
+/// The position at which the leader should probe next. Committed entries match every leader's log.
+fn conflict_hint(local: &Local, prev: Position) -> Position {
     let committed = local.log.position_at(local.log.committed).unwrap_or_default();
-    let agreement = local.log.agreement(prev);
-    if agreement.index >= committed.index { agreement } else { committed }
+    let hint = local.log.last_possible_match(prev);
+    if hint.index >= committed.index { hint } else { committed }
 }
 
-/// Puts one entry of the leader's in its place. Only a conflict cuts the log: an entry that is
-/// already there leaves it as it is, with all that follows.
-fn splice(local: &mut Local, leader: NodeId, entry: Entry) -> Result<(), Fatal> {
+/// Appends one entry. An existing entry with the same index but a different term is deleted with
+/// all that follow it (3.5). This is safe because the leader has every committed entry. A matching
+/// entry is kept, so a delayed Append cannot remove entries that were already acknowledged.
+fn append_or_truncate(local: &mut Local, leader: NodeId, entry: Entry) -> Result<(), Fatal> {
     let index = entry.index;
     match local.log.term_at(index) {
         Some(term) if term == entry.term && !planted(Mutant::TruncatesOnOverlap) => return Ok(()),

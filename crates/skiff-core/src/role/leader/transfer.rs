@@ -1,6 +1,8 @@
-//! Leadership transfer (dissertation 3.10): another voter is brought up to date and then told to campaign
-//! at once. Meanwhile no proposal is taken, so that it can get there; and nothing is left behind, since
-//! it is told only once everything in the log is committed.
+//! Leadership transfer (dissertation 3.10).
+//!
+//! The leader stops accepting proposals, brings the target up to date and sends it `TimeoutNow`.
+//! The target then runs an ordinary election in a higher term, so all voting rules still apply. The
+//! leader also waits until its whole log is committed, so no proposal has an unknown outcome.
 
 use super::Leader;
 use crate::{
@@ -9,103 +11,79 @@ use crate::{
     message::Message,
     mutants::{Mutant, planted},
     output::Event,
-    progress::Progress,
-    raft::Raft,
-    role::Role,
-    status::PeerState,
-    types::{Index, Instant, NodeId, Token},
+    progress::{PeerState, Progress},
+    transfer::Transfer,
+    types::{Index, NodeId, Token},
 };
 
-/// Leadership on its way to another. It ends with the term of office; who asked for it is told once it is
-/// known who leads.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Transfer {
-    /// Who asked for it; zero if this node did so of its own accord.
-    pub(crate) token: Token,
-    pub(crate) to: NodeId,
-    /// Until then it must have come about.
-    pub(crate) until: Instant,
-    /// Whether the successor was told to campaign since the last sign of life.
-    pub(crate) told: bool,
-}
-
 impl Transfer {
-    /// The caller is gone, if it was this one.
-    pub(crate) fn cancel(&mut self, token: Token) {
-        if self.token == token {
-            self.token = Token::ZERO;
-        }
-    }
-
-    /// Tells what has become of it.
-    fn end(self, local: &mut Local, outcome: Result<(), TransferFailure>) {
+    /// Emits the outcome and responds to the request.
+    pub(crate) fn end(self, local: &mut Local, outcome: Result<(), TransferFailure>) {
         let Self { token, to, .. } = self;
         local.outbox.event(match outcome {
             Ok(()) => Event::TransferDone { to },
             Err(why) => Event::TransferAborted { to, why },
         });
-        local.answer(token, outcome.map_err(|why| Reject::NotTransferred { to: Some(to), why }));
+        local.respond(token, outcome.map_err(|why| Reject::NotTransferred { to: Some(to), why }));
     }
 }
 
 impl Leader {
-    /// Whether nothing is to be proposed, since leadership is being handed over.
     pub(crate) fn holds_proposals(&self) -> bool {
         self.transfer.is_some() && !planted(Mutant::AppendsInTransfer)
     }
 
-    /// Somebody wants another to lead.
     pub(crate) fn begin_transfer(&mut self, local: &mut Local, token: Token, to: Option<NodeId>) {
         if to == Some(local.id()) {
-            return local.answer(token, Ok(()));
+            return local.respond(token, Ok(()));
         }
         let successor = match to {
             _ if self.transfer.is_some() => Err(TransferFailure::InProgress),
-            Some(to) => self.judge_successor(local, to),
+            Some(to) => self.validate_successor(local, to),
             None => self.best_successor(local).ok_or(TransferFailure::Nobody),
         };
         match successor {
             Ok(to) => {
-                let until = local.now.after(local.config.max_election_timeout);
-                self.transfer = Some(Transfer { token, to, until, told: false });
+                let deadline = local.now.after(local.config.max_election_timeout);
+                self.transfer = Some(Transfer { token, to, deadline, timeout_now_sent: false });
                 local.outbox.event(Event::TransferStarted { to });
             }
-            Err(why) => local.answer(token, Err(Reject::NotTransferred { to, why })),
+            Err(why) => local.respond(token, Err(Reject::NotTransferred { to, why })),
         }
     }
 
-    /// Whether this member can lead.
-    fn judge_successor(&self, local: &Local, to: NodeId) -> Result<NodeId, TransferFailure> {
+    fn validate_successor(&self, local: &Local, to: NodeId) -> Result<NodeId, TransferFailure> {
         let members = local.membership();
         match self.peers.get(&to) {
             _ if !members.contains(to) => Err(TransferFailure::Unknown),
             _ if !members.voters.contains(&to) => Err(TransferFailure::NotVoter),
-            Some(progress) if is_able(progress, local) => Ok(to),
+            Some(progress) if is_reachable(progress, local) => Ok(to),
             _ => Err(TransferFailure::Silent),
         }
     }
 
-    /// The voter that needs least to be brought up to date, of those that were heard lately.
+    /// The most up-to-date reachable voter that does not need a snapshot.
     pub(crate) fn best_successor(&self, local: &Local) -> Option<NodeId> {
         let voters = &local.membership().voters;
-        let able = self.peers.iter().filter(|(id, progress)| {
+        let reachable = self.peers.iter().filter(|(id, progress)| {
             voters.contains(id)
-                && is_able(progress, local)
+                && is_reachable(progress, local)
                 && progress.state != PeerState::NeedsSnapshot
         });
-        able.max_by_key(|(id, progress)| (progress.matched, progress.heard, **id))
+        reachable
+            .max_by_key(|(id, progress)| (progress.matched, progress.last_contact, **id))
             .map(|(id, _)| *id)
     }
 
-    /// Time passes. The successor is told again in each heartbeat, since what it was told may be lost;
-    /// and in the end this node stays in office.
+    /// Resends `TimeoutNow` on each heartbeat, in case it was lost. Aborts the transfer at its
+    /// deadline, or if the target is no longer a voter.
     pub(super) fn tick_transfer(&mut self, local: &mut Local, heartbeat: bool) {
         let Some(transfer) = &mut self.transfer else { return };
-        transfer.told &= !heartbeat;
+        transfer.timeout_now_sent &= !heartbeat;
         let transfer = *transfer;
         let why = if !local.membership().voters.contains(&transfer.to) {
             TransferFailure::NotVoter
-        } else if local.now < transfer.until || planted(Mutant::TransferNeverEnds) {
+        } else if local.now < transfer.deadline || planted(Mutant::TransferNeverEnds) {
             return;
         } else if self.is_up_to_date(local, transfer.to) {
             TransferFailure::NotTaken
@@ -116,17 +94,18 @@ impl Leader {
         transfer.end(local, Err(why));
     }
 
-    /// Whom to tell to campaign now.
     pub(super) fn timeout_now(&mut self, local: &Local) -> Option<(NodeId, Message)> {
-        let Transfer { to, told, .. } = self.transfer?;
-        if told || !(self.is_up_to_date(local, to) || planted(Mutant::TimeoutNowTooEarly)) {
+        let Transfer { to, timeout_now_sent, .. } = self.transfer?;
+        if timeout_now_sent
+            || !(self.is_up_to_date(local, to) || planted(Mutant::TimeoutNowTooEarly))
+        {
             return None;
         }
-        self.transfer.as_mut()?.told = true;
+        self.transfer.as_mut()?.timeout_now_sent = true;
         Some((to, Message::TimeoutNow))
     }
 
-    /// Whether a member has the whole log, and all of it is committed.
+    /// Whether `node` holds the whole log and all of it is committed.
     fn is_up_to_date(&self, local: &Local, node: NodeId) -> bool {
         let matched = self.peers.get(&node).map_or(Index::ZERO, |progress| progress.matched);
         let last = local.log.last.index;
@@ -134,38 +113,6 @@ impl Leader {
     }
 }
 
-impl Raft {
-    /// Whether it is no use to propose anything now, since leadership is being handed over.
-    #[must_use]
-    pub fn holds_proposals(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.holds_proposals())
-    }
-
-    /// To whom this node is handing leadership over, if it is, and until when.
-    #[must_use]
-    pub fn transferring(&self) -> Option<(NodeId, Instant)> {
-        match &self.role {
-            Role::Leader(leader) => leader.transfer.map(|one| (one.to, one.until)),
-            _ => None,
-        }
-    }
-
-    /// Tells who asked for a transfer what has become of it, once it is known who leads after this node.
-    pub(crate) fn settle_transfer(&mut self) {
-        let Some(transfer) = self.local.handed_over else { return };
-        let outcome = match self.leader() {
-            Some(leader) if leader == transfer.to => Ok(()),
-            None if planted(Mutant::TransferDoneTooEarly) => Ok(()),
-            Some(_) => Err(TransferFailure::Elsewhere),
-            None if self.local.now >= transfer.until => Err(TransferFailure::NotTaken),
-            None => return,
-        };
-        self.local.handed_over = None;
-        transfer.end(&mut self.local, outcome);
-    }
-}
-
-/// Whether a member answers, or has had no time to, and its connection holds.
-fn is_able(progress: &Progress, local: &Local) -> bool {
-    !progress.paused && progress.answers(local)
+fn is_reachable(progress: &Progress, local: &Local) -> bool {
+    !progress.paused && progress.is_active(local)
 }

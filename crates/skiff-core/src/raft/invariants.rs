@@ -1,29 +1,26 @@
-//! What must hold, apart from the code that makes it hold. Two kinds: what must hold at any moment
-//! ([`check`]), and what must hold between before and after a step ([`Witness`]).
+//! Invariants of a single state ([`check`]) and of a step ([`PreviousState`]).
 
 use crate::{
+    progress::PeerState,
     raft::Raft,
     role::{Role, leader::Leader},
-    status::PeerState,
     types::{HardState, Index, NodeId, Position},
 };
 
-type Verdict = Result<(), &'static str>;
+type Checked = Result<(), &'static str>;
 
-/// `Err` with the sentence unless it holds.
-fn must(holds: bool, sentence: &'static str) -> Verdict {
-    if holds { Ok(()) } else { Err(sentence) }
+fn must(holds: bool, invariant: &'static str) -> Checked {
+    if holds { Ok(()) } else { Err(invariant) }
 }
 
-/// What must hold at any moment.
-pub(crate) fn check(raft: &Raft) -> Verdict {
+pub(crate) fn check(raft: &Raft) -> Checked {
     let local = &raft.local;
-    let (log, machine, hard) = (&local.log, &local.machine, local.hard);
+    let (log, apply, hard) = (&local.log, &local.apply, local.hard);
     let last = log.last;
     must(log.base.index <= log.committed, "the log begins with what is committed")?;
     must(log.base.index <= local.snapshot.index, "a snapshot covers what the log lacks")?;
     must(
-        machine.restore.is_some() || log.base.index <= machine.applied,
+        apply.restore.is_some() || log.base.index <= apply.applied,
         "what is compacted is applied",
     )?;
     must(log.committed <= last.index, "what is committed is in the log")?;
@@ -35,8 +32,8 @@ pub(crate) fn check(raft: &Raft) -> Verdict {
         "an outstanding write carries no more than the log",
     )?;
     must(last.term <= hard.term, "no entry is of a term above the current one")?;
-    must(machine.applied <= machine.handed, "only what was handed out is applied")?;
-    must(machine.handed <= log.committed, "nothing is applied before it is committed")?;
+    must(apply.applied <= apply.dispatched, "only what was handed out is applied")?;
+    must(apply.dispatched <= log.committed, "nothing is applied before it is committed")?;
     must(local.disk.durable.term <= hard.term, "the durable term is not above the current one")?;
     must(log.cached_from() <= last.index.next(), "the cache ends where the log ends")?;
     match &raft.role {
@@ -49,12 +46,12 @@ pub(crate) fn check(raft: &Raft) -> Verdict {
     }
 }
 
-fn check_leader(raft: &Raft, leader: &Leader) -> Verdict {
+fn check_leader(raft: &Raft, leader: &Leader) -> Checked {
     let local = &raft.local;
     let last = local.log.last.index;
     must(local.hard.vote == Some(local.id()), "a leader voted for itself")?;
-    must(local.holds_vote(), "a leader's own vote is durable")?;
-    must(local.election_at.is_none(), "a leader does not campaign")?;
+    must(local.is_vote_durable(), "a leader's own vote is durable")?;
+    must(local.election_deadline.is_none(), "a leader does not campaign")?;
     for progress in leader.peers.values() {
         must(progress.matched <= last, "nobody matches more than the leader has")?;
         must(progress.next <= last.next(), "nothing beyond the log is sent")?;
@@ -68,7 +65,7 @@ fn check_leader(raft: &Raft, leader: &Leader) -> Verdict {
             progress.inflights.queue.len() <= local.config.window_messages,
             "no more is on its way than the window allows",
         )?;
-        // The newest Append may have filled the window.
+        // The last Append may exceed the window.
         let before_newest = progress.inflights.queue.iter().rev().skip(1);
         must(
             before_newest.map(|one| one.bytes).sum::<usize>() < local.config.window_bytes,
@@ -82,8 +79,8 @@ fn check_leader(raft: &Raft, leader: &Leader) -> Verdict {
     check_changes(raft)
 }
 
-/// A leader begins a change once something of its term is committed, and one after the other (4.1).
-fn check_changes(raft: &Raft) -> Verdict {
+/// A leader makes one change at a time, and only after a commit in its own term (4.1).
+fn check_changes(raft: &Raft) -> Checked {
     let local = &raft.local;
     let (log, committed) = (&local.log, local.log.committed);
     let pending = local.members.later.iter().rev().take_while(|(index, _)| *index > committed);
@@ -94,22 +91,21 @@ fn check_changes(raft: &Raft) -> Verdict {
     must(!any_own || own(&committed), "no change begins before the term's first entry is committed")
 }
 
-/// What is remembered of a node from before a step.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Witness {
+pub(crate) struct PreviousState {
     hard: HardState,
     snapshot: Index,
     base: Index,
     committed: Index,
     applied: Index,
-    handed: Index,
+    dispatched: Index,
     last: Position,
     committed_at: Option<Position>,
     leads: bool,
     me: NodeId,
 }
 
-impl Witness {
+impl PreviousState {
     pub(crate) fn of(raft: &Raft) -> Self {
         let local = &raft.local;
         Self {
@@ -117,8 +113,8 @@ impl Witness {
             snapshot: local.snapshot.index,
             base: local.log.base.index,
             committed: local.log.committed,
-            applied: local.machine.applied,
-            handed: local.machine.handed,
+            applied: local.apply.applied,
+            dispatched: local.apply.dispatched,
             last: local.log.last,
             committed_at: local.log.position_at(local.log.committed),
             leads: raft.is_leader(),
@@ -126,8 +122,8 @@ impl Witness {
         }
     }
 
-    /// What must hold between then and now, and what must hold now.
-    pub(crate) fn check(&self, raft: &Raft) -> Verdict {
+    /// Checks the step from this state to `raft`, and then `raft` itself.
+    pub(crate) fn check(&self, raft: &Raft) -> Checked {
         let local = &raft.local;
         let hard = local.hard;
         must(hard.term >= self.hard.term, "a term never goes back")?;
@@ -138,8 +134,8 @@ impl Witness {
         must(local.snapshot.index >= self.snapshot, "the newest snapshot never goes back")?;
         must(local.log.base.index >= self.base, "what is compacted does not come back")?;
         must(local.log.committed >= self.committed, "the commit index never goes back")?;
-        must(local.machine.applied >= self.applied, "the applied index never goes back")?;
-        must(local.machine.handed >= self.handed, "nothing is applied twice")?;
+        must(local.apply.applied >= self.applied, "the applied index never goes back")?;
+        must(local.apply.dispatched >= self.dispatched, "nothing is applied twice")?;
         must(
             self.committed_at.is_none()
                 || self.committed < local.log.base.index

@@ -1,23 +1,20 @@
-//! What of a node decides its future, for searches that must know whether they were here before.
+//! Hashes the state that determines a node's future behaviour, so that a model checker can
+//! recognise states it has visited.
 //!
-//! Of the time it counts how long ago things were, or how soon they will be, and no longer than it
-//! matters. Left out are the numbers of writes and loads, the settings, and the dice, which a search
-//! loads ([`Raft::load_dice`]). Left out too is when a leader next gives a sign of life: that is for the
-//! searcher, who must let the heartbeat interval go by each time. What an entry holds is taken to follow
-//! from its place, as log matching says.
-//!
-//! Two nodes taken for the same by mistake hide what only one of them would do; no search is led to a
-//! state that cannot be, as each has steps of its own.
+//! Times are hashed relative to now, and capped where a larger value makes no difference. Omitted
+//! are write and load IDs, the configuration, the RNG (see [`Raft::load_dice`]), payloads (implied
+//! by Log Matching) and the next heartbeat time, so the checker must always advance by a full
+//! heartbeat interval. A collision can hide states, but cannot produce an unreachable one.
 
 use core::hash::{Hash, Hasher};
 
 use crate::{
-    disk::Disk,
     entry::Entry,
     inflights::Inflight,
     local::{DOUBLINGS_MAX, Local},
     log::Log,
     outbox::Outbox,
+    persist::Disk,
     progress::{BACKOFF_MAX, Progress},
     raft::Raft,
     rng::Rng,
@@ -26,34 +23,34 @@ use crate::{
         candidate::Candidate,
         follower::Follower,
         leader::{
-            DEAD, Leader,
-            change::{Changes, Leaving, Milestones, PATIENCE},
-            transfer::Transfer,
+            DEAD_DISK_TIMEOUTS, Leader,
+            membership_change::{CHANGE_TIMEOUTS, CatchUp, Changes, Leaving},
         },
         pre_candidate::PreCandidate,
     },
+    transfer::Transfer,
     types::{Instant, NodeId},
 };
 
 impl Raft {
-    /// Feeds `to` what decides what this node will do, once nothing is left to poll. `members` are
-    /// looked up in this order; ids are written as they are, by `write_u128`, which nothing else
-    /// uses, so that a hasher can rename them. Not the same in other builds.
+    /// Hashes the node's state into `to`. Call it only when `poll` returns `None`. Peers are
+    /// visited in the order of `members`. Only node IDs use `write_u128`, so a hasher can permute
+    /// them. The result is not stable across builds.
     #[doc(hidden)]
     pub fn fingerprint(&self, members: &[NodeId], to: &mut impl Hasher) {
         let local = &self.local;
-        let due = local.election_at.map(|at| at.since(local.now));
+        let due = local.election_deadline.map(|at| at.since(local.now));
         (self.stopped.is_some(), local.removed).hash(to);
-        (local.hard, due, local.failed_rounds.min(DOUBLINGS_MAX)).hash(to);
+        (local.hard, due, local.failed_elections.min(DOUBLINGS_MAX)).hash(to);
         log(&local.log, to);
         disk(&local.disk, local, to);
-        let machine = &local.machine;
-        (machine.applied, machine.handed, machine.marked, &machine.batches).hash(to);
-        (&machine.proposals, &machine.reads, &machine.restore, local.snapshot).hash(to);
-        list(local.loads.under_way.values(), to);
+        let apply = &local.apply;
+        (apply.applied, apply.dispatched, apply.checkpoint, &apply.batches).hash(to);
+        (&apply.proposals, &apply.reads, &apply.restore, local.snapshot).hash(to);
+        list(local.loads.in_flight.values(), to);
         local.members.later.hash(to);
-        transfer(local.handed_over, local, to);
-        promises(&local.outbox, members, to);
+        transfer(local.pending_transfer, local, to);
+        messages(&local.outbox, members, to);
         core::mem::discriminant(&self.role).hash(to);
         match &self.role {
             Role::PreCandidate(PreCandidate { granted })
@@ -65,86 +62,84 @@ impl Raft {
         }
     }
 
-    /// From now on the dice fall as with this seed. Nodes that are alike then do the same.
+    /// Reseeds the RNG, so that nodes with equal fingerprints behave identically.
     #[doc(hidden)]
     pub const fn load_dice(&mut self, seed: u64) {
         self.local.rng = Rng::new(seed);
     }
 }
 
-/// Lists begin with their length, so that no two of them together look like another two.
+/// Hashes a list with a length prefix, so that adjacent lists are unambiguous.
 fn list<T: Hash>(items: impl ExactSizeIterator<Item = T>, to: &mut impl Hasher) {
     items.len().hash(to);
     items.for_each(|item| item.hash(to));
 }
 
-/// Only the order of those for one member matters.
-fn promises(outbox: &Outbox, members: &[NodeId], to: &mut impl Hasher) {
+/// Hashes the queued messages. Their order matters only per recipient.
+fn messages(outbox: &Outbox, members: &[NodeId], to: &mut impl Hasher) {
     for id in members {
-        let theirs = outbox.promises.iter().filter(|one| one.to == *id);
-        theirs.for_each(|promise| promise.hash(to));
+        let theirs = outbox.messages.iter().filter(|one| one.to == *id);
+        theirs.for_each(|message| message.hash(to));
         to.write_u8(u8::MAX);
     }
 }
 
 fn log(log: &Log, to: &mut impl Hasher) {
     (log.base, log.last, log.last_time, log.cached_from(), log.uncommitted_bytes).hash(to);
-    (log.durable, log.committed, log.stored, log.cuts, log.outstanding).hash(to);
-    let held = log.terms.runs.partition_point(|(first, _)| *first <= log.base.index);
-    log.terms.runs[held..].hash(to);
+    (log.durable, log.committed, log.stored, log.trims, log.outstanding).hash(to);
+    let first = log.terms.runs.partition_point(|(first, _)| *first <= log.base.index);
+    log.terms.runs[first..].hash(to);
 }
 
 fn disk(disk: &Disk, local: &Local, to: &mut impl Hasher) {
-    let patience = local.config.max_election_timeout;
+    let timeout = local.config.max_election_timeout;
     (disk.durable, disk.retry_at.map(|at| at.since(local.now)), disk.refusals).hash(to);
-    disk.outstanding
-        .map(|write| (write.hard_state, age(write.since, local, patience + 1)))
-        .hash(to);
-    // Whether it was told that the write takes long.
+    disk.outstanding.map(|write| (write.hard_state, age(write.since, local, timeout + 1))).hash(to);
+    // Whether `SlowDisk` is still to be emitted.
     local.disk_deadline().is_some().hash(to);
 }
 
-/// How long ago that was, as far as it matters.
 fn age(at: Instant, local: &Local, matters: u64) -> u64 {
     local.now.since(at).min(matters)
 }
 
 fn follower(role: &Follower, local: &Local, to: &mut impl Hasher) {
-    (role.leader, role.hears_leader(local), role.verified, role.seq, role.round).hash(to);
-    (role.told_round, role.told_matched, role.owes_reply, &role.mismatch).hash(to);
+    (role.leader, role.has_recent_leader(local), role.verified, role.seq, role.round).hash(to);
+    (role.acked_round, role.acked_index, role.reply_due, &role.mismatch).hash(to);
     role.reads.waiting.hash(to);
-    list(role.reads.asked.iter().map(|batch| (batch.id, &batch.tokens)), to);
+    list(role.reads.in_flight.iter().map(|batch| (batch.id, &batch.tokens)), to);
 }
 
 fn leader(role: &Leader, local: &Local, members: &[NodeId], to: &mut impl Hasher) {
     (role.round, role.seq_floor, role.term_start).hash(to);
-    let patience = 2 * local.config.max_election_timeout;
-    role.lagging.map(|(index, since)| (index, age(since, local, patience))).hash(to);
-    let dead = DEAD * local.config.max_election_timeout;
-    role.outdone.map(|(index, since)| (index, age(since, local, dead))).hash(to);
+    let timeout = 2 * local.config.max_election_timeout;
+    role.behind_commit.map(|(index, since)| (index, age(since, local, timeout))).hash(to);
+    let dead = DEAD_DISK_TIMEOUTS * local.config.max_election_timeout;
+    role.behind_voter.map(|(index, since)| (index, age(since, local, dead))).hash(to);
     role.reads.hash(to);
     transfer(role.transfer, local, to);
-    (role.tried_to_hand_over, role.released).hash(to);
+    (role.tried_disk_transfer, role.released).hash(to);
     changes(&role.changes, local, to);
     members.iter().filter_map(|id| role.peers.get(id)).for_each(|peer| progress(peer, local, to));
 }
 
 fn transfer(transfer: Option<Transfer>, local: &Local, to: &mut impl Hasher) {
-    let left = |one: Transfer| (one.token, one.to, one.until.since(local.now), one.told);
+    let left =
+        |one: Transfer| (one.token, one.to, one.deadline.since(local.now), one.timeout_now_sent);
     transfer.map(left).hash(to);
 }
 
-/// The milestones matter while somebody is to become a voter.
+/// The catch-up target matters only while a change or promotion is pending.
 fn changes(changes: &Changes, local: &Local, to: &mut impl Hasher) {
-    let patience = PATIENCE * local.config.max_election_timeout;
+    let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
     let waiting = changes.waiting.as_ref();
-    waiting.map(|(token, change, since)| (token, change, age(*since, local, patience))).hash(to);
-    (&changes.begun, &changes.asked).hash(to);
-    let left = |one: &Leaving| (age(one.since, local, patience), one.round, one.handed);
+    waiting.map(|(token, change, since)| (token, change, age(*since, local, timeout))).hash(to);
+    (&changes.started, &changes.active).hash(to);
+    let left = |one: &Leaving| (age(one.since, local, timeout), one.round, one.timeout_now_sent);
     changes.leaving.as_ref().map(left).hash(to);
-    let Milestones { close, next, at } = changes.milestones;
+    let CatchUp { target, next, at } = changes.catch_up;
     let matters = waiting.is_some() || !local.membership().wishes.is_empty();
-    matters.then(|| (close, next, at.since(local.now))).hash(to);
+    matters.then(|| (target, next, at.since(local.now))).hash(to);
 }
 
 fn progress(peer: &Progress, local: &Local, to: &mut impl Hasher) {
@@ -153,12 +148,12 @@ fn progress(peer: &Progress, local: &Local, to: &mut impl Hasher) {
     let sent = |one: &Inflight| (one.seq, one.last, one.bytes, age(one.sent_at, local, longest));
     (peer.matched, peer.next, peer.state, peer.paused, peer.seq, peer.matched_seq).hash(to);
     (peer.reverted, peer.commit_sent, peer.round_sent, peer.round_acked, peer.backoff).hash(to);
-    (peer.load_failed, peer.life_due).hash(to);
-    let again = peer.supply.again_at.map(|at| at.since(local.now));
-    (peer.supply.sending, again, peer.supply.failures, peer.supply.hold).hash(to);
+    (peer.load_failed, peer.heartbeat_due).hash(to);
+    let retry = peer.snapshot.retry_at.map(|at| at.since(local.now));
+    (peer.snapshot.sending, retry, peer.snapshot.failures, peer.snapshot.retain_after).hash(to);
     list(peer.loaded.iter().map(Entry::position), to);
     list(peer.inflights.queue.iter().map(sent), to);
-    age(peer.heard, local, config.max_election_timeout).hash(to);
+    age(peer.last_contact, local, config.max_election_timeout).hash(to);
 }
 
 #[cfg(test)]
@@ -250,7 +245,7 @@ mod tests {
         Input::Message { from: NodeId(2), term: Term(term), message }
     }
 
-    /// Polls everything, and lets the write be done that is among it.
+    /// Polls all outputs and completes any write among them.
     fn written(node: &mut Raft) {
         while let Some(output) = node.poll() {
             if let Output::Persist(write) = output {

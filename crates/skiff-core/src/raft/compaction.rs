@@ -1,0 +1,93 @@
+//! Local snapshots and log compaction (dissertation 5.1). The core never sees snapshot data.
+
+use alloc::vec::Vec;
+
+use crate::{
+    membership::Membership,
+    mutants::{Mutant, planted},
+    raft::Raft,
+    role::Role,
+    types::{Index, Position, Term},
+};
+
+/// The metadata of a snapshot of all entries dispatched to the state machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotPoint {
+    /// The last entry it covers.
+    pub position: Position,
+    /// The membership at that entry. A later membership might never be committed.
+    pub membership: Membership,
+    /// The first index of each known term up to that entry.
+    pub terms: Vec<(Index, Term)>,
+}
+
+impl Raft {
+    /// The position of the latest durable snapshot.
+    #[must_use]
+    pub const fn snapshot(&self) -> Position {
+        self.local.snapshot
+    }
+
+    /// The metadata for a snapshot taken after all state machine outputs polled so far. It may
+    /// equal that of the latest snapshot, whose file can then be replaced. `None` while a restore
+    /// is pending or the state machine is behind the latest snapshot.
+    #[must_use]
+    pub fn snapshot_point(&self) -> Option<SnapshotPoint> {
+        let (position, mut membership) = self.mark_point()?;
+        if position.index < self.local.snapshot.index {
+            return None;
+        }
+        if planted(Mutant::SnapshotHoldsNewestMembers) {
+            membership = Membership::clone(self.membership());
+        }
+        Some(SnapshotPoint { position, membership, terms: self.local.log.terms_to(position.index) })
+    }
+
+    /// The position and membership for a checkpoint of a durable state machine, made after all
+    /// state machine outputs polled so far. `None` while a restore is pending.
+    #[doc(alias = "checkpoint")]
+    #[must_use]
+    pub fn mark_point(&self) -> Option<(Position, Membership)> {
+        let local = &self.local;
+        let position = local.log.position_at(local.apply.dispatched)?;
+        let membership = Membership::clone(&local.members.at(position.index).1);
+        local.apply.restore.is_none().then_some((position, membership))
+    }
+
+    /// Stops retaining all but the last `bytes` of the log for slow members, which then need a
+    /// newer snapshot. Returns the last index that is not retained.
+    pub fn limit_retained_log(&mut self, bytes: usize) -> Index {
+        let released = self.local.log.window_start(u64::MAX, bytes);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.released = released;
+        }
+        released
+    }
+
+    /// Changes [`Config::keep_entries`](crate::Config::keep_entries), from the next compaction on.
+    pub const fn set_keep_entries(&mut self, entries: u64) {
+        self.local.config.keep_entries = entries;
+    }
+
+    /// Records a durable local snapshot and compacts the log.
+    pub(crate) fn snapshot_taken(&mut self, position: Position) {
+        let local = &mut self.local;
+        // A snapshot that finishes late must not replace a newer one.
+        let is_late =
+            position.index <= local.snapshot.index && !planted(Mutant::LateSnapshotCounts);
+        if is_late || position.index > local.apply.dispatched {
+            return;
+        }
+        local.snapshot = position;
+        self.compact();
+    }
+
+    /// Compacts the log, except for the entries that a leader retains for its peers.
+    pub(crate) fn compact(&mut self) {
+        let limit = match &self.role {
+            Role::Leader(leader) => leader.compaction_limit(&self.local),
+            _ => Index(u64::MAX),
+        };
+        self.local.compact(limit);
+    }
+}

@@ -1,0 +1,298 @@
+//! The leader's side of membership changes (dissertation chapter 4).
+//!
+//! The log determines the next step, so any leader can continue a change. The leader re-evaluates
+//! it after every reply, write and tick.
+
+use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
+
+use super::Leader;
+use crate::{
+    change::Change,
+    entry::Payload,
+    error::Reject,
+    local::Local,
+    membership::Membership,
+    message::Message,
+    mutants::{Mutant, planted},
+    progress::{PeerState, Progress},
+    quorum,
+    types::{Index, Instant, LogTime, NodeId, Position, Round, Token},
+};
+
+/// How long a change may wait to start, in multiples of `max_election_timeout`.
+pub(crate) const CHANGE_TIMEOUTS: u64 = 4;
+/// How long a removed leader waits for a successor, in multiples of `max_election_timeout`.
+const LEAVE_TIMEOUTS: u64 = 2;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Changes {
+    /// A change that has not started, and when it was requested.
+    pub(crate) waiting: Option<(Token, Change, Instant)>,
+    /// Requests whose change has started.
+    pub(crate) started: Vec<(Token, Change)>,
+    /// The change in progress, if it was requested through this leader.
+    pub(crate) active: Option<Change>,
+    pub(crate) leaving: Option<Leaving>,
+    pub(crate) catch_up: CatchUp,
+}
+
+/// The state of a leader whose own removal is committed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Leaving {
+    pub(crate) since: Instant,
+    /// A peer that acknowledges this round knows that the leader's whole log is committed.
+    pub(crate) round: Option<Round>,
+    pub(crate) timeout_now_sent: bool,
+}
+
+/// A peer has caught up if it holds `target`, the last index of an election timeout ago (4.2.1).
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CatchUp {
+    pub(crate) target: Index,
+    pub(crate) next: Index,
+    pub(crate) at: Instant,
+}
+
+impl Changes {
+    pub(crate) fn new(last: Index, at: Instant) -> Self {
+        Self { catch_up: CatchUp { target: last, next: last, at }, ..Self::default() }
+    }
+
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.waiting.is_none()
+            && self.started.is_empty()
+            && self.active.is_none()
+            && self.leaving.is_none()
+    }
+}
+
+impl Leader {
+    /// Accepts a change request. It waits for any change that no local caller requested.
+    pub(crate) fn change(&mut self, local: &mut Local, token: Token, change: Change) {
+        let is_other = |active: &Change| *active != change;
+        let has_caller = |(one, ..): &(Token, Change, Instant)| *one != Token::ZERO;
+        let Changes { waiting, started, active, leaving, .. } = &mut self.changes;
+        if local.config.options.fixed_membership {
+            return local.respond(token, Err(Reject::FixedMembership));
+        } else if leaving.is_some() {
+            return local.respond(token, Err(Reject::NotLeader { leader: None }));
+        } else if waiting.as_ref().is_some_and(has_caller) || active.as_ref().is_some_and(is_other)
+        {
+            return local.respond(token, Err(Reject::ChangeInProgress));
+        }
+        if active.is_some() {
+            // A retry of the active change waits for the same result.
+            return started.extend((token != Token::ZERO).then_some((token, change)));
+        }
+        self.changes.waiting = Some((token, change, local.now));
+        self.advance_changes(local);
+    }
+
+    /// Takes the next step of the current change, if possible.
+    pub(crate) fn advance_changes(&mut self, local: &mut Local) {
+        // Nothing is appended during a transfer. The next leader continues the change.
+        if local.config.options.fixed_membership || self.transfer.is_some() {
+            return;
+        }
+        let (index, membership) = local.members.latest();
+        let (index, membership) = (*index, Arc::clone(membership));
+        let is_committed = index <= local.log.committed;
+        let settled = is_committed && !membership.is_joint() && membership.wishes.is_empty();
+        if settled && self.changes.is_idle() && membership.contains(local.id()) {
+            return;
+        }
+        let too_early = membership.is_joint() && planted(Mutant::ExitBeforeJoint);
+        if !self.has_committed_in_term(local) && !too_early {
+            // With no-ops disabled and no proposals, the term would never get its first commit.
+            if local.log.last.term < local.hard.term {
+                local.append_own(Payload::Noop, LogTime::ZERO);
+            }
+            return;
+        }
+        if membership.is_joint() {
+            // Append C(new) only after C(old,new) is committed (4.3). From then on every leader has
+            // C(old,new), so the old voters can no longer decide alone.
+            if is_committed || too_early {
+                self.append_membership(local, membership.leave_joint());
+            }
+            return;
+        }
+        if !is_committed && !planted(Mutant::TwoChanges) {
+            return;
+        }
+        self.changes.active = None;
+        self.complete_changes(local, &membership);
+        if !membership.contains(local.id()) && !planted(Mutant::RemovedLeaderStays) {
+            return self.leave(local, &membership);
+        }
+        let next = self.begin_waiting(local, &membership);
+        if let Some(next) = next.or_else(|| self.promotion(local, &membership)) {
+            self.append_membership(local, next);
+        }
+    }
+
+    /// A change requires a commit in the current term (4.1 and its erratum). Before that, an
+    /// earlier leader's uncommitted change could still compete with it.
+    fn has_committed_in_term(&self, local: &Local) -> bool {
+        let committed = local.log.term_at(local.log.committed);
+        committed == Some(local.hard.term) || planted(Mutant::ChangesBeforeNoop)
+    }
+
+    fn append_membership(&mut self, local: &mut Local, membership: Membership) {
+        local.append_own(Payload::Membership(membership.into()), LogTime::ZERO);
+        self.sync_peers(local);
+    }
+
+    /// Responds to the requests whose change is complete or superseded.
+    fn complete_changes(&mut self, local: &mut Local, membership: &Membership) {
+        self.changes.started.retain(|(token, change)| {
+            if change.is_done(membership) {
+                local.respond(*token, Ok(()));
+            } else if let Some(reason) = change.superseded(membership) {
+                local.respond(*token, Err(reason));
+            } else {
+                return true;
+            }
+            false
+        });
+    }
+
+    /// Starts the waiting change if possible, and returns the membership to append.
+    fn begin_waiting(&mut self, local: &mut Local, members: &Membership) -> Option<Membership> {
+        let (token, change, since) = self.changes.waiting.take()?;
+        let removed = change.added_node().filter(|id| local.members.was_removed(*id));
+        let next = match removed {
+            Some(node) => Err(Reject::WasRemoved { node }),
+            None => change.begin(members),
+        };
+        let next = next.map_err(|reason| local.respond(token, Err(reason))).ok()?;
+        if next == *members && change.is_done(members) {
+            local.respond(token, Ok(()));
+            return None;
+        }
+        if next.is_joint() && self.first_unready(local, &next.voters).is_some() {
+            self.changes.waiting = Some((token, change, since));
+            return None;
+        }
+        let has_caller = token != Token::ZERO;
+        if has_caller {
+            self.changes.started.push((token, change.clone()));
+        }
+        if next == *members {
+            return None; // The promotion is already pending in the log.
+        }
+        self.changes.active = has_caller.then_some(change);
+        Some(next)
+    }
+
+    /// Rejects the waiting change after `CHANGE_TIMEOUTS`.
+    pub(super) fn expire_waiting(&mut self, local: &mut Local) {
+        let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
+        let overdue =
+            |(_, _, since): &mut (Token, Change, Instant)| local.now >= since.after(timeout);
+        let Some((token, change, _)) = self.changes.waiting.take_if(overdue) else { return };
+        let next = change.begin(local.membership());
+        let node = next.ok().and_then(|next| self.first_unready(local, &next.voters));
+        let reason = node.map_or(Reject::ChangeInProgress, |node| Reject::Unready { node });
+        local.respond(token, Err(reason));
+    }
+
+    /// Returns the joint membership that promotes the first eligible learner.
+    fn promotion(&self, local: &Local, membership: &Membership) -> Option<Membership> {
+        membership.wishes.iter().find_map(|(id, replaces)| {
+            let next = membership.promote(*id);
+            // Do not enlarge the quorum while a voter is down, except to replace a voter.
+            let all_active = || membership.voters.iter().all(|voter| self.is_active(local, *voter));
+            let eligible = membership.learners.contains(id)
+                && (self.is_ready(local, *id) || planted(Mutant::PromotesUnready))
+                && (replaces.is_some() || all_active())
+                && self.first_unready(local, &next.voters).is_none();
+            eligible.then_some(next)
+        })
+    }
+
+    /// Returns a voter that is not ready, or `None` if a majority of `voters` is ready.
+    fn first_unready(&self, local: &Local, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+        if quorum::is_majority(voters, |id| self.is_ready(local, id)) {
+            return None;
+        }
+        voters.iter().copied().find(|id| !self.is_ready(local, *id))
+    }
+
+    /// Whether the node is responding and has durably caught up.
+    fn is_ready(&self, local: &Local, id: NodeId) -> bool {
+        let target = self.changes.catch_up.target;
+        let caught_up =
+            |peer: &Progress| peer.state == PeerState::Replicate && peer.matched >= target;
+        id == local.id()
+            || (self.is_active(local, id) && self.peers.get(&id).is_some_and(caught_up))
+    }
+
+    fn is_active(&self, local: &Local, id: NodeId) -> bool {
+        let active = |peer: &Progress| peer.has_replied && peer.is_active(local);
+        id == local.id() || self.peers.get(&id).is_some_and(active)
+    }
+
+    pub(super) fn advance_catch_up(&mut self, local: &Local) {
+        let catch_up = &mut self.changes.catch_up;
+        if local.now >= catch_up.at {
+            catch_up.target = catch_up.next;
+            catch_up.next = local.log.last.index;
+            catch_up.at = local.now.after(local.config.max_election_timeout);
+        }
+    }
+
+    /// Transfers leadership after this leader's removal is committed (4.2.2). The successor must
+    /// hold the whole log and know that it is committed.
+    fn leave(&mut self, local: &mut Local, membership: &Membership) {
+        if let Some((token, ..)) = self.changes.waiting.take() {
+            local.respond(token, Err(Reject::NotLeader { leader: None }));
+        }
+        let start = Leaving { since: local.now, round: None, timeout_now_sent: false };
+        let leaving = self.changes.leaving.get_or_insert(start);
+        let last = local.log.last.index;
+        if leaving.timeout_now_sent || local.log.committed < last {
+            return;
+        }
+        let (round, next) = (leaving.round, self.round.next());
+        let Some(round) = round else {
+            (leaving.round, self.round) = (Some(next), next);
+            return;
+        };
+        let is_informed = |id: &&NodeId| {
+            let progress = self.peers.get(*id);
+            progress.is_some_and(|one| one.round_acked >= round && one.matched == last)
+                || planted(Mutant::HeirUninformed)
+        };
+        if let Some(successor) = membership.voters.iter().find(is_informed) {
+            leaving.timeout_now_sent = true;
+            local.send(*successor, Message::TimeoutNow);
+        }
+    }
+
+    /// Whether a removed leader has sent `TimeoutNow` or run out of time.
+    pub(super) fn has_left(&self, local: &Local) -> bool {
+        let timeout = LEAVE_TIMEOUTS * local.config.max_election_timeout;
+        self.changes.leaving.is_some_and(|leaving| {
+            leaving.timeout_now_sent || local.now >= leaving.since.after(timeout)
+        })
+    }
+
+    pub(super) fn cancel_change(&mut self, token: Token) {
+        self.changes.waiting.take_if(|(one, ..)| *one == token);
+        self.changes.started.retain(|(one, _)| *one != token);
+    }
+
+    /// Rejects pending changes on stepping down. The next leader may complete those that started.
+    pub(super) fn retire_changes(&mut self, local: &mut Local, leader: Option<NodeId>) {
+        if let Some((token, ..)) = self.changes.waiting.take() {
+            local.respond(token, Err(Reject::NotLeader { leader }));
+        }
+        let index = local.members.latest().0;
+        let position =
+            Position { term: local.log.historic_term_at(index).unwrap_or_default(), index };
+        for (token, _) in core::mem::take(&mut self.changes.started) {
+            local.respond(token, Err(Reject::LeadershipLost { position, leader }));
+        }
+    }
+}
