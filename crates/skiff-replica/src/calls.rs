@@ -13,9 +13,9 @@ use skiff_transport::{Consistency, MemberChange};
 
 use self::deadlines::Deadlines;
 use crate::{
-    job::{LinkId, REMOTE, is_remote},
-    refused::EntryPosition,
+    error::EntryPosition,
     sessions::Proposal,
+    types::{LinkId, REMOTE, is_remote},
 };
 
 /// Bytes that every call is counted with beside its content.

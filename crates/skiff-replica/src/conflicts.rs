@@ -5,21 +5,10 @@ use std::collections::BTreeMap;
 use skiff_core::Instant;
 use skiff_storage::InstanceId;
 
+use crate::status::Conflict;
+
 /// Bounds the memory that non-members can occupy.
 const CONFLICTS_MAX: usize = 16;
-
-/// A recent contact with another instance of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Conflict {
-    /// The other instance.
-    pub instance: InstanceId,
-    /// Names both instances and the contested member.
-    pub description: String,
-    /// Whether the other instance may be the one that clients mean, so that this node should
-    /// receive no traffic.
-    pub fails_readiness: bool,
-}
 
 /// Conflicts expire, so that they clear once the other instance is stopped.
 #[derive(Debug, Default)]

@@ -1,60 +1,14 @@
 //! What can be heard of a node.
 
-use std::fmt;
-
-use skiff_core::{Index, NodeId, Position, StateName, Term, TransferFailure, WriteId};
+use skiff_core::{Index, NodeId, Position, Term, TransferFailure, WriteId};
 use skiff_storage::{Hole, InstanceId};
 use thiserror::Error;
 
 use crate::{
     comparison::Comparison,
-    error::ReplicaError,
-    refused::Leader,
-    status::{PeerStatus, Waiting},
+    error::{Leader, ReplicaError},
+    status::{PeerStatus, State, Waiting},
 };
-
-/// The names of a node's states, as the original's users know them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum State {
-    /// Not a member of a cluster yet.
-    #[default]
-    Idle,
-    /// Follows a leader, or waits for one.
-    Follower,
-    /// Tries to become leader.
-    Candidate,
-    /// Leads.
-    Leader,
-}
-
-impl State {
-    /// The original's word for it.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Idle => "idle",
-            Self::Follower => "follower",
-            Self::Candidate => "candidate",
-            Self::Leader => "leader",
-        }
-    }
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl From<StateName> for State {
-    fn from(name: StateName) -> Self {
-        match name {
-            StateName::Follower => Self::Follower,
-            StateName::Candidate => Self::Candidate,
-            StateName::Leader => Self::Leader,
-        }
-    }
-}
 
 /// Something worth telling happened.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,8 +6,8 @@ use skiff_transport::{self as wire, Hello};
 
 use crate::{
     event::Refusal,
-    job::LinkId,
     links::{Link, Links, Peer},
+    types::LinkId,
 };
 
 /// What a newcomer is judged by.

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Instant, LoadError, LoadId, Position, Token, WriteId};
-use skiff_storage::{Recovered, Room, SnapshotInfo, StoreError};
+use skiff_storage::{Recovered, Room, SnapshotInfo};
 use skiff_transport::{Consistency, MemberChange, SessionAsk, Signal};
 
 use crate::{
-    job::LinkId,
+    error::{EntryPosition, NotKept, NotMended, Refused},
     machine::Opened,
-    refused::{EntryPosition, Refused},
+    types::LinkId,
 };
 
 /// One thing that happened, for [`Replica::step`](crate::Replica::step). Plain data, so that a run
@@ -191,40 +191,6 @@ pub enum Input {
     Leave,
     /// The node is to stop now: every call is answered, then [`Job::Stop`](crate::Job::Stop) is put out.
     Stop,
-}
-
-/// Why a store did not keep a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NotKept {
-    /// Whether the store is as before and can go on.
-    pub recoverable: bool,
-    /// Why, in words.
-    pub reason: String,
-}
-
-impl From<StoreError> for NotKept {
-    fn from(error: StoreError) -> Self {
-        let is_as_before = matches!(error, StoreError::Other(_)) || error.is_recoverable();
-        Self { recoverable: is_as_before, reason: error.to_string() }
-    }
-}
-
-/// Why a store did not keep entries that were to mend it, or cannot be read again after that.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NotMended {
-    /// Whether the store is as before and can go on.
-    pub recoverable: bool,
-    /// Whether data is damaged or lost.
-    pub damaged: bool,
-    /// Why, in words.
-    pub reason: String,
-}
-
-impl From<StoreError> for NotMended {
-    fn from(error: StoreError) -> Self {
-        let (recoverable, damaged) = (error.is_recoverable(), error.is_damage());
-        Self { recoverable, damaged, reason: error.to_string() }
-    }
 }
 
 /// What a caller wants.

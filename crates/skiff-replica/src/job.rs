@@ -1,13 +1,16 @@
 //! Everything a replica may ask of its driver.
 
-use std::fmt;
-
 use bytes::Bytes;
 use skiff_core::{Apply, Entry, Index, Instant, LoadId, NodeId, Position, Token, Write};
 use skiff_storage::{Identity, SnapshotMeta};
 use skiff_transport::Envelope;
 
-use crate::{error::ReplicaError, event::Event, machine::Mark, pieces::Piece, refused::Refused};
+use crate::{
+    error::{Refused, ReplicaError},
+    event::Event,
+    machine::Mark,
+    types::{LinkId, Piece},
+};
 
 /// One thing to do, from [`Replica::poll`](crate::Replica::poll).
 ///
@@ -197,33 +200,4 @@ pub enum Job {
     Event(Event),
     /// End. Nothing is put out after it but refusals of calls that come later.
     Stop(Result<(), ReplicaError>),
-}
-
-/// Names a connection. Those the replica dials are numbered by it, those that others open by the
-/// driver; no number is ever used twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum LinkId {
-    /// Opened here, by [`Job::Connect`].
-    Dialled(u64),
-    /// Opened by the other side.
-    Accepted(u64),
-}
-
-impl fmt::Display for LinkId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Dialled(number) => write!(f, "dialled-{number}"),
-            Self::Accepted(number) => write!(f, "accepted-{number}"),
-        }
-    }
-}
-
-/// Tokens of calls that came over a link have this bit; the driver's own never do.
-pub(crate) const REMOTE: u64 = 1 << 63;
-
-/// Whether a token stands for a call from another node or a client: its response is encoded and
-/// handed back by [`Input::Responded`](crate::Input::Responded).
-#[must_use]
-pub const fn is_remote(token: Token) -> bool {
-    token.0 & REMOTE != 0
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skiff_core::{Index, Instant, NodeId, Term};
 use skiff_transport::{Hello, Standing};
 
-use crate::job::LinkId;
+use crate::types::LinkId;
 
 /// A connection.
 #[derive(Debug)]

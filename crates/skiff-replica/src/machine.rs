@@ -1,26 +1,27 @@
 //! The state machine: what a user writes, and what an engine may write besides.
 
+mod applier;
 mod batch;
+mod checkpoint;
+mod chunks;
 mod codec;
 mod encoded;
-mod keeps_nothing;
-mod mark;
 mod snapshots;
+mod stateless;
 
-use std::fmt::Display;
-
-pub use batch::Batch;
+pub use applier::{Applier, ApplyError};
 pub(crate) use batch::Progress;
+pub use batch::{Answer, Batch};
+pub(crate) use checkpoint::Stored;
+pub use checkpoint::{Mark, Opened};
+pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};
 pub(crate) use codec::is_extended;
-pub use encoded::{Encoded, Malformed, Raw};
-pub use keeps_nothing::KeepsNothing;
-pub(crate) use mark::Stored;
-pub use mark::{Mark, Opened};
+pub use encoded::{Encoded, Raw};
 use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
 pub(crate) use snapshots::SERDE_CODEC;
 pub use snapshots::{SnapshotWriter, Snapshots};
-use thiserror::Error;
+pub use stateless::KeepsNothing;
 
 /// A deterministic state machine, replicated command by command (the original's `applyLog`).
 ///
@@ -100,7 +101,7 @@ pub trait Queries: StateMachine {
     /// Answers a question. Changes nothing.
     ///
     /// An engine that cannot answer because its data is [corrupt](Snapshots::on_corruption) passes
-    /// the [`MachineError`] to [`std::panic::resume_unwind`].
+    /// the [`MachineError`](crate::MachineError) to [`std::panic::resume_unwind`].
     fn query(&self, query: Self::Query) -> Self::Answer;
 }
 
@@ -146,51 +147,4 @@ fn halves(number: u128) -> [u64; 2] {
         half.copy_from_slice(&bytes[at..at + 8]);
         u64::from_le_bytes(half)
     })
-}
-
-/// A machine could not do what it was asked. The node stops and says why.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{reason}")]
-pub struct MachineError {
-    /// Why, in words.
-    pub reason: String,
-}
-
-/// The start of the reason of every corruption error.
-const CORRUPTION: &str = "corrupt data in ";
-
-impl MachineError {
-    /// An error with this reason.
-    pub fn new(reason: impl ToString) -> Self {
-        Self { reason: reason.to_string() }
-    }
-
-    /// An error for stored data that fails verification, for [`Snapshots::on_corruption`].
-    pub fn corruption(file: impl Display, problem: impl Display, remedy: impl Display) -> Self {
-        Self { reason: format!("{CORRUPTION}{file}: {problem}; {remedy}") }
-    }
-
-    /// Whether `reason` comes from [`corruption`](Self::corruption). The released types that carry
-    /// a state machine's error have room only for its text.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn is_corruption(reason: &str) -> bool {
-        const PREFIX: &[u8] = CORRUPTION.as_bytes();
-        match reason.as_bytes().split_at_checked(PREFIX.len()) {
-            Some((start, _)) => matches!(start, PREFIX),
-            None => false,
-        }
-    }
-}
-
-impl From<std::io::Error> for MachineError {
-    fn from(error: std::io::Error) -> Self {
-        Self::new(error)
-    }
-}
-
-impl From<Malformed> for MachineError {
-    fn from(error: Malformed) -> Self {
-        Self::new(error)
-    }
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::{
-    applier::catch,
     machine::{Encoded, StateMachine},
+    types::catch,
 };
 
 /// How a node with an empty data directory becomes a member of an existing cluster.

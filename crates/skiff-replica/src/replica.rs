@@ -41,8 +41,8 @@ use skiff_transport::{Hello, MemberChange};
 
 pub use self::leaving::LEAVING_TIMEOUTS;
 pub(crate) use self::{
-    copying::Copies, fetching::Fetches, founding::Entering, genesis::GENESIS, leaving::Leaving,
-    lost::Lost, member::Member, mending::Mending, receiving::Receiving, sending::Transfers,
+    copying::Copies, fetching::Fetches, founding::Entering, leaving::Leaving, lost::Lost,
+    member::Member, mending::Mending, receiving::Receiving, sending::Transfers,
 };
 use self::{
     out::{Out, Reach},
@@ -51,7 +51,7 @@ use self::{
 use crate::{
     calls::{Calls, Copy, Stage, Wanted},
     conflicts::Conflicts,
-    error::{ReplicaError, StartError},
+    error::{Leader, ReplicaError, StartError},
     event::Event,
     forming::Forming,
     input::{Call, Input},
@@ -60,7 +60,6 @@ use crate::{
     machine::Opened,
     policy::Policy,
     refusals::Refusals,
-    refused::Leader,
     sessions::Proposal,
     settings::{Settings, Start},
     trail::Trail,
@@ -171,7 +170,7 @@ impl Replica {
     ) -> Result<Self, StartError> {
         settings.core.validate().map_err(core::StartError::from)?;
         if start.identity.standing == Standing::Member {
-            start.begins()?;
+            start.base_snapshot()?;
         }
         let Start { identity, log, snapshot, genesis, founders, remarks, machine } = start;
         marks::must_be_known(&machine, settings.machine.version)?;

@@ -9,11 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use skiff_core::{
-    Entry, Index, LogTime, Token,
+    Entry, LogTime,
     mutants::{Mutant, planted},
 };
-
-use crate::refused::Refused;
 
 use self::proposal::LONGEST;
 pub use self::proposal::{Limits, Proposal, SessionEntry};
@@ -93,34 +91,6 @@ pub(crate) enum Verdict {
     Expired,
     /// There are as many sessions as may be.
     TooMany { sessions: u64 },
-}
-
-/// What became of an entry of a session.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Answer {
-    /// The entry.
-    pub index: Index,
-    /// The call that it answers, if one waits here.
-    pub token: Option<Token>,
-    /// Whether it held a command that was executed now.
-    pub executed: bool,
-    /// What is answered.
-    pub result: Result<Bytes, Refused>,
-}
-
-impl From<Verdict> for Result<Bytes, Refused> {
-    fn from(verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Answered(response) => Ok(response),
-            Verdict::Execute | Verdict::ResponseLost => Err(Refused::ResponseLost),
-            Verdict::Acknowledged => Err(Refused::Acknowledged),
-            Verdict::Expired => Err(Refused::SessionExpired),
-            Verdict::TooMany { sessions } => Err(Refused::SessionsFull {
-                reason: format!("there are {sessions} sessions, as many as may be"),
-            }),
-        }
-    }
 }
 
 impl Sessions {

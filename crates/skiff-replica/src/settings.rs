@@ -8,9 +8,9 @@ use skiff_storage::{
 };
 
 use crate::{
-    applier::catch,
     error::StartError,
     machine::{Encoded, Opened, Snapshots},
+    types::catch,
 };
 
 /// Judges whether bytes are a command of the node's machine, before they enter the log.
@@ -141,7 +141,7 @@ impl SnapshotSettings {
     /// Whether it is time for one, after so many entries of so many bytes in all since the newest, which has
     /// this size. A large one is taken less often, so that all that is written for snapshots is never more than
     /// what is written to the log (dissertation, 5.1.2).
-    pub(crate) fn is_time(&self, entries: u64, bytes: u64, newest: u64) -> bool {
+    pub(crate) fn is_due(&self, entries: u64, bytes: u64, newest: u64) -> bool {
         self.entries.is_some_and(|most| entries >= most)
             || self.bytes.is_some_and(|most| bytes >= most.max(newest) && entries > 0)
     }
@@ -290,7 +290,7 @@ impl Start {
         let is_member = self.identity.standing == Standing::Member;
         if is_member
             && on_lost_data == OnLostData::Mend
-            && let Err(error) = self.begins()
+            && let Err(error) = self.base_snapshot()
         {
             self.identity.standing = Standing::Lost;
             self.log = Recovered { remarks: vec![error.to_string()], ..Recovered::default() };
@@ -299,7 +299,7 @@ impl Start {
     }
 
     /// The snapshot that stands for all before the log.
-    pub(crate) fn begins(&self) -> Result<&SnapshotInfo, StartError> {
+    pub(crate) fn base_snapshot(&self) -> Result<&SnapshotInfo, StartError> {
         let name = || self.identity.name.clone();
         let snapshot =
             self.snapshot.as_ref().ok_or_else(|| StartError::NoSnapshot { name: name() })?;
@@ -318,13 +318,13 @@ mod tests {
     fn a_large_snapshot_is_taken_less_often() {
         let policy =
             SnapshotSettings { entries: Some(100), bytes: Some(1_000), ..Default::default() };
-        assert!(!policy.is_time(99, 999, 0));
-        assert!(policy.is_time(100, 0, 1 << 40), "the time that a start takes is bounded");
-        assert!(policy.is_time(1, 1_000, 1_000));
-        assert!(!policy.is_time(1, 1_999, 2_000));
-        assert!(policy.is_time(1, 2_000, 2_000));
-        assert!(!policy.is_time(0, 1_000, 0), "nothing was applied since");
+        assert!(!policy.is_due(99, 999, 0));
+        assert!(policy.is_due(100, 0, 1 << 40), "the time that a start takes is bounded");
+        assert!(policy.is_due(1, 1_000, 1_000));
+        assert!(!policy.is_due(1, 1_999, 2_000));
+        assert!(policy.is_due(1, 2_000, 2_000));
+        assert!(!policy.is_due(0, 1_000, 0), "nothing was applied since");
         let never = SnapshotSettings { entries: None, bytes: None, ..policy };
-        assert!(!never.is_time(u64::MAX, u64::MAX, 0));
+        assert!(!never.is_due(u64::MAX, u64::MAX, 0));
     }
 }

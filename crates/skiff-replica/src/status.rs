@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use skiff_core::{self as core, Index, NodeId, Position, Term};
+use skiff_core::{self as core, Index, NodeId, Position, StateName, Term};
 use skiff_storage::{InstanceId, Room, Standing};
 
-use crate::{conflicts::Conflict, event::State, policy::Admission, refused::Leader};
+use crate::{error::Leader, policy::Admission};
 
 /// How a replica stands, as told by [`Replica::status`](crate::Replica::status).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +60,49 @@ pub struct Status {
     pub core: Option<core::Status>,
 }
 
+/// The names of a node's states, as the original's users know them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum State {
+    /// Not a member of a cluster yet.
+    #[default]
+    Idle,
+    /// Follows a leader, or waits for one.
+    Follower,
+    /// Tries to become leader.
+    Candidate,
+    /// Leads.
+    Leader,
+}
+
+impl State {
+    /// The original's word for it.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Idle => "idle",
+            Self::Follower => "follower",
+            Self::Candidate => "candidate",
+            Self::Leader => "leader",
+        }
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl From<StateName> for State {
+    fn from(name: StateName) -> Self {
+        match name {
+            StateName::Follower => Self::Follower,
+            StateName::Candidate => Self::Candidate,
+            StateName::Leader => Self::Leader,
+        }
+    }
+}
+
 /// Complements [`Status`]; see [`Replica::health`](crate::Replica::health).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -76,6 +119,19 @@ pub struct Health {
     pub admission: Admission,
     /// The state machine version that each member last reported.
     pub machine_versions: BTreeMap<NodeId, u32>,
+}
+
+/// A recent contact with another instance of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Conflict {
+    /// The other instance.
+    pub instance: InstanceId,
+    /// Names both instances and the contested member.
+    pub description: String,
+    /// Whether the other instance may be the one that clients mean, so that this node should
+    /// receive no traffic.
+    pub fails_readiness: bool,
 }
 
 /// A snapshot on its way.

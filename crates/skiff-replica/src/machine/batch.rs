@@ -9,10 +9,11 @@ use skiff_core::{
 };
 use skiff_storage::InstanceId;
 
-use super::{At, Encoded, MachineError, StateMachine, Stored};
+use super::{At, Encoded, StateMachine, Stored};
 use crate::{
-    refused::{Outcome, Refused},
-    sessions::{Answer, SessionEntry, SessionId, Sessions, Verdict},
+    error::{Outcome, Refused},
+    sessions::{SessionEntry, SessionId, Sessions, Verdict},
+    types::MachineError,
 };
 
 /// Consecutive commands to apply: take one, apply it, answer it, take the next.
@@ -27,6 +28,34 @@ pub struct Batch<'a, M: StateMachine> {
     sessions: &'a mut Sessions,
     progress: &'a mut Progress,
     responses: &'a mut Vec<(Token, M::Response)>,
+}
+
+/// What became of an entry of a session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Answer {
+    /// The entry.
+    pub index: Index,
+    /// The call that it answers, if one waits here.
+    pub token: Option<Token>,
+    /// Whether it held a command that was executed now.
+    pub executed: bool,
+    /// What is answered.
+    pub result: Result<Bytes, Refused>,
+}
+
+impl From<Verdict> for Result<Bytes, Refused> {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Answered(response) => Ok(response),
+            Verdict::Execute | Verdict::ResponseLost => Err(Refused::ResponseLost),
+            Verdict::Acknowledged => Err(Refused::Acknowledged),
+            Verdict::Expired => Err(Refused::SessionExpired),
+            Verdict::TooMany { sessions } => Err(Refused::SessionsFull {
+                reason: format!("there are {sessions} sessions, as many as may be"),
+            }),
+        }
+    }
 }
 
 /// How far a batch is.

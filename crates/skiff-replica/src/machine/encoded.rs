@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use thiserror::Error;
 
-use super::{MachineError, codec};
-use crate::applier::catch;
+use super::codec;
+use crate::types::{MachineError, Malformed, catch};
 
 /// Something that can travel and be kept as bytes.
 ///
@@ -56,21 +55,6 @@ pub trait Encoded: Sized + Send + 'static {
     fn is_extended(bytes: &Bytes) -> bool {
         let _ = bytes;
         false
-    }
-}
-
-/// Bytes that do not make what they should, or a value that does not make bytes.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{reason}")]
-pub struct Malformed {
-    /// What is wrong.
-    pub reason: String,
-}
-
-impl Malformed {
-    /// An error with this reason.
-    pub fn new(reason: impl ToString) -> Self {
-        Self { reason: reason.to_string() }
     }
 }
 

@@ -4,7 +4,8 @@ use std::io::{self, Read, Write};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Batch, MachineError, Mark, Opened, StateMachine, codec};
+use super::{Batch, Mark, Opened, StateMachine, codec};
+use crate::types::MachineError;
 
 /// The [`Snapshots::CODEC`] of a serde state.
 pub(crate) const SERDE_CODEC: &str = "msgpack-named";

@@ -15,10 +15,10 @@ use crate::{
     calls::{Origin, Stage},
     event::Event,
     hello::{member_named, one_of},
-    job::LinkId,
     lineage::Lineage,
     policy,
     settings::DECLINED_REPLACEMENT,
+    types::LinkId,
 };
 
 /// A member that answers nobody for so many longest election timeouts and [`GONE_FOR`] may be replaced by

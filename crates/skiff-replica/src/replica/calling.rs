@@ -10,10 +10,11 @@ use skiff_transport::{Answer, Body, Consistency, Request, SessionAsk};
 use super::{Out, Phase, Replica};
 use crate::{
     calls::{Origin, Stage, Wanted},
+    error::{EntryPosition, Outcome, Refused},
     input::Input,
-    job::{Job, LinkId, is_remote},
-    refused::{EntryPosition, Outcome, Refused},
+    job::Job,
     sessions::Proposal,
+    types::{LinkId, is_remote},
 };
 
 pub(super) const MILLISECOND: u64 = 1_000_000;

@@ -10,11 +10,10 @@ use skiff_transport::{Ask, Body, Joins, MemberChange, Newcomer, Request, Standin
 use super::{Phase, Replica, admission::member_at};
 use crate::{
     calls::{Stage, Wanted},
-    change_error::Why,
+    error::{Refused, Why},
     event::Refusal,
     hello::member_named,
-    job::LinkId,
-    refused::Refused,
+    types::LinkId,
 };
 
 const MILLISECOND: u64 = 1_000_000;
@@ -321,7 +320,7 @@ impl Replica {
             ),
             Reject::FixedMembership => (Why::Fixed, reason.to_string()),
             Reject::Stopped { .. } => {
-                let (outcome, position) = (crate::refused::Outcome::Unknown, None);
+                let (outcome, position) = (crate::error::Outcome::Unknown, None);
                 return self.refuse(token, Refused::Stopped { outcome, position });
             }
             reason => return self.refuse(token, Refused::Unsupported { what: reason.to_string() }),

@@ -9,12 +9,11 @@ use super::{Out, Phase, Replica, transferring::NOBODY};
 use crate::{
     calls::{Stage, Wanted},
     digests::Me,
-    error::ReplicaError,
+    error::{Refused, ReplicaError},
     event::Event,
     job::Job,
     links::Peer,
     machine::Encoded,
-    refused::Refused,
     sessions::Proposal,
     settings::DIGESTS,
 };

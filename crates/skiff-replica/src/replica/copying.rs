@@ -14,11 +14,9 @@ use skiff_transport::{Body, wire};
 use super::{Phase, Replica, sending::offer};
 use crate::{
     calls::{Copy, Stage},
-    input::NotKept,
+    error::{NoSnapshot, NotKept, Refused},
     job::Job,
-    refused::Refused,
-    snapshot_error::NoSnapshot,
-    taken::Taken,
+    taken_snapshot::Taken,
 };
 
 /// The file of a copy that nobody asked for in so many longest election timeouts may go.

@@ -10,7 +10,7 @@ use skiff_core::{Entry, Index, LoadError, LoadId, Position, Term};
 use skiff_transport::{Body, Fetch, Fetched, Found};
 
 use super::{Phase, Replica};
-use crate::job::{Job, LinkId};
+use crate::{job::Job, types::LinkId};
 
 /// Loads that are not the core's have this bit.
 const FETCHING: u64 = 1 << 63;

@@ -22,7 +22,7 @@ use skiff_transport::{self as wire, Genesis, Hello};
 use super::{
     Member, Out, Phase, Replica,
     arriving::{first_state, only},
-    genesis::{GENESIS, NOT_HERE, genesis_of, meta_of},
+    genesis::{NOT_HERE, genesis_of, meta_of},
     marks::{self, Marks},
 };
 use crate::{
@@ -31,6 +31,7 @@ use crate::{
     job::Job,
     links::Peer,
     machine::{Mark, Opened},
+    types::GENESIS,
 };
 
 /// The write that begins the log. The core's own are numbered from 1.

@@ -8,13 +8,11 @@ use skiff_transport::{Admission, Body, Genesis, Standing};
 use super::{Phase, Replica, validation::why_withheld};
 use crate::{
     event::{Event, Refusal},
-    job::LinkId,
     links::Peer,
     machine::{SERDE_CODEC, is_extended},
+    types::{GENESIS, LinkId},
 };
 
-/// Where every cluster's log begins: the genesis stands for this entry.
-pub(crate) const GENESIS: Position = Position::new(1, 1);
 /// In the place of [`GENESIS`] if the content is not at hand: it is too large to be kept in memory, or was
 /// never here.
 pub(crate) const NOT_HERE: Position = Position::ZERO;

@@ -9,8 +9,8 @@ use skiff_core::{
 use super::{Phase, Replica, transferring::NOBODY};
 use crate::{
     calls::{Stage, Wanted},
-    job::{LinkId, is_remote},
-    refused::{Outcome, Refused},
+    error::{Outcome, Refused},
+    types::{LinkId, is_remote},
 };
 
 /// A node that is to stop ends after so many longest election timeouts, whatever is still under way.

@@ -16,12 +16,12 @@ use skiff_transport::Body;
 
 use super::{Out, Phase, Replica};
 use crate::{
-    error::{ReplicaError, StartError},
+    error::{NotMended, ReplicaError, StartError},
     event::Event,
-    input::NotMended,
-    job::{Job, LinkId},
+    job::Job,
     machine::Opened,
     status::Waiting,
+    types::LinkId,
 };
 
 /// What such a node is beside a fresh one.

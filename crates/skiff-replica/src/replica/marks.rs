@@ -183,7 +183,7 @@ pub(super) fn must_be_known(machine: &Opened, knows: u32) -> Result<(), StartErr
 }
 
 fn last(machine: &Opened) -> Result<(Index, u32), StartError> {
-    machine.last().map_err(|error| StartError::Mark { reason: error.reason })
+    machine.last_applied().map_err(|error| StartError::Mark { reason: error.reason })
 }
 
 /// Whether what the machine has stored is in the log.

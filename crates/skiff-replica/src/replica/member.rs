@@ -14,10 +14,9 @@ use super::{Phase, Replica, marks::Marks, snapshots::Shelf};
 use crate::{
     calls::Stage,
     digests::Digests,
-    error::ReplicaError,
+    error::{EntryPosition, Leader, Outcome, Refused, ReplicaError},
     event::Event,
     job::Job,
-    refused::{EntryPosition, Leader, Outcome, Refused},
 };
 
 /// What a member has that others have not.

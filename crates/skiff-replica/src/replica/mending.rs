@@ -17,7 +17,11 @@ use skiff_transport::{Body, Fetch, Fetched, Found, Genesis, Standing};
 
 use super::{Phase, Reach, Replica};
 use crate::{
-    error::StartError, event::Event, input::NotMended, job::Job, machine::Opened, status::Waiting,
+    error::{NotMended, StartError},
+    event::Event,
+    job::Job,
+    machine::Opened,
+    status::Waiting,
 };
 
 /// An answer is waited for this many longest election timeouts.

@@ -9,7 +9,7 @@ use skiff_storage::InstanceId;
 use skiff_transport::{Moved, Standing};
 
 use super::Replica;
-use crate::{job::LinkId, links::Peer};
+use crate::{links::Peer, types::LinkId};
 
 /// The leader has so many longest election timeouts to record a new address, before it is passed on.
 const PATIENCE: u64 = 4;

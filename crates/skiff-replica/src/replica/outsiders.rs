@@ -6,13 +6,13 @@ use skiff_transport::{Body, Genesis, Standing};
 
 use super::{Phase, Replica, admission::member_at};
 use crate::{
-    conflicts::Conflict,
     error::ReplicaError,
     event::{Event, Refusal},
     hello::member_named,
-    job::LinkId,
     lineage::Lineage,
     links::Peer,
+    status::Conflict,
+    types::LinkId,
 };
 
 /// Lifetime of a conflict, in multiples of `max_election_timeout`. Spans several reconnections.

@@ -8,9 +8,10 @@ use super::{Out, Phase, Reach, Replica};
 use crate::{
     event::{Event, Refusal},
     hello::{Judge, Verdict, both_vote},
-    job::{Job, LinkId},
+    job::Job,
     links::Peer,
     status::{PeerStatus, Waiting},
+    types::LinkId,
 };
 
 /// The Raft group of every envelope; there is one per node today.

@@ -12,12 +12,11 @@ use skiff_transport::{Body, Got, Offer, Progress, SnapshotPiece};
 
 use super::{Phase, Replica};
 use crate::{
-    error::ReplicaError,
+    error::{NotKept, ReplicaError},
     event::Event,
-    input::NotKept,
-    job::{Job, LinkId},
-    pieces::Piece,
+    job::Job,
     status::{TransferStatus, Waiting},
+    types::{LinkId, Piece},
 };
 
 /// Who sends nothing for so many longest election timeouts makes room for another.

@@ -12,8 +12,8 @@ use skiff_transport::Consistency;
 use super::{Phase, Replica};
 use crate::{
     calls::{Stage, Wanted},
+    error::Refused,
     policy::Policy,
-    refused::Refused,
 };
 
 #[derive(Debug)]

@@ -6,10 +6,10 @@ use skiff_transport::{Ask, Request};
 use super::{Replica, calling::MILLISECOND, copying::PIECE_MAX};
 use crate::{
     calls::{Copy, Origin, Wanted},
-    job::LinkId,
-    refused::{EntryPosition, Refused},
+    error::{EntryPosition, Refused},
     sessions::Proposal,
     settings::DIGESTS,
+    types::LinkId,
 };
 
 /// The longest a request from elsewhere may wait, in milliseconds: an hour.

@@ -10,12 +10,12 @@ use skiff_transport::{MemberChange, Standing as Said};
 use super::{Out, Phase, Replica};
 use crate::{
     calls::{Stage, Wanted},
-    error::ReplicaError,
-    event::{Event, State},
-    job::{Job, LinkId},
+    error::{Refused, ReplicaError},
+    event::Event,
+    job::Job,
     links::Peer,
-    refused::Refused,
-    status::Waiting,
+    status::{State, Waiting},
+    types::LinkId,
 };
 
 impl Replica {

@@ -11,12 +11,13 @@ use skiff_core::{
 use skiff_storage::SnapshotInfo;
 use skiff_transport::{Body, Got, Offer, Progress, SnapshotPiece};
 
-use super::{GENESIS, Phase, Replica, validation::why_withheld};
+use super::{Phase, Replica, validation::why_withheld};
 use crate::{
     event::Event,
     job::Job,
     machine::{SERDE_CODEC, is_extended},
     status::TransferStatus,
+    types::GENESIS,
 };
 
 /// Who says nothing for so many longest election timeouts is offered the snapshot anew.

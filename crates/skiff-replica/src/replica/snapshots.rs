@@ -5,8 +5,13 @@ use std::collections::VecDeque;
 use skiff_core::{self as core, Entry, Index, Instant, LogTime, Payload, Position, Token};
 use skiff_storage::{SnapshotInfo, SnapshotMeta};
 
-use super::{GENESIS, Phase, Replica};
-use crate::{error::ReplicaError, event::Event, input::NotKept, job::Job};
+use super::{Phase, Replica};
+use crate::{
+    error::{NotKept, ReplicaError},
+    event::Event,
+    job::Job,
+    types::GENESIS,
+};
 
 /// After a failure the next try waits for so many longest election timeouts, and for twice as long each
 /// time up to so many doublings.
@@ -81,7 +86,7 @@ impl Replica {
         let policy = &self.settings.snapshots;
         let is_padded = policy.entries.or(policy.bytes).is_some()
             && member.shelf.is_padded(self.vacancy.available());
-        if count > 0 && (is_padded || policy.is_time(count, *bytes, newest.size)) {
+        if count > 0 && (is_padded || policy.is_due(count, *bytes, newest.size)) {
             self.take_snapshot(false);
         }
         self.reclaim_space();

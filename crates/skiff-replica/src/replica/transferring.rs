@@ -7,9 +7,9 @@ use skiff_core::{self as core, NodeId, Token, TransferFailure};
 use super::{Phase, Replica};
 use crate::{
     calls::Stage,
-    fate::Fate,
+    commit_status::Fate,
+    error::{EntryPosition, Leader, Refused},
     hello::member_named,
-    refused::{EntryPosition, Leader, Refused},
 };
 
 /// Stands for no call: what the replica does of its own accord.

@@ -6,10 +6,10 @@ use skiff_transport::Hello;
 
 use super::Replica;
 use crate::{
-    job::{LinkId, is_remote},
-    refused::{Outcome, Refused},
+    error::{Outcome, Refused},
     sessions::Proposal,
     settings::EXTENDED_ENCODING,
+    types::{LinkId, is_remote},
 };
 
 impl Replica {

@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 use skiff_core::{self as core, Index, NodeId, Raft, quorum};
 
 use super::Replica;
-use crate::{
-    event::State,
-    status::{Health, PeerProgress, PeerStatus, Status, TrailsBy},
-};
+use crate::status::{Health, PeerProgress, PeerStatus, State, Status, TrailsBy};
 
 impl Replica {
     /// How the node stands.

@@ -7,7 +7,7 @@ use skiff_core::LogTime;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Kept, Limits, Session, SessionId, Sessions};
-use crate::machine::Malformed;
+use crate::types::Malformed;
 
 /// The format.
 const VERSION: u8 = 1;

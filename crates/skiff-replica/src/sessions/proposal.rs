@@ -5,7 +5,7 @@ use skiff_core::{Input, LogTime, Payload, Token};
 use skiff_transport::{Ask, SessionAsk};
 
 use super::SessionId;
-use crate::{machine::Malformed, settings::Settings};
+use crate::{settings::Settings, types::Malformed};
 
 const MILLISECOND: u64 = 1_000_000;
 /// A session lives no longer than this without being used, a day: none makes way for another, so whoever

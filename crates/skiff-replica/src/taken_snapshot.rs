@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use skiff_core::{Index, Position, Term};
 
-use crate::machine::Malformed;
+use crate::types::Malformed;
 
 /// A snapshot that is durable on the node that was asked for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

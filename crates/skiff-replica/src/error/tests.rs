@@ -1,9 +1,9 @@
 //! Every error says what is known of the effect of what it answers.
 
 use skiff_core::TransferFailure;
+use skiff_transport as wire;
 
 use super::*;
-use crate::{ChangeError, ReadError, SnapshotError, TransferError};
 
 fn other(outcome: Outcome) -> Box<wire::Refusal> {
     Box::new(wire::Refusal { code: "ELATER".to_owned(), outcome, ..wire::Refusal::default() })
@@ -52,5 +52,61 @@ fn every_error_knows_the_outcome() {
         let expected = if is_timeout { Outcome::Unknown } else { outcome };
         assert_eq!(SnapshotError::from(refused.clone()).outcome(), expected, "{refused:?}");
         assert_eq!(TransferError::from(refused.clone()).outcome(), expected, "{refused:?}");
+    }
+}
+
+mod change {
+    use super::*;
+
+    #[test]
+    fn a_reason_survives_the_wire() {
+        for (why, code) in reason::CHANGE_CODES {
+            assert_eq!(why.code(), code);
+            let refused = Refused::Change { why, message: "as it is".to_owned() };
+            let refusal = wire::Refusal::from(refused.clone());
+            assert_eq!(refusal.code, code);
+            assert_eq!(refusal.outcome, Outcome::NotApplied);
+            assert_eq!(Refused::from(refusal), refused);
+        }
+    }
+}
+
+mod snapshot {
+    use super::*;
+
+    #[test]
+    fn a_reason_survives_the_wire() {
+        for (why, code) in reason::SNAPSHOT_CODES {
+            let refused = Refused::NoSnapshot { why, message: "as it is".to_owned() };
+            let refusal = wire::Refusal::from(refused.clone());
+            assert_eq!(refusal.code, code);
+            assert_eq!(Refused::from(refusal), refused);
+            assert_eq!(SnapshotError::from(refused).code(), code);
+        }
+    }
+}
+
+mod transfer {
+    use super::*;
+
+    #[test]
+    fn a_failure_comes_back_from_the_wire_as_it_went() {
+        for why in [
+            TransferFailure::Unknown,
+            TransferFailure::NotVoter,
+            TransferFailure::Silent,
+            TransferFailure::Nobody,
+            TransferFailure::InProgress,
+            TransferFailure::Behind,
+            TransferFailure::NotTaken,
+            TransferFailure::Elsewhere,
+        ] {
+            let refused = Refused::NotTransferred { why };
+            let refusal = wire::Refusal::from(refused.clone());
+            assert_eq!(Refused::from(refusal), refused);
+            let error = TransferError::from(refused);
+            assert_eq!(error.code(), reason::transfer_code(why));
+            assert_eq!(error.outcome() == Outcome::Unknown, why == TransferFailure::NotTaken);
+        }
     }
 }

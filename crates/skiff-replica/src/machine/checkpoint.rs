@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use skiff_core::{Index, Membership, NodeId, Position, Term};
 use skiff_storage::InstanceId;
 
-use super::Malformed;
+use crate::types::Malformed;
 
 /// What Skiff itself must know again about a machine's data. A machine that is durable by itself
 /// keeps the newest one with its data, in the same transaction, as [bytes](Self::encode).
@@ -170,7 +170,7 @@ impl Opened {
     /// # Errors
     ///
     /// If what was kept since the mark cannot be read.
-    pub(crate) fn last(&self) -> Result<(Index, u32), Malformed> {
+    pub(crate) fn last_applied(&self) -> Result<(Index, u32), Malformed> {
         let Self::At { mark, stored } = self else { return Ok((Index::ZERO, 0)) };
         let marked = (mark.position.index, mark.version);
         let Some(last) = stored.last() else { return Ok(marked) };

@@ -1,9 +1,12 @@
 //! Why a command or a read got no response, as its caller is told.
 
-use skiff_transport as wire;
+use skiff_transport::{self as wire, Outcome};
 use thiserror::Error;
 
-use crate::refused::{EntryPosition, Leader, Outcome, Refused, code, leader_from, position_from};
+use super::{
+    code,
+    reason::{EntryPosition, Leader, leader_from, leader_is, position_from},
+};
 
 /// Why a command got no response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -262,76 +265,6 @@ impl ReadError {
             _ => None,
         }
     }
-}
-
-impl From<Refused> for CommandError {
-    fn from(refused: Refused) -> Self {
-        match refused {
-            Refused::NotLeader { leader } => Self::NotLeader { leader },
-            Refused::Busy { bytes } => Self::Busy { bytes },
-            Refused::Full { reason } => Self::Full { reason },
-            Refused::TooLarge { size, limit } => Self::TooLarge { size, limit },
-            Refused::Timeout { outcome, position } => Self::Timeout { outcome, position },
-            Refused::LeadershipLost { position, leader } => {
-                Self::LeadershipLost { position, leader }
-            }
-            Refused::Disconnected => Self::Disconnected,
-            Refused::Stopped { outcome, position } => Self::Stopped { outcome, position },
-            Refused::Undecodable { reason, outcome } => Self::Undecodable { reason, outcome },
-            Refused::SessionExpired => Self::SessionExpired { outcome: Outcome::NotApplied },
-            Refused::Acknowledged => Self::Acknowledged,
-            Refused::SessionsFull { reason } => Self::SessionsFull { reason },
-            Refused::ResponseLost => Self::ResponseLost,
-            Refused::UpgradeRequired { reason } => Self::UpgradeRequired { reason },
-            Refused::Unsupported { what } => Self::Unsupported { what },
-            // Nobody refuses a command for that.
-            other @ Refused::NotTransferred { .. } => Self::Other(Box::new(other.into())),
-            Refused::Other(refusal) => Self::Other(refusal),
-            // Nobody refuses a command for that.
-            other
-            @ (Refused::Change { .. } | Refused::NoSnapshot { .. } | Refused::NotReplayed) => {
-                Self::Other(Box::new(other.into()))
-            }
-        }
-    }
-}
-
-impl From<Refused> for ReadError {
-    fn from(refused: Refused) -> Self {
-        match refused {
-            Refused::NotLeader { leader } | Refused::LeadershipLost { leader, .. } => {
-                Self::NotLeader { leader }
-            }
-            Refused::Busy { bytes } => Self::Busy { bytes },
-            // Nobody refuses a read for that.
-            other @ (Refused::Full { .. }
-            | Refused::NotTransferred { .. }
-            | Refused::Change { .. }
-            | Refused::NoSnapshot { .. }
-            | Refused::SessionExpired
-            | Refused::Acknowledged
-            | Refused::UpgradeRequired { .. }
-            | Refused::SessionsFull { .. }
-            | Refused::ResponseLost) => Self::Other(Box::new(other.into())),
-            Refused::TooLarge { size, limit } => Self::Undecodable {
-                reason: format!("the question has {size} bytes, the limit is {limit}"),
-            },
-            Refused::Timeout { .. } => Self::Timeout,
-            Refused::Disconnected => Self::Disconnected,
-            Refused::Stopped { .. } => Self::Stopped,
-            Refused::NotReplayed => Self::NotReplayed,
-            Refused::Undecodable { reason, .. } => Self::Undecodable { reason },
-            Refused::Unsupported { what } => Self::Unsupported { what },
-            Refused::Other(refusal) => Self::Other(refusal),
-        }
-    }
-}
-
-pub(crate) fn leader_is(leader: Option<&Leader>) -> String {
-    leader.map_or_else(
-        || "; who leads is not known yet".to_owned(),
-        |leader| format!("; the leader is {leader}"),
-    )
 }
 
 fn effect(outcome: Outcome, position: Option<&EntryPosition>) -> String {

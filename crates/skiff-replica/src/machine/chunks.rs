@@ -1,8 +1,6 @@
 //! What drivers do with snapshots: write one from a machine's view, keep the pieces of one that comes,
 //! read a piece of one that goes. All of it may block, and none of it decides anything.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use skiff_core::{NodeId, Position};
 use skiff_storage::{
@@ -10,32 +8,11 @@ use skiff_storage::{
     StoreError,
 };
 
+use super::{Applier, Mark, SnapshotWriter, Snapshots};
 use crate::{
-    applier::{Applier, catch},
-    input::NotKept,
-    machine::{MachineError, Mark, SnapshotWriter, Snapshots},
+    error::NotKept,
+    types::{MachineError, Piece, catch},
 };
-
-/// A piece of a snapshot that comes from another node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
-    /// To which reception it belongs: the answer names that. One snapshot can be begun to be received twice.
-    pub reception: u64,
-    /// What the snapshot is.
-    pub info: Arc<SnapshotInfo>,
-    /// Where in its content the piece begins. One at zero begins the snapshot, whatever there was.
-    pub offset: u64,
-    /// The piece.
-    pub bytes: Bytes,
-}
-
-impl Piece {
-    /// Whether it is the last one.
-    #[must_use]
-    pub fn is_last(&self) -> bool {
-        self.offset + self.bytes.len() as u64 >= self.info.size
-    }
-}
 
 /// The snapshot that is being kept piece by piece.
 #[derive(Default)]

@@ -1,11 +1,11 @@
 //! Why there is no snapshot, or no copy of one, as whoever asked for it is told.
 
-use skiff_transport as wire;
+use skiff_transport::{self as wire, Outcome};
 use thiserror::Error;
 
-use crate::{
-    call_error::leader_is,
-    refused::{Leader, Outcome, Refused, code, leader_from, of_word, word_of},
+use super::{
+    code,
+    reason::{Leader, NoSnapshot, leader_from, leader_is},
 };
 
 /// Why no snapshot was taken, or none given. What the node holds is as it was.
@@ -53,39 +53,6 @@ pub enum SnapshotError {
     Other(Box<wire::Refusal>),
 }
 
-/// Why a node gives no snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum NoSnapshot {
-    /// It belongs to no cluster, or to none any more.
-    NotMember,
-    /// Its log has holes, which are being filled.
-    Mending,
-    /// It could not be taken: the machine or the disk refused.
-    Failed,
-    /// It is not there any more.
-    Gone,
-}
-
-const CODES: [(NoSnapshot, &str); 4] = [
-    (NoSnapshot::NotMember, "ENOTMEMBER"),
-    (NoSnapshot::Mending, "EMENDING"),
-    (NoSnapshot::Failed, "ESNAPSHOTFAILED"),
-    (NoSnapshot::Gone, "ESNAPSHOTGONE"),
-];
-
-impl NoSnapshot {
-    /// The word for programs.
-    #[must_use]
-    pub fn code(self) -> &'static str {
-        word_of(&CODES, self).unwrap_or_default()
-    }
-
-    pub(crate) fn of_code(code: &str) -> Option<Self> {
-        of_word(&CODES, code)
-    }
-}
-
 impl SnapshotError {
     /// A short word for programs.
     #[must_use]
@@ -122,38 +89,6 @@ impl SnapshotError {
             Self::NotLeader { leader } => leader.clone(),
             Self::Other(refusal) => leader_from(refusal),
             _ => None,
-        }
-    }
-}
-
-impl From<Refused> for SnapshotError {
-    fn from(refused: Refused) -> Self {
-        match refused {
-            Refused::NoSnapshot { why, message } => Self::Refused { why, message },
-            Refused::NotLeader { leader } => Self::NotLeader { leader },
-            Refused::Busy { bytes } => Self::Busy { bytes },
-            Refused::Timeout { .. } => Self::Timeout,
-            Refused::Disconnected => Self::Disconnected,
-            Refused::Stopped { .. } => Self::Stopped,
-            Refused::Unsupported { what } => Self::Unsupported { what },
-            Refused::Other(refusal) => Self::Other(refusal),
-            other => Self::Other(Box::new(other.into())),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_reason_survives_the_wire() {
-        for (why, code) in CODES {
-            let refused = Refused::NoSnapshot { why, message: "as it is".to_owned() };
-            let refusal = wire::Refusal::from(refused.clone());
-            assert_eq!(refusal.code, code);
-            assert_eq!(Refused::from(refusal), refused);
-            assert_eq!(SnapshotError::from(refused).code(), code);
         }
     }
 }

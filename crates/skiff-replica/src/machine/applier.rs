@@ -1,12 +1,6 @@
 //! Brings committed entries into the state machine: each once, in order, and none after a failure.
 
-use std::{
-    any::Any,
-    collections::BTreeMap,
-    io::Read,
-    mem,
-    panic::{AssertUnwindSafe, catch_unwind},
-};
+use std::{collections::BTreeMap, io::Read, mem};
 
 use bytes::Bytes;
 use skiff_core::{
@@ -16,14 +10,13 @@ use skiff_core::{
 use skiff_storage::InstanceId;
 use thiserror::Error;
 
+use super::{
+    Answer, Batch, Encoded, Mark, Opened, Progress, Queries, SnapshotWriter, Snapshots, Stored,
+};
 use crate::{
-    machine::{
-        Batch, Encoded, MachineError, Malformed, Mark, Opened, Progress, Queries, SnapshotWriter,
-        Snapshots, Stored,
-    },
-    refused::{Outcome, Refused},
-    replica::GENESIS,
-    sessions::{Answer, SessionEntry, Sessions},
+    error::{Outcome, Refused},
+    sessions::{SessionEntry, Sessions},
+    types::{GENESIS, MachineError, Malformed, catch},
 };
 
 /// Owns a state machine and does the jobs of the machine lane on it.
@@ -388,24 +381,4 @@ fn last_command(entries: &[Entry]) -> Index {
     let is_command =
         |entry: &&Entry| matches!(entry.payload, Payload::Command(_) | Payload::Session(_));
     entries.iter().rev().find(is_command).map_or(Index::ZERO, |entry| entry.index)
-}
-
-/// Runs a user's code; its panic becomes an error.
-///
-/// What it leaves behind half done is never looked at: after an error the applier refuses all.
-pub(crate) fn catch<T>(run: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
-    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-        Err(match panic.downcast::<MachineError>() {
-            Ok(error) => *error,
-            Err(panic) => MachineError::new(format!("panicked: {}", words_of(panic.as_ref()))),
-        })
-    })
-}
-
-fn words_of(panic: &(dyn Any + Send)) -> &str {
-    panic
-        .downcast_ref::<&str>()
-        .copied()
-        .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("without words")
 }
