@@ -1,5 +1,4 @@
-//! How many commands a second go through an applier on one core. Run with
-//! `cargo bench -p skiff-replica`.
+//! Command throughput of an applier on one core. Run with `cargo bench -p skiff-replica`.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
-//! How many commands a second go through three whole nodes on one core: forming, core, calls,
-//! envelopes and machines, without disk, network and tasks. Run with `cargo bench -p skiff-replica`.
+//! Command throughput of three complete replicas and their state machines on one core, without
+//! disk, network or tasks. Run with `cargo bench -p skiff-replica`.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -37,7 +37,7 @@ struct Node {
     answered: u64,
 }
 
-/// Everything happens at once and in order.
+/// Runs every job immediately and in order.
 struct Cluster {
     nodes: Vec<Node>,
     inputs: Vec<VecDeque<Input>>,
@@ -82,7 +82,7 @@ impl Cluster {
     fn settle(&mut self) {
         while self.inputs.iter().any(|inputs| !inputs.is_empty()) {
             for at in 0..self.nodes.len() {
-                // What has come is taken in before anything is put out.
+                // Step all pending inputs before polling for jobs.
                 while let Some(input) = self.inputs[at].pop_front() {
                     self.nodes[at].replica.step(Instant(self.now), input);
                 }
@@ -142,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// So many callers each give a command and wait for its answer.
+    /// Submits one command per caller and waits for all responses.
     fn round(&mut self, leader: usize, callers: u64) {
         for _ in 0..callers {
             let node = &mut self.nodes[leader];

@@ -1,34 +1,35 @@
-//! What became of an entry, as whoever asked is told.
+//! The commit status of an entry, as reported to callers.
 
 use std::{fmt, str::FromStr};
 
 use skiff_core as core;
 use thiserror::Error;
 
-/// What became of a command whose outcome was unknown, as far as the node knows that was asked.
+/// The commit status of a command whose outcome was unknown, according to the queried node.
+#[doc(alias = "commit status")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Fate {
-    /// It took effect, or will within a moment.
+    /// The command is committed: it has been applied or soon will be.
     Applied,
-    /// It had no effect and will have none: it may be tried again.
+    /// The command will never be applied, so it is safe to retry.
     Never,
-    /// It is not known here yet. Ask again, or another node: it is known at the latest when the next
-    /// leader has committed its first entry.
+    /// Not known yet; retry or ask another node. The status is decided at the latest when the next
+    /// leader commits its first entry.
     Undecided,
-    /// The node belongs to another instance of the cluster, which knows nothing of it.
+    /// The node belongs to a different instance of the cluster.
     OtherInstance,
-    /// It was decided so long ago that the node does not remember.
+    /// The entry is too old for the node to know its status.
     Forgotten,
 }
 
-/// No word for a fate that this version knows.
+/// A string that is not a known [`Fate`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("`{0}` is no fate that this version knows")]
 pub struct UnknownFate(pub String);
 
 impl Fate {
-    /// The word for it. It is part of the wire format.
+    /// The name used in the wire format.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -1,21 +1,21 @@
-//! What was found when the state machines of all members were compared.
+//! The result of a consistency check across all members.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use skiff_core::Index;
 
-/// What the state machines of the members held after one entry, by the names of the members.
+/// The members' names, grouped by how their state machines compared at one index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Comparison {
-    /// The entry.
-    #[serde(serialize_with = "write", deserialize_with = "read")]
+    /// The last entry applied to the compared states.
+    #[serde(serialize_with = "serialize_index", deserialize_with = "deserialize_index")]
     pub index: Index,
-    /// Those that held the same as a majority of the voters; nobody if no majority held the same.
+    /// The members that match a majority of the voters; empty if no majority agrees.
     pub equal: Vec<String>,
-    /// Those that held something else. If there is a majority, they stop.
+    /// The members that diverged. They stop if a majority agrees.
     pub different: Vec<String>,
-    /// Those that have not said what they held: they do not answer, are behind, were brought past the entry by a
-    /// snapshot, or have a machine of another version.
+    /// The members that reported no comparable digest: they are unreachable or behind, skipped the
+    /// entry by installing a snapshot, or run another state machine version.
     pub silent: Vec<String>,
 }
 
@@ -24,17 +24,17 @@ impl Comparison {
         Self { index, ..Self::default() }
     }
 
-    /// Whether a majority held the same, and nobody is known to have held anything else.
+    /// Whether a majority agrees and no member is known to have diverged.
     #[must_use]
     pub const fn is_equal(&self) -> bool {
         !self.equal.is_empty() && self.different.is_empty()
     }
 }
 
-fn write<S: Serializer>(index: &Index, to: S) -> Result<S::Ok, S::Error> {
+fn serialize_index<S: Serializer>(index: &Index, to: S) -> Result<S::Ok, S::Error> {
     index.0.serialize(to)
 }
 
-fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Index, D::Error> {
+fn deserialize_index<'de, D: Deserializer<'de>>(from: D) -> Result<Index, D::Error> {
     u64::deserialize(from).map(Index)
 }

@@ -1,4 +1,4 @@
-//! What can be heard of a node.
+//! Notifications for observers of a node.
 
 use skiff_core::{Index, NodeId, Position, Term, TransferFailure, WriteId};
 use skiff_storage::{Hole, InstanceId};
@@ -10,257 +10,262 @@ use crate::{
     status::{PeerStatus, State, Waiting},
 };
 
-/// Something worth telling happened.
+/// A notification for logs, metrics and the application. It needs no action from the driver.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Event {
-    /// What the store held is loaded.
+    /// The node loaded its persistent state.
     #[doc(alias = "loaded")]
     Loaded,
-    /// The state changed.
+    /// The node's role changed.
     #[doc(alias = "state")]
     State(State),
-    /// No leader was heard for an election timeout.
+    /// The election timeout elapsed without contact from a leader.
     #[doc(alias = "election timeout")]
     ElectionTimeout,
-    /// Another leader is followed now, or none.
+    /// The known leader changed.
     LeaderChanged {
         /// The leader, if one is known.
         leader: Option<Leader>,
-        /// The term.
+        /// The current term.
         term: Term,
     },
-    /// A cluster was formed, and this node is a member of it.
+    /// A cluster was bootstrapped with this node as a member.
+    #[doc(alias = "bootstrapped")]
     Formed {
-        /// Its instance.
+        /// The new cluster's instance ID.
         instance: InstanceId,
-        /// Who founded it, by name.
+        /// The name of the node that bootstrapped it.
         founder: Option<String>,
         /// The names of all members.
         members: Vec<String>,
     },
-    /// The machine began with a state of its own, which the founder's state has replaced.
+    /// This node's initial state was replaced by that of the node that bootstrapped the cluster.
     MachineReplaced {
-        /// The cluster's instance.
+        /// The cluster's instance ID.
         instance: InstanceId,
     },
-    /// For whom or what the node waits before it is a member; nothing if for nobody any more.
+    /// The conditions that the node is waiting for changed. Empty if none remain.
     Waiting(Vec<Waiting>),
-    /// A peer is connected and has said who it is.
+    /// A peer connected and completed the handshake.
     PeerConnected(PeerStatus),
-    /// The last connection to a peer is gone.
+    /// The last connection to a peer closed.
     PeerDisconnected {
         /// The peer.
         peer: PeerStatus,
-        /// Why.
+        /// Why the connection closed.
         reason: String,
     },
-    /// Somebody was turned away.
+    /// A peer was rejected.
     PeerRefused {
-        /// Where: the address dialled, or the one it names.
+        /// The address that was dialled, or that the peer advertises.
         address: String,
-        /// Why.
+        /// Why the peer was rejected.
         reason: Refusal,
     },
-    /// A node that belongs to no cluster wants to belong to this one, and cannot yet.
+    /// A new node asked to join this cluster and cannot be admitted yet.
     AdmissionWaits {
-        /// Its name.
+        /// The new node's name.
         name: String,
-        /// Its incarnation.
+        /// Its node ID.
         node: NodeId,
-        /// Where it is.
+        /// Its address.
         address: String,
-        /// Why, and what would help.
+        /// The obstacle and its remedy.
         reason: String,
     },
-    /// A node has become a member. What was so before a restart may be told again.
+    /// A node became a member. May be repeated after a restart.
     #[doc(alias = "joined")]
     MemberJoined {
-        /// Its name.
+        /// The member's name.
         name: String,
-        /// Its incarnation.
+        /// Its node ID.
         node: NodeId,
-        /// Where it is.
+        /// Its address.
         address: String,
-        /// Whether it is a voter already.
+        /// Whether the member is already a voter.
         voter: bool,
     },
-    /// A learner has become a voter.
+    /// A learner became a voter.
     #[doc(alias = "promoted")]
     MemberPromoted {
-        /// Its name.
+        /// The member's name.
         name: String,
-        /// Its incarnation.
+        /// Its node ID.
         node: NodeId,
     },
-    /// A member is dialled elsewhere from now on.
+    /// A member's address changed.
     MemberMoved {
-        /// Its name.
+        /// The member's name.
         name: String,
-        /// Its incarnation.
+        /// Its node ID.
         node: NodeId,
-        /// Where it is now.
+        /// The new address.
         address: String,
     },
-    /// A node is a member no longer. It may be this one.
+    /// A member was removed, possibly this node.
     #[doc(alias = "left")]
     MemberLeft {
-        /// Its name.
+        /// The member's name.
         name: String,
-        /// Its incarnation.
+        /// Its node ID.
         node: NodeId,
     },
-    /// This node leads, and hands leadership over. Commands wait meanwhile.
+    /// This leader started a leadership transfer. Commands are queued until it ends.
     TransferStarted {
-        /// Who is to lead.
+        /// The intended leader.
         to: Leader,
     },
-    /// Leadership was handed over.
+    /// The leadership transfer succeeded.
     TransferDone {
-        /// Who leads.
+        /// The new leader.
         to: Leader,
     },
-    /// Leadership was not handed over: whoever leads takes commands again.
+    /// The leadership transfer failed. The current leader accepts commands again.
     TransferAborted {
-        /// Who was to lead.
+        /// The intended leader.
         to: Leader,
-        /// What stood in the way.
+        /// Why the transfer failed.
         why: TransferFailure,
     },
-    /// The state machines of some members hold something else than others. Where a majority holds the same, those
-    /// that do not stop by themselves; without a majority all go on, and nobody knows who is right.
+    /// The members' state machines have diverged. If a majority agrees, the other members stop.
+    /// Otherwise the correct state is unknown and all members keep running.
+    #[doc(alias = "diverged")]
     ReplicasDiffer(Comparison),
     /// A member lost entries that it had acknowledged.
     Reverted {
         /// The member.
         node: NodeId,
-        /// What it had acknowledged.
+        /// The last index that the member had acknowledged.
         matched: Index,
-        /// Where its log ends now.
+        /// The member's current last index.
         last: Index,
     },
-    /// A follower needs entries that this node's log no longer has.
+    /// A follower needs entries that this node has compacted.
     NeedsSnapshot {
         /// The follower.
         node: NodeId,
         /// The first entry it needs.
         next: Index,
     },
-    /// A snapshot of the machine is being taken.
+    /// This node started taking a snapshot.
     SnapshotStarted {
-        /// The last entry it covers.
+        /// The last entry that the snapshot covers.
         position: Position,
     },
-    /// It is durable.
+    /// The snapshot that this node was taking is durable.
     SnapshotTaken {
-        /// The last entry it covers.
+        /// The last entry that the snapshot covers.
         position: Position,
-        /// How many bytes the machine's data has in it.
+        /// The size of its content in bytes.
         size: u64,
     },
-    /// A snapshot is being sent to a member.
+    /// This node started sending a snapshot to a member.
     SnapshotSending {
-        /// The member.
+        /// The receiver.
         node: NodeId,
-        /// The last entry it covers.
+        /// The last entry that the snapshot covers.
         position: Position,
     },
-    /// It is durable there.
+    /// The receiver has durably stored the snapshot.
     SnapshotSent {
-        /// The member.
+        /// The receiver.
         node: NodeId,
-        /// The last entry it covers.
+        /// The last entry that the snapshot covers.
         position: Position,
     },
-    /// A snapshot comes from another member.
+    /// This node started receiving a snapshot.
     SnapshotReceiving {
-        /// The member.
+        /// The sender.
         from: NodeId,
-        /// The last entry it covers.
+        /// The last entry that the snapshot covers.
         position: Position,
-        /// How many bytes the machine's data has in it.
+        /// The size of its content in bytes.
         size: u64,
     },
-    /// It is durable here, and the log begins after it; the machine gets its state next.
+    /// A received snapshot is durable and the log now starts after it. The restore follows.
     SnapshotInstalled {
-        /// The last entry it covers.
+        /// The last entry that the snapshot covers.
         position: Position,
     },
-    /// A snapshot that was being taken, sent or received was given up. It is tried again later.
+    /// Taking, sending or receiving a snapshot was aborted. It will be retried.
     SnapshotAborted {
-        /// The last entry it covers, or would have.
+        /// The last entry that the snapshot would have covered.
         position: Position,
-        /// Why.
+        /// Why it was aborted.
         reason: String,
     },
-    /// The log was given up as far as a snapshot stands for it.
+    /// Entries covered by a snapshot were removed from the log.
     LogCompacted {
-        /// It begins after this.
+        /// The last entry removed.
         base: Position,
     },
-    /// The local disk is slow: this write has been pending for longer than an election timeout.
+    /// A log write has been pending for longer than an election timeout.
     SlowDisk {
-        /// The write.
+        /// The pending write.
         write: WriteId,
     },
-    /// The state machine has been at the same commands for longer than an election timeout. That costs nobody the
-    /// leadership; callers wait. Told once, until it is done with them.
+    /// The state machine has made no progress for longer than an election timeout. Callers wait,
+    /// but leadership is unaffected. Emitted once per stall.
     SlowMachine {
-        /// What it has applied.
+        /// The last index applied.
         applied: Index,
-        /// Up to where it was given commands.
+        /// The last index passed to the state machine.
         given: Index,
     },
-    /// There is less room for the log than is kept for what is promised already: while this node
-    /// leads, it takes no commands. Told once, until [`RoomAgain`](Self::RoomAgain).
+    /// Free disk space fell below the log's reserve, so this node rejects commands while it is the
+    /// leader. Emitted once until [`RoomAgain`](Self::RoomAgain).
     Full {
-        /// How much is free, and what to do.
+        /// The free space and the remedy.
         reason: String,
     },
-    /// The store had no room for a write; it will be tried again. Told once, until
-    /// [`RoomAgain`](Self::RoomAgain).
+    /// A log write failed for lack of space and will be retried. Emitted once until `RoomAgain`.
     WriteRefused {
-        /// The write.
+        /// The failed write.
         write: WriteId,
-        /// What the store said.
+        /// The store's error message.
         reason: String,
     },
-    /// There is room again, and writes go through.
+    /// Disk space is available again and writes succeed.
+    #[doc(alias = "free space")]
     RoomAgain,
-    /// Old entries could not be read back; it will be tried again.
+    /// Reading entries from the log failed and will be retried.
     LoadFailed {
-        /// The first entry wanted.
+        /// The first index requested.
         from: Index,
     },
-    /// Damage has taken these entries from the log. Until others have given them back, this node
-    /// neither votes nor leads nor acknowledges anything.
+    /// Corruption left a gap in the log. Until it is repaired from peers, this node does not vote,
+    /// lead or acknowledge entries.
+    #[doc(alias("gap", "corruption"))]
     Hole(Hole),
-    /// Every other voter has answered that it has lost these entries too. The node goes on waiting.
+    /// Every other voter reports that it also lost the entries in the gap. The node keeps waiting.
     HoleStays(Hole),
-    /// What this node had was set aside, since it was lost or old and the others have agreed to do without: it
-    /// is a new node of the same name.
+    /// This node quarantined its lost or stale data, after the cluster committed its replacement.
+    /// It continues under the same name with a new node ID.
+    #[doc(alias = "rejoined")]
     BeganAnew {
-        /// Its name.
+        /// This node's name.
         name: String,
-        /// Its incarnation from now on.
+        /// The new node ID.
         node: NodeId,
     },
-    /// The log is whole again.
+    /// The log is fully repaired.
+    #[doc(alias = "repaired")]
     Mended,
-    /// The store had no room for what others gave back; it will be tried again.
+    /// A repair write failed for lack of space and will be retried.
     MendRefused {
-        /// What the store said.
+        /// The store's error message.
         reason: String,
     },
-    /// What the store has to say about its opening, for example about a torn tail.
+    /// A notice from opening the store, for example about a torn tail.
     Remark(String),
-    /// A command was applied here. Skiff's own entries are not told.
+    /// The command at this index was applied. Not emitted for Skiff's internal entries.
     #[doc(alias = "applied log")]
     AppliedLog(Index),
-    /// Something went wrong that the node cannot go on with. It stops.
+    /// A fatal error occurred and the node is stopping.
     #[doc(alias = "error")]
     Error(ReplicaError),
-    /// The listener was too slow and missed so many events.
+    /// The subscriber fell behind and missed this many events.
     Lagged(u64),
     /// Another instance of the cluster uses the name or address of a member of this one.
     #[non_exhaustive]
@@ -279,122 +284,123 @@ pub enum Event {
     },
 }
 
-/// Why somebody at the other end of a connection was turned away.
+/// Why a peer was rejected.
+#[doc(alias = "rejection")]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// It belongs to a cluster of another name.
+    /// The peer belongs to a cluster with a different name.
     #[error("it belongs to cluster `{theirs}`, this node to `{ours}`")]
     OtherCluster {
-        /// Ours.
+        /// This node's cluster name.
         ours: String,
-        /// Theirs.
+        /// The peer's cluster name.
         theirs: String,
     },
-    /// It belongs to another instance of the cluster.
+    /// The peer belongs to a different instance of the cluster.
     #[error(
         "`{name}` belongs to instance {theirs} of the cluster, this node to {ours}: instances cannot be merged; to move a node, keep its data directory and start it on a new one"
     )]
     OtherInstance {
-        /// Its name.
+        /// The peer's name.
         name: String,
-        /// Ours.
+        /// This node's instance ID.
         ours: InstanceId,
-        /// Theirs.
+        /// The peer's instance ID.
         theirs: InstanceId,
     },
     /// Another live node has the same name.
     #[error("its name `{name}` is that of another live node at {other}: give each node its own")]
     NameTaken {
-        /// The name.
+        /// The duplicate name.
         name: String,
-        /// Where the other is.
+        /// The other node's address.
         other: String,
     },
-    /// Two processes run with copies of the same data, or one runs with an old copy.
+    /// The peer and another live node run on copies of the same data directory.
     #[error(
         "its data is that of a live node at {other}: one of them runs on a copy, which must stop"
     )]
     CopiedData {
-        /// Where the other is.
+        /// The other node's address.
         other: String,
     },
-    /// Its data is older than data it had before.
+    /// The peer's data directory is stale: its boot count went backwards.
     #[error(
         "its data was opened {theirs} times, but {seen} openings were seen: it runs on an old copy, which must stop"
     )]
     OldData {
-        /// How often it says its data was opened.
+        /// The boot count that the peer reports.
         theirs: u64,
-        /// How often it was known to be opened.
+        /// The highest boot count seen from the peer.
         seen: u64,
     },
-    /// Its data says that a term was reached which is below one it had reached before.
+    /// The peer's data directory is stale: its term went backwards.
     #[error(
         "its data is of term {theirs}, but it had reached term {seen}: it runs on an old copy, which must stop"
     )]
     OldTerm {
-        /// The term its data is of.
+        /// The term that the peer reports.
         theirs: Term,
-        /// The term it was known to have reached.
+        /// The highest term seen from the peer.
         seen: Term,
     },
-    /// Its log ends before an entry that it had, and that was committed.
+    /// The peer's data directory is stale: its log lacks a committed entry that it once held.
     #[error(
         "its log ends with {theirs}, but it had the committed entry {seen}: it runs on an old copy, which must stop"
     )]
     OldLog {
-        /// The last entry of its log.
+        /// The peer's last index.
         theirs: Index,
-        /// The last entry that it was known to have, of those that are committed.
+        /// The highest committed index that the peer is known to have held.
         seen: Index,
     },
-    /// Its version does not know what the cluster uses.
+    /// The peer does not support this cluster's [feature level](crate::FEATURE_LEVEL).
     #[error(
         "the cluster uses feature level {used}, and the version of `{name}` knows up to {theirs}: upgrade that node"
     )]
     TooOld {
-        /// Its name.
+        /// The peer's name.
         name: String,
-        /// What it knows.
+        /// The highest level that the peer supports.
         theirs: u32,
-        /// What is in use.
+        /// The level in use.
         used: u32,
     },
-    /// Its cluster uses what this version does not know.
+    /// This node does not support the feature level of the peer's cluster.
     #[error(
         "the cluster of `{name}` uses feature level {used}, and this node's version knows up to {ours}: upgrade this node"
     )]
     TooNew {
-        /// Its name.
+        /// The peer's name.
         name: String,
-        /// What this node knows.
+        /// The highest level that this node supports.
         ours: u32,
-        /// What is in use.
+        /// The level in use.
         used: u32,
     },
-    /// It was removed from the cluster.
+    /// The peer was removed from the cluster.
     #[error("`{name}` was removed from its cluster")]
     Removed {
-        /// Its name.
+        /// The peer's name.
         name: String,
     },
-    /// It said something before it said who it is, or what nobody may say.
+    /// The peer violated the protocol, for example by sending a message before the handshake.
     #[error("it does not keep to the protocol: {what}")]
     Protocol {
-        /// What it did.
+        /// The violation.
         what: &'static str,
     },
-    /// What it offered as the beginning of the cluster cannot be used here.
+    /// The initial snapshot that the peer offered is unusable on this node.
     #[error("its genesis cannot be used here: {reason}")]
     Genesis {
-        /// Why, and what to do.
+        /// The problem and its remedy.
         reason: String,
     },
-    /// The address can never be dialled.
+    /// The address is invalid.
     #[error("{reason}")]
     Address {
-        /// What is wrong with it.
+        /// The transport's error message.
         reason: String,
     },
 }

@@ -1,242 +1,234 @@
-//! Everything that can happen to a replica.
+//! Inputs that a driver passes to a replica.
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Instant, LoadError, LoadId, Position, Token, WriteId};
 use skiff_storage::{Recovered, Room, SnapshotInfo};
 use skiff_transport::{Consistency, MemberChange, SessionAsk, Signal};
 
+#[cfg(doc)]
+use crate::job::Job;
 use crate::{
     error::{EntryPosition, NotKept, NotMended, Refused},
     machine::Opened,
     types::LinkId,
 };
 
-/// One thing that happened, for [`Replica::step`](crate::Replica::step). Plain data, so that a run
-/// can be recorded and replayed.
+/// An input to [`Replica::step`](crate::Replica::step): a timer, network activity, a request or the
+/// completion of a [`Job`]. Inputs are plain data, so a run can be recorded and replayed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// The moment given by [`Replica::deadline`](crate::Replica::deadline) has come. Too early is
-    /// harmless. What has arrived before must be stepped before.
+    /// The time given by [`Replica::deadline`](crate::Replica::deadline) was reached. Firing early
+    /// is harmless. Step all inputs that arrived earlier first.
     Timeout,
-    /// The user names a peer to form a cluster with. Saying one twice is harmless.
+    /// Adds a peer to bootstrap or join a cluster with. Idempotent.
     Join {
-        /// Where it is, in the transport's own notation.
+        /// The peer's address, in the transport's notation.
         address: String,
     },
-    /// The user has named all peers: nobody else is waited for.
+    /// Declares the peer list complete, so that bootstrap can proceed.
     CloseList,
-    /// The user wants a cluster of one, now. Does nothing on a member.
+    /// Bootstraps a single-node cluster now. Ignored if the node is already a member.
     Bootstrap,
-    /// A link tells something. One that was accepted is known from its first [`Signal::Up`] on.
+    /// Activity on a connection. An inbound connection is registered by its first [`Signal::Up`].
     Signal {
-        /// The link.
+        /// The connection.
         link: LinkId,
-        /// What it tells.
+        /// The state change or received message.
         signal: Signal,
     },
-    /// A [`Job::Connect`](crate::Job::Connect) can never succeed: this is no address.
+    /// A [`Job::Connect`] can never succeed because the address is invalid.
     ConnectFailed {
-        /// The link that was to be.
+        /// The connection that was requested.
         link: LinkId,
-        /// What is wrong, in words.
+        /// The error message.
         reason: String,
     },
-    /// A caller wants something.
+    /// A request from a local caller.
+    #[doc(alias = "request")]
     Call {
-        /// Names the call. The driver numbers its calls from 1 without a gap, in the order it
-        /// hands them in; so it can keep its callers in a queue.
+        /// The request ID. The driver must number requests consecutively from 1, in the order it
+        /// submits them, which lets it keep its callers in a queue.
         token: Token,
-        /// What is wanted.
+        /// The requested operation.
         call: Call,
-        /// When the caller stops waiting: by then it has its answer.
+        /// The replica completes or rejects the request by this time.
         deadline: Instant,
     },
-    /// The caller is gone: nothing is answered to it any more. A command that is not in the log by
-    /// now will not get there.
+    /// Cancels a request, which gets no reply. Its command is dropped if not yet in the log.
     Cancel {
-        /// The call.
+        /// The request ID.
         token: Token,
     },
-    /// This write and all before it are durable.
+    /// A [`Job::Write`] and all earlier writes are durable.
     Persisted {
-        /// The newest of them.
+        /// The latest durable write.
         write: WriteId,
     },
-    /// This write failed.
+    /// A [`Job::Write`] failed.
     WriteFailed {
-        /// The write.
+        /// The failed write.
         write: WriteId,
-        /// Whether the store is as before and can go on.
+        /// Whether the store is unchanged and still usable.
         recoverable: bool,
-        /// Why, in words.
+        /// The error message.
         reason: String,
     },
-    /// The log's room, as it tells it. The driver looks about once a second, and after a write was
-    /// refused; never for a command.
+    /// Reports free disk space: about once a second and after a rejected write, never per command.
+    #[doc(alias = "free space")]
     Room {
-        /// `None` if that is not known.
+        /// The log store's measurement; `None` if unknown.
         room: Option<Room>,
     },
-    /// The answer to a [`Job::Load`](crate::Job::Load).
+    /// Completes a [`Job::Load`].
     Loaded {
-        /// Which one.
+        /// The ID given in the job.
         load: LoadId,
-        /// The entries from the index asked for, in order, at least one.
+        /// At least one entry, in order, starting at the requested index.
         result: Result<Vec<Entry>, LoadError>,
     },
-    /// The answer to a [`Job::Mend`](crate::Job::Mend) or [`Job::EndWith`](crate::Job::EndWith):
-    /// durable, or why not.
+    /// Completes a [`Job::Mend`] or [`Job::EndWith`].
+    #[doc(alias = "repaired")]
     Mended {
-        /// What the entries that were kept follow; `None` if the log was ended.
+        /// The `prev` of the `Mend`; `None` for `EndWith`.
         prev: Option<Position>,
-        /// Why not.
+        /// `Ok` once the entries are durable.
         result: Result<(), NotMended>,
     },
-    /// The answer to a [`Job::Reload`](crate::Job::Reload).
+    /// Completes a [`Job::Reload`].
     Reloaded {
-        /// What the log holds, or why that is not known.
+        /// The log's current contents.
         result: Result<Recovered, NotMended>,
     },
-    /// The answer to a [`Job::SaveSnapshot`](crate::Job::SaveSnapshot): durable, or why not.
+    /// Completes a [`Job::SaveSnapshot`].
     SnapshotSaved {
-        /// Why not, in words.
+        /// `Ok` once the snapshot is durable.
         result: Result<(), String>,
     },
-    /// The answer to a [`Job::TakeSnapshot`](crate::Job::TakeSnapshot): durable, or why not.
+    /// Completes a [`Job::TakeSnapshot`].
     SnapshotTaken {
-        /// Which one.
+        /// The last entry that the snapshot covers.
         position: Position,
-        /// What it is.
+        /// The snapshot's description, once it is durable.
         result: Result<Box<SnapshotInfo>, NotKept>,
     },
-    /// The answer to a [`Job::KeepPiece`](crate::Job::KeepPiece): written, and with the last piece
-    /// durable and verified; or why not, and then nothing of the snapshot is left.
+    /// Completes a [`Job::KeepPiece`].
     PieceKept {
-        /// The piece's [reception](crate::Piece::reception).
+        /// The chunk's [`reception`](crate::Piece::reception).
         reception: u64,
-        /// Up to here the snapshot's content is kept.
+        /// The offset of the end of the chunk.
         upto: u64,
-        /// Why not.
+        /// `Ok` once the chunk is written; for the last chunk, once the snapshot is durable and
+        /// verified. After an error the partial snapshot must be gone.
         result: Result<(), NotKept>,
     },
-    /// The answer to a [`Job::ReadPiece`](crate::Job::ReadPiece).
+    /// Completes a [`Job::ReadPiece`].
     PieceRead {
-        /// The transfer it is for.
+        /// The transfer ID given in the job.
         transfer: u64,
-        /// Where in the content.
+        /// The offset given in the job.
         offset: u64,
-        /// The piece, or why there is none, in words.
+        /// The chunk.
         result: Result<Bytes, String>,
     },
-    /// The answer to a [`Job::Identify`](crate::Job::Identify): durable, or why not.
+    /// Completes a [`Job::Identify`].
     Identified {
-        /// Why not, in words.
+        /// `Ok` once the identity is durable.
         result: Result<(), String>,
     },
-    /// The answer to a [`Job::BeginAnew`](crate::Job::BeginAnew).
+    /// Completes a [`Job::BeginAnew`].
     BegunAnew {
-        /// What the new store says to the operator, and what the machine held when it was opened after that;
-        /// or why all is as it was.
+        /// The new store's notices for the operator, and the state machine's contents on opening.
+        /// After an error the store is unchanged.
         result: Result<(Vec<String>, Opened), NotMended>,
     },
-    /// The answer to a [`Job::Capture`](crate::Job::Capture).
+    /// Completes a [`Job::Capture`].
     Captured {
-        /// The machine's state, or why there is none.
+        /// The serialized state.
         result: Result<Bytes, String>,
     },
-    /// The answer to a [`Job::Restore`](crate::Job::Restore) or
-    /// [`Job::RestoreSnapshot`](crate::Job::RestoreSnapshot).
+    /// Completes a [`Job::Restore`] or [`Job::RestoreSnapshot`].
     Restored {
-        /// Why not, in words.
+        /// `Ok` once the state machine holds the new state.
         result: Result<(), String>,
     },
-    /// The machine has applied everything up to this index, and the local callers that waited for
-    /// it have their responses.
+    /// Completes a [`Job::Apply`], after the driver has delivered the responses to local callers.
     Applied {
         /// The last index applied.
         index: Index,
     },
-    /// The answer to a [`Job::Digest`](crate::Job::Digest).
+    /// Completes a [`Job::Digest`].
     Digested {
-        /// After which entry.
+        /// The index given in the job.
         index: Index,
-        /// What the machine holds, as a number; nothing if it gives none. Or why there is none, in words.
+        /// The state's hash; `None` if the state machine provides none.
         result: Result<Option<u64>, String>,
     },
-    /// The answer to a [`Job::Checkpoint`](crate::Job::Checkpoint): durable, or why not.
+    /// Completes a [`Job::Checkpoint`].
     Checkpointed {
-        /// Up to where.
+        /// The last entry that the checkpoint covers.
         position: Position,
-        /// Why not, in words.
+        /// `Ok` once the checkpoint is durable.
         result: Result<(), String>,
     },
-    /// The machine could not apply this entry, and applies no more.
+    /// The state machine failed to apply an entry and will apply no more.
     MachineFailed {
-        /// The entry.
+        /// The entry's index.
         index: Index,
-        /// Why, in words.
+        /// The error message.
         reason: String,
     },
-    /// The encoded response to a call that came from another node or a client
-    /// ([`is_remote`](crate::is_remote)).
+    /// Supplies the response to a [remote](crate::is_remote) request, for the replica to send.
     Responded {
-        /// The call.
+        /// The request ID.
         token: Token,
-        /// The response, or why there is none.
+        /// The encoded response.
         result: Result<Bytes, Refused>,
     },
-    /// The node is to stop when the others can do without it: leadership is handed over, what is under
-    /// way is brought to its end, and clients are told to ask others. Then, or when that has taken five
-    /// of the longest election timeouts, [`Job::Stop`](crate::Job::Stop) is put out.
+    /// Starts a graceful shutdown: transfers leadership, finishes requests in flight and redirects
+    /// clients. [`Job::Stop`] follows within five times `max_election_timeout`. The node remains a
+    /// member, unlike with [`Call::Leave`].
+    #[doc(alias = "graceful shutdown")]
     Leave,
-    /// The node is to stop now: every call is answered, then [`Job::Stop`](crate::Job::Stop) is put out.
+    /// Stops immediately: replies to every pending request, then emits [`Job::Stop`].
     Stop,
 }
 
-/// What a caller wants.
+/// A request's operation. Unless noted, it completes with a [`Job::Respond`]. Any request can fail
+/// with a [`Job::Refuse`] instead.
+#[doc(alias = "request")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum Call {
-    /// To have this command replicated and applied.
-    ///
-    /// Answered by a [`Job::Apply`](crate::Job::Apply) that carries the token, by
-    /// [`Job::Respond`](crate::Job::Respond) if another node led, or by
-    /// [`Job::Refuse`](crate::Job::Refuse).
+    /// Replicates and applies a command. Completes with a [`Job::Apply`] that carries the token, or
+    /// with a [`Job::Respond`] if the command was forwarded to the leader.
     Command(Bytes),
-    /// Something of a session. Answered like a command, but by the [answer](crate::Answer) that the
-    /// applier has for it.
+    /// A client session operation. Completes like a command, but its response is the
+    /// [`Answer`](crate::Answer) from the applier.
     Session(SessionAsk),
-    /// To read the machine. Answered by [`Job::ReadReady`](crate::Job::ReadReady) or
-    /// [`Job::Refuse`](crate::Job::Refuse).
+    /// Waits until a read with this consistency is safe. Completes with [`Job::ReadReady`].
     Read(Consistency),
-    /// To have another node lead: the one of this name, or whoever is best up to date. Answered by an
-    /// empty [`Job::Respond`](crate::Job::Respond) once it leads, or by
-    /// [`Job::Refuse`](crate::Job::Refuse).
+    /// Transfers leadership to the named member, or to the most up-to-date one. Responds with no
+    /// bytes once that member is the leader.
     Transfer(Option<String>),
-    /// To know what became of an entry, as far as this node knows. Answered by
-    /// [`Job::Respond`](crate::Job::Respond) with a [`Fate`](crate::Fate).
+    /// Looks up an entry's commit status on this node. Responds with a [`Fate`](crate::Fate).
     Fate(EntryPosition),
-    /// To know the log's time, as the leader counts it: only that node says it. Answered by
-    /// [`Job::Respond`](crate::Job::Respond) with nanoseconds, eight bytes, little-endian.
+    /// Reads the log time; leader only. Responds with nanoseconds as a little-endian `u64`.
     Time,
-    /// To have a snapshot taken, unless the newest holds all that was applied. Answered by
-    /// [`Job::Respond`](crate::Job::Respond) with what is [taken](crate::Taken).
+    /// Takes a snapshot, unless the latest is current. Responds with a [`Taken`](crate::Taken).
     Snapshot,
-    /// To have a copy of a snapshot. Answered by [`Job::Respond`](crate::Job::Respond): without a position,
-    /// by an envelope with an offer; with one, by some of its content.
+    /// Reads a snapshot for a backup. Responds with an encoded envelope that offers a snapshot if
+    /// `position` is `None`, and otherwise with a chunk.
     Backup {
-        /// Which snapshot; `None`: one that holds all that was acknowledged to anybody.
+        /// The snapshot to read; `None` requests one that covers every acknowledged write.
         position: Option<Position>,
-        /// Where in its content.
+        /// The byte offset into the snapshot's content.
         offset: u64,
-        /// At most so many bytes.
+        /// The maximum chunk size.
         bytes_max: u32,
     },
-    /// To have the members changed. Answered by an empty [`Job::Respond`](crate::Job::Respond) or
-    /// [`Job::Refuse`](crate::Job::Refuse).
+    /// Changes the membership. Responds with no bytes.
     Change(MemberChange),
-    /// To have the state machines of all members compared. Answered by
-    /// [`Job::Respond`](crate::Job::Respond) with a [`Comparison`](crate::Comparison), encoded.
+    /// Compares all members' states. Responds with an encoded [`Comparison`](crate::Comparison).
     Compare,
-    /// To be a member no longer. Answered like a change.
+    /// Removes this node from the membership. Responds with no bytes.
     Leave,
 }

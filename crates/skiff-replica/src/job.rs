@@ -1,4 +1,4 @@
-//! Everything a replica may ask of its driver.
+//! Work that a replica delegates to its driver.
 
 use bytes::Bytes;
 use skiff_core::{Apply, Entry, Index, Instant, LoadId, NodeId, Position, Token, Write};
@@ -12,192 +12,195 @@ use crate::{
     types::{LinkId, Piece},
 };
 
-/// One thing to do, from [`Replica::poll`](crate::Replica::poll).
+/// Work for the driver, returned by [`Replica::poll`](crate::Replica::poll).
 ///
-/// Jobs belong to lanes. Within a lane the driver works in the order polled; between lanes there is
-/// no order to keep, because whatever must wait for something is held back by the replica.
+/// Jobs of one lane must run in the order polled. Lanes are independent: the replica withholds a
+/// job until its prerequisites are complete, for example a vote until it is durable. The driver
+/// reports each result as the [`Input`](crate::Input) shown below.
 ///
-/// | lane | jobs | answered by |
+/// | lane | jobs | completed by |
 /// |---|---|---|
-/// | disk | [`Write`](Self::Write) | `Persisted`, `WriteFailed` |
-/// | | [`SaveSnapshot`](Self::SaveSnapshot), [`Identify`](Self::Identify) | `SnapshotSaved`, `Identified` |
-/// | | [`BeginAnew`](Self::BeginAnew) | `BegunAnew` |
-/// | | [`Mend`](Self::Mend), [`EndWith`](Self::EndWith) | `Mended` |
-/// | | [`Reload`](Self::Reload) | `Reloaded` |
-/// | pieces | [`KeepPiece`](Self::KeepPiece), [`ForgetPieces`](Self::ForgetPieces) | `PieceKept` |
-/// | machine | [`Capture`](Self::Capture), [`Restore`](Self::Restore) | `Captured`, `Restored` |
-/// | | [`RestoreSnapshot`](Self::RestoreSnapshot) | `Restored` |
-/// | | [`Checkpoint`](Self::Checkpoint) | `Checkpointed` |
-/// | | [`Digest`](Self::Digest) | `Digested` |
-/// | | [`CloseMachine`](Self::CloseMachine) | |
-/// | | [`TakeSnapshot`](Self::TakeSnapshot): the view; it is written elsewhere | `SnapshotTaken` |
-/// | | [`Apply`](Self::Apply) | `Applied`, `MachineFailed`; `Responded` for remote tokens |
-/// | | [`Query`](Self::Query) | `Responded` |
-/// | net | [`Connect`](Self::Connect), [`Send`](Self::Send), [`Close`](Self::Close) | `Signal`, `ConnectFailed` |
-/// | callers | [`ReadReady`](Self::ReadReady), [`Respond`](Self::Respond), [`Refuse`](Self::Refuse) | |
-/// | free | [`Load`](Self::Load), [`ReadPiece`](Self::ReadPiece) | `Loaded`, `PieceRead` |
-/// | | [`Describe`](Self::Describe) | `Responded` |
-/// | | [`Event`](Self::Event), [`Stop`](Self::Stop) | |
+/// | disk | `Write` | `Persisted`, `WriteFailed` |
+/// | | `SaveSnapshot`, `Identify` | `SnapshotSaved`, `Identified` |
+/// | | `BeginAnew` | `BegunAnew` |
+/// | | `Mend`, `EndWith` | `Mended` |
+/// | | `Reload` | `Reloaded` |
+/// | chunks | `KeepPiece`, `ForgetPieces` | `PieceKept` |
+/// | machine | `Capture`, `Restore` | `Captured`, `Restored` |
+/// | | `RestoreSnapshot` | `Restored` |
+/// | | `Checkpoint` | `Checkpointed` |
+/// | | `Digest` | `Digested` |
+/// | | `CloseMachine` | |
+/// | | `TakeSnapshot` (taking the view) | `SnapshotTaken` |
+/// | | `Apply` | `Applied`, `MachineFailed`; `Responded` for remote tokens |
+/// | | `Query` | `Responded` |
+/// | net | `Connect`, `Send`, `Close` | `Signal`, `ConnectFailed` |
+/// | callers | `ReadReady`, `Respond`, `Refuse` | |
+/// | unordered | `Load`, `ReadPiece` | `Loaded`, `PieceRead` |
+/// | | `Describe` | `Responded` |
+/// | | `Event`, `Stop` | |
 #[derive(Clone, Debug, PartialEq)]
 pub enum Job {
-    /// Open a connection and listen on it.
+    /// Open a connection and report its activity as [`Input::Signal`](crate::Input::Signal).
     Connect {
-        /// What it is called from now on; always [`LinkId::Dialled`].
+        /// The ID of the new connection; always [`LinkId::Dialled`].
         link: LinkId,
-        /// Where to.
+        /// The address to dial.
         address: String,
     },
-    /// Send this. If it cannot be sent it is dropped.
+    /// Send a message, or drop it if it cannot be sent.
     Send {
-        /// On which connection.
+        /// The connection.
         link: LinkId,
-        /// What.
+        /// The message.
         envelope: Envelope,
     },
-    /// Close this connection for good and forget it.
+    /// Close a connection and do not reconnect.
     Close {
-        /// Which.
+        /// The connection.
         link: LinkId,
     },
-    /// Make this durable.
+    /// Persist a change to the log, term or vote.
     Write(Write),
-    /// Keep this snapshot, durably.
+    /// Durably store a snapshot whose content is in memory.
     SaveSnapshot {
-        /// What it is.
+        /// The snapshot's metadata.
         meta: Box<SnapshotMeta>,
-        /// The machine's state.
+        /// The serialized state.
         content: Bytes,
     },
-    /// Replace the identity of the store, durably.
+    /// Durably replace the store's identity.
     Identify(Box<Identity>),
-    /// Set aside all that the store holds, and make it a new one of this identity, durably
-    /// ([`LogStore::begin_anew`](skiff_storage::LogStore::begin_anew)); then open the machine. Only put out by a
-    /// replica that began [lost](skiff_storage::Standing::Lost): its machine is not opened before, since its
-    /// files may have to be set aside as well.
+    /// Quarantine the store's data and durably [reset](skiff_storage::LogStore::begin_anew) it with
+    /// this identity, then open the state machine. Emitted only by a replica that started as
+    /// [`Lost`](skiff_storage::Standing::Lost). The driver must not open its state machine earlier,
+    /// because those files may need quarantining too.
+    #[doc(alias("reset", "rejoin"))]
     BeginAnew(Box<Identity>),
-    /// Read durable entries back.
+    /// Read durable entries from the log.
     Load {
-        /// Names the request.
+        /// The ID to report with the result.
         load: LoadId,
-        /// The first entry wanted.
+        /// The first index to read.
         from: Index,
-        /// No entry at or beyond this one is wanted.
+        /// The end of the range, exclusive.
         to: Index,
-        /// Stop after this many bytes, but give at least one entry.
+        /// The size limit. Return at least one entry even if it is larger.
         bytes_max: usize,
     },
-    /// Keep these entries, which follow `prev`, where damage has taken them from the log, durably.
+    /// Durably write entries fetched from a peer into a gap left by corruption.
+    #[doc(alias = "repair")]
     Mend {
-        /// The entry before them.
+        /// The entry that precedes `entries`.
         prev: Position,
-        /// The entries.
+        /// The replacement entries.
         entries: Vec<Entry>,
     },
-    /// End the log with this entry, durably.
+    /// During a repair, durably make this entry the last in the log.
     EndWith {
-        /// The entry.
+        /// The new last entry.
         entry: Box<Entry>,
     },
-    /// Look at what the log holds once more.
+    /// Rescan the log after a repair.
     Reload,
-    /// Ask the machine for its state as it stands.
+    /// [Serialize](crate::Applier::capture) the current state, to bootstrap a cluster with it.
     Capture,
-    /// Make this the machine's state.
+    /// [Replace](crate::Applier::restore) the state machine's state.
     Restore {
-        /// The state, as captured here or elsewhere.
+        /// The state, as captured on any node.
         content: Bytes,
-        /// What the machine keeps with it.
+        /// The checkpoint metadata to store with the state.
         mark: Box<Mark>,
     },
-    /// Make the content of this snapshot, which is in the store, the machine's state
-    /// ([`restore_snapshot`](crate::restore_snapshot)).
+    /// [Restore](crate::restore_snapshot) the state machine from a stored snapshot.
     RestoreSnapshot {
-        /// Which one.
+        /// The last entry that the snapshot covers.
         position: Position,
-        /// Whose machine it is.
+        /// This node's ID.
         node: NodeId,
     },
-    /// Make all that the machine was handed before durable in it, with this mark and the sessions
-    /// ([`Applier::checkpoint`](crate::Applier::checkpoint)).
+    /// [Checkpoint](crate::Applier::checkpoint) the state machine: make all applied entries durable
+    /// in it, together with the mark and the client sessions.
     Checkpoint {
-        /// The mark.
+        /// The checkpoint metadata.
         mark: Box<Mark>,
     },
-    /// Take a view of the machine as it stands, quickly, and write it into the store elsewhere, at
-    /// leisure ([`write_snapshot`](crate::write_snapshot)).
+    /// Take a point-in-time [view](crate::Applier::view) of the state machine, then
+    /// [write](crate::write_snapshot) it to the store in the background.
     TakeSnapshot {
-        /// What the snapshot stands for: all entries that the machine was handed before.
+        /// The snapshot's metadata. Its position is the last entry passed to the state machine.
         meta: Box<SnapshotMeta>,
     },
-    /// Work out a number for what the machine holds right after this entry ([`Applier::digest`](crate::Applier)).
-    /// It may take long: whatever must not wait for it must not run beside it.
+    /// [Hash](crate::Applier::digest) the state. This can be slow and must not block urgent work.
     Digest {
-        /// The entry.
+        /// The last applied entry.
         index: Index,
     },
-    /// Let nobody read the machine any more: what it holds is wrong since this entry at the latest.
+    /// [Block](crate::Applier::close) all further reads, because the state is known to be wrong.
     CloseMachine {
-        /// The entry.
+        /// The state has been wrong since this entry, or earlier.
         index: Index,
-        /// Why, in words.
+        /// The error message.
         reason: String,
     },
-    /// Keep a piece of a snapshot that comes from another node ([`Incoming::keep`](crate::Incoming::keep)).
+    /// [Store](crate::Incoming::keep) a chunk of an incoming snapshot.
+    #[doc(alias = "chunk")]
     KeepPiece(Piece),
-    /// Give up the pieces that were kept ([`Incoming::forget`](crate::Incoming::forget)).
+    /// [Discard](crate::Incoming::forget) the partially received snapshot.
     ForgetPieces,
-    /// Read some of a snapshot's content ([`read_piece`](crate::read_piece)).
+    /// [Read](crate::read_piece) a chunk of a stored snapshot.
+    #[doc(alias = "chunk")]
     ReadPiece {
-        /// The transfer it is for.
+        /// The transfer ID to report with the result.
         transfer: u64,
-        /// Which snapshot.
+        /// The last entry that the snapshot covers.
         position: Position,
-        /// Where in its content.
+        /// The byte offset into the snapshot's content.
         offset: u64,
-        /// How much at most.
+        /// The maximum chunk size.
         bytes_max: usize,
     },
-    /// Apply these entries and answer the callers whose tokens they carry: the local ones directly,
-    /// the others by `Responded`.
+    /// [Apply](crate::Applier::apply) committed entries. Deliver responses for local tokens
+    /// directly, and report those for [remote](crate::is_remote) tokens as `Responded`.
     Apply(Apply),
-    /// This local caller may read the machine now.
+    /// Let a local caller read the state machine now.
     ReadReady {
-        /// The call.
+        /// The request ID.
         token: Token,
-        /// The index up to which the read is as fresh as asked for; it is applied.
+        /// The read index, which is already applied.
         index: Index,
     },
-    /// Put this question, which came from another node or a client, to the machine.
+    /// [Run](crate::Applier::query) a query from another node or a client.
     Query {
-        /// The call.
+        /// The request ID.
         token: Token,
-        /// The question, encoded.
+        /// The encoded query.
         query: Bytes,
-        /// After that nobody waits for the answer any more.
+        /// The deadline, after which the answer is no longer needed.
         until: Instant,
     },
-    /// Tell the node's status, as JSON, to another node or a client.
+    /// Report the node's status as JSON, for another node or a client.
     Describe {
-        /// The call.
+        /// The request ID.
         token: Token,
     },
-    /// The answer to a local caller whose command another node's machine has executed, encoded; or who asked
-    /// something of the node itself: empty where there is no more to say than that it is done.
+    /// Deliver a response to a local caller.
     Respond {
-        /// The call.
+        /// The request ID.
         token: Token,
-        /// The response.
+        /// The encoded response; see [`Call`](crate::Call) for each operation's format.
         response: Bytes,
     },
-    /// This local call gets no response. One that has been answered already is not affected.
+    /// Fail a local request. Ignore this if the caller already has its response.
+    #[doc(alias = "reject")]
     Refuse {
-        /// The call.
+        /// The request ID.
         token: Token,
-        /// Why, and what is known of its effect.
+        /// The error, including whether the request may have taken effect.
         reason: Refused,
     },
-    /// Tell whoever wants to know.
+    /// Publish an event to observers.
     Event(Event),
-    /// End. Nothing is put out after it but refusals of calls that come later.
+    /// Shut down. The only later jobs are rejections of new requests.
     Stop(Result<(), ReplicaError>),
 }

@@ -1,4 +1,4 @@
-//! The state machine: what a user writes, and what an engine may write besides.
+//! The state machine traits, and the applier that drives them.
 
 mod applier;
 mod batch;
@@ -23,47 +23,47 @@ pub(crate) use snapshots::SERDE_CODEC;
 pub use snapshots::{SnapshotWriter, Snapshots};
 pub use stateless::KeepsNothing;
 
-/// A deterministic state machine, replicated command by command (the original's `applyLog`).
+/// A deterministic, replicated state machine (`applyLog` in the 2014 API).
 ///
-/// The same commands in the same order must have the same results everywhere: so no clock, no
-/// randomness of its own, no order of a hash map. [`At`] has replacements for the first two.
+/// The same commands in the same order must give the same results on every node. Do not depend on
+/// clocks, random numbers or hash map order; [`At`] provides replacements for the first two.
 ///
-/// A machine that is also `Clone + Serialize + DeserializeOwned` is complete with this. One that
-/// keeps its data elsewhere implements [`Snapshots`] besides.
+/// A type that is also `Clone + Serialize + DeserializeOwned` needs nothing else. A storage engine,
+/// which keeps its data elsewhere, also implements [`Snapshots`].
 #[doc(alias = "applyLog")]
 pub trait StateMachine: Send + Sync + 'static {
-    /// What changes it: a serde type, [`Raw`] bytes, or a type with an encoding of its own.
+    /// The command type: a serde type, [`Raw`] bytes, or a type with its own encoding.
     type Command: Encoded;
-    /// What a command answers. Refusals that follow from the data belong in here.
+    /// The result of a command, including any application-level error.
     type Response: Encoded;
 
-    /// Applies one command. Called for each command once, in the order of the log, on every node.
+    /// Applies a command. Called once per command, in log order, on every node.
     ///
-    /// A panic stops the node and names the index.
+    /// A panic stops the node with an error that names the index.
     fn apply(&mut self, command: Self::Command, at: At) -> Self::Response;
 
-    /// The version of the data, kept in snapshots and [marks](Mark::version). Data of a newer version is refused.
+    /// The data version, stored in snapshots and [checkpoints](Mark). Newer data is rejected.
     const VERSION: u32 = 0;
 
-    /// Whether each snapshot of a serde state is decoded before it is stored. That temporarily takes
-    /// memory for the encoded snapshot and for a second copy of the state.
+    /// Whether each snapshot of a serde state is decoded before it is stored. That temporarily
+    /// takes memory for the encoded snapshot and for a second copy of the state.
     ///
-    /// With `false`, the state is streamed as plain MessagePack, unchecked. That is safe only if its
-    /// type guarantees a round trip for every value, as a map from strings to bytes does. Has no
-    /// effect on a state machine that implements [`Snapshots`] itself.
+    /// With `false`, the state is streamed as plain MessagePack, unchecked. That is safe only if
+    /// its type guarantees a round trip for every value, as a map from strings to bytes does. Has
+    /// no effect on a state machine that implements [`Snapshots`] itself.
     const VERIFY_SNAPSHOTS: bool = true;
 
     /// Whether each serde response and query answer is decoded before it is sent.
     ///
-    /// With `false`, they are sent as plain MessagePack, unchecked. That is safe only if their types
-    /// guarantee a round trip for every value.
+    /// With `false`, they are sent as plain MessagePack, unchecked. That is safe only if their
+    /// types guarantee a round trip for every value.
     const VERIFY_RESPONSES: bool = true;
 
-    /// Brings a state up to date that was read from a snapshot which a machine of this older version had written. For
-    /// machines in memory: those that implement [`Snapshots`] are told the version where they read.
+    /// Migrates a serde state restored from a snapshot of the older version `from`. A type that
+    /// implements [`Snapshots`] itself receives the version in [`Snapshots::restore`] instead.
     ///
-    /// Each node does this after another entry. So an upgraded state that then applies a command must be equal to one
-    /// that applied the command and is then upgraded.
+    /// Nodes upgrade at different indexes, so upgrading and then applying a command must give the
+    /// same state as applying it and then upgrading.
     fn upgrade(&mut self, from: u32) {
         let _ = from;
     }
@@ -84,50 +84,49 @@ pub trait StateMachine: Send + Sync + 'static {
         false
     }
 
-    /// A number that is equal on all nodes that have applied the same commands; `None` if it is not
-    /// worth its cost.
+    /// A hash of the state, equal on all nodes that applied the same commands. `None` opts out.
     fn digest(&self) -> Option<u64> {
         None
     }
 }
 
-/// An optional part of a machine: questions that can travel, for clients elsewhere.
+/// Optional read-only queries that remote clients can send to a state machine.
 pub trait Queries: StateMachine {
-    /// A question.
+    /// The query type.
     type Query: Encoded;
-    /// Its answer.
+    /// The result of a query.
     type Answer: Encoded;
 
-    /// Answers a question. Changes nothing.
+    /// Answers a query without changing the state.
     ///
     /// An engine that cannot answer because its data is [corrupt](Snapshots::on_corruption) passes
     /// the [`MachineError`](crate::MachineError) to [`std::panic::resume_unwind`].
     fn query(&self, query: Self::Query) -> Self::Answer;
 }
 
-/// Where and when a command is applied; equal on all nodes.
+/// The context of a command, identical on all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct At {
-    /// Its index in the log.
+    /// The command's log index.
     pub index: Index,
-    /// The term it was appended in.
+    /// The term in which the command was appended.
     pub term: Term,
-    /// The log's time, in nanoseconds. It never goes back, and stands still without a leader.
+    /// The log time in nanoseconds. It is monotonic and pauses while there is no leader.
     pub time: LogTime,
-    /// A random number, the same on all nodes and another for each command.
+    /// A pseudorandom number that differs for each command.
     pub random: u64,
 }
 
 impl At {
-    /// What a machine is told at this place.
+    /// The context of the entry at `position`.
     #[must_use]
     pub fn new(instance: InstanceId, position: Position, time: LogTime) -> Self {
         Self { index: position.index, term: position.term, time, random: mix(instance, position) }
     }
 }
 
-/// A number that looks random (the finalizer of MurmurHash3, twice), from what is equal everywhere.
+/// Derives a pseudorandom number from replicated values, with two MurmurHash3 finalizer rounds.
 fn mix(instance: InstanceId, position: Position) -> u64 {
     let [low, high] = halves(instance.0);
     let mut state = low ^ position.index.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -1,6 +1,5 @@
-//! Sessions (dissertation 6.3): what was executed for whom, so that a command that is tried again is
-//! executed once. Part of the replicated state, beside the machine's: every node comes to the same
-//! tables at the same entry.
+//! Client sessions (dissertation, 6.3), which ensure that a retried command executes only once. The
+//! session table is replicated state: it is the same on every node at the same index.
 
 mod codec;
 mod proposal;
@@ -13,106 +12,106 @@ use skiff_core::{
     mutants::{Mutant, planted},
 };
 
-use self::proposal::LONGEST;
+use self::proposal::IDLE_TIMEOUT_MAX;
 pub use self::proposal::{Limits, Proposal, SessionEntry};
 
-/// Names a session for good within its cluster's instance: the entry that began it, or what the client has
-/// drawn for a command that is a session by itself.
+/// A session ID, unique within a cluster instance: the index of the entry that opened the session,
+/// or a client's random key for a single-command session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
 impl SessionId {
     const DRAWN: u64 = 1 << 63;
 
-    /// That of a command that is a session by itself. No entry will ever have such an index.
+    /// The ID of a single-command session. It cannot collide with a log index.
     #[must_use]
     pub const fn drawn(key: u64) -> Self {
         Self(key | Self::DRAWN)
     }
 
-    /// Whether it is of a command that is a session by itself.
+    /// Whether this is the ID of a single-command session.
     #[must_use]
     pub const fn is_drawn(self) -> bool {
         self.0 & Self::DRAWN != 0
     }
 }
 
-/// A longer response is not kept: whoever asks again is told that it is lost.
+/// A larger response is not cached, so a retry reports it as lost.
 const RESPONSE_MAX: usize = 1 << 20;
-/// The same for a command that is a session by itself: no next one acknowledges its response, so that it is kept
-/// for all of its time, beside those of many others.
+/// The limit for single-command sessions. It is lower because no later command acknowledges the
+/// response, so many of them stay cached until they expire.
 const SINGLE_RESPONSE_MAX: usize = 64 << 10;
-/// A command that is a session by itself is refused if its time ends so far ahead, a year: only by mistake.
-const FAR: u64 = 366 * LONGEST;
+/// A single-command session that expires a year or more ahead is rejected as a mistake.
+const SINGLE_LIFETIME_MAX: u64 = 366 * IDLE_TIMEOUT_MAX;
 
-/// All sessions there are.
+/// The table of client sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
     sessions: BTreeMap<SessionId, Session>,
-    /// By when they were last used, for those that expire.
-    by_age: BTreeSet<(LogTime, SessionId)>,
-    /// How many bytes all kept responses have.
+    /// The sessions in order of expiry.
+    by_expiry: BTreeSet<(LogTime, SessionId)>,
+    /// The total size of the cached responses.
     bytes: u64,
     limits: Limits,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Session {
-    /// How long it lives without being used, in the log's time.
+    /// The idle timeout, in nanoseconds of log time.
     timeout: u64,
-    used: LogTime,
-    /// The number of the command executed last; those below it are acknowledged.
+    last_used: LogTime,
+    /// The sequence number of the last executed command. Lower numbers are acknowledged.
     number: u64,
-    /// What that answered.
-    response: Kept,
+    /// The response to that command.
+    response: CachedResponse,
 }
 
-/// What is left of a response.
+/// A session's cached response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Kept {
-    /// There is none: no command was executed yet, or its response is not kept.
+pub(crate) enum CachedResponse {
+    /// No command was executed yet, or its response was not cached.
     #[default]
     Lost,
     Response(Bytes),
 }
 
-/// What is to be done with a command.
+/// How to handle a session command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is new: to be executed.
+    /// The command is new and must be executed.
     Execute,
-    /// It was executed before, and answered this.
+    /// The command was already executed, with this response.
     Answered(Bytes),
-    /// It was executed before, and its response is not there any more.
+    /// The command was already executed, and its response is not cached.
     ResponseLost,
-    /// A later one was executed, so the caller has its answer or does not want it.
+    /// A later command was executed, so the client no longer needs this response.
     Acknowledged,
-    /// There is no such session: it has expired, was ended, or never was.
+    /// The session expired, was closed or never existed.
     Expired,
-    /// There are as many sessions as may be.
+    /// The session limit is reached.
     TooMany { sessions: u64 },
 }
 
 impl Sessions {
-    /// How many there are, also expired ones that nobody has noticed yet.
+    /// The number of sessions, including expired ones that have not been removed yet.
     #[must_use]
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no sessions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// How many bytes all kept responses have.
+    /// The total size of the cached responses, in bytes.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Begins a session. Not if there are as many as may be.
+    /// Opens a session, unless the session limit is reached.
     pub(crate) fn begin(
         &mut self,
         id: SessionId,
@@ -124,28 +123,29 @@ impl Sessions {
         self.expire(time);
         if self.sessions.len() as u64 >= limits.sessions {
             if planted(Mutant::EvictsASession) {
-                let oldest = self.by_age.first().map(|(_, id)| *id);
+                let oldest = self.by_expiry.first().map(|(_, id)| *id);
                 oldest.into_iter().for_each(|id| self.end(id));
             } else {
                 return Err(Verdict::TooMany { sessions: limits.sessions });
             }
         }
-        let session = Session { timeout, used: time, number: 0, response: Kept::Lost };
-        self.by_age.insert((session.ends(), id));
+        let session =
+            Session { timeout, last_used: time, number: 0, response: CachedResponse::Lost };
+        self.by_expiry.insert((session.expires_at(), id));
         self.sessions.insert(id, session);
         Ok(())
     }
 
-    /// Judges a command that is a session by itself. Once its time is over it is executed no more, so that it
-    /// need not be remembered for longer.
-    pub(crate) fn judge_single(
+    /// Admits the command of a single-command session. It never executes after `until`, so the
+    /// session need not be kept any longer.
+    pub(crate) fn admit_single(
         &mut self,
         id: SessionId,
         until: LogTime,
         time: LogTime,
         limits: Limits,
     ) -> Verdict {
-        let left = until.0.checked_sub(time.0).filter(|left| *left < FAR);
+        let left = until.0.checked_sub(time.0).filter(|left| *left < SINGLE_LIFETIME_MAX);
         let late = planted(Mutant::SingleRunsLate);
         let Some(left) = left.or_else(|| late.then_some(0)) else {
             self.end(id);
@@ -156,82 +156,72 @@ impl Sessions {
         {
             return refused;
         }
-        self.judge(id, 1, time)
+        self.admit(id, 1, time)
     }
 
-    /// Judges a command; one that is to be executed counts as executed from now on, and its response
-    /// comes by [`executed`](Self::executed).
-    pub(crate) fn judge(&mut self, id: SessionId, number: u64, time: LogTime) -> Verdict {
-        let is_over = |session: &Session| session.ends() < time;
-        if self.sessions.get(&id).is_none_or(is_over) && !planted(Mutant::ExpiredExecutes) {
+    /// Decides whether a command executes. If so, it counts as executed from now on, and the caller
+    /// passes its response to [`cache_response`](Self::cache_response).
+    pub(crate) fn admit(&mut self, id: SessionId, number: u64, time: LogTime) -> Verdict {
+        let is_expired = |session: &Session| session.expires_at() < time;
+        if self.sessions.get(&id).is_none_or(is_expired) && !planted(Mutant::ExpiredExecutes) {
             self.end(id);
             return Verdict::Expired;
         }
         let Some(session) = self.sessions.get_mut(&id) else { return Verdict::Execute };
-        self.by_age.remove(&(session.ends(), id));
-        session.used = session.used.max(time);
-        self.by_age.insert((session.ends(), id));
+        self.by_expiry.remove(&(session.expires_at(), id));
+        session.last_used = session.last_used.max(time);
+        self.by_expiry.insert((session.expires_at(), id));
         if number < session.number && !planted(Mutant::ExecutesTheAcknowledged) {
             return Verdict::Acknowledged;
         }
         if number == session.number && !planted(Mutant::ExecutesARetry) {
             return match &session.response {
-                Kept::Response(response) => Verdict::Answered(response.clone()),
-                Kept::Lost => Verdict::ResponseLost,
+                CachedResponse::Response(response) => Verdict::Answered(response.clone()),
+                CachedResponse::Lost => Verdict::ResponseLost,
             };
         }
         self.bytes -= session.response.size();
         session.number = number;
-        session.response = Kept::Lost;
+        session.response = CachedResponse::Lost;
         Verdict::Execute
     }
 
-    /// A command that was to be executed was, and answered this. That is kept if there is room for it; what is
-    /// executed does not depend on that, since two versions of a machine may have more or fewer words for the same.
-    pub(crate) fn executed(&mut self, id: SessionId, number: u64, response: &Bytes) {
+    /// Caches a response if the limits allow. Execution must never depend on whether it was cached,
+    /// because response sizes may differ between state machine versions.
+    pub(crate) fn cache_response(&mut self, id: SessionId, number: u64, response: &Bytes) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
-        let most = if id.is_drawn() { SINGLE_RESPONSE_MAX } else { RESPONSE_MAX };
-        let has_room = response.len() <= most && self.bytes < self.limits.bytes;
-        if session.number == number && has_room {
-            // Copied, since it may be a small part of a large piece of memory.
-            session.response = Kept::Response(Bytes::copy_from_slice(response));
+        let limit = if id.is_drawn() { SINGLE_RESPONSE_MAX } else { RESPONSE_MAX };
+        let fits = response.len() <= limit && self.bytes < self.limits.bytes;
+        if session.number == number && fits {
+            // Copied so that a small slice does not keep a large buffer alive.
+            session.response = CachedResponse::Response(Bytes::copy_from_slice(response));
             self.bytes += session.response.size();
         }
     }
 
-    /// An entry was applied before; this is what it answered, if that was kept.
-    pub(crate) fn remember(&mut self, entry: &Entry, what: SessionEntry, answer: Option<&Bytes>) {
-        match what {
+    /// Replays an entry that the state machine has already applied, with its stored response.
+    pub(crate) fn replay(&mut self, entry: &Entry, op: SessionEntry, response: Option<&Bytes>) {
+        let (id, number, verdict) = match op {
             SessionEntry::Begin { timeout, limits } => {
                 let _refused = self.begin(SessionId(entry.index.0), entry.time, timeout, limits);
+                return;
             }
+            SessionEntry::End { session } => return self.close(session),
             SessionEntry::Command { session, number, .. } => {
-                let verdict = self.judge(session, number, entry.time);
-                self.remember_answer(session, number, verdict, answer);
+                (session, number, self.admit(session, number, entry.time))
             }
-            SessionEntry::End { session } => self.give_up(session),
             SessionEntry::Single { session, until, limits, .. } => {
-                let verdict = self.judge_single(session, until, entry.time, limits);
-                self.remember_answer(session, 1, verdict, answer);
+                (session, 1, self.admit_single(session, until, entry.time, limits))
             }
+        };
+        if let (Verdict::Execute, Some(response)) = (verdict, response) {
+            self.cache_response(id, number, response);
         }
     }
 
-    fn remember_answer(
-        &mut self,
-        id: SessionId,
-        number: u64,
-        verdict: Verdict,
-        answer: Option<&Bytes>,
-    ) {
-        if let (Verdict::Execute, Some(answer)) = (verdict, answer) {
-            self.executed(id, number, answer);
-        }
-    }
-
-    /// A client does not need its session any more. Of a command that is one by itself copies may yet come:
-    /// that is remembered for its time.
-    pub(crate) fn give_up(&mut self, id: SessionId) {
+    /// Closes a session at the client's request. A single-command session stays until it expires,
+    /// because duplicates of its command may still arrive.
+    pub(crate) fn close(&mut self, id: SessionId) {
         if !id.is_drawn() {
             self.end(id);
         }
@@ -239,27 +229,29 @@ impl Sessions {
 
     fn end(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.remove(&id) {
-            self.by_age.remove(&(session.ends(), id));
+            self.by_expiry.remove(&(session.expires_at(), id));
             self.bytes -= session.response.size();
         }
     }
 
-    /// Forgets all that have not been used for as long as they live.
+    /// Removes the sessions whose idle timeout has passed.
     fn expire(&mut self, time: LogTime) {
-        while let Some((_, id)) = self.by_age.first().copied().filter(|(ends, _)| *ends < time) {
+        while let Some((_, id)) =
+            self.by_expiry.first().copied().filter(|(expires_at, _)| *expires_at < time)
+        {
             self.end(id);
         }
     }
 }
 
 impl Session {
-    const fn ends(&self) -> LogTime {
-        LogTime(self.used.0.saturating_add(self.timeout))
+    const fn expires_at(&self) -> LogTime {
+        LogTime(self.last_used.0.saturating_add(self.timeout))
     }
 }
 
-impl Kept {
-    /// So many bytes it is counted with.
+impl CachedResponse {
+    /// The bytes counted against [`Limits::bytes`].
     fn size(&self) -> u64 {
         match self {
             Self::Lost => 0,

@@ -1,4 +1,4 @@
-//! What a replica is told at its start.
+//! A replica's configuration and the persistent state that it starts from.
 
 use bytes::Bytes;
 use skiff_core::{Config, Index, Membership, NodeId};
@@ -13,115 +13,114 @@ use crate::{
     types::catch,
 };
 
-/// Judges whether bytes are a command of the node's machine, before they enter the log.
+/// Checks that bytes are a valid command for the state machine, before they enter the log.
 pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
 
-/// What this version can do, as a number that only grows: what its nodes say, and what the log may hold.
+/// The highest feature level of this release. A level defines the permitted messages and entries.
 ///
-/// | level | since then |
+/// | level | adds |
 /// |---|---|
-/// | 1 | the first |
+/// | 1 | the base protocol |
 /// | 2 | digests |
-/// | 3 | extended serde encodings; state machine versions in the membership; a new node can decline to replace a member |
+/// | 3 | extended serde encodings; members' state machine versions; declining a replacement |
 pub const FEATURE_LEVEL: u32 = 3;
 /// From this feature level on, a new node that names itself as its former self replaces no member.
 pub(crate) const DECLINED_REPLACEMENT: u32 = 3;
 /// From this feature level on, a node decodes the extended forms of serde values.
 pub(crate) const EXTENDED_ENCODING: u32 = 3;
-/// From this feature level on there are digests in the log.
+/// From this feature level on, the log may contain digest entries.
 pub(crate) const DIGESTS: u32 = 2;
 
 /// The settings of one replica.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The settings of the core. Its `id` is replaced by that of the store.
+    /// The Raft core's configuration. Its `id` is replaced by the store's node ID.
     pub core: Config,
-    /// Where others can dial this node; empty if they cannot.
+    /// The advertised address; empty if the node does not listen.
     pub address: String,
-    /// Whether there is neither a transport nor a directory: such a node founds a cluster of one by
-    /// itself if it is told of no peers.
+    /// Whether the node has neither a transport nor a directory. Given no peers, such a node
+    /// bootstraps a single-node cluster automatically.
     pub lone: bool,
-    /// Whether this node wants to be a learner, and never a voter, where it is admitted.
+    /// Whether the node joins as a permanent learner.
     pub learner: bool,
-    /// Whether its user gave it its name.
+    /// Whether the node's name was configured explicitly.
     pub named: bool,
-    /// Whether its user names peers.
+    /// Whether peers are configured.
     pub has_peers: bool,
-    /// Whether commands given to a follower go to the leader.
+    /// Whether a follower forwards commands to the leader.
     pub forward: bool,
-    /// Whether a machine that is not empty may begin a new cluster with what it holds.
+    /// Whether a non-empty state machine may supply the initial state of a new cluster.
     pub adopt_state: bool,
-    /// A random number: tells this run of the node from another of the same data.
+    /// A random number that distinguishes this run from others on the same data.
     pub nonce: u64,
-    /// A random number: the instance of the cluster if this node founds one.
+    /// A random number for the instance ID, used if this node bootstraps a cluster.
     pub instance_seed: u128,
-    /// The highest feature level it uses: [`FEATURE_LEVEL`], unless it is held back to what an older version
-    /// knows.
+    /// The highest feature level to use: [`FEATURE_LEVEL`], or less to match an older release.
     pub feature_level: u32,
-    /// A random number: the node's own, should it begin anew since its data is lost.
+    /// A random node ID, used if the node must rejoin after losing its data.
     pub fresh_node: NodeId,
-    /// How the machine's data is written.
+    /// The state machine's snapshot format.
     pub machine: MachineFormat,
     /// Checks every command before it is forwarded or appended.
     pub check: CommandCheck,
-    /// The largest state that a cluster begins with and that travels in one envelope, in bytes. A larger one
-    /// travels piece by piece.
+    /// The largest initial state, in bytes, sent in one message. A larger one is sent in chunks.
     pub genesis_bytes: usize,
-    /// How many bytes of commands may wait here for a leader or for its answer.
+    /// The byte limit for commands that are waiting for a leader or for its response.
     pub waiting_bytes: usize,
-    /// How many bytes of requests from other nodes and clients may be under way here.
+    /// The byte limit for in-flight requests from other nodes and clients.
     pub remote_bytes: usize,
-    /// How much room the log keeps for itself, in bytes, besides two segments: with less, commands are
-    /// refused. It is never more than a twentieth of all there is.
+    /// The disk space, in bytes, reserved for the log in addition to two segments, capped at 5% of
+    /// the capacity. With less free space, commands are rejected.
     pub reserve_bytes: u64,
-    /// How often a request may be passed on.
+    /// The maximum number of times that a request is forwarded.
     pub hops_max: u32,
-    /// How many sessions there may be. What the leader has here counts for all nodes.
+    /// The maximum number of sessions. The leader's value applies to all nodes.
     pub sessions_max: u64,
-    /// How many bytes of responses are kept for sessions. What the leader has here counts for all nodes.
+    /// The byte limit for cached session responses. The leader's value applies to all nodes.
     pub sessions_bytes: u64,
-    /// When snapshots are taken, and how they are sent.
+    /// When snapshots are taken and how they are sent.
     pub snapshots: SnapshotSettings,
-    /// When a machine that is durable by itself makes its data durable.
+    /// When a persistent state machine is checkpointed.
     pub marks: MarkSettings,
-    /// The machines of all members are compared after so many entries; `None`: only on request.
+    /// The number of entries between comparisons of the members' states; `None`: only on request.
     pub compare_every: Option<u64>,
 }
 
-/// When a machine that is durable by itself makes its data durable.
+/// When a persistent state machine is checkpointed.
+#[doc(alias = "checkpoint")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MarkSettings {
-    /// Whether it is durable by itself ([`Snapshots::KEEPS_MARKS`]).
+    /// Whether the state machine is persistent ([`Snapshots::KEEPS_MARKS`]).
     pub kept: bool,
-    /// After so many entries.
+    /// Checkpoint after this many entries.
     pub entries: u64,
-    /// After so many bytes of entries.
+    /// Checkpoint after this many bytes of entries.
     pub bytes: u64,
-    /// When nothing has come for so long, in nanoseconds.
+    /// Checkpoint after this many nanoseconds without a new entry.
     pub idle: u64,
 }
 
 impl MarkSettings {
-    /// The defaults for machine `M`.
+    /// The defaults for state machine `M`.
     #[must_use]
     pub const fn of<M: Snapshots>() -> Self {
         Self { kept: M::KEEPS_MARKS, entries: 65_536, bytes: 16 << 20, idle: 1_000_000_000 }
     }
 }
 
-/// When snapshots are taken, and how they are sent.
+/// When snapshots are taken and how they are sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSettings {
-    /// One is taken after so many entries; `None`: their number does not matter.
+    /// Take a snapshot after this many entries; `None` disables this trigger.
     pub entries: Option<u64>,
-    /// One is taken after so many bytes of entries, or as many as the newest snapshot has if that has more;
-    /// `None`: their size does not matter.
+    /// Take a snapshot after this many bytes of entries, or the size of the latest snapshot if that
+    /// is larger; `None` disables this trigger.
     pub bytes: Option<u64>,
-    /// So many bytes are sent at once.
+    /// The chunk size in bytes.
     pub piece_bytes: usize,
-    /// So many bytes may be on their way to one member that it has not kept yet.
+    /// The maximum unacknowledged bytes in flight to one member.
     pub window_bytes: u64,
-    /// At most so many bytes a second are sent to one member; `None`: as many as it takes.
+    /// The maximum bytes per second sent to one member; `None`: unlimited.
     pub rate: Option<u64>,
 }
 
@@ -138,18 +137,17 @@ impl Default for SnapshotSettings {
 }
 
 impl SnapshotSettings {
-    /// Whether it is time for one, after so many entries of so many bytes in all since the newest, which has
-    /// this size. A large one is taken less often, so that all that is written for snapshots is never more than
-    /// what is written to the log (dissertation, 5.1.2).
+    /// Whether a snapshot is due, given the log's growth since the latest one, of size `newest`.
+    /// Large snapshots are taken less often, so that the byte trigger never writes more to
+    /// snapshots than to the log (dissertation, 5.1.2).
     pub(crate) fn is_due(&self, entries: u64, bytes: u64, newest: u64) -> bool {
-        self.entries.is_some_and(|most| entries >= most)
-            || self.bytes.is_some_and(|most| bytes >= most.max(newest) && entries > 0)
+        self.entries.is_some_and(|limit| entries >= limit)
+            || self.bytes.is_some_and(|limit| bytes >= limit.max(newest) && entries > 0)
     }
 }
 
 impl Settings {
-    /// The defaults for a node with machine `M`. `nonce` and `instance_seed` should be drawn anew
-    /// for each start.
+    /// The defaults for state machine `M`. Draw a new `nonce` and `instance_seed` for each start.
     #[must_use]
     pub fn new<M: Snapshots>(core: Config, nonce: u64, instance_seed: u128) -> Self {
         Self {
@@ -181,13 +179,12 @@ impl Settings {
     }
 }
 
-/// Whether these bytes are a command. Anybody may have sent them, so also code that panics at them
-/// only refuses them.
+/// Validates a command. The bytes are untrusted, so a panic in the decoder only rejects them.
 fn check<C: Encoded>(bytes: &Bytes) -> Result<(), String> {
     catch(|| Ok(C::check(bytes)?)).map_err(|error| error.reason)
 }
 
-/// How a machine's data is written in a snapshot.
+/// The format of a state machine's data in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MachineFormat {
     /// The version of the data.
@@ -197,51 +194,51 @@ pub struct MachineFormat {
 }
 
 impl MachineFormat {
-    /// How `M` writes its data.
+    /// The format that `M` writes.
     #[must_use]
     pub fn of<M: Snapshots>() -> Self {
         Self { version: M::VERSION, codec: M::CODEC.to_owned() }
     }
 }
 
-/// [`Settings::genesis_bytes`] if nobody says otherwise.
+/// The default of [`Settings::genesis_bytes`].
 const GENESIS_BYTES: usize = 4 << 20;
 
-/// What a replica starts from: what its store and its machine held when they were opened.
+/// The contents of the store and the state machine at startup.
 #[derive(Clone, Debug, Default)]
 pub struct Start {
-    /// Whose data it is.
+    /// The node and cluster that own the data.
     pub identity: Identity,
-    /// What the log held.
+    /// The recovered log.
     pub log: Recovered,
-    /// The newest snapshot that is whole.
+    /// The latest intact snapshot.
     pub snapshot: Option<SnapshotInfo>,
-    /// The snapshot with which the cluster began, with its content, if it is there.
+    /// The cluster's initial snapshot and its content, if available.
     pub genesis: Option<(SnapshotMeta, Bytes)>,
-    /// Who founded the cluster, if that is known.
+    /// The cluster's initial membership, if known.
     pub founders: Option<Membership>,
-    /// What was found of snapshots that are not whole.
+    /// Notices about unusable snapshots.
     pub remarks: Vec<String>,
-    /// What the machine held.
+    /// The state machine's contents on opening.
     pub machine: Opened,
 }
 
 impl Start {
-    /// A start from what a store holds: the newest snapshot that is whole, and the one with which the
-    /// cluster began. May block.
+    /// Loads the latest intact snapshot and the cluster's initial snapshot. May block.
     ///
     /// # Errors
     ///
-    /// As the store has it. A damaged snapshot is no error here, and never changed or removed.
+    /// If the store fails. A corrupt snapshot is skipped, and never modified or deleted.
     pub fn of(
         identity: Identity,
         log: Recovered,
         snapshots: &dyn SnapshotStore,
         machine: Opened,
     ) -> Result<Self, StoreError> {
-        // Who has lost its data anyway can do without.
+        // A node that has already lost its data does not need its snapshots.
         let is_lost = identity.standing == Standing::Lost;
-        let is_borne = |error: &StoreError| is_lost || matches!(error, StoreError::Corrupt { .. });
+        let is_tolerated =
+            |error: &StoreError| is_lost || matches!(error, StoreError::Corrupt { .. });
         let mut start = Self { identity, log, machine, ..Self::default() };
         let positions = snapshots.positions()?;
         for position in positions.iter().rev() {
@@ -251,40 +248,40 @@ impl Start {
             });
             let instance = start.identity.instance;
             match examined {
-                // One that this node was given before it came to another cluster.
+                // Left over from an earlier attempt to join another instance.
                 Ok(info) if instance.is_some_and(|ours| ours != info.meta.instance) => {}
                 Ok(info) => {
                     start.snapshot = Some(info);
                     break;
                 }
-                Err(error) if is_borne(&error) => start.remarks.push(error.to_string()),
+                Err(error) if is_tolerated(&error) => start.remarks.push(error.to_string()),
                 Err(error) => return Err(error),
             }
         }
         if let Some(first) = positions.first().filter(|position| position.index == Index(1)) {
-            // Without it, those who have yet to come get a snapshot piece by piece.
+            // If the initial snapshot is unavailable, joining nodes receive a snapshot in chunks.
             let source = snapshots.open(*first);
-            let read = source.and_then(|one| {
-                let meta = &one.info().meta;
+            let read = source.and_then(|source| {
+                let meta = &source.info().meta;
                 if start.identity.instance.is_some_and(|ours| ours != meta.instance) {
                     return Ok(None);
                 }
                 start.founders = Some(meta.membership.clone());
-                let is_small = one.info().size <= GENESIS_BYTES as u64;
-                let content = if is_small { Some(one.read_whole()?) } else { None };
-                Ok(content.map(|content| (one.info().meta.clone(), content)))
+                let is_small = source.info().size <= GENESIS_BYTES as u64;
+                let content = if is_small { Some(source.read_whole()?) } else { None };
+                Ok(content.map(|content| (source.info().meta.clone(), content)))
             });
             match read {
                 Ok(genesis) => start.genesis = genesis,
-                Err(error) if is_borne(&error) => start.remarks.push(error.to_string()),
+                Err(error) if is_tolerated(&error) => start.remarks.push(error.to_string()),
                 Err(error) => return Err(error),
             }
         }
         Ok(start)
     }
 
-    /// The same, but for a member without that with which its log begins: that has lost data, and is given up
-    /// as [lost](Standing::Lost), unless it is to be refused.
+    /// Marks a member as [lost](Standing::Lost) if no snapshot covers the start of its log and
+    /// `on_lost_data` allows rejoining. Otherwise changes nothing.
     #[must_use]
     pub fn or_lost(mut self, on_lost_data: OnLostData) -> Self {
         let is_member = self.identity.standing == Standing::Member;
@@ -298,7 +295,7 @@ impl Start {
         self
     }
 
-    /// The snapshot that stands for all before the log.
+    /// The snapshot that covers all entries before the start of the log.
     pub(crate) fn base_snapshot(&self) -> Result<&SnapshotInfo, StartError> {
         let name = || self.identity.name.clone();
         let snapshot =

@@ -1,4 +1,4 @@
-//! What can be seen of a replica from outside.
+//! The observable state of a replica.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -7,60 +7,60 @@ use skiff_storage::{InstanceId, Room, Standing};
 
 use crate::{error::Leader, policy::Admission};
 
-/// How a replica stands, as told by [`Replica::status`](crate::Replica::status).
+/// A point-in-time report, returned by [`Replica::status`](crate::Replica::status).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The node's name.
     pub name: String,
-    /// Its incarnation.
+    /// The node ID. It changes when the node rejoins with an empty data directory.
     pub node: NodeId,
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's instance, once the node is a member.
+    /// The ID that distinguishes this cluster from others of the same name, once it is known.
     pub instance: Option<InstanceId>,
-    /// Where others can dial it; empty if they cannot.
+    /// The advertised address; empty if the node does not listen.
     pub address: String,
-    /// How it stands to its cluster.
+    /// The node's membership status.
     pub standing: Standing,
-    /// Its state.
+    /// The node's Raft role.
     pub state: State,
     /// The current term.
     pub term: Term,
-    /// Who leads, if known.
+    /// The leader, if known.
     pub leader: Option<Leader>,
-    /// Whether this node's vote counts.
+    /// Whether this node is a voter.
     pub voter: bool,
-    /// How many more voters may fail before the cluster stops, whichever they are: of those that are
-    /// connected, how many are not needed for a majority. Known to the leader only.
+    /// Fault tolerance: the number of connected voters in excess of a majority. Leader only.
     pub tolerates: Option<usize>,
-    /// The first entry that the log holds, or would hold.
+    /// The first index in the log, or the next index if the log is empty.
     pub first: Index,
-    /// The newest snapshot covers everything up to here; zero if there is none.
+    /// The last index that the latest snapshot covers; zero if there is none.
     pub snapshot: Index,
-    /// The room of the log's disk, as it was last told.
+    /// The last reported free space on the log's disk.
     pub room: Option<Room>,
-    /// All others it knows of.
+    /// All other known nodes.
     pub peers: Vec<PeerStatus>,
-    /// For whom or what it waits before it is a member.
+    /// The conditions that the node is waiting for.
     pub waiting_for: Vec<Waiting>,
-    /// How many hellos, envelopes and connections were refused since the start.
+    /// The number of handshakes, messages and connections rejected since startup.
     pub refused: u64,
-    /// How many calls are waiting here.
+    /// The number of pending requests.
     pub waiting_calls: usize,
-    /// How many bytes of them wait for a leader, or for its answer.
+    /// The bytes of requests that are waiting for a leader or for its response.
     pub waiting_bytes: usize,
     /// Snapshots that are being sent.
     pub sending: Vec<TransferStatus>,
     /// The snapshot that is being received.
     pub receiving: Option<TransferStatus>,
-    /// The last entry after which the state machine here held the same as those of a majority of the voters, and how
-    /// many nanoseconds ago that was found; nothing if they were not compared since the start.
+    /// The last index at which this node's state matched a majority of the voters, and the
+    /// nanoseconds since that comparison. `None` if there was none since startup.
     pub equal: Option<(Index, u64)>,
-    /// The core's own view, once the node is a member.
+    /// The Raft core's status, once the node is a member.
     pub core: Option<core::Status>,
 }
 
-/// The names of a node's states, as the original's users know them.
+/// A node's Raft role, named as in the 2014 API.
+#[doc(alias = "role")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum State {
     /// Not a member of a cluster yet.
@@ -68,14 +68,14 @@ pub enum State {
     Idle,
     /// Follows a leader, or waits for one.
     Follower,
-    /// Tries to become leader.
+    /// Campaigns for leadership.
     Candidate,
-    /// Leads.
+    /// Accepts commands and replicates the log.
     Leader,
 }
 
 impl State {
-    /// The original's word for it.
+    /// The lower-case name of the role.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -129,167 +129,167 @@ pub struct Conflict {
     pub instance: InstanceId,
     /// Names both instances and the contested member.
     pub description: String,
-    /// Whether the other instance may be the one that clients mean, so that this node should
-    /// receive no traffic.
+    /// Whether this node should receive no traffic, because clients may mean the other instance.
     pub fails_readiness: bool,
 }
 
-/// A snapshot on its way.
+/// The progress of a snapshot transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransferStatus {
-    /// To whom, or from whom.
+    /// The other node: the receiver or the sender.
     pub node: NodeId,
-    /// The last entry it covers.
+    /// The last entry that the snapshot covers.
     pub position: Position,
-    /// So many bytes of it the receiver is known to have kept.
+    /// The bytes that the receiver is known to have stored.
     pub kept: u64,
-    /// So many it has.
+    /// The total size in bytes.
     pub size: u64,
 }
 
-/// A node that this one knows of.
+/// The status of another node, as seen by this one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Where it is dialled, or where it says it can be.
+    /// The address that is dialled, or that the peer advertises.
     pub address: String,
-    /// Its name, once it has said it.
+    /// The peer's name, known after its first handshake.
     pub name: Option<String>,
-    /// Its incarnation, once it has said it.
+    /// The peer's node ID, known after its first handshake.
     pub node: Option<NodeId>,
-    /// Whether it is connected and has said who it is.
+    /// Whether the peer is connected and has completed the handshake.
     pub connected: bool,
-    /// Whether it is a voter of the cluster this node is a member of.
+    /// Whether the peer is a voter in this node's cluster.
     pub voter: bool,
-    /// How long ago anything last came from it, in nanoseconds; `None` if nothing ever has.
+    /// Nanoseconds since the last message from the peer; `None` if there was none.
     pub last_contact: Option<u64>,
-    /// How far it is; known to the leader only.
+    /// The peer's replication progress. Leader only.
     pub progress: Option<PeerProgress>,
 }
 
-/// How far a member is, as its leader sees it.
+/// A member's replication progress, as tracked by the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerProgress {
-    /// Up to where its log is known to be that of the leader, durably.
+    /// The last index known to be durably replicated on the member (Raft's `matchIndex`).
     pub matched: Index,
-    /// What it lacks.
+    /// The replication lag.
     pub trails_by: TrailsBy,
 }
 
-/// By how much a log trails the leader's.
+/// How far a member's log is behind the leader's.
+#[doc(alias = "replication lag")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TrailsBy {
-    /// So many entries.
+    /// The number of missing entries.
     pub entries: u64,
-    /// So many bytes, at most; `None` if some of them were there before the leader started.
+    /// An upper bound on their size; `None` if some predate the leader's startup.
     pub bytes: Option<u64>,
-    /// So long ago the leader's log got the first entry that is lacking, in nanoseconds; zero if none
-    /// is, `None` if the leader started since.
+    /// Nanoseconds since the leader appended the oldest missing entry; zero if none is missing,
+    /// `None` if it predates the leader's startup.
     pub nanos: Option<u64>,
 }
 
-/// Something a node waits for before it is a member of a cluster.
+/// A condition that keeps a node from bootstrapping, joining or fully taking part in a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Waiting {
-    /// It was told of no peers.
+    /// No peers are configured.
     Peers,
-    /// Its own list of peers is not closed yet.
+    /// This node's peer list is not [closed](crate::Input::CloseList) yet.
     OwnList,
-    /// Nobody answers at this address.
+    /// A peer is unreachable.
     Address {
-        /// The address.
+        /// The peer's address.
         address: String,
     },
-    /// The node at this address was turned away.
+    /// A peer was rejected.
     Refused {
-        /// The address.
+        /// The peer's address.
         address: String,
-        /// Why, in words.
+        /// Why the peer was rejected.
         reason: String,
     },
-    /// This peer's own list of peers is not closed yet.
+    /// A peer has not closed its peer list yet.
     PeerList {
         /// The peer's name.
         name: String,
     },
-    /// This peer itself waits for others.
+    /// A peer cannot reach some of its own peers.
     PeerWaits {
         /// The peer's name.
         name: String,
-        /// The addresses at which nobody has answered it.
+        /// The addresses that the peer cannot reach.
         addresses: Vec<String>,
     },
-    /// This peer's list of peers is another than ours.
+    /// A peer's peer list differs from this node's.
     OtherList {
         /// The peer's name.
         name: String,
-        /// Where it is.
+        /// The peer's address.
         address: String,
-        /// The names only it has.
+        /// The names that only the peer lists.
         only_there: Vec<String>,
-        /// The names only this node has.
+        /// The names that only this node lists.
         only_here: Vec<String>,
     },
-    /// Damage has taken these entries of its log, and others have yet to give them back.
+    /// Corrupt log entries have yet to be repaired from peers.
     Entries {
-        /// The first.
+        /// The first missing index.
         first: Index,
-        /// The last.
+        /// The last missing index.
         last: Index,
-        /// Whether every other voter has answered that it has lost the same.
+        /// Whether every other voter reports that it also lost these entries.
         lost: bool,
     },
-    /// All agree: this one, whose name is the lowest, founds the cluster.
+    /// All peer lists match, and the peer with the lowest name is to bootstrap the cluster.
     Founder {
-        /// Its name.
+        /// That peer's name.
         name: String,
     },
-    /// This node itself is writing down the beginning of the cluster.
+    /// This node is persisting the new cluster's initial state.
+    #[doc(alias = "bootstrapping")]
     Founding,
-    /// This member's cluster exists already and does not hold this node yet.
+    /// A peer belongs to an existing cluster that has not admitted this node yet.
     Admission {
-        /// The member's name.
+        /// The peer's name.
         name: String,
-        /// Where it is.
+        /// The peer's address.
         address: String,
-        /// Its instance.
+        /// The cluster's instance ID.
         instance: InstanceId,
-        /// Why not, in its words; empty if it has said nothing.
+        /// The reason that the peer gave; empty if it gave none.
         reason: String,
     },
-    /// On the leader: a learner is to become a voter, but not while voters are silent.
+    /// This leader is delaying a learner's promotion while voters are unreachable.
     Voters {
         /// The learner's name.
         learner: String,
-        /// The names of those who do not answer.
+        /// The names of the unreachable voters.
         silent: Vec<String>,
     },
-    /// It lacks what the others can only give it as a snapshot, which its machine cannot read. Until that is mended a
-    /// member serves what it has.
+    /// The node can only catch up from a snapshot that its state machine cannot read. Meanwhile a
+    /// member keeps serving its existing state.
     Snapshot {
-        /// Why, and what to do.
+        /// The problem and its remedy.
         reason: String,
     },
-    /// This node was removed from its cluster, and stays out until it is told to rejoin.
+    /// This node was removed from its cluster and stays out until it is told to rejoin.
     Removed,
-    /// This node has lost more of its data than can be mended: until the cluster has agreed to do without it,
-    /// it leaves all it has as it is.
+    /// This node's data is beyond repair. It is kept until the cluster commits a replacement.
     Lost {
-        /// What is lost, in words.
+        /// A description of the loss.
         reason: String,
     },
-    /// This node has begun anew, and returns to the instance of the cluster that it belonged to.
+    /// This node was reset and is rejoining its former cluster.
     Return {
-        /// The instance.
+        /// That cluster's instance ID.
         instance: InstanceId,
     },
-    /// This peer returns to an instance of the cluster: no other is founded beside that.
+    /// A peer is rejoining an existing cluster, which rules out bootstrapping a new one.
     PeerReturns {
         /// The peer's name.
         name: String,
-        /// Where it is.
+        /// The peer's address.
         address: String,
-        /// The instance.
+        /// That cluster's instance ID.
         instance: InstanceId,
     },
     /// This node may not create a cluster, and has met no member of an existing one.

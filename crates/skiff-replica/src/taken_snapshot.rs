@@ -1,21 +1,21 @@
-//! What a snapshot is that was asked for, as whoever asked is told.
+//! The response to a snapshot request.
 
 use bytes::{Buf, BufMut, Bytes};
 use skiff_core::{Index, Position, Term};
 
 use crate::types::Malformed;
 
-/// A snapshot that is durable on the node that was asked for it.
+/// A snapshot that is durable on the node that handled the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Taken {
-    /// The last entry it covers.
+    /// The last entry that the snapshot covers.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
-    /// How many bytes the machine's state has in it, the sessions of clients included.
+    /// The size of its content in bytes, including client sessions.
     pub size: u64,
-    /// Whether it was there before: then nothing had been applied since.
+    /// Whether an existing snapshot was returned because no entry was applied since.
     pub was_there: bool,
 }
 
@@ -24,7 +24,7 @@ impl Taken {
         Self { index: position.index, term: position.term, size, was_there }
     }
 
-    /// Its bytes: index (8), term (8), size (8), little-endian, and 1 if it was there before.
+    /// Encodes index, term and size as little-endian `u64`s, then `was_there` as one byte.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(25);
@@ -35,11 +35,11 @@ impl Taken {
         out.into()
     }
 
-    /// What these bytes tell. A later version may have appended more.
+    /// Decodes a response, ignoring any trailing bytes that a later release may add.
     ///
     /// # Errors
     ///
-    /// If they are too few.
+    /// If the input is truncated.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = bytes;
         let short = |_| Malformed::new("what was told of a snapshot is too short");

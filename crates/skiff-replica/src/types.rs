@@ -12,16 +12,16 @@ use skiff_core::{Position, Token};
 use skiff_storage::SnapshotInfo;
 use thiserror::Error;
 
-/// Where every cluster's log begins: the genesis stands for this entry.
+/// The position of every cluster's initial snapshot (its genesis), after which the log starts.
 pub(crate) const GENESIS: Position = Position::new(1, 1);
 
-/// Names a connection. Those the replica dials are numbered by it, those that others open by the
-/// driver; no number is ever used twice.
+/// A unique connection ID. The replica numbers outbound connections, the driver inbound ones.
+#[doc(alias = "connection")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LinkId {
-    /// Opened here, by [`Job::Connect`](crate::Job::Connect).
+    /// An outbound connection, opened by [`Job::Connect`](crate::Job::Connect).
     Dialled(u64),
-    /// Opened by the other side.
+    /// An inbound connection.
     Accepted(u64),
 }
 
@@ -34,42 +34,43 @@ impl Display for LinkId {
     }
 }
 
-/// Tokens of calls that came over a link have this bit; the driver's own never do.
+/// The bit that is set in the tokens of remote requests, and never in the driver's tokens.
 pub(crate) const REMOTE: u64 = 1 << 63;
 
-/// Whether a token stands for a call from another node or a client: its response is encoded and
-/// handed back by [`Input::Responded`](crate::Input::Responded).
+/// Whether a token belongs to a request from another node or a client. The driver encodes the
+/// response to such a request and reports it as [`Input::Responded`](crate::Input::Responded).
 #[must_use]
 pub const fn is_remote(token: Token) -> bool {
     token.0 & REMOTE != 0
 }
 
-/// A piece of a snapshot that comes from another node.
+/// A chunk of an incoming snapshot.
+#[doc(alias = "chunk")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// To which reception it belongs: the answer names that. One snapshot can be begun to be received twice.
+    /// Identifies the attempt to receive the snapshot, since a transfer can be restarted.
     pub reception: u64,
-    /// What the snapshot is.
+    /// The snapshot's description.
     pub info: Arc<SnapshotInfo>,
-    /// Where in its content the piece begins. One at zero begins the snapshot, whatever there was.
+    /// The byte offset into the content. A chunk at zero discards any partial snapshot.
     pub offset: u64,
-    /// The piece.
+    /// The chunk's data.
     pub bytes: Bytes,
 }
 
 impl Piece {
-    /// Whether it is the last one.
+    /// Whether this chunk completes the snapshot.
     #[must_use]
     pub fn is_last(&self) -> bool {
         self.offset + self.bytes.len() as u64 >= self.info.size
     }
 }
 
-/// Bytes that do not make what they should, or a value that does not make bytes.
+/// An encoding or decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{reason}")]
 pub struct Malformed {
-    /// What is wrong.
+    /// The error message.
     pub reason: String,
 }
 
@@ -80,11 +81,11 @@ impl Malformed {
     }
 }
 
-/// A machine could not do what it was asked. The node stops and says why.
+/// A state machine failure. The node stops and reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{reason}")]
 pub struct MachineError {
-    /// Why, in words.
+    /// The error message.
     pub reason: String,
 }
 
@@ -97,7 +98,8 @@ impl MachineError {
         Self { reason: reason.to_string() }
     }
 
-    /// An error for stored data that fails verification, for [`on_corruption`](crate::Snapshots::on_corruption).
+    /// An error for stored data that fails verification, for
+    /// [`on_corruption`](crate::Snapshots::on_corruption).
     pub fn corruption(file: impl Display, problem: impl Display, remedy: impl Display) -> Self {
         Self { reason: format!("{CORRUPTION}{file}: {problem}; {remedy}") }
     }
@@ -127,9 +129,8 @@ impl From<Malformed> for MachineError {
     }
 }
 
-/// Runs a user's code; its panic becomes an error.
-///
-/// What it leaves behind half done is never looked at: after an error the applier refuses all.
+/// Runs user code and converts a panic into an error. Partial changes are never observed, because
+/// an applier rejects all use after a failed update.
 pub(crate) fn catch<T>(run: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         Err(match panic.downcast::<MachineError>() {

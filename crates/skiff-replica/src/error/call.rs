@@ -1,105 +1,105 @@
-//! Why a command or a read got no response, as its caller is told.
+//! The errors of commands and reads.
 
 use skiff_transport::{self as wire, Outcome};
 use thiserror::Error;
 
 use super::{
     code,
-    reason::{EntryPosition, Leader, leader_from, leader_is, position_from},
+    reason::{EntryPosition, Leader, leader_from, leader_hint, position_from},
 };
 
-/// Why a command got no response.
+/// Why a command returned no response. Check [`outcome`](Self::outcome) before retrying.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// This node does not lead. The command had no effect: give it to the leader.
+    /// This node is not the leader. The command was not applied: send it to the leader.
     #[doc(alias = "ENOTLEADER")]
-    #[error("not the leader{}", leader_is(leader.as_ref()))]
+    #[error("not the leader{}", leader_hint(leader.as_ref()))]
     NotLeader {
-        /// Who does, if known.
+        /// The leader, if known.
         leader: Option<Leader>,
     },
-    /// Too much is under way. The command had no effect: try again later.
+    /// Too many requests are pending. The command was not applied: retry later.
     #[error("too much is under way ({bytes} bytes): try again later")]
     Busy {
-        /// How many bytes wait.
+        /// The size of the pending requests in bytes.
         bytes: usize,
     },
-    /// The leader has no room for its log. The command had no effect: try again once room was made.
+    /// The leader is out of disk space. The command was not applied: retry once space is freed.
     #[error("{reason}")]
     Full {
-        /// Where there is none, how much is free, and what to do.
+        /// The location, the free space and the remedy.
         reason: String,
     },
-    /// The command is larger than allowed. It had no effect.
+    /// The command exceeds the size limit and was not applied.
     #[error("the command has {size} bytes, the limit is {limit}")]
     TooLarge {
         /// Its size in bytes.
         size: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// The deadline passed before the response came.
-    #[error("the deadline passed{}", effect(*outcome, position.as_ref()))]
+    /// The deadline passed before the response arrived.
+    #[error("the deadline passed{}", outcome_hint(*outcome, position.as_ref()))]
     Timeout {
-        /// What is known of the effect.
+        /// Whether the request took effect or still may.
         outcome: Outcome,
-        /// Where the entry stands, if that is known.
+        /// The entry's position, if known.
         position: Option<EntryPosition>,
     },
-    /// Leadership was lost after the command was appended: it may or may not take effect.
+    /// Leadership was lost after the command was appended. It may still be applied.
     #[error("leadership was lost while entry {position} was replicated: it may still take effect")]
     LeadershipLost {
-        /// Where the entry stands, or stood.
+        /// The position at which the entry was appended.
         position: EntryPosition,
-        /// Who leads now, if known.
+        /// The new leader, if known.
         leader: Option<Leader>,
     },
-    /// The connection to the node the command was given to is gone: it may or may not take effect.
+    /// The connection to the node handling the command was lost. It may still be applied.
     #[error("the connection broke before the response came: the command may still take effect")]
     Disconnected,
     /// The node stopped.
-    #[error("the node stopped{}", effect(*outcome, position.as_ref()))]
+    #[error("the node stopped{}", outcome_hint(*outcome, position.as_ref()))]
     Stopped {
-        /// What is known of the effect.
+        /// Whether the request took effect or still may.
         outcome: Outcome,
-        /// Where the entry stands, if it was appended.
+        /// The entry's position, if it was appended.
         position: Option<EntryPosition>,
     },
-    /// The command or its response cannot be turned into bytes or back.
+    /// The command or its response could not be encoded or decoded.
     #[error("not understood: {reason}")]
     Undecodable {
-        /// What is wrong.
+        /// The error message.
         reason: String,
-        /// What is known of the effect.
+        /// Whether the request took effect or still may.
         outcome: Outcome,
     },
-    /// There is no such session any more: it has expired, or was ended. This try had no effect; whether
-    /// one before it had is not known any more.
-    #[error("the session has expired or was ended{}", effect(*outcome, None))]
+    /// The session expired or was closed. This attempt was not applied, and the outcome of any
+    /// earlier attempt is no longer known.
+    #[error("the session has expired or was ended{}", outcome_hint(*outcome, None))]
     SessionExpired {
-        /// What is known of the effect: none, unless it was tried before.
+        /// `NotApplied`, unless there was an earlier attempt.
         outcome: Outcome,
     },
-    /// A later command of the session was executed. This one was before, or never will be.
+    /// A later command of the session was applied. This one was applied earlier or never will be.
     #[error("a later command of the session was executed already")]
     Acknowledged,
-    /// There are as many sessions as may be. The command had no effect: try again later.
+    /// The session limit is reached. The command was not applied: retry later.
     #[error("{reason}")]
     SessionsFull {
-        /// How many.
+        /// A message that states the limit.
         reason: String,
     },
-    /// The command was executed when it was tried before, and its response is not kept any more.
+    /// An earlier attempt was applied, and its response is no longer cached.
     #[error("the command took effect before, only its response is lost")]
     ResponseLost,
-    /// This version cannot do that. The command had no effect.
+    /// The operation is not supported. The command was not applied.
     #[error("{what} is not supported yet")]
     Unsupported {
-        /// What.
+        /// The unsupported operation.
         what: String,
     },
-    /// Another node refused, for a reason this version does not know.
+    /// A rejection that has no variant here, for example from a newer release.
     #[error("{}", .0.message)]
     Other(Box<wire::Refusal>),
     /// A member is older than the command [requires](crate::StateMachine::required_version). The
@@ -111,45 +111,45 @@ pub enum CommandError {
     },
 }
 
-/// Why a read got no answer. A read has no effect, so it can always be tried again.
+/// Why a read failed. Reads have no effect, so they are always safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// This node does not lead, and knows no leader to ask.
+    /// This node is not the leader and knows no leader to ask.
     #[doc(alias = "ENOTLEADER")]
-    #[error("not the leader{}", leader_is(leader.as_ref()))]
+    #[error("not the leader{}", leader_hint(leader.as_ref()))]
     NotLeader {
-        /// Who does, if known.
+        /// The leader, if known.
         leader: Option<Leader>,
     },
-    /// Too much is under way: try again later.
+    /// Too many requests are pending: retry later.
     #[error("too much is under way ({bytes} bytes): try again later")]
     Busy {
-        /// How many bytes wait.
+        /// The size of the pending requests in bytes.
         bytes: usize,
     },
     /// The deadline passed.
     #[error("the deadline passed")]
     Timeout,
-    /// The connection to the node that was asked is gone.
+    /// The connection to the node handling the request was lost.
     #[error("the connection broke before the answer came")]
     Disconnected,
     /// The node stopped.
     #[error("the node stopped")]
     Stopped,
-    /// The question or its answer cannot be turned into bytes or back.
+    /// The query or its answer could not be encoded or decoded.
     #[error("not understood: {reason}")]
     Undecodable {
-        /// What is wrong.
+        /// The error message.
         reason: String,
     },
-    /// This version cannot do that.
+    /// The operation is not supported.
     #[error("{what} is not supported yet")]
     Unsupported {
-        /// What.
+        /// The unsupported operation.
         what: String,
     },
-    /// Another node refused, for a reason this version does not know.
+    /// A rejection that has no variant here, for example from a newer release.
     #[error("{}", .0.message)]
     Other(Box<wire::Refusal>),
     /// The node has not replayed its log since it started, so its state may lack acknowledged data.
@@ -161,7 +161,7 @@ pub enum ReadError {
 }
 
 impl CommandError {
-    /// A short word for programs. The original's where it had one: `ENOTLEADER`.
+    /// The machine-readable error code, such as `ENOTLEADER` from the 2014 API.
     #[must_use]
     #[doc(alias = "ENOTLEADER")]
     #[doc(alias = "err.code")]
@@ -186,7 +186,7 @@ impl CommandError {
         }
     }
 
-    /// What is known of the command's effect.
+    /// Whether the command was or may be applied.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
@@ -209,7 +209,7 @@ impl CommandError {
         }
     }
 
-    /// Who leads, as far as the node that refused knew.
+    /// The leader, if the rejecting node knew it.
     #[must_use]
     #[doc(alias = "err.leader")]
     pub fn leader(&self) -> Option<Leader> {
@@ -220,7 +220,7 @@ impl CommandError {
         }
     }
 
-    /// Where the command's entry stands, if it was appended and that is known.
+    /// The position of the command's entry, if it is known to have been appended.
     #[must_use]
     pub fn position(&self) -> Option<EntryPosition> {
         match self {
@@ -233,7 +233,7 @@ impl CommandError {
 }
 
 impl ReadError {
-    /// A short word for programs.
+    /// The machine-readable error code.
     #[must_use]
     #[doc(alias = "ENOTLEADER")]
     pub fn code(&self) -> &str {
@@ -250,13 +250,13 @@ impl ReadError {
         }
     }
 
-    /// What is known of the read's effect: it had none and will have none, whatever went wrong.
+    /// Always [`Outcome::NotApplied`], because reads have no effect.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotApplied
     }
 
-    /// Who leads, as far as the node that refused knew.
+    /// The leader, if the rejecting node knew it.
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
         match self {
@@ -267,7 +267,7 @@ impl ReadError {
     }
 }
 
-fn effect(outcome: Outcome, position: Option<&EntryPosition>) -> String {
+fn outcome_hint(outcome: Outcome, position: Option<&EntryPosition>) -> String {
     let place = position.map(|position| format!(" (entry {position})")).unwrap_or_default();
     match outcome {
         Outcome::NotApplied => "; the command had no effect".to_owned(),

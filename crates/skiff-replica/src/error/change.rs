@@ -1,4 +1,4 @@
-//! Why the members were not changed.
+//! The error of a membership change.
 
 use skiff_transport::{self as wire, Outcome};
 use thiserror::Error;
@@ -8,51 +8,50 @@ use super::{
     reason::{Leader, Why, leader_from},
 };
 
-/// Why a change of the members was not made.
+/// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// No leader is known, so nobody can change anything.
+    /// No leader is known, and only a leader can change the membership.
     #[doc(alias = "ENOTLEADER")]
     #[error("nobody is known to lead, and only a leader can change the members")]
     NotLeader {
-        /// Who leads, if known.
+        /// The leader, if known.
         leader: Option<Leader>,
     },
-    /// The change cannot be made, and nothing was.
+    /// The change was rejected and the membership is unchanged.
     #[error("{message}")]
     Refused {
-        /// Why, for programs.
+        /// The machine-readable reason.
         why: Why,
-        /// Why, and what to do.
+        /// The problem and its remedy.
         message: String,
     },
-    /// Too much is under way: try again later.
+    /// Too many requests are pending: retry later.
     #[error("too much is under way ({bytes} bytes): try again later")]
     Busy {
-        /// How many bytes wait.
+        /// The size of the pending requests in bytes.
         bytes: usize,
     },
-    /// The deadline passed. If the change had begun, whoever leads carries it on: asking again is
-    /// harmless.
+    /// The deadline passed. The leader completes a change that has started; retrying is safe.
     #[error("the deadline passed{}", if *begun { "; the change goes on" } else { "; nothing was changed" })]
     Timeout {
-        /// Whether the change may have begun.
+        /// Whether the change may have started.
         begun: bool,
     },
     /// The node stopped.
     #[error("the node stopped; asking another node again is harmless")]
     Stopped,
-    /// The connection to the node that was to answer is gone.
+    /// The connection to the node handling the request was lost.
     #[error("the connection broke before the answer came; asking again is harmless")]
     Disconnected,
-    /// Another node refused, for a reason this version does not know.
+    /// A rejection that has no variant here, for example from a newer release.
     #[error("{}", .0.message)]
     Other(Box<wire::Refusal>),
 }
 
 impl ChangeError {
-    /// A short word for programs.
+    /// The machine-readable error code.
     #[must_use]
     pub fn code(&self) -> &str {
         match self {
@@ -66,7 +65,7 @@ impl ChangeError {
         }
     }
 
-    /// Whether the members may have been changed, or may be yet: whoever leads carries on what has begun.
+    /// Whether the change was or may be made. Any later leader can complete one that has started.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
@@ -79,7 +78,7 @@ impl ChangeError {
         }
     }
 
-    /// Who leads, as far as the node that refused knew.
+    /// The leader, if the rejecting node knew it.
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
         match self {

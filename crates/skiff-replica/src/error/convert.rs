@@ -1,6 +1,5 @@
 //! Converts [`Refused`] to and from its wire form, and into the error of each operation.
 
-use skiff_core::{Position, TransferFailure};
 use skiff_transport::{self as wire, Outcome};
 
 use super::{
@@ -20,16 +19,14 @@ impl From<Refused> for wire::Refusal {
     fn from(refused: Refused) -> Self {
         let error = match refused {
             Refused::Other(refusal) => return *refusal,
-            Refused::NotTransferred { why } => return transfer_refusal(why),
-            Refused::Change { why, message } => {
-                return Self { code: why.code().to_owned(), message, ..Self::default() };
+            Refused::NotTransferred { why } => {
+                let refusal = not_applied(transfer_code(why), why.to_string());
+                return Self { outcome: transfer_outcome(why), ..refusal };
             }
-            Refused::NoSnapshot { why, message } => {
-                return Self { code: why.code().to_owned(), message, ..Self::default() };
-            }
+            Refused::Change { why, message } => return not_applied(why.code(), message),
+            Refused::NoSnapshot { why, message } => return not_applied(why.code(), message),
             Refused::NotReplayed => {
-                let message = ReadError::NotReplayed.to_string();
-                return Self { code: code::NOT_REPLAYED.to_owned(), message, ..Self::default() };
+                return not_applied(code::NOT_REPLAYED, ReadError::NotReplayed.to_string());
             }
             refused => CommandError::from(refused),
         };
@@ -43,9 +40,7 @@ impl From<Refused> for wire::Refusal {
             message,
             leader: error.leader().map(|leader| (leader.name, leader.address)),
             outcome: error.outcome(),
-            position: error
-                .position()
-                .map(|at| (at.instance.0, Position { term: at.term, index: at.index })),
+            position: error.position().map(|at| (at.instance.0, at.place())),
         }
     }
 }
@@ -91,20 +86,15 @@ impl From<wire::Refusal> for Refused {
     }
 }
 
-/// The sizes in a sentence: they travel in the text.
+/// Extracts the numbers from a message. The wire form carries the sizes of `Busy` and `TooLarge`
+/// only in its text, so those messages must keep exactly these numbers, in order.
 fn numbers_in(text: &str) -> Vec<usize> {
     let words = text.split(|c: char| !c.is_ascii_digit());
     words.filter_map(|word| word.parse().ok()).collect()
 }
 
-/// What travels in place of a failure.
-fn transfer_refusal(why: TransferFailure) -> wire::Refusal {
-    wire::Refusal {
-        code: transfer_code(why).to_owned(),
-        message: why.to_string(),
-        outcome: transfer_outcome(why),
-        ..wire::Refusal::default()
-    }
+fn not_applied(code: &str, message: String) -> wire::Refusal {
+    wire::Refusal { code: code.to_owned(), message, ..wire::Refusal::default() }
 }
 
 impl From<Refused> for CommandError {
@@ -127,14 +117,12 @@ impl From<Refused> for CommandError {
             Refused::ResponseLost => Self::ResponseLost,
             Refused::UpgradeRequired { reason } => Self::UpgradeRequired { reason },
             Refused::Unsupported { what } => Self::Unsupported { what },
-            // Nobody refuses a command for that.
-            other @ Refused::NotTransferred { .. } => Self::Other(Box::new(other.into())),
             Refused::Other(refusal) => Self::Other(refusal),
-            // Nobody refuses a command for that.
-            other
-            @ (Refused::Change { .. } | Refused::NoSnapshot { .. } | Refused::NotReplayed) => {
-                Self::Other(Box::new(other.into()))
-            }
+            // These reasons never apply to a command.
+            other @ (Refused::NotTransferred { .. }
+            | Refused::Change { .. }
+            | Refused::NoSnapshot { .. }
+            | Refused::NotReplayed) => Self::Other(Box::new(other.into())),
         }
     }
 }
@@ -146,7 +134,7 @@ impl From<Refused> for ReadError {
                 Self::NotLeader { leader }
             }
             Refused::Busy { bytes } => Self::Busy { bytes },
-            // Nobody refuses a read for that.
+            // These reasons never apply to a read.
             other @ (Refused::Full { .. }
             | Refused::NotTransferred { .. }
             | Refused::Change { .. }

@@ -1,4 +1,4 @@
-//! Why a replica does not start, and why it stops although nobody asked it to.
+//! Errors that prevent a replica from starting or force it to stop.
 
 use skiff_core::{self as core, Index, Position};
 use skiff_storage::{Hole, InstanceId};
@@ -6,132 +6,133 @@ use thiserror::Error;
 
 use super::storage::NotMended;
 
-/// Why a replica cannot start from what it found.
+/// Why a replica cannot start from its persistent state.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The core cannot start.
+    /// The Raft core cannot start.
     #[error("{0}")]
     Core(#[from] core::StartError),
-    /// A member without the state its cluster began with, or a later one.
+    /// A member has no snapshot, not even the cluster's initial one.
     #[error("the store of member `{name}` has no snapshot: its data was lost; put it back")]
     NoSnapshot {
-        /// The member.
+        /// This node's name.
         name: String,
     },
-    /// The snapshot and the log do not fit together.
+    /// Entries are missing between the latest snapshot and the start of the log.
     #[error(
         "the log begins after {log}, but the newest snapshot is of {snapshot}: data was lost; put it back"
     )]
     Gap {
-        /// Where the log begins.
+        /// The position after which the log starts.
         log: Position,
-        /// What the snapshot covers.
+        /// The last entry that the snapshot covers.
         snapshot: Position,
     },
-    /// Damage has taken entries from the log, and there is no other voter who could have them.
+    /// Log entries are corrupt, and there is no other voter to repair them from.
     #[error(
         "entries {} to {} are lost: {} is damaged at byte {} ({}), and this node is the only voter of its cluster; put the file back from a copy, or, if others have joined since, start it with one of them as a peer; otherwise `skiff recover` keeps the entries before the corruption",
         hole.first, hole.last.index, hole.path.display(), hole.offset, hole.reason
     )]
     Lost {
-        /// What is lost.
+        /// The gap in the log.
         hole: Hole,
     },
-    /// More of a member's data is lost than can be mended, and nobody is known who could do without it.
+    /// A member's data is beyond repair, and it knows no peer to rejoin through.
     #[error(
         "{reason}. If other members have all that this node had, name them as its peers: it then sets what is here aside and begins anew. Otherwise `skiff recover` keeps the data that is still readable"
     )]
     Damaged {
-        /// What is lost, in words.
+        /// A description of the loss.
         reason: String,
     },
-    /// A node that was removed from its cluster stays out.
+    /// The node was removed from its cluster.
     #[error(
         "`{name}` was removed from its cluster, and stays out of it; to belong to it again, start it with `--rejoin`, which sets its directory aside, and without bootstrap"
     )]
     Removed {
-        /// The node.
+        /// This node's name.
         name: String,
     },
-    /// What a node's machine held was found to differ from what a majority held.
+    /// The node's state machine diverged from a majority of the voters in an earlier run.
+    #[doc(alias = "diverged")]
     #[error(
         "the state machine of `{name}` was found to hold something else than those of the others, and is not used any more; start the node with `--rejoin`, which sets its directory aside: it gets the state of the others and takes its own place"
     )]
     Differs {
-        /// The node.
+        /// This node's name.
         name: String,
     },
-    /// The machine belongs to another instance of the cluster than the store.
+    /// The state machine and the store belong to different instances of the cluster.
     #[error(
         "the state machine belongs to instance {machine} of the cluster, its store to {store}: use the machine and the directory that belong together"
     )]
     OtherInstance {
-        /// The machine's.
+        /// The state machine's instance ID.
         machine: InstanceId,
-        /// The store's.
+        /// The store's instance ID.
         store: InstanceId,
     },
-    /// What the machine has applied last is something else in the log.
+    /// The state machine's last checkpointed entry conflicts with the log.
     #[error(
         "the state machine has applied {machine}, but the log has {log} there: put back the log and the machine that belong together"
     )]
     OtherLog {
-        /// What the machine has applied.
+        /// The entry according to the state machine.
         machine: Position,
-        /// What the log holds.
+        /// The log's entry at that index.
         log: Position,
     },
-    /// What the machine has kept for Skiff cannot be read.
+    /// The state machine's checkpoint metadata cannot be decoded.
     #[error("what the state machine has kept of its place in the log cannot be read: {reason}")]
     Mark {
-        /// Why.
+        /// The decoding error.
         reason: String,
     },
-    /// The machine's data was written by a newer version of it.
+    /// The data was written by a newer version of the state machine.
     #[error(
         "the data of the state machine has version {data}, and the machine of this program knows up to {knows}: upgrade this node; its data is left as it is"
     )]
     NewerMachine {
-        /// The version of the machine that wrote it.
+        /// The version that wrote the data.
         data: u32,
-        /// The version of the machine that was opened.
+        /// The version that is running.
         knows: u32,
     },
-    /// The machine holds data, the directory is new.
+    /// The state machine has data, but the data directory is new.
     #[error(
         "the state machine holds data of instance {machine}, but the node's directory is new: use the directory that belongs to it, or adopt its state"
     )]
     NotEmpty {
-        /// The machine's.
+        /// The state machine's instance ID.
         machine: InstanceId,
     },
-    /// The cluster uses what this version does not know.
+    /// This release does not support the cluster's feature level.
     #[error(
         "its cluster uses feature level {needs}, and this version of skiff knows up to {knows}: upgrade this node"
     )]
     TooOld {
-        /// The highest level that this node knows.
+        /// The highest level that this node supports.
         knows: u32,
-        /// The level that is in use.
+        /// The level in use.
         needs: u32,
     },
-    /// The snapshot cannot be read by this machine.
+    /// The snapshot's format is incompatible with the state machine.
     #[error("the snapshot cannot be used: {reason}")]
     Format {
-        /// Why, with what was found and what is known.
+        /// The format found and the format supported.
         reason: String,
     },
 }
 
-/// Why a replica stops although nobody asked it to.
+/// A fatal error that stopped a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReplicaError {
-    /// The core must not go on.
+    /// The Raft core cannot continue safely.
     #[error("{0}")]
     Core(core::Fatal),
-    /// The core cannot start.
+    /// The replica cannot start.
     #[error("{0}")]
     Start(#[from] StartError),
     /// The store failed.
@@ -139,48 +140,50 @@ pub enum ReplicaError {
         "the store failed, nothing more can be made durable: {reason}; see to the disk, then start the node again"
     )]
     Store {
-        /// What it said.
+        /// The store's error message.
         reason: String,
-        /// Whether it found that data is damaged or lost.
+        /// Whether the store found corrupt or missing data.
         damaged: bool,
     },
-    /// Entries that were durable could not be read back, twice in succession.
+    /// Reading durable entries failed twice in a row.
     #[error(
         "entries from {from} on are durable and cannot be read back: see to the disk, then start the node again; if they are damaged, it gets them back from the other members"
     )]
     Unreadable {
-        /// The first entry that was wanted.
+        /// The first index requested.
         from: Index,
     },
-    /// Another member has seen more of this node's data than there is now.
+    /// This node's data directory is stale: a member has seen a later state of it.
+    #[doc(alias = "stale")]
     #[error(
         "this node's data is an old copy, as {peer} says: {reason}. Put back the newest copy, or start the node again: it then begins anew, once the others have agreed to do without what it had"
     )]
     OldCopy {
-        /// Who says so.
+        /// The member that reported it.
         peer: String,
-        /// How that is known.
+        /// The evidence.
         reason: String,
     },
-    /// The machine failed.
+    /// The state machine failed to apply an entry.
     #[error(
         "the state machine failed at index {index}: {reason}; fix the cause and restart the node to reapply the entry. If this entry stops every node, see `--skip` in `skiff recover --help`"
     )]
     Machine {
-        /// The entry.
+        /// The entry's index.
         index: Index,
-        /// What it said.
+        /// The state machine's error message.
         reason: String,
     },
-    /// The machine could not give or take its state.
+    /// The state machine failed outside of applying an entry.
     #[error("the state machine cannot {action} its state: {reason}")]
     MachineState {
-        /// "give", "take", "keep" or "read".
+        /// `"give"` (snapshot), `"take"` (restore), `"keep"` (checkpoint) or `"read"`.
         action: &'static str,
-        /// What it said.
+        /// The state machine's error message.
         reason: String,
     },
-    /// The machine holds something else than those of a majority of the voters.
+    /// The state machine diverged from a majority of the voters.
+    #[doc(alias = "diverged")]
     #[error(
         "the state machine holds something else after entry {index} than those of a majority of the voters; {}; whatever changed it is not in the log. Start the node with `--rejoin`, which sets its directory aside: it gets the state of the others and takes its own place",
         match agreed {
@@ -189,12 +192,12 @@ pub enum ReplicaError {
         }
     )]
     Differs {
-        /// The last entry after which they held the same, if they were compared since the start.
+        /// The last index at which the states matched, if they were compared since startup.
         agreed: Option<Index>,
-        /// The entry after which they do not.
+        /// The index at which the states differ.
         index: Index,
     },
-    /// This node founded a cluster of its own while the one it belongs to still exists.
+    /// This node bootstrapped a new cluster while its original cluster still exists.
     #[error(
         "node `{name}` bootstrapped instance {ours} of the cluster by itself, but {peer} of instance {theirs} already lists its name or address as a member. Keep this data directory: it holds the only copy of any writes that this node accepted. To return to instance {theirs}, start the node without bootstrap, on its original directory or on a new one"
     )]
@@ -203,9 +206,9 @@ pub enum ReplicaError {
         name: String,
         /// This node's instance.
         ours: InstanceId,
-        /// The other.
+        /// The original cluster's instance.
         theirs: InstanceId,
-        /// Who showed it.
+        /// The member of the original cluster that was contacted.
         peer: String,
     },
 }

@@ -6,12 +6,12 @@ use skiff_core::{Index, Position, Term, TransferFailure};
 use skiff_storage::InstanceId;
 use skiff_transport::{self as wire, Outcome};
 
-/// Who leads.
+/// A leader's name and address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leader {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it is; empty if it does not listen.
+    /// The node's address; empty if it does not listen.
     pub address: String,
 }
 
@@ -21,14 +21,14 @@ impl fmt::Display for Leader {
     }
 }
 
-/// Names one entry for good: across terms, and across instances of a cluster.
+/// Uniquely identifies a log entry across terms and cluster instances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct EntryPosition {
-    /// The instance of the cluster.
+    /// The cluster's instance ID.
     pub instance: InstanceId,
-    /// The term it was appended in.
+    /// The term in which the entry was appended.
     pub term: Term,
-    /// Its index.
+    /// The entry's index.
     pub index: Index,
 }
 
@@ -37,7 +37,7 @@ impl EntryPosition {
         Self { instance, term: position.term, index: position.index }
     }
 
-    /// Its place in the log of that instance.
+    /// The term and index, without the instance.
     #[must_use]
     pub const fn place(self) -> Position {
         Position { term: self.term, index: self.index }
@@ -60,40 +60,40 @@ pub(super) fn position_from(refusal: &wire::Refusal) -> Option<EntryPosition> {
     Some(EntryPosition::new(InstanceId(instance), position))
 }
 
-pub(super) fn leader_is(leader: Option<&Leader>) -> String {
+pub(super) fn leader_hint(leader: Option<&Leader>) -> String {
     leader.map_or_else(
         || "; who leads is not known yet".to_owned(),
         |leader| format!("; the leader is {leader}"),
     )
 }
 
-/// Why a change of the members cannot be made.
+/// Why a membership change was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Why {
-    /// Another change is under way.
+    /// Another change is in progress.
     InProgress,
     /// No member has this name.
     UnknownMember,
-    /// A member has the name of the node to be added.
+    /// A member already has the new node's name.
     NameTaken,
-    /// A member is at the address of the node to be added.
+    /// A member already has the new node's address.
     AddressTaken,
-    /// The node is a voter already.
+    /// The node is already a voter.
     AlreadyVoter,
-    /// Without this member there would be no cluster.
+    /// The change would remove the last voter.
     LastVoter,
-    /// Too few of those who would be the voters answer and have caught up.
+    /// The change would lose quorum: too few of the resulting voters are reachable and caught up.
     Unready,
-    /// Nobody answers at the address.
+    /// No node is reachable at the address.
     NobodyThere,
-    /// Who is at the address belongs to a cluster already, or did once.
+    /// The node at the address is or was a member of a cluster.
     NotFresh,
-    /// Who is at the address runs a version that does not know what the cluster uses.
+    /// The node at the address does not support the cluster's feature level.
     TooOld,
-    /// Who is at the address wants to be no voter.
+    /// The node at the address was started as a permanent learner.
     Learner,
-    /// The members are set from outside.
+    /// The membership is static: it is set by configuration.
     Fixed,
 }
 
@@ -113,7 +113,7 @@ pub(super) const CHANGE_CODES: [(Why, &str); 12] = [
 ];
 
 impl Why {
-    /// The word for programs.
+    /// The machine-readable error code.
     #[must_use]
     pub fn code(self) -> &'static str {
         code_of(&CHANGE_CODES, self).unwrap_or_default()
@@ -124,17 +124,18 @@ impl Why {
     }
 }
 
-/// Why a node gives no snapshot.
+/// Why a node cannot provide a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum NoSnapshot {
-    /// It belongs to no cluster, or to none any more.
+    /// The node is not a member of a cluster.
     NotMember,
-    /// Its log has holes, which are being filled.
+    /// The node is repairing its log.
+    #[doc(alias = "repairing")]
     Mending,
-    /// It could not be taken: the machine or the disk refused.
+    /// The state machine or the disk failed.
     Failed,
-    /// It is not there any more.
+    /// The requested snapshot no longer exists.
     Gone,
 }
 
@@ -146,7 +147,7 @@ pub(super) const SNAPSHOT_CODES: [(NoSnapshot, &str); 4] = [
 ];
 
 impl NoSnapshot {
-    /// The word for programs.
+    /// The machine-readable error code.
     #[must_use]
     pub fn code(self) -> &'static str {
         code_of(&SNAPSHOT_CODES, self).unwrap_or_default()
@@ -157,12 +158,12 @@ impl NoSnapshot {
     }
 }
 
-/// The failure of this word.
+/// The transfer failure that has this error code.
 pub(super) fn transfer_failure(code: &str) -> Option<TransferFailure> {
     reason_of(&TRANSFER_CODES, code)
 }
 
-/// Who was told to campaign may yet do so.
+/// A member that was sent `TimeoutNow` may still start an election and win.
 pub(super) const fn transfer_outcome(why: TransferFailure) -> Outcome {
     match why {
         TransferFailure::NotTaken => Outcome::Unknown,
@@ -170,7 +171,7 @@ pub(super) const fn transfer_outcome(why: TransferFailure) -> Outcome {
     }
 }
 
-/// The words for programs. They are part of the wire format.
+/// These codes are part of the wire format.
 const TRANSFER_CODES: [(TransferFailure, &str); 8] = [
     (TransferFailure::Unknown, "EUNKNOWNNODE"),
     (TransferFailure::NotVoter, "ENOTVOTER"),
@@ -183,16 +184,14 @@ const TRANSFER_CODES: [(TransferFailure, &str); 8] = [
 ];
 
 pub(super) fn transfer_code(why: TransferFailure) -> &'static str {
-    // Of a later core; this crate is made together with its own.
+    // The fallback is unreachable while this crate is released together with the core.
     code_of(&TRANSFER_CODES, why).unwrap_or("ENOTTRANSFERRED")
 }
 
-/// The word for a reason.
-fn code_of<W: PartialEq>(words: &[(W, &'static str)], reason: W) -> Option<&'static str> {
-    words.iter().find(|(one, _)| *one == reason).map(|(_, word)| *word)
+fn code_of<R: PartialEq>(codes: &[(R, &'static str)], reason: R) -> Option<&'static str> {
+    codes.iter().find(|(known, _)| *known == reason).map(|(_, code)| *code)
 }
 
-/// The reason that has this word.
-fn reason_of<W: Copy>(words: &[(W, &'static str)], word: &str) -> Option<W> {
-    words.iter().find(|(_, one)| *one == word).map(|(reason, _)| *reason)
+fn reason_of<R: Copy>(codes: &[(R, &'static str)], code: &str) -> Option<R> {
+    codes.iter().find(|(_, known)| *known == code).map(|(reason, _)| *reason)
 }

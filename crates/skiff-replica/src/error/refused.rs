@@ -1,102 +1,103 @@
-//! Why a call got no response, here and on the wire.
+//! The common error of all requests.
 
 use skiff_core::TransferFailure;
 use skiff_transport::{self as wire, Outcome};
 
 use super::reason::{EntryPosition, Leader, NoSnapshot, Why, transfer_outcome};
 
-/// Why a call got no response: what the error of each operation is made from.
+/// Why a request failed. Converts into the error type of each operation.
+#[doc(alias = "rejected")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refused {
-    /// This node does not lead.
+    /// This node is not the leader.
     NotLeader {
-        /// Who does, if known.
+        /// The leader, if known.
         leader: Option<Leader>,
     },
-    /// Too much is under way.
+    /// Too many requests are pending.
     Busy {
-        /// How many bytes wait.
+        /// The size of the pending requests in bytes.
         bytes: usize,
     },
-    /// There is no room for the log.
+    /// The log's disk is out of space.
     Full {
-        /// How much is free, and what to do.
+        /// The free space and the remedy.
         reason: String,
     },
-    /// The command is larger than allowed.
+    /// The command exceeds the size limit.
     TooLarge {
         /// Its size in bytes.
         size: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
     /// The deadline passed.
     Timeout {
-        /// What is known of the effect.
+        /// Whether the request took effect or still may.
         outcome: Outcome,
-        /// Where the entry stands, if it was appended.
+        /// The entry's position, if it was appended.
         position: Option<EntryPosition>,
     },
     /// Leadership was lost after the entry was appended.
     LeadershipLost {
-        /// Where the entry stands, or stood.
+        /// The position at which the entry was appended.
         position: EntryPosition,
-        /// Who leads now, if known.
+        /// The new leader, if known.
         leader: Option<Leader>,
     },
-    /// The connection to the node that was to answer is gone.
+    /// The connection to the node handling the request was lost.
     Disconnected,
     /// The node stopped.
     Stopped {
-        /// What is known of the effect.
+        /// Whether the request took effect or still may.
         outcome: Outcome,
-        /// Where the entry stands, if it was appended.
+        /// The entry's position, if it was appended.
         position: Option<EntryPosition>,
     },
-    /// The bytes are not what the machine understands, or its response makes no bytes.
+    /// The request could not be decoded, or its response could not be encoded.
     Undecodable {
-        /// What is wrong with them.
+        /// The error message.
         reason: String,
-        /// What is known of the effect.
+        /// Whether the request took effect or still may.
         outcome: Outcome,
     },
-    /// There is no such session any more: it has expired, or was ended. Nothing was executed now.
+    /// The session expired or was closed. This attempt was not applied.
     SessionExpired,
-    /// A later command of the session was executed. This one was before, or never will be.
+    /// A later command of the session was applied. This one was applied earlier or never will be.
     Acknowledged,
-    /// There are as many sessions as may be. Nothing was executed.
+    /// The session limit is reached. The command was not applied.
     SessionsFull {
-        /// How many.
+        /// A message that states the limit.
         reason: String,
     },
-    /// The command was executed before, and its response is not kept any more.
+    /// An earlier attempt was applied, and its response is no longer cached.
     ResponseLost,
-    /// Leadership was not handed over.
+    /// The leadership transfer failed.
     NotTransferred {
-        /// What stood in the way.
+        /// Why the transfer failed.
         why: TransferFailure,
     },
-    /// This version cannot do that.
+    /// The operation is not supported.
     Unsupported {
-        /// What.
+        /// The unsupported operation.
         what: String,
     },
-    /// The members cannot be changed so.
+    /// The membership change was rejected.
     Change {
-        /// Why, for programs.
+        /// The machine-readable reason.
         why: Why,
-        /// Why, and what to do.
+        /// The problem and its remedy.
         message: String,
     },
-    /// There is no snapshot to be had.
+    /// The node cannot provide a snapshot.
     NoSnapshot {
-        /// Why, for programs.
+        /// The machine-readable reason.
         why: NoSnapshot,
-        /// Why, and what to do.
+        /// The problem and its remedy.
         message: String,
     },
-    /// Another node refused, for a reason this version does not know.
+    /// A rejection that has no variant here, for example from a newer release.
     Other(Box<wire::Refusal>),
     /// A member is too old to apply the command.
     UpgradeRequired {
@@ -108,7 +109,7 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// What is known of the effect of the call.
+    /// Whether the request took effect or still may.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {

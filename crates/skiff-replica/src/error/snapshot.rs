@@ -1,60 +1,60 @@
-//! Why there is no snapshot, or no copy of one, as whoever asked for it is told.
+//! The error of a snapshot or backup request.
 
 use skiff_transport::{self as wire, Outcome};
 use thiserror::Error;
 
 use super::{
     code,
-    reason::{Leader, NoSnapshot, leader_from, leader_is},
+    reason::{Leader, NoSnapshot, leader_from, leader_hint},
 };
 
-/// Why no snapshot was taken, or none given. What the node holds is as it was.
+/// Why a snapshot or backup request failed. The node's data is unaffected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// The node cannot give one.
+    /// The node cannot provide a snapshot.
     #[error("{message}")]
     Refused {
-        /// Why, for programs.
+        /// The machine-readable reason.
         why: NoSnapshot,
-        /// Why, and what to do.
+        /// The problem and its remedy.
         message: String,
     },
-    /// No leader answers, so nobody knows what was acknowledged: only a backup asks for that.
+    /// No leader is reachable to confirm that a backup covers every acknowledged write.
     #[doc(alias = "ENOTLEADER")]
-    #[error("no leader could be asked what was acknowledged{}", leader_is(leader.as_ref()))]
+    #[error("no leader could be asked what was acknowledged{}", leader_hint(leader.as_ref()))]
     NotLeader {
-        /// Who leads, if known.
+        /// The leader, if known.
         leader: Option<Leader>,
     },
-    /// Too much is under way: try again later.
+    /// Too many requests are pending: retry later.
     #[error("too much is under way ({bytes} bytes): try again later")]
     Busy {
-        /// How many bytes wait.
+        /// The size of the pending requests in bytes.
         bytes: usize,
     },
-    /// The deadline passed. A snapshot that was being taken goes on.
+    /// The deadline passed. A snapshot in progress continues.
     #[error("the deadline passed before the snapshot was there; one that is being taken goes on")]
     Timeout,
-    /// The connection to the node that was asked is gone.
+    /// The connection to the node handling the request was lost.
     #[error("the connection broke before the answer came")]
     Disconnected,
     /// The node stopped.
     #[error("the node stopped")]
     Stopped,
-    /// The node cannot do that.
+    /// The operation is not supported.
     #[error("{what} is not supported by that node")]
     Unsupported {
-        /// What.
+        /// The unsupported operation.
         what: String,
     },
-    /// Another node refused, for a reason this version does not know.
+    /// A rejection that has no variant here, for example from a newer release.
     #[error("{}", .0.message)]
     Other(Box<wire::Refusal>),
 }
 
 impl SnapshotError {
-    /// A short word for programs.
+    /// The machine-readable error code.
     #[must_use]
     pub fn code(&self) -> &str {
         match self {
@@ -69,7 +69,7 @@ impl SnapshotError {
         }
     }
 
-    /// Whether a snapshot may have been taken, or may be yet: one that has begun goes on.
+    /// Whether a snapshot was or may be taken. One that has started continues.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
@@ -82,7 +82,7 @@ impl SnapshotError {
         }
     }
 
-    /// Who leads, as far as the node that refused knew.
+    /// The leader, if the rejecting node knew it.
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
         match self {

@@ -2,30 +2,31 @@
 
 use skiff_storage::StoreError;
 
-/// Why a store did not keep a snapshot.
+/// A failure to store a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotKept {
-    /// Whether the store is as before and can go on.
+    /// Whether the store is unchanged and still usable.
     pub recoverable: bool,
-    /// Why, in words.
+    /// The error message.
     pub reason: String,
 }
 
 impl From<StoreError> for NotKept {
     fn from(error: StoreError) -> Self {
-        let is_as_before = matches!(error, StoreError::Other(_)) || error.is_recoverable();
-        Self { recoverable: is_as_before, reason: error.to_string() }
+        let recoverable = matches!(error, StoreError::Other(_)) || error.is_recoverable();
+        Self { recoverable, reason: error.to_string() }
     }
 }
 
-/// Why a store did not keep entries that were to mend it, or cannot be read again after that.
+/// A failure to repair, rescan or reset the log.
+#[doc(alias = "repair")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotMended {
-    /// Whether the store is as before and can go on.
+    /// Whether the store is unchanged and still usable.
     pub recoverable: bool,
-    /// Whether data is damaged or lost.
+    /// Whether data is corrupt or missing.
     pub damaged: bool,
-    /// Why, in words.
+    /// The error message.
     pub reason: String,
 }
 

@@ -1,4 +1,4 @@
-//! Every error says what is known of the effect of what it answers.
+//! Tests of the conversions between errors.
 
 use skiff_core::TransferFailure;
 use skiff_transport as wire;
@@ -9,7 +9,7 @@ fn other(outcome: Outcome) -> Box<wire::Refusal> {
     Box::new(wire::Refusal { code: "ELATER".to_owned(), outcome, ..wire::Refusal::default() })
 }
 
-/// One of each reason there is, with what is known of the effect of a call that it ends.
+/// Each reason with its expected outcome.
 fn reasons() -> Vec<(Refused, Outcome)> {
     use Outcome::{AppliedResponseLost, NotApplied, Unknown};
     let (reason, message, what) = (String::new, String::new, String::new);
@@ -39,7 +39,7 @@ fn reasons() -> Vec<(Refused, Outcome)> {
     ]
 }
 
-/// Whatever a reason becomes on its way to a caller, what is known of the effect stays; and a read has none.
+/// Every conversion preserves the outcome, except that a read never has an effect.
 #[test]
 fn every_error_knows_the_outcome() {
     for (refused, outcome) in reasons() {
@@ -47,7 +47,7 @@ fn every_error_knows_the_outcome() {
         assert_eq!(CommandError::from(refused.clone()).outcome(), outcome, "{refused:?}");
         assert_eq!(ChangeError::from(refused.clone()).outcome(), outcome, "{refused:?}");
         assert_eq!(ReadError::from(refused.clone()).outcome(), Outcome::NotApplied);
-        // Of these two it is not known whether the deadline came before it was begun.
+        // These two cannot tell whether the operation started before the deadline.
         let is_timeout = matches!(refused, Refused::Timeout { .. });
         let expected = if is_timeout { Outcome::Unknown } else { outcome };
         assert_eq!(SnapshotError::from(refused.clone()).outcome(), expected, "{refused:?}");

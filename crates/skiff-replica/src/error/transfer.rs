@@ -1,4 +1,4 @@
-//! Why leadership was not handed over, as whoever asked for it is told.
+//! The error of a leadership transfer.
 
 use skiff_core::TransferFailure;
 use skiff_transport::{self as wire, Outcome};
@@ -6,54 +6,54 @@ use thiserror::Error;
 
 use super::{
     code,
-    reason::{Leader, leader_from, leader_is, transfer_code, transfer_outcome},
+    reason::{Leader, leader_from, leader_hint, transfer_code, transfer_outcome},
 };
 
-/// Why leadership was not handed over. Whoever leads takes commands again.
+/// Why a leadership transfer failed. The current leader accepts commands again.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TransferError {
-    /// This node does not lead: ask the leader.
+    /// This node is not the leader: send the request to the leader.
     #[doc(alias = "ENOTLEADER")]
-    #[error("not the leader{}", leader_is(leader.as_ref()))]
+    #[error("not the leader{}", leader_hint(leader.as_ref()))]
     NotLeader {
-        /// Who does, if known.
+        /// The leader, if known.
         leader: Option<Leader>,
     },
-    /// The leader did not hand over.
+    /// The leader rejected or aborted the transfer.
     #[error("leadership was not handed over: {why}")]
     NotTransferred {
-        /// What stood in the way.
+        /// Why the transfer failed.
         why: TransferFailure,
     },
-    /// Too much is under way: try again later.
+    /// Too many requests are pending: retry later.
     #[error("too much is under way ({bytes} bytes): try again later")]
     Busy {
-        /// How many bytes wait.
+        /// The size of the pending requests in bytes.
         bytes: usize,
     },
-    /// The deadline passed before it was known who leads.
+    /// The deadline passed before the new leader was known.
     #[error("the deadline passed before it was known who leads")]
     Timeout,
-    /// The connection to the node that was asked is gone.
+    /// The connection to the node handling the request was lost.
     #[error("the connection broke before the answer came")]
     Disconnected,
     /// The node stopped.
     #[error("the node stopped")]
     Stopped,
-    /// The node cannot do that.
+    /// The operation is not supported.
     #[error("{what} is not supported yet")]
     Unsupported {
-        /// What.
+        /// The unsupported operation.
         what: String,
     },
-    /// Another node refused, for a reason this version does not know.
+    /// A rejection that has no variant here, for example from a newer release.
     #[error("{}", .0.message)]
     Other(Box<wire::Refusal>),
 }
 
 impl TransferError {
-    /// A short word for programs.
+    /// The machine-readable error code.
     #[must_use]
     #[doc(alias = "ENOTLEADER")]
     pub fn code(&self) -> &str {
@@ -69,7 +69,7 @@ impl TransferError {
         }
     }
 
-    /// Whether leadership may yet come to whom it was meant for.
+    /// Whether the target may still become the leader.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
@@ -82,7 +82,7 @@ impl TransferError {
         }
     }
 
-    /// Who leads, as far as the node that refused knew.
+    /// The leader, if the rejecting node knew it.
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
         match self {

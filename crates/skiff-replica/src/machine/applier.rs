@@ -1,4 +1,4 @@
-//! Brings committed entries into the state machine: each once, in order, and none after a failure.
+//! Applies committed entries to the state machine: once each, in order, and none after a failure.
 
 use std::{collections::BTreeMap, io::Read, mem};
 
@@ -19,46 +19,39 @@ use crate::{
     types::{GENESIS, MachineError, Malformed, catch},
 };
 
-/// Owns a state machine and does the jobs of the machine lane on it.
+/// Owns a state machine and runs the machine lane of [`Job`](crate::Job) on it.
 ///
-/// Reads take [`machine`](Self::machine); a driver that reads and applies at the same time puts
-/// the applier behind a lock.
+/// Read through [`machine`](Self::machine). To read concurrently, put the applier behind a lock.
 #[derive(Debug)]
 pub struct Applier<M> {
     machine: M,
     instance: InstanceId,
     applied: Index,
     sessions: Sessions,
-    /// The last entry that is in the sessions: behind what is applied while a machine that is durable by
-    /// itself is further than its mark.
+    /// The last entry reflected in `sessions`. It trails `applied` while a persistent state machine
+    /// is ahead of its checkpoint.
     sessions_at: Index,
-    /// What commands of sessions answered that are in the machine's data and not yet in the sessions.
+    /// Responses to session commands that the state machine has persisted but `sessions` lacks.
     stored: BTreeMap<Index, Bytes>,
     answers: Vec<Answer>,
     failed: Option<ApplyError>,
 }
 
-/// The machine could not apply an entry. It is not to be used any more: what the entry did to it
-/// before it failed is not known.
+/// The state machine failed to apply an entry. It may be partly updated and must not be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("the state machine failed at index {index}: {reason}")]
 pub struct ApplyError {
-    /// The entry.
+    /// The entry's index.
     pub index: Index,
-    /// Why, in words.
+    /// The error message.
     pub reason: String,
 }
 
 impl<M: Snapshots> Applier<M> {
-    /// An applier of this machine, as far as that says it is.
+    /// Wraps a state machine, resuming from the position it [reports](Snapshots::opened_at).
     #[must_use]
     pub fn new(machine: M) -> Self {
         let opened = machine.opened_at();
-        Self::opened(machine, &opened)
-    }
-
-    /// An applier of this machine, which was opened like this.
-    fn opened(machine: M, opened: &Opened) -> Self {
         let mut applier = Self {
             machine,
             instance: InstanceId::default(),
@@ -69,15 +62,15 @@ impl<M: Snapshots> Applier<M> {
             answers: Vec::new(),
             failed: None,
         };
-        if let Err(error) = applier.go_on(opened) {
+        if let Err(error) = applier.resume(&opened) {
             let (index, reason) = (applier.applied, error.reason);
             applier.failed = Some(ApplyError { index, reason });
         }
         applier
     }
 
-    /// Goes on where the machine stood when it was opened.
-    fn go_on(&mut self, opened: &Opened) -> Result<(), Malformed> {
+    /// Loads the applied index and the sessions from the state machine's checkpoint.
+    fn resume(&mut self, opened: &Opened) -> Result<(), Malformed> {
         let Opened::At { mark, stored } = opened else { return Ok(()) };
         self.instance = mark.instance;
         self.sessions_at = mark.position.index;
@@ -93,16 +86,13 @@ impl<M: Snapshots> Applier<M> {
         Ok(())
     }
 
-    /// Lets the machine make all that it was given so far durable, with this mark and the sessions.
+    /// Makes all applied entries durable in the state machine, with `mark` and the sessions.
     ///
     /// # Errors
     ///
-    /// If it cannot, or has not applied just everything up to the mark.
+    /// If the state machine fails, or its applied index differs from the mark's.
     pub fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
-        if let Some(failed) = &self.failed {
-            return Err(MachineError::new(failed));
-        }
-        self.must_stand_at(mark.position.index)?;
+        self.ensure_applied(mark.position.index)?;
         let bare = planted(Mutant::MarkWithoutSessions);
         let sessions = if bare { Bytes::new() } else { self.sessions.encode() };
         let mut mark = mark.with_sessions(sessions).with_version(M::VERSION);
@@ -117,19 +107,14 @@ impl<M: Snapshots> Applier<M> {
         result
     }
 
-    /// A number for what the machine and the sessions hold, equal on all nodes that stand at this entry. `None` if
-    /// the machine gives none.
-    ///
-    /// What commands of sessions answered is left out: machines of two versions may have other words for the same.
+    /// Hashes the state and the sessions, for comparison between nodes; `None` if the state machine
+    /// has no digest. Cached responses are excluded because they may differ between versions.
     ///
     /// # Errors
     ///
-    /// If the machine failed or panicked, or has not applied just everything up to the entry.
+    /// If the state machine fails or panics, or its applied index is not `index`.
     pub fn digest(&self, index: Index) -> Result<Option<u64>, MachineError> {
-        if let Some(failed) = &self.failed {
-            return Err(MachineError::new(failed));
-        }
-        self.must_stand_at(index)?;
+        self.ensure_applied(index)?;
         let digest = catch(|| Ok(self.machine.digest()))?;
         Ok(digest.map(|digest| self.sessions.digest(digest)))
     }
@@ -139,12 +124,17 @@ impl<M: Snapshots> Applier<M> {
         self.machine.on_corruption(report);
     }
 
-    /// Lets nobody read the machine any more, nor apply anything: what it holds is wrong.
+    /// Marks the state as wrong, which blocks all further reads and updates.
     pub fn close(&mut self, index: Index, reason: String) {
         self.failed = Some(ApplyError { index, reason });
     }
 
-    fn must_stand_at(&self, index: Index) -> Result<(), MachineError> {
+    fn ensure_usable(&self) -> Result<(), MachineError> {
+        self.failed.as_ref().map_or(Ok(()), |failed| Err(MachineError::new(failed)))
+    }
+
+    fn ensure_applied(&self, index: Index) -> Result<(), MachineError> {
+        self.ensure_usable()?;
         let applied = self.applied;
         if applied == index && self.sessions_at == index {
             return Ok(());
@@ -153,7 +143,7 @@ impl<M: Snapshots> Applier<M> {
         Err(MachineError { reason })
     }
 
-    /// The machine, to read from.
+    /// The state machine. Check [`failed`](Self::failed) before reading from it.
     pub const fn machine(&self) -> &M {
         &self.machine
     }
@@ -164,29 +154,29 @@ impl<M: Snapshots> Applier<M> {
         self.applied
     }
 
-    /// Why the machine is not to be used any more, also not to be read from.
+    /// The failure, if any, after which the state machine must not be read or updated.
     #[must_use]
     pub const fn failed(&self) -> Option<&ApplyError> {
         self.failed.as_ref()
     }
 
-    /// The sessions of clients, as they stand after the last entry applied.
+    /// The client sessions as of the last applied entry.
     pub const fn sessions(&self) -> &Sessions {
         &self.sessions
     }
 
-    /// What became of the entries of sessions, since this was last asked, in their order.
+    /// Takes the results of the session entries applied since the last call, in log order.
     pub fn take_answers(&mut self) -> Vec<Answer> {
         mem::take(&mut self.answers)
     }
 
-    /// Applies what is not applied yet, and puts the responses that somebody waits for into
-    /// `responses`, with the calls they answer. Returns the last entry applied.
+    /// Applies the entries that are new and appends the responses for waiting requests to
+    /// `responses`. Returns the last index applied.
     ///
     /// # Errors
     ///
-    /// If the machine failed or panicked, or a command cannot be decoded, now or before. Then none
-    /// of these entries counts as applied, and nothing is ever applied again.
+    /// If the state machine fails or panics, or a command cannot be decoded. No entry of the batch
+    /// then counts as applied, and later calls return the same error.
     pub fn apply(
         &mut self,
         apply: &Apply,
@@ -211,11 +201,11 @@ impl<M: Snapshots> Applier<M> {
     ) -> Result<Index, ApplyError> {
         let known = apply.entries.partition_point(|entry| entry.index <= self.applied);
         let (stored, entries) = apply.entries.split_at(known);
-        self.remember(stored)?;
+        self.replay(stored)?;
         let Some(last) = entries.last() else {
             return Ok(stored.last().map_or(self.applied, |entry| entry.index));
         };
-        self.check_place(entries)?;
+        self.check_entries(entries)?;
         let known = apply.tokens.partition_point(|(index, _)| *index <= self.applied);
         let waiting = &apply.tokens[known..];
         let answered = responses.len();
@@ -229,8 +219,8 @@ impl<M: Snapshots> Applier<M> {
             let reason = "the machine left commands of a batch unapplied".to_owned();
             return Err(ApplyError { index: current.next(), reason });
         }
-        let told = answers.iter().filter(|answer| answer.token.is_some()).count();
-        if responses.len() - answered + told != waiting.len() || pending.is_some() {
+        let session_replies = answers.iter().filter(|answer| answer.token.is_some()).count();
+        if responses.len() - answered + session_replies != waiting.len() || pending.is_some() {
             let reason = "the machine left commands of a batch unanswered".to_owned();
             return Err(ApplyError { index: current, reason });
         }
@@ -239,17 +229,16 @@ impl<M: Snapshots> Applier<M> {
         Ok(self.applied)
     }
 
-    /// Brings the sessions up to entries that the machine has stored already: what those executed is
-    /// known, what they answered is not.
-    fn remember(&mut self, stored: &[Entry]) -> Result<(), ApplyError> {
+    /// Replays into the session table the entries that the state machine has already persisted.
+    fn replay(&mut self, stored: &[Entry]) -> Result<(), ApplyError> {
         for entry in stored.iter().filter(|entry| entry.index > self.sessions_at) {
             let index = entry.index;
             if let Payload::Session(bytes) = &entry.payload {
-                let entry_of = SessionEntry::decode(bytes)
+                let session_entry = SessionEntry::decode(bytes)
                     .map_err(|error| ApplyError { index, reason: error.reason })?;
                 let answer = self.stored.remove(&index);
                 let answer = answer.filter(|_| !planted(Mutant::StoredAnswersForgotten));
-                self.sessions.remember(entry, entry_of, answer.as_ref());
+                self.sessions.replay(entry, session_entry, answer.as_ref());
             }
         }
         let last = stored.last().map_or(self.sessions_at, |entry| entry.index);
@@ -257,8 +246,8 @@ impl<M: Snapshots> Applier<M> {
         Ok(())
     }
 
-    /// Entries must follow what is applied, and be of kinds that are known.
-    fn check_place(&self, entries: &[Entry]) -> Result<(), ApplyError> {
+    /// Checks that the entries are consecutive, follow the applied index and are of known kinds.
+    fn check_entries(&self, entries: &[Entry]) -> Result<(), ApplyError> {
         let mut expected = self.applied.next();
         for entry in entries {
             if entry.index != expected {
@@ -274,15 +263,13 @@ impl<M: Snapshots> Applier<M> {
         Ok(())
     }
 
-    /// The machine's state as it stands.
+    /// Serializes the current state, without the sessions.
     ///
     /// # Errors
     ///
-    /// If the machine failed or panicked.
+    /// If the state machine fails or panics.
     pub fn capture(&self) -> Result<Bytes, MachineError> {
-        if let Some(failed) = &self.failed {
-            return Err(MachineError::new(failed));
-        }
+        self.ensure_usable()?;
         catch(|| {
             let mut content = Vec::new();
             self.machine.snapshot()?(&mut content)?;
@@ -290,16 +277,13 @@ impl<M: Snapshots> Applier<M> {
         })
     }
 
-    /// A view of the state as it stands, to be written elsewhere: the sessions, then the machine.
+    /// Returns a point-in-time view that writes the sessions and then the state, on any thread.
     ///
     /// # Errors
     ///
-    /// If the machine failed or panicked, or has not applied just everything up to `upto`.
+    /// If the state machine fails or panics, or its applied index is not `upto`.
     pub fn view(&self, upto: Index) -> Result<SnapshotWriter, MachineError> {
-        if let Some(failed) = &self.failed {
-            return Err(MachineError::new(failed));
-        }
-        self.must_stand_at(upto)?;
+        self.ensure_applied(upto)?;
         let bare = planted(Mutant::SnapshotWithoutSessions);
         let head = if bare { Sessions::default().head() } else { self.sessions.head() };
         let view = catch(|| self.machine.snapshot())?;
@@ -309,27 +293,27 @@ impl<M: Snapshots> Applier<M> {
         }))
     }
 
-    /// Makes `content`, which a machine of the mark's version wrote, the machine's state; entries after the mark are
-    /// applied next. The content of a snapshot begins with its [sessions](Sessions::head), but for that of the genesis.
+    /// Replaces the state with `content`, written by version `mark.version`, and resumes after the
+    /// mark. Except in the initial snapshot, `content` starts with the [sessions](Sessions::head).
     ///
     /// # Errors
     ///
-    /// If the machine failed or panicked.
+    /// If the state machine fails or panics.
     pub fn restore(&mut self, content: &[u8], mark: Mark) -> Result<(), MachineError> {
         self.restore_from(&mut &content[..], mark)
     }
 
-    /// As [`restore`](Self::restore), from a stream.
+    /// Like [`restore`](Self::restore), but reads from a stream.
     ///
     /// # Errors
     ///
-    /// If the machine failed or panicked.
+    /// If the state machine fails or panics.
     pub fn restore_from(&mut self, from: &mut dyn Read, mark: Mark) -> Result<(), MachineError> {
         let (instance, applied) = (mark.instance, mark.position.index);
         let (mut from, machine) = (from, &mut self.machine);
         let mut sessions = Sessions::default();
         let result = catch(|| {
-            // A cluster begins without sessions.
+            // The initial snapshot has no session header.
             if applied > GENESIS.index {
                 sessions = Sessions::read_head(&mut from)?;
             }
@@ -351,32 +335,29 @@ impl<M: Snapshots> Applier<M> {
         result
     }
 
-    /// Answers an encoded question.
+    /// Answers an encoded query.
     ///
     /// # Errors
     ///
-    /// If it cannot be decoded, the answer not be encoded, or the machine panicked.
+    /// If decoding the query or encoding the answer fails, or the state machine fails or panics.
     pub fn query(&self, query: &Bytes) -> Result<Bytes, Refused>
     where
         M: Queries,
     {
-        if let Some(failed) = &self.failed {
-            return Err(unanswered(failed.to_string()));
-        }
         catch(|| {
+            self.ensure_usable()?;
             M::Query::check(query)?;
             let answer = self.machine.query(M::Query::decode(query)?);
             Ok(answer.encode_as_response(M::VERIFY_RESPONSES)?)
         })
-        .map_err(|error| unanswered(error.reason))
+        .map_err(|error| Refused::Undecodable {
+            reason: error.reason,
+            outcome: Outcome::NotApplied,
+        })
     }
 }
 
-const fn unanswered(reason: String) -> Refused {
-    Refused::Undecodable { reason, outcome: Outcome::NotApplied }
-}
-
-/// The index of the last command among these.
+/// The index of the last command or session entry; zero if there is none.
 fn last_command(entries: &[Entry]) -> Index {
     let is_command =
         |entry: &&Entry| matches!(entry.payload, Payload::Command(_) | Payload::Session(_));

@@ -1,4 +1,4 @@
-//! Commands on their way into a machine, and responses on their way out.
+//! Passes commands to a state machine and collects its responses.
 
 use std::{fmt, mem, slice};
 
@@ -16,31 +16,30 @@ use crate::{
     types::MachineError,
 };
 
-/// Consecutive commands to apply: take one, apply it, answer it, take the next.
-///
-/// Commands of sessions that were executed before are not among them.
+/// Consecutive commands to apply. Take each command, apply it and respond before taking the next.
+/// Retries of session commands that were already executed are skipped.
 pub struct Batch<'a, M: StateMachine> {
     instance: InstanceId,
     entries: slice::Iter<'a, Entry>,
     last: Position,
-    /// The calls that entries still to be applied answer, in ascending order of index.
+    /// The requests waiting for the remaining entries, in index order.
     waiting: &'a [(Index, Token)],
     sessions: &'a mut Sessions,
     progress: &'a mut Progress,
     responses: &'a mut Vec<(Token, M::Response)>,
 }
 
-/// What became of an entry of a session.
+/// The result of a session entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Answer {
-    /// The entry.
+    /// The entry's index.
     pub index: Index,
-    /// The call that it answers, if one waits here.
+    /// The request waiting for it on this node, if any.
     pub token: Option<Token>,
-    /// Whether it held a command that was executed now.
+    /// Whether the entry's command was passed to the state machine.
     pub executed: bool,
-    /// What is answered.
+    /// The encoded response or the rejection.
     pub result: Result<Bytes, Refused>,
 }
 
@@ -58,16 +57,16 @@ impl From<Verdict> for Result<Bytes, Refused> {
     }
 }
 
-/// How far a batch is.
+/// The state of a batch that outlives the state machine's borrow of it.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// The command taken last; zero before the first.
     pub(crate) current: Index,
-    /// A command of a session that was taken and not answered.
+    /// A session command that was taken and still needs a response.
     pub(crate) pending: Option<(SessionId, u64)>,
-    /// What became of the entries of sessions.
+    /// The results of the session entries.
     pub(crate) answers: Vec<Answer>,
-    /// What commands of sessions answered that were executed.
+    /// The responses to the session commands that were executed.
     pub(crate) executed: Vec<(Index, Bytes)>,
 }
 
@@ -90,7 +89,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         Self { instance, entries: entries.iter(), last, waiting, sessions, progress, responses }
     }
 
-    /// The same commands, for a machine inside of this one.
+    /// Hands the remaining commands to a wrapped state machine.
     pub fn lend<N>(&mut self) -> Batch<'_, N>
     where
         N: StateMachine<Command = M::Command, Response = M::Response>,
@@ -106,19 +105,19 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         }
     }
 
-    /// The last entry of the batch: once it is applied, the machine stands here.
+    /// The position of the batch's last entry.
     #[must_use]
     pub const fn last(&self) -> Position {
         self.last
     }
 
-    /// What an engine that commits by itself keeps of the batch, in the same transaction as its effects,
-    /// until the next [checkpoint](super::Snapshots::checkpoint): so that no command is applied again, and
-    /// those of sessions are answered again. Asked for after the last command was answered.
+    /// Returns the record that an engine which commits each batch must store in the same
+    /// transaction, until the next [checkpoint](super::Snapshots::checkpoint). After a restart it
+    /// prevents reapplying commands and restores session responses. Call it last.
     ///
     /// # Errors
     ///
-    /// If there are commands left, or one was not answered.
+    /// If a command has not been taken or still needs a response.
     pub fn stored(&mut self) -> Result<Bytes, MachineError> {
         if self.next_command()?.is_some() {
             return Err(MachineError::new("commands of the batch are left"));
@@ -127,11 +126,11 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         Ok(Stored { version: M::VERSION, last: self.last.index, answers }.encode())
     }
 
-    /// The next command, with its place; `None` after the last.
+    /// Takes the next command and its context; `None` at the end of the batch.
     ///
     /// # Errors
     ///
-    /// If it cannot be decoded, or the one before was of a session and was not answered.
+    /// If it cannot be decoded, or the previous session command still needs a response.
     pub fn next_command(&mut self) -> Result<Option<(M::Command, At)>, MachineError> {
         if self.progress.pending.is_some() {
             return Err(MachineError::new("the machine left a command of a session unanswered"));
@@ -144,7 +143,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
                 }
                 Payload::Session(bytes) => {
                     self.progress.current = entry.index;
-                    let Some(bytes) = self.of_session(entry, bytes)? else { continue };
+                    let Some(bytes) = self.apply_session_entry(entry, bytes)? else { continue };
                     M::Command::decode(&bytes)?
                 }
                 Payload::Noop
@@ -157,18 +156,18 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         Ok(None)
     }
 
-    /// As many of the next commands as can be applied before any of them is answered; none after the last.
-    /// For machines that are far away, so that each call counts. They are [answered](Self::respond_to) by
-    /// their indices, in order.
+    /// Takes as many commands as can be applied before any needs a response; none at the end. Use
+    /// it when calls into the state machine are expensive, and [respond](Self::respond_to) in
+    /// order.
     ///
     /// # Errors
     ///
-    /// As [`next_command`](Self::next_command).
+    /// As for [`next_command`](Self::next_command).
     pub fn next_commands(&mut self) -> Result<Vec<(M::Command, At)>, MachineError> {
         let mut commands = Vec::new();
         while let Some(one) = self.next_command()? {
             commands.push(one);
-            // Whether a command of a session is executed may depend on the answer to the one before.
+            // Whether a session command executes can depend on the previous response.
             let next = self.entries.as_slice().first().map(|entry| &entry.payload);
             if self.progress.pending.is_some() || !matches!(next, Some(Payload::Command(_))) {
                 break;
@@ -177,13 +176,13 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         Ok(commands)
     }
 
-    /// Answers the command at this index.
+    /// Responds to the command at `index`.
     pub fn respond_to(&mut self, index: Index, response: M::Response) {
         self.progress.current = index;
         self.respond(response);
     }
 
-    /// Answers the command taken last. Without an answer its caller waits in vain.
+    /// Responds to the command taken last. Every command needs a response.
     pub fn respond(&mut self, response: M::Response) {
         if let Some((session, number)) = self.progress.pending.take() {
             let result = response.encode_as_response(M::VERIFY_RESPONSES);
@@ -191,21 +190,21 @@ impl<'a, M: StateMachine> Batch<'a, M> {
                 reason: error.reason,
                 outcome: Outcome::AppliedResponseLost,
             });
-            let token = self.caller();
+            let token = self.take_token();
             let forgets = token.is_none() && planted(Mutant::AnswersStayWithTheLeader);
             if let (Ok(response), false) = (&result, forgets) {
-                self.sessions.executed(session, number, response);
+                self.sessions.cache_response(session, number, response);
                 self.progress.executed.push((self.progress.current, response.clone()));
             }
             return self.answer(token, true, result);
         }
-        if let Some(token) = self.caller() {
+        if let Some(token) = self.take_token() {
             self.responses.push((token, response));
         }
     }
 
-    /// Who waits for the command taken last, if anybody does.
-    fn caller(&mut self) -> Option<Token> {
+    /// Takes the request that is waiting for the current command, if any.
+    fn take_token(&mut self) -> Option<Token> {
         let current = self.progress.current;
         while let Some(((index, token), rest)) = self.waiting.split_first() {
             if *index > current {
@@ -219,40 +218,45 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         None
     }
 
-    /// Does what an entry of a session says. Returns the command that is to be executed, if one is.
-    fn of_session(&mut self, entry: &Entry, bytes: &Bytes) -> Result<Option<Bytes>, MachineError> {
+    /// Applies an entry to the session table. Returns its command if that must be executed.
+    fn apply_session_entry(
+        &mut self,
+        entry: &Entry,
+        bytes: &Bytes,
+    ) -> Result<Option<Bytes>, MachineError> {
         let time = entry.time;
         let (session, number, command, verdict) = match SessionEntry::decode(bytes)? {
             SessionEntry::Begin { timeout, limits } => {
                 let id = SessionId(entry.index.0);
                 let begun = self.sessions.begin(id, time, timeout, limits);
                 let named = |()| Ok(Bytes::copy_from_slice(&id.0.to_le_bytes()));
-                return Ok(self.answer_at_once(begun.map_or_else(Into::into, named)));
+                return Ok(self.answer_unexecuted(begun.map_or_else(Into::into, named)));
             }
             SessionEntry::End { session } => {
-                self.sessions.give_up(session);
-                // No entry begins session zero: whoever ends it wants to know the time.
-                let tells_time = session == SessionId::default();
-                let answer = if tells_time { time.0.to_le_bytes().to_vec() } else { Vec::new() };
-                return Ok(self.answer_at_once(Ok(answer.into())));
+                self.sessions.close(session);
+                // Session zero never exists: ending it is a request for the log time.
+                let is_time_request = session == SessionId::default();
+                let answer =
+                    if is_time_request { time.0.to_le_bytes().to_vec() } else { Vec::new() };
+                return Ok(self.answer_unexecuted(Ok(answer.into())));
             }
             SessionEntry::Command { session, number, command } => {
-                (session, number, command, self.sessions.judge(session, number, time))
+                (session, number, command, self.sessions.admit(session, number, time))
             }
             SessionEntry::Single { session, until, limits, command } => {
-                (session, 1, command, self.sessions.judge_single(session, until, time, limits))
+                (session, 1, command, self.sessions.admit_single(session, until, time, limits))
             }
         };
         if verdict != Verdict::Execute {
-            return Ok(self.answer_at_once(verdict.into()));
+            return Ok(self.answer_unexecuted(verdict.into()));
         }
         self.progress.pending = Some((session, number));
         Ok(Some(command))
     }
 
-    /// Answers what is not executed. There is no command then.
-    fn answer_at_once(&mut self, result: Result<Bytes, Refused>) -> Option<Bytes> {
-        let token = self.caller();
+    /// Answers a session entry that executes nothing. Always returns `None`, for "no command".
+    fn answer_unexecuted(&mut self, result: Result<Bytes, Refused>) -> Option<Bytes> {
+        let token = self.take_token();
         self.answer(token, false, result);
         None
     }

@@ -1,4 +1,4 @@
-//! Skiff's own state beside the machine's.
+//! The metadata that a persistent state machine stores for Skiff.
 
 use bytes::{Buf, BufMut, Bytes};
 use skiff_core::{Index, Membership, NodeId, Position, Term};
@@ -6,30 +6,31 @@ use skiff_storage::InstanceId;
 
 use crate::types::Malformed;
 
-/// What Skiff itself must know again about a machine's data. A machine that is durable by itself
-/// keeps the newest one with its data, in the same transaction, as [bytes](Self::encode).
+/// Checkpoint metadata. A persistent state machine stores the latest mark, [encoded](Self::encode),
+/// in the same transaction as its data.
+#[doc(alias = "checkpoint")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Mark {
-    /// The instance of the cluster the data belongs to.
+    /// The cluster instance that owns the data.
     pub instance: InstanceId,
-    /// The node whose data it is.
+    /// The node that owns the data.
     pub node: NodeId,
-    /// The last entry that is in the data.
+    /// The last entry applied to the data.
     pub position: Position,
-    /// The members at that entry.
+    /// The membership at that entry.
     pub membership: Membership,
-    /// The sessions of clients at that entry, as [bytes](crate::Sessions::encode); none if empty.
+    /// The [encoded](crate::Sessions::encode) client sessions at that entry; may be empty.
     pub sessions: Bytes,
-    /// The [version](super::StateMachine::VERSION) of the machine that wrote the data.
+    /// The [version](super::StateMachine::VERSION) of the state machine that wrote the data.
     pub version: u32,
 }
 
 impl Mark {
-    /// The format of its bytes.
+    /// The version of the encoding.
     const FORMAT: u8 = 1;
 
-    /// A mark of these parts.
+    /// Creates a mark with no sessions and version zero.
     #[must_use]
     pub fn new(
         instance: InstanceId,
@@ -40,19 +41,19 @@ impl Mark {
         Self { instance, node, position, membership, ..Self::default() }
     }
 
-    /// The same with these sessions.
+    /// Sets the encoded sessions.
     #[must_use]
     pub fn with_sessions(self, sessions: Bytes) -> Self {
         Self { sessions, ..self }
     }
 
-    /// The same for data that a machine of this version wrote.
+    /// Sets the state machine version.
     #[must_use]
     pub fn with_version(self, version: u32) -> Self {
         Self { version, ..self }
     }
 
-    /// Its bytes.
+    /// Encodes the mark.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
@@ -69,11 +70,11 @@ impl Mark {
         out.into()
     }
 
-    /// The mark that these bytes are.
+    /// Decodes a mark.
     ///
     /// # Errors
     ///
-    /// If they are none, or one of a newer version.
+    /// If the input is malformed or in a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = bytes;
         let short = |_| Malformed::new("the mark is too short");
@@ -95,37 +96,34 @@ impl Mark {
     }
 }
 
-/// What a machine held when it was opened.
+/// The contents of a state machine when it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Opened {
-    /// Nothing: it is in its first state, and must be brought up to date. A machine that lives in
-    /// memory is always so.
+    /// The initial state. An in-memory state machine always opens empty.
     #[default]
     Empty,
-    /// Data.
+    /// Persisted data.
     At {
-        /// The mark that was kept with it.
+        /// The last checkpoint's mark.
         mark: Box<Mark>,
-        /// What was kept of each batch since the mark ([`Batch::stored`](super::Batch::stored)), in
-        /// their order. None of these is applied again.
+        /// The [record](super::Batch::stored) of each later batch, in order. None is reapplied.
         stored: Vec<Bytes>,
     },
 }
 
-/// What an engine that commits by itself keeps of a batch, as bytes, besides the batch's own effects:
-/// where it ends, and what commands of sessions answered in it.
+/// The decoded form of [`Batch::stored`](super::Batch::stored).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stored {
-    /// The version of the machine that wrote it.
+    /// The version of the state machine that wrote it.
     pub(crate) version: u32,
     /// The last entry of the batch.
     pub(crate) last: Index,
-    /// By entry.
+    /// The responses to the batch's session commands.
     pub(crate) answers: Vec<(Index, Bytes)>,
 }
 
-/// What is found wrong says of what.
-const KEPT: &str = "what was kept of a batch";
+/// The name of a [`Stored`] in error messages.
+const RECORD: &str = "what was kept of a batch";
 
 impl Stored {
     const FORMAT: u8 = 1;
@@ -145,8 +143,8 @@ impl Stored {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = bytes;
-        let short = |_| Malformed::new(format!("{KEPT} is too short"));
-        check_format(KEPT, from.try_get_u8().map_err(short)?, Self::FORMAT)?;
+        let short = |_| Malformed::new(format!("{RECORD} is too short"));
+        check_format(RECORD, from.try_get_u8().map_err(short)?, Self::FORMAT)?;
         let version = from.try_get_u32_le().map_err(short)?;
         let last = Index(from.try_get_u64_le().map_err(short)?);
         let mut answers = Vec::new();
@@ -155,7 +153,7 @@ impl Stored {
             let length = from.try_get_u64_le().map_err(short)?;
             let length = usize::try_from(length).unwrap_or(usize::MAX);
             let Some((answer, rest)) = from.split_at_checked(length) else {
-                return Err(Malformed::new(format!("{KEPT} is too short")));
+                return Err(Malformed::new(format!("{RECORD} is too short")));
             };
             answers.push((index, Bytes::copy_from_slice(answer)));
             from = rest;
@@ -165,11 +163,7 @@ impl Stored {
 }
 
 impl Opened {
-    /// The last entry that is in the data, and the version of the machine that wrote last.
-    ///
-    /// # Errors
-    ///
-    /// If what was kept since the mark cannot be read.
+    /// The last index applied to the data, and the version of the state machine that last wrote it.
     pub(crate) fn last_applied(&self) -> Result<(Index, u32), Malformed> {
         let Self::At { mark, stored } = self else { return Ok((Index::ZERO, 0)) };
         let marked = (mark.position.index, mark.version);

@@ -1,5 +1,4 @@
-//! What drivers do with snapshots: write one from a machine's view, keep the pieces of one that comes,
-//! read a piece of one that goes. All of it may block, and none of it decides anything.
+//! Blocking snapshot I/O for drivers: writing, restoring, and storing or reading chunks.
 
 use bytes::Bytes;
 use skiff_core::{NodeId, Position};
@@ -14,7 +13,7 @@ use crate::{
     types::{MachineError, Piece, catch},
 };
 
-/// The snapshot that is being kept piece by piece.
+/// Assembles an incoming snapshot from its chunks.
 #[derive(Default)]
 pub struct Incoming {
     sink: Option<(Position, Box<dyn SnapshotSink>)>,
@@ -27,12 +26,11 @@ impl std::fmt::Debug for Incoming {
 }
 
 impl Incoming {
-    /// Keeps a piece. With the last one the snapshot is durable on return, and verified.
+    /// Stores a chunk. After the last one, the snapshot is durable and verified.
     ///
     /// # Errors
     ///
-    /// If the store could not, or if what came is not what was meant. Nothing of the snapshot is left
-    /// then.
+    /// If the store or the verification fails. The partial snapshot is then discarded.
     pub fn keep(&mut self, store: &dyn SnapshotStore, piece: &Piece) -> Result<(), NotKept> {
         let kept = self.try_keep(store, piece);
         if kept.is_err() {
@@ -62,18 +60,17 @@ impl Incoming {
         Ok(())
     }
 
-    /// Gives up what was kept.
+    /// Discards the partial snapshot.
     pub fn forget(&mut self) {
         self.sink = None;
     }
 }
 
-/// Writes a machine's view into the store, as the snapshot that `meta` tells of, for as long as it is
-/// wanted.
+/// Writes a state machine's view to the store as a snapshot. Aborts if `is_wanted` returns `false`.
 ///
 /// # Errors
 ///
-/// If the machine failed or panicked, or the store could not.
+/// If the state machine fails or panics, or the store fails.
 pub fn write_snapshot(
     store: &dyn SnapshotStore,
     meta: &SnapshotMeta,
@@ -90,11 +87,11 @@ pub fn write_snapshot(
     Ok(Box::new(sink.finish(None)?))
 }
 
-/// Some of a snapshot's content.
+/// Reads a chunk of a stored snapshot.
 ///
 /// # Errors
 ///
-/// If it is not there any more, or cannot be read.
+/// If the snapshot no longer exists or cannot be read.
 pub fn read_piece(
     store: &dyn SnapshotStore,
     position: Position,
@@ -104,11 +101,11 @@ pub fn read_piece(
     store.open(position)?.read_at(offset, bytes_max)
 }
 
-/// Makes the content of a snapshot the state of a machine. It is verified before anything is touched.
+/// Verifies a stored snapshot, then restores the state machine from it.
 ///
 /// # Errors
 ///
-/// If it is damaged, or the machine cannot take it.
+/// If the snapshot is corrupt or the state machine rejects it.
 pub fn restore_snapshot<M: Snapshots>(
     applier: &mut Applier<M>,
     store: &dyn SnapshotStore,

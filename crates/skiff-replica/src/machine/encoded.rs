@@ -1,4 +1,4 @@
-//! How commands and responses become bytes.
+//! The encoding of commands, queries and responses.
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -6,34 +6,33 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::codec;
 use crate::types::{MachineError, Malformed, catch};
 
-/// Something that can travel and be kept as bytes.
+/// A value that can be sent and stored as bytes.
 ///
-/// Every serde type has this: as MessagePack with the names of its fields, so that a struct may
-/// grow (new fields want `#[serde(default)]`). A type that is not a serde type may implement it to
-/// have an encoding of its own, as [`Raw`] does.
+/// Serde types implement this as MessagePack with field names, so a struct can gain fields that
+/// have `#[serde(default)]`. Other types can implement their own encoding, as [`Raw`] does.
 ///
-/// A serde value is decoded once while it is encoded. It is refused if it does not read back, if the
-/// encoding would change it, or if it is nested more than 1,023 levels deep.
+/// A serde value is decoded once while it is encoded. It is refused if it does not read back, if
+/// the encoding would change it, or if it is nested more than 1,023 levels deep.
 pub trait Encoded: Sized + Send + 'static {
-    /// Its bytes.
+    /// Encodes the value.
     ///
     /// # Errors
     ///
     /// If it cannot be encoded, or its bytes would not decode to the same value.
     fn encode(&self) -> Result<Bytes, Malformed>;
 
-    /// What these bytes are.
+    /// Decodes a value.
     ///
     /// # Errors
     ///
-    /// If they are nothing of this type.
+    /// If the bytes do not encode this type.
     fn decode(bytes: &Bytes) -> Result<Self, Malformed>;
 
-    /// Whether these bytes are one of this type, all of them. Asked before they enter the log.
+    /// Validates bytes before they enter the log.
     ///
     /// # Errors
     ///
-    /// If they are not.
+    /// If they are not exactly one value of this type.
     fn check(bytes: &Bytes) -> Result<(), Malformed> {
         Self::decode(bytes).map(drop)
     }
@@ -42,8 +41,8 @@ pub trait Encoded: Sized + Send + 'static {
     #[doc(hidden)]
     const ENCODE_CHECKS: bool = false;
 
-    /// Its bytes as a response or answer, which callers of feature level 2 can also decode.
-    /// `verify` is [`VERIFY_RESPONSES`](super::StateMachine::VERIFY_RESPONSES).
+    /// Encodes a response or answer so that callers of feature level 2 can also decode it. `verify`
+    /// is [`VERIFY_RESPONSES`](super::StateMachine::VERIFY_RESPONSES).
     #[doc(hidden)]
     fn encode_as_response(&self, verify: bool) -> Result<Bytes, Malformed> {
         let _ = verify;
@@ -85,7 +84,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
     }
 }
 
-/// Bytes as they are, not copied: for commands that are bytes already.
+/// Bytes that are passed through without encoding or copying.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Raw(pub Bytes);
 

@@ -1,4 +1,4 @@
-//! What an engine writes besides the machine itself.
+//! Snapshots and persistence of a state machine.
 
 use std::io::{self, Read, Write};
 
@@ -12,35 +12,32 @@ pub(crate) const SERDE_CODEC: &str = "msgpack-named";
 /// An encoded state is written in chunks of this size, because the destination may copy each one.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Writes a machine's state, as it was when this was made, somewhere else.
+/// Writes a point-in-time view of a state machine's state.
 pub type SnapshotWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// Reads and verifies all stored data of a state machine.
 type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 
-/// A machine whose state can be given away and taken.
+/// A state machine whose state can be saved and restored.
 ///
-/// Every machine that is `Clone + Serialize + DeserializeOwned` has this. Engines write it: a type
-/// that keeps its data elsewhere, and is not all of these three, may implement it for itself.
+/// Implemented for every state machine that is `Clone + Serialize + DeserializeOwned`. A storage
+/// engine, which must lack one of those traits, implements it itself.
 pub trait Snapshots: StateMachine {
-    /// How the bytes of a snapshot are to be read. A snapshot of another encoding is refused.
+    /// The name of the snapshot encoding. A snapshot with another name is rejected.
     const CODEC: &'static str = "own";
 
-    /// Whether the machine gets a thread of its own. One that waits for a disk, or takes long in any
-    /// other way, needs it: it would hold up what else there is to do, heartbeats first. One that
-    /// lives in memory does better without.
+    /// Whether the state machine runs on its own thread. One that blocks on I/O or is otherwise
+    /// slow must, or it would delay heartbeats. An in-memory one is faster without.
     const OWN_THREAD: bool = true;
 
-    /// Whether the machine is durable by itself: whether [`checkpoint`](Self::checkpoint) is called. One
-    /// that lives in memory does better without.
+    /// Whether the state machine is persistent and needs calls to [`checkpoint`](Self::checkpoint).
     const KEEPS_MARKS: bool = true;
 
-    /// Applies a batch of commands, each by [`StateMachine::apply`] unless the machine has a better
-    /// way, such as one transaction for all.
+    /// Calls [`StateMachine::apply`] for each command. An engine can use one transaction instead.
     ///
     /// # Errors
     ///
-    /// If a command cannot be decoded, or the machine failed. The node stops.
+    /// If a command cannot be decoded or the state machine fails. The node stops.
     fn apply_batch(&mut self, mut batch: Batch<'_, Self>) -> Result<(), MachineError>
     where
         Self: Sized,
@@ -52,21 +49,20 @@ pub trait Snapshots: StateMachine {
         Ok(())
     }
 
-    /// Captures the state as it stands, quickly; what is returned writes it, at leisure and
-    /// elsewhere. Called between batches.
+    /// Quickly captures a view of the state, between batches. The writer runs on another thread.
     ///
     /// # Errors
     ///
-    /// If the machine failed.
+    /// If the state machine fails.
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError>;
 
-    /// Replaces the state by one that [`snapshot`](Self::snapshot) wrote, here or on another node, in a machine of this
-    /// [`version`](StateMachine::VERSION), which is never a newer one. The bytes are as they were written. A durable
-    /// machine keeps `mark` with them.
+    /// Replaces the state with the exact bytes that [`snapshot`](Self::snapshot) wrote on some
+    /// node. `version` is the writer's [`VERSION`](StateMachine::VERSION), never newer than this
+    /// type's. A persistent state machine stores `mark` with the data.
     ///
     /// # Errors
     ///
-    /// If it cannot. The node stops, and calls again at its next start.
+    /// If the state cannot be restored. The node stops and retries at its next start.
     fn restore(
         &mut self,
         from: &mut dyn Read,
@@ -74,38 +70,39 @@ pub trait Snapshots: StateMachine {
         mark: Mark,
     ) -> Result<(), MachineError>;
 
-    /// What the machine held when it was opened (the original's `lastAppliedCommitIndex`). Data of an older
-    /// [`Mark::version`] is the machine's to read or to bring up to date, in one transaction with the mark; with data of
-    /// a newer one the node does not start.
+    /// The state machine's contents on opening (`lastAppliedCommitIndex` in the 2014 API). It must
+    /// read data of an older [`Mark::version`], or migrate it in one transaction with the mark. The
+    /// node refuses to start on newer data.
     #[doc(alias = "lastAppliedCommitIndex")]
     fn opened_at(&self) -> Opened {
         Opened::Empty
     }
 
-    /// Makes all that was applied so far durable together with `mark`, in one piece. Between
-    /// checkpoints the log is the durability: whatever was applied since the last one may be lost in a
-    /// crash, as long as all of a batch and what was [kept of it](Batch::stored) is lost together.
+    /// Atomically makes all applied commands durable together with `mark`. Between checkpoints the
+    /// log provides durability: a crash may lose later batches, provided that each is lost whole,
+    /// together with its [record](Batch::stored).
     ///
-    /// Called after so many commands, after a pause, before the log is compacted, and at the end.
+    /// Called after a number of commands, when idle, before log compaction and at shutdown.
     ///
     /// # Errors
     ///
-    /// If it cannot. The node stops.
+    /// If the data cannot be made durable. The node stops.
     fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
         let _ = mark;
         Ok(())
     }
 
-    /// Receives the function that stops the node, once, after the state machine is opened. An engine
-    /// calls it with a [`MachineError::corruption`], from any thread, when stored data fails
+    /// Receives the function that stops the node, once, after the state machine is opened. An
+    /// engine calls it with a [`MachineError::corruption`], from any thread, when stored data fails
     /// verification. An error from a query or a snapshot does not stop the node by itself.
     fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>) {
         let _ = report;
     }
 
     /// Returns a job that reads and verifies all stored data, for an engine whose
-    /// [`digest`](StateMachine::digest) does not read it. The job runs for each comparison, on another
-    /// thread while commands are applied. The node publishes its digest only if the job succeeds.
+    /// [`digest`](StateMachine::digest) does not read it. The job runs for each comparison, on
+    /// another thread while commands are applied. The node publishes its digest only if the job
+    /// succeeds.
     fn scrub(&self) -> Option<Scrub> {
         None
     }

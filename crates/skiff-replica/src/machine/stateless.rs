@@ -1,11 +1,12 @@
-//! The machine of a node that was given none.
+//! The default state machine.
 
 use serde::{Deserialize, Serialize};
 
 use super::{At, Raw, StateMachine};
 
-/// Keeps nothing and answers each command with its index: what a node does that was given no
-/// machine (the original's bare callback). The log itself is all there is.
+/// A state machine with no state, which responds to each command with its index. A node uses it
+/// when none is configured, like the bare callback of the 2014 API.
+#[doc(alias = "stateless")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeepsNothing;
 

@@ -1,4 +1,4 @@
-//! The tables as bytes: the same tables give the same bytes on all nodes.
+//! The deterministic encoding of the session table.
 
 use std::io::Read;
 
@@ -6,17 +6,16 @@ use bytes::{Buf, BufMut, Bytes};
 use skiff_core::LogTime;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Kept, Limits, Session, SessionId, Sessions};
+use super::{CachedResponse, Limits, Session, SessionId, Sessions};
 use crate::types::Malformed;
 
-/// The format.
+/// The version of the encoding.
 const VERSION: u8 = 1;
 const LOST: u8 = 0;
 const RESPONSE: u8 = 1;
 
 impl Sessions {
-    /// Their bytes: a version, the limits, how many there are, and each in ascending order. All numbers
-    /// are little-endian.
+    /// Encodes the version, the limits, the count and each session in ID order, all little-endian.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
@@ -25,12 +24,12 @@ impl Sessions {
         out.put_u64_le(self.limits.bytes);
         out.put_u64_le(self.sessions.len() as u64);
         for (id, session) in &self.sessions {
-            for number in [id.0, session.timeout, session.used.0, session.number] {
+            for number in [id.0, session.timeout, session.last_used.0, session.number] {
                 out.put_u64_le(number);
             }
             match &session.response {
-                Kept::Lost => out.put_u8(LOST),
-                Kept::Response(response) => {
+                CachedResponse::Lost => out.put_u8(LOST),
+                CachedResponse::Response(response) => {
                     out.put_u8(RESPONSE);
                     out.put_u64_le(response.len() as u64);
                     out.put_slice(response);
@@ -40,11 +39,11 @@ impl Sessions {
         out.into()
     }
 
-    /// The tables that these bytes are, all of them. No bytes at all are no sessions.
+    /// Decodes a session table. Empty input is an empty table.
     ///
     /// # Errors
     ///
-    /// If they are not exactly that, or of a newer version.
+    /// If the input is malformed, has trailing bytes or is in a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         if bytes.is_empty() {
             return Ok(Self::default());
@@ -60,8 +59,7 @@ impl Sessions {
         all.ok_or_else(|| Malformed::new("the sessions are cut short, too long or out of order"))
     }
 
-    /// What stands before a machine's state in every snapshot but the one that a cluster begins with: how
-    /// many bytes (8) the sessions have, and those.
+    /// The header of every snapshot except the initial one: an 8-byte length and the encoded table.
     #[must_use]
     pub fn head(&self) -> Bytes {
         let sessions = self.encode();
@@ -71,11 +69,11 @@ impl Sessions {
         out.into()
     }
 
-    /// Reads the [head](Self::head) of a snapshot; what is left is the machine's.
+    /// Reads a snapshot's [header](Self::head), leaving `from` at the state machine's data.
     ///
     /// # Errors
     ///
-    /// If it is none.
+    /// If the header is unreadable or malformed.
     pub fn read_head(from: &mut dyn Read) -> Result<Self, Malformed> {
         let mut length = [0; 8];
         from.read_exact(&mut length).map_err(Malformed::new)?;
@@ -88,11 +86,11 @@ impl Sessions {
         Self::decode(&sessions)
     }
 
-    /// A number for them and what is given, equal for equal sessions. What commands answered does not count.
-    pub(crate) fn digest(&self, with: u64) -> u64 {
-        let mut all = Xxh3::with_seed(with);
+    /// Hashes the sessions, without their cached responses, using `seed`.
+    pub(crate) fn digest(&self, seed: u64) -> u64 {
+        let mut all = Xxh3::with_seed(seed);
         for (id, session) in &self.sessions {
-            for number in [id.0, session.timeout, session.used.0, session.number] {
+            for number in [id.0, session.timeout, session.last_used.0, session.number] {
                 all.update(&number.to_le_bytes());
             }
         }
@@ -109,7 +107,7 @@ impl Sessions {
             if all.sessions.last_key_value().is_some_and(|(last, _)| *last >= id) {
                 return None;
             }
-            all.by_age.insert((session.ends(), id));
+            all.by_expiry.insert((session.expires_at(), id));
             all.bytes += session.response.size();
             all.sessions.insert(id, session);
         }
@@ -120,16 +118,16 @@ impl Sessions {
 fn take_session(from: &mut &[u8]) -> Option<(SessionId, Session)> {
     let mut number = || from.try_get_u64_le().ok();
     let (id, timeout) = (SessionId(number()?), number()?);
-    let (used, last) = (LogTime(number()?), number()?);
+    let (last_used, last) = (LogTime(number()?), number()?);
     let response = match from.try_get_u8().ok()? {
-        LOST => Kept::Lost,
+        LOST => CachedResponse::Lost,
         RESPONSE => {
             let length = usize::try_from(from.try_get_u64_le().ok()?).ok()?;
             let (response, rest) = from.split_at_checked(length)?;
             *from = rest;
-            Kept::Response(Bytes::copy_from_slice(response))
+            CachedResponse::Response(Bytes::copy_from_slice(response))
         }
         _ => return None,
     };
-    Some((id, Session { timeout, used, number: last, response }))
+    Some((id, Session { timeout, last_used, number: last, response }))
 }

@@ -1,4 +1,4 @@
-//! What is to be appended for a caller, and the entries of sessions.
+//! Proposals, and the log entries of client sessions.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use skiff_core::{Input, LogTime, Payload, Token};
@@ -8,36 +8,37 @@ use super::SessionId;
 use crate::{settings::Settings, types::Malformed};
 
 const MILLISECOND: u64 = 1_000_000;
-/// A session lives no longer than this without being used, a day: none makes way for another, so whoever
-/// begins many and goes away must not keep their places for good.
-pub(super) const LONGEST: u64 = 24 * 3_600_000 * MILLISECOND;
+/// The maximum idle timeout, one day. Sessions are never evicted, so abandoned ones must expire.
+pub(super) const IDLE_TIMEOUT_MAX: u64 = 24 * 3_600_000 * MILLISECOND;
 
-/// What a caller wants appended to the log.
+/// An entry that a caller asks the leader to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposal {
-    /// A command, as it is: tried twice, it is executed twice.
+    /// A command outside any session. A retry executes it again.
     Command(Bytes),
-    /// Something of a session.
+    /// A session operation.
     Session(SessionAsk),
-    /// A place at which all members compare what they hold.
+    /// A marker at which all members compare their states.
     Digest,
 }
 
 impl Proposal {
-    /// How many bytes it has, about.
+    /// The approximate size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
             Self::Command(command) => command.len(),
             Self::Session(
                 SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. },
-            ) => HEAD + command.len(),
-            Self::Session(SessionAsk::Begin { .. } | SessionAsk::End { .. }) => HEAD,
+            ) => COMMAND_HEADER_BYTES + command.len(),
+            Self::Session(SessionAsk::Begin { .. } | SessionAsk::End { .. }) => {
+                COMMAND_HEADER_BYTES
+            }
             Self::Digest => 0,
         }
     }
 
-    /// The machine's own part of it, if it has one.
+    /// The state machine command that it contains, if any.
     #[must_use]
     pub const fn command(&self) -> Option<&Bytes> {
         match self {
@@ -48,10 +49,8 @@ impl Proposal {
             Self::Session(SessionAsk::Begin { .. } | SessionAsk::End { .. }) | Self::Digest => None,
         }
     }
-}
 
-impl Proposal {
-    /// What the leader's core is given: with what only the leader knows.
+    /// Builds the core's input, adding the leader's log time and session limits.
     pub(crate) fn into_input(self, token: Token, time: LogTime, settings: &Settings) -> Input {
         let ask = match self {
             Self::Command(command) => {
@@ -63,7 +62,9 @@ impl Proposal {
         let limits = Limits { sessions: settings.sessions_max, bytes: settings.sessions_bytes };
         let entry = match ask {
             SessionAsk::Begin { timeout_ms } => SessionEntry::Begin {
-                timeout: timeout_ms.saturating_mul(MILLISECOND).clamp(MILLISECOND, LONGEST),
+                timeout: timeout_ms
+                    .saturating_mul(MILLISECOND)
+                    .clamp(MILLISECOND, IDLE_TIMEOUT_MAX),
                 limits,
             },
             SessionAsk::Single { key, until, command } => SessionEntry::Single {
@@ -91,48 +92,47 @@ impl From<Proposal> for Ask {
     }
 }
 
-/// At most so many sessions, and so many bytes of responses. The leader's own stand in each entry that
-/// begins a session, so that all nodes keep to the same.
+/// Session limits. The leader writes its own into each entry that opens a session, so that all
+/// nodes enforce the same values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// So many sessions.
+    /// The maximum number of sessions.
     pub sessions: u64,
-    /// So many bytes of responses.
+    /// The limit on the total size of cached responses, in bytes.
     pub bytes: u64,
 }
 
-/// The content of an entry of the kind `session`: a number for what it is, and its parts, all
-/// little-endian.
+/// The payload of a `session` entry: a tag byte followed by little-endian fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionEntry {
-    /// Begins a session, which this entry names.
+    /// Opens a session whose ID is this entry's index.
     Begin {
-        /// How long it lives without being used, in nanoseconds of the log's time.
+        /// The idle timeout, in nanoseconds of log time.
         timeout: u64,
-        /// What the leader lets there be.
+        /// The leader's limits.
         limits: Limits,
     },
     /// A command in a session.
     Command {
         /// The session.
         session: SessionId,
-        /// Its number there.
+        /// The command's sequence number in the session.
         number: u64,
         /// The command.
         command: Bytes,
     },
-    /// Ends a session.
+    /// Closes a session.
     End {
         /// The session.
         session: SessionId,
     },
-    /// A command that is a session by itself.
+    /// A command in its own single-command session.
     Single {
-        /// The session, which this entry begins if no other has.
+        /// The session, which this entry opens unless an earlier attempt did.
         session: SessionId,
-        /// In the log's time: later it is not executed.
+        /// The log time after which the command is not executed.
         until: LogTime,
-        /// What the leader lets there be.
+        /// The leader's limits.
         limits: Limits,
         /// The command.
         command: Bytes,
@@ -143,11 +143,11 @@ const BEGIN: u8 = 1;
 const COMMAND: u8 = 2;
 const END: u8 = 3;
 const SINGLE: u8 = 4;
-/// What stands before a command.
-const HEAD: usize = 17;
+/// The size of the fields that precede the command in a `Command` entry.
+const COMMAND_HEADER_BYTES: usize = 17;
 
 impl SessionEntry {
-    /// Its bytes.
+    /// Encodes the entry.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
@@ -159,7 +159,7 @@ impl SessionEntry {
                 out.put_u64_le(limits.bytes);
             }
             Self::Command { session, number, command } => {
-                out.reserve(HEAD + command.len());
+                out.reserve(COMMAND_HEADER_BYTES + command.len());
                 out.put_u8(COMMAND);
                 out.put_u64_le(session.0);
                 out.put_u64_le(*number);
@@ -180,11 +180,11 @@ impl SessionEntry {
         out.freeze()
     }
 
-    /// What these bytes are, all of them.
+    /// Decodes an entry.
     ///
     /// # Errors
     ///
-    /// If they are no such entry.
+    /// If the input is truncated, has trailing bytes or has an unknown tag.
     pub fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
         let mut from = bytes.clone();
         let entry = take(&mut from).ok_or_else(|| Malformed::new("a session's entry is short"))?;
@@ -202,7 +202,7 @@ impl SessionEntry {
     }
 }
 
-/// The parts in front; nothing in `Some` if the kind is not known.
+/// Decodes the fixed fields. Returns `None` if truncated, and `Some(None)` for an unknown tag.
 fn take(from: &mut Bytes) -> Option<Option<SessionEntry>> {
     let kind = from.try_get_u8().ok()?;
     let mut number = || from.try_get_u64_le().ok();

@@ -9,9 +9,9 @@ fn begun(sessions: &mut Sessions, index: u64, at: u64) -> Option<SessionId> {
 }
 
 fn run(sessions: &mut Sessions, id: SessionId, number: u64, at: u64, response: &str) -> Verdict {
-    let verdict = sessions.judge(id, number, LogTime(at));
+    let verdict = sessions.admit(id, number, LogTime(at));
     if verdict == Verdict::Execute {
-        sessions.executed(id, number, &Bytes::copy_from_slice(response.as_bytes()));
+        sessions.cache_response(id, number, &Bytes::copy_from_slice(response.as_bytes()));
     }
     verdict
 }
@@ -56,13 +56,12 @@ fn at_the_limit_new_ones_are_refused_and_none_is_evicted() {
     assert_eq!(run(&mut all, one, 1, TIMEOUT, "one"), Verdict::Execute);
     assert_eq!(begun(&mut all, 8, TIMEOUT + 11), Some(SessionId(8)), "the second has expired");
     assert_eq!(all.len(), 2);
-    all.give_up(one);
-    all.give_up(one);
+    all.close(one);
+    all.close(one);
     assert_eq!(begun(&mut all, 9, TIMEOUT + 12), Some(SessionId(9)));
 }
 
-/// Not whether commands are executed: then they would be on one node, and not on another whose version has
-/// longer responses.
+/// The byte limit must not affect execution, because response sizes differ between versions.
 #[test]
 fn with_too_many_bytes_responses_are_not_kept_until_some_are_acknowledged() {
     let mut all = Sessions::default();
@@ -91,9 +90,9 @@ fn a_command_that_is_a_session_by_itself_is_executed_once_and_never_after_its_ti
     let mut all = Sessions::default();
     let run = |all: &mut Sessions, key: u64, until: u64, at: u64| {
         let id = SessionId::drawn(key);
-        let verdict = all.judge_single(id, LogTime(until), LogTime(at), LIMITS);
+        let verdict = all.admit_single(id, LogTime(until), LogTime(at), LIMITS);
         if verdict == Verdict::Execute {
-            all.executed(id, 1, &Bytes::from_static(b"done"));
+            all.cache_response(id, 1, &Bytes::from_static(b"done"));
         }
         verdict
     };
@@ -101,16 +100,24 @@ fn a_command_that_is_a_session_by_itself_is_executed_once_and_never_after_its_ti
     assert_eq!(run(&mut all, 7, 100, 90), answered("done"));
     assert_eq!(run(&mut all, 8, 100, 91), Verdict::Execute, "another");
     assert_eq!(run(&mut all, 9, 100, 92), Verdict::TooMany { sessions: 2 });
-    all.give_up(SessionId::drawn(7));
-    // As long as it may be executed it is remembered, whatever else comes and goes.
+    all.close(SessionId::drawn(7));
+    // The session is kept for as long as its command could still execute.
     assert_eq!(begun(&mut all, 5, 100), None);
     assert_eq!(run(&mut all, 7, 100, 100), answered("done"));
     assert_eq!(run(&mut all, 7, 100, 101), Verdict::Expired);
     assert!(begun(&mut all, 5, 1_000).is_some(), "both are forgotten");
     assert_eq!(all.len(), 1);
     assert_eq!(run(&mut all, 7, 100, 1_001), Verdict::Expired, "it does not come back");
-    assert_eq!(run(&mut all, 10, 3 * LONGEST, 1_001), Verdict::Execute, "told by an idle leader");
-    assert_eq!(run(&mut all, 7, 1_001 + FAR, 1_001), Verdict::Expired, "nobody waits so long");
+    assert_eq!(
+        run(&mut all, 10, 3 * IDLE_TIMEOUT_MAX, 1_001),
+        Verdict::Execute,
+        "told by an idle leader"
+    );
+    assert_eq!(
+        run(&mut all, 7, 1_001 + SINGLE_LIFETIME_MAX, 1_001),
+        Verdict::Expired,
+        "nobody waits so long"
+    );
 }
 
 #[test]
@@ -121,7 +128,7 @@ fn the_tables_are_the_same_after_a_journey_as_bytes() {
     let (one, other) = (begun(&mut all, 5, 0).unwrap(), begun(&mut all, 6, 3).unwrap());
     run(&mut all, one, 1, 5, "one");
     run(&mut all, other, 4, 6, "");
-    assert_eq!(all.judge(one, 2, LogTime(9)), Verdict::Execute);
+    assert_eq!(all.admit(one, 2, LogTime(9)), Verdict::Execute);
     let bytes = all.encode();
     assert_eq!(Sessions::decode(&bytes), Ok(all));
     for short in 1..bytes.len() {

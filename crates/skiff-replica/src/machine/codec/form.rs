@@ -9,8 +9,8 @@
 //! | 8 | with `SOME_COUNTS`: the number of nils in the value, little-endian |
 //! | 1 per nil | with `SOME_COUNTS`: the number of `Some`s directly around that nil |
 //!
-//! All extended forms write a unit struct as nil, and a 128-bit integer that fits into 64 bits as an
-//! integer.
+//! All extended forms write a unit struct as nil, and a 128-bit integer that fits into 64 bits as
+//! an integer.
 //!
 //! A response that needs an extended form is the plain form, the extended form and a final `0xc1`.
 //! Callers of feature level 2 read the first and ignore the rest. Sessions store responses, so the

@@ -1,7 +1,7 @@
 //! A serializer of bounded depth that writes a value in one [`Form`] or hashes its shape.
 //!
-//! It calls `rmp` directly. An adapter around rmp-serde's serializer would add stack frames at every
-//! level, and messages cannot be moved to a larger stack. Tests compare the bytes of the two.
+//! It calls `rmp` directly. An adapter around rmp-serde's serializer would add stack frames at
+//! every level, and messages cannot be moved to a larger stack. Tests compare the bytes of the two.
 
 mod compound;
 
@@ -40,8 +40,8 @@ pub(super) fn write<T: Serialize>(
     Ok(writer.uses_form().then(|| writer.into_written()))
 }
 
-/// Encodes a value, but writes every occurrence of `field` twice and with an unrelated value. Only a
-/// type that ignores the field decodes this as it does the real value.
+/// Encodes a value, but writes every occurrence of `field` twice and with an unrelated value. Only
+/// a type that ignores the field decodes this as it does the real value.
 pub(super) fn write_probe<T: Serialize>(
     value: &T,
     field: FieldId,
