@@ -1,7 +1,4 @@
-//! What drivers do with snapshots: write one from a machine's view, keep the pieces of one that comes,
-//! read a piece of one that goes. All of it may block, and none of it decides anything.
-
-use std::sync::Arc;
+//! Blocking snapshot I/O for drivers: writing, restoring, and storing or reading chunks.
 
 use bytes::Bytes;
 use skiff_core::{NodeId, Position};
@@ -10,34 +7,13 @@ use skiff_storage::{
     StoreError,
 };
 
+use super::{Applier, Mark, SnapshotWriter, Snapshots};
 use crate::{
-    applier::{Applier, catch},
-    input::NotKept,
-    machine::{MachineError, Mark, SnapshotWriter, Snapshots},
+    error::NotKept,
+    types::{MachineError, Piece, catch},
 };
 
-/// A piece of a snapshot that comes from another node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
-    /// To which reception it belongs: the answer names that. One snapshot can be begun to be received twice.
-    pub reception: u64,
-    /// What the snapshot is.
-    pub info: Arc<SnapshotInfo>,
-    /// Where in its content the piece begins. One at zero begins the snapshot, whatever there was.
-    pub offset: u64,
-    /// The piece.
-    pub bytes: Bytes,
-}
-
-impl Piece {
-    /// Whether it is the last one.
-    #[must_use]
-    pub fn is_last(&self) -> bool {
-        self.offset + self.bytes.len() as u64 >= self.info.size
-    }
-}
-
-/// The snapshot that is being kept piece by piece.
+/// Assembles an incoming snapshot from its chunks.
 #[derive(Default)]
 pub struct Incoming {
     sink: Option<(Position, Box<dyn SnapshotSink>)>,
@@ -50,12 +26,11 @@ impl std::fmt::Debug for Incoming {
 }
 
 impl Incoming {
-    /// Keeps a piece. With the last one the snapshot is durable on return, and verified.
+    /// Stores a chunk. After the last one, the snapshot is durable and verified.
     ///
     /// # Errors
     ///
-    /// If the store could not, or if what came is not what was meant. Nothing of the snapshot is left
-    /// then.
+    /// If the store or the verification fails. The partial snapshot is then discarded.
     pub fn keep(&mut self, store: &dyn SnapshotStore, piece: &Piece) -> Result<(), NotKept> {
         let kept = self.try_keep(store, piece);
         if kept.is_err() {
@@ -85,18 +60,17 @@ impl Incoming {
         Ok(())
     }
 
-    /// Gives up what was kept.
+    /// Discards the partial snapshot.
     pub fn forget(&mut self) {
         self.sink = None;
     }
 }
 
-/// Writes a machine's view into the store, as the snapshot that `meta` tells of, for as long as it is
-/// wanted.
+/// Writes a state machine's view to the store as a snapshot. Aborts if `is_wanted` returns `false`.
 ///
 /// # Errors
 ///
-/// If the machine failed or panicked, or the store could not.
+/// If the state machine fails or panics, or the store fails.
 pub fn write_snapshot(
     store: &dyn SnapshotStore,
     meta: &SnapshotMeta,
@@ -113,11 +87,11 @@ pub fn write_snapshot(
     Ok(Box::new(sink.finish(None)?))
 }
 
-/// Some of a snapshot's content.
+/// Reads a chunk of a stored snapshot.
 ///
 /// # Errors
 ///
-/// If it is not there any more, or cannot be read.
+/// If the snapshot no longer exists or cannot be read.
 pub fn read_piece(
     store: &dyn SnapshotStore,
     position: Position,
@@ -127,11 +101,11 @@ pub fn read_piece(
     store.open(position)?.read_at(offset, bytes_max)
 }
 
-/// Makes the content of a snapshot the state of a machine. It is verified before anything is touched.
+/// Verifies a stored snapshot, then restores the state machine from it.
 ///
 /// # Errors
 ///
-/// If it is damaged, or the machine cannot take it.
+/// If the snapshot is corrupt or the state machine rejects it.
 pub fn restore_snapshot<M: Snapshots>(
     applier: &mut Applier<M>,
     store: &dyn SnapshotStore,

@@ -1,15 +1,15 @@
-//! Every error says what is known of the effect of what it answers.
+//! Tests of the conversions between errors.
 
 use skiff_core::TransferFailure;
+use skiff_transport as wire;
 
 use super::*;
-use crate::{ChangeError, ReadError, SnapshotError, TransferError};
 
 fn other(outcome: Outcome) -> Box<wire::Refusal> {
     Box::new(wire::Refusal { code: "ELATER".to_owned(), outcome, ..wire::Refusal::default() })
 }
 
-/// One of each reason there is, with what is known of the effect of a call that it ends.
+/// Each reason with its expected outcome.
 fn reasons() -> Vec<(Refused, Outcome)> {
     use Outcome::{AppliedResponseLost, NotApplied, Unknown};
     let (reason, message, what) = (String::new, String::new, String::new);
@@ -39,7 +39,7 @@ fn reasons() -> Vec<(Refused, Outcome)> {
     ]
 }
 
-/// Whatever a reason becomes on its way to a caller, what is known of the effect stays; and a read has none.
+/// Every conversion preserves the outcome, except that a read never has an effect.
 #[test]
 fn every_error_knows_the_outcome() {
     for (refused, outcome) in reasons() {
@@ -47,10 +47,66 @@ fn every_error_knows_the_outcome() {
         assert_eq!(CommandError::from(refused.clone()).outcome(), outcome, "{refused:?}");
         assert_eq!(ChangeError::from(refused.clone()).outcome(), outcome, "{refused:?}");
         assert_eq!(ReadError::from(refused.clone()).outcome(), Outcome::NotApplied);
-        // Of these two it is not known whether the deadline came before it was begun.
+        // These two cannot tell whether the operation started before the deadline.
         let is_timeout = matches!(refused, Refused::Timeout { .. });
         let expected = if is_timeout { Outcome::Unknown } else { outcome };
         assert_eq!(SnapshotError::from(refused.clone()).outcome(), expected, "{refused:?}");
         assert_eq!(TransferError::from(refused.clone()).outcome(), expected, "{refused:?}");
+    }
+}
+
+mod change {
+    use super::*;
+
+    #[test]
+    fn a_reason_survives_the_wire() {
+        for (why, code) in reason::CHANGE_CODES {
+            assert_eq!(why.code(), code);
+            let refused = Refused::Change { why, message: "as it is".to_owned() };
+            let refusal = wire::Refusal::from(refused.clone());
+            assert_eq!(refusal.code, code);
+            assert_eq!(refusal.outcome, Outcome::NotApplied);
+            assert_eq!(Refused::from(refusal), refused);
+        }
+    }
+}
+
+mod snapshot {
+    use super::*;
+
+    #[test]
+    fn a_reason_survives_the_wire() {
+        for (why, code) in reason::SNAPSHOT_CODES {
+            let refused = Refused::NoSnapshot { why, message: "as it is".to_owned() };
+            let refusal = wire::Refusal::from(refused.clone());
+            assert_eq!(refusal.code, code);
+            assert_eq!(Refused::from(refusal), refused);
+            assert_eq!(SnapshotError::from(refused).code(), code);
+        }
+    }
+}
+
+mod transfer {
+    use super::*;
+
+    #[test]
+    fn a_failure_comes_back_from_the_wire_as_it_went() {
+        for why in [
+            TransferFailure::Unknown,
+            TransferFailure::NotVoter,
+            TransferFailure::Silent,
+            TransferFailure::Nobody,
+            TransferFailure::InProgress,
+            TransferFailure::Behind,
+            TransferFailure::NotTaken,
+            TransferFailure::Elsewhere,
+        ] {
+            let refused = Refused::NotTransferred { why };
+            let refusal = wire::Refusal::from(refused.clone());
+            assert_eq!(Refused::from(refusal), refused);
+            let error = TransferError::from(refused);
+            assert_eq!(error.code(), reason::transfer_code(why));
+            assert_eq!(error.outcome() == Outcome::Unknown, why == TransferFailure::NotTaken);
+        }
     }
 }

@@ -1,0 +1,149 @@
+//! Basic types and constants that every layer of the crate uses.
+
+use std::{
+    any::Any,
+    fmt::{self, Display},
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use skiff_core::{Position, Token};
+use skiff_storage::SnapshotInfo;
+use thiserror::Error;
+
+/// The position of every cluster's initial snapshot (its genesis), after which the log starts.
+pub(crate) const GENESIS: Position = Position::new(1, 1);
+
+/// A unique connection ID. The replica numbers outbound connections, the driver inbound ones.
+#[doc(alias = "connection")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum LinkId {
+    /// An outbound connection, opened by [`Job::Connect`](crate::Job::Connect).
+    Dialled(u64),
+    /// An inbound connection.
+    Accepted(u64),
+}
+
+impl Display for LinkId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Dialled(number) => write!(f, "dialled-{number}"),
+            Self::Accepted(number) => write!(f, "accepted-{number}"),
+        }
+    }
+}
+
+/// The bit that is set in the tokens of remote requests, and never in the driver's tokens.
+pub(crate) const REMOTE: u64 = 1 << 63;
+
+/// Whether a token belongs to a request from another node or a client. The driver encodes the
+/// response to such a request and reports it as [`Input::Responded`](crate::Input::Responded).
+#[must_use]
+pub const fn is_remote(token: Token) -> bool {
+    token.0 & REMOTE != 0
+}
+
+/// A chunk of an incoming snapshot.
+#[doc(alias = "chunk")]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Piece {
+    /// Identifies the attempt to receive the snapshot, since a transfer can be restarted.
+    pub reception: u64,
+    /// The snapshot's description.
+    pub info: Arc<SnapshotInfo>,
+    /// The byte offset into the content. A chunk at zero discards any partial snapshot.
+    pub offset: u64,
+    /// The chunk's data.
+    pub bytes: Bytes,
+}
+
+impl Piece {
+    /// Whether this chunk completes the snapshot.
+    #[must_use]
+    pub fn is_last(&self) -> bool {
+        self.offset + self.bytes.len() as u64 >= self.info.size
+    }
+}
+
+/// An encoding or decoding error.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{reason}")]
+pub struct Malformed {
+    /// The error message.
+    pub reason: String,
+}
+
+impl Malformed {
+    /// An error with this reason.
+    pub fn new(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string() }
+    }
+}
+
+/// A state machine failure. The node stops and reports it.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{reason}")]
+pub struct MachineError {
+    /// The error message.
+    pub reason: String,
+}
+
+/// The start of the reason of every corruption error.
+const CORRUPTION: &str = "corrupt data in ";
+
+impl MachineError {
+    /// An error with this reason.
+    pub fn new(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string() }
+    }
+
+    /// An error for stored data that fails verification, for
+    /// [`on_corruption`](crate::Snapshots::on_corruption).
+    pub fn corruption(file: impl Display, problem: impl Display, remedy: impl Display) -> Self {
+        Self { reason: format!("{CORRUPTION}{file}: {problem}; {remedy}") }
+    }
+
+    /// Whether `reason` comes from [`corruption`](Self::corruption). The released types that carry
+    /// a state machine's error have room only for its text.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_corruption(reason: &str) -> bool {
+        const PREFIX: &[u8] = CORRUPTION.as_bytes();
+        match reason.as_bytes().split_at_checked(PREFIX.len()) {
+            Some((start, _)) => matches!(start, PREFIX),
+            None => false,
+        }
+    }
+}
+
+impl From<std::io::Error> for MachineError {
+    fn from(error: std::io::Error) -> Self {
+        Self::new(error)
+    }
+}
+
+impl From<Malformed> for MachineError {
+    fn from(error: Malformed) -> Self {
+        Self::new(error)
+    }
+}
+
+/// Runs user code and converts a panic into an error. Partial changes are never observed, because
+/// an applier rejects all use after a failed update.
+pub(crate) fn catch<T>(run: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        Err(match panic.downcast::<MachineError>() {
+            Ok(error) => *error,
+            Err(panic) => MachineError::new(format!("panicked: {}", panic_message(panic.as_ref()))),
+        })
+    })
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    panic
+        .downcast_ref::<&str>()
+        .copied()
+        .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
+        .unwrap_or("without words")
+}
