@@ -1,30 +1,35 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 
-mod calls;
+mod apply;
+mod bootstrap;
 mod commit_status;
 mod comparison;
-mod conflicts;
-mod digests;
+mod context;
 mod error;
 mod event;
-mod forming;
-mod hello;
 mod input;
 mod job;
 mod lineage;
-mod links;
+mod local;
+mod log_io;
 mod machine;
+mod membership;
+mod peers;
 mod policy;
-mod refusals;
+mod repair;
 mod replica;
+mod requests;
 mod sessions;
 mod settings;
+mod snapshot;
 mod status;
+mod stored;
 mod taken_snapshot;
-mod trail;
+#[cfg(test)]
+mod testing;
 mod types;
-mod vacancy;
+mod view;
 
 pub use commit_status::{Fate, UnknownFate};
 pub use comparison::Comparison;
@@ -36,12 +41,13 @@ pub use event::{Event, Refusal};
 pub use input::{Call, Input};
 pub use job::Job;
 pub use lineage::Lineage;
+pub use local::LEAVING_TIMEOUTS;
 pub use machine::{
     Answer, Applier, ApplyError, At, Batch, Encoded, Incoming, KeepsNothing, Mark, Opened, Queries,
     Raw, SnapshotWriter, Snapshots, StateMachine, read_piece, restore_snapshot, write_snapshot,
 };
 pub use policy::{Admission, Policy};
-pub use replica::{LEAVING_TIMEOUTS, Replica};
+pub use replica::Replica;
 pub use sessions::{Limits, Proposal, SessionEntry, SessionId, Sessions};
 pub use settings::{
     CommandCheck, FEATURE_LEVEL, MachineFormat, MarkSettings, Settings, SnapshotSettings, Start,

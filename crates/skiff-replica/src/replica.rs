@@ -1,167 +1,75 @@
-//! A whole node without I/O: what happened in, jobs out.
+//! The replica's entry points, and the dispatch of inputs and core outputs to its components.
+//!
+//! The submodules dispatch the rest: `messages` for connections, `routing` for requests, and
+//! `lifecycle` for changes of phase. They hold no state and only call components.
 
-mod admission;
-mod arriving;
-mod calling;
-mod changing;
-mod comparing;
-mod copying;
-mod covering;
-mod fetching;
-mod founding;
-mod genesis;
-mod leaving;
-mod lost;
-mod marks;
-mod member;
-mod mending;
-mod moving;
-mod out;
-mod outsiders;
-mod peering;
-mod receiving;
-mod replay;
-mod requests;
-mod roster;
-mod sending;
-mod snapshots;
-mod space;
-mod transferring;
-mod validation;
-mod view;
+mod lifecycle;
+mod messages;
+mod phase;
+mod report;
+mod routing;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    mem,
-};
-
-use skiff_core::{self as core, Index, Instant, LoadId, Membership, Raft, Token};
+use skiff_core::{self as core, Fault, Instant, Output, Raft, StateName, Token};
 use skiff_storage::{Identity, Standing};
-use skiff_transport::{Hello, MemberChange};
+use skiff_transport::Body;
 
-pub use self::leaving::LEAVING_TIMEOUTS;
-pub(crate) use self::{
-    copying::Copies, fetching::Fetches, founding::Entering, leaving::Leaving, lost::Lost,
-    member::Member, mending::Mending, receiving::Receiving, sending::Transfers,
-};
-use self::{
-    out::{Out, Reach},
-    replay::Replay,
-};
+use self::phase::{Exit, Phase};
 use crate::{
-    calls::{Calls, Copy, Stage, Wanted},
-    conflicts::Conflicts,
-    error::{Leader, ReplicaError, StartError},
+    bootstrap::{Bootstrap, restart},
+    context::Context,
+    error::{Leader, Outcome, Refused, ReplicaError, StartError},
     event::Event,
-    forming::Forming,
-    input::{Call, Input},
+    input::Input,
     job::Job,
-    links::Links,
-    machine::Opened,
+    local::Local,
+    log_io::LogIo,
+    membership::{
+        Roster, changes, removal,
+        transfer::{self, Shutdown},
+    },
     policy::Policy,
-    refusals::Refusals,
-    sessions::Proposal,
+    repair::RepairServer,
+    requests::{Operation, Replay, Stage},
     settings::{Settings, Start},
-    trail::Trail,
-    vacancy::Vacancy,
+    snapshot::Snapshots,
+    status::{Health, PeerStatus, Status},
+    types::{MachineError, is_remote},
+    view::View,
 };
 
-/// One node, without I/O.
+/// A complete node without I/O: the Raft core with bootstrap, snapshots, repair and request routing.
 ///
-/// | to | call |
-/// |---|---|
-/// | begin | [`new`](Self::new) |
-/// | take something in | [`step`](Self::step) |
-/// | give something out | [`poll`](Self::poll) |
-/// | know when to come back | [`deadline`](Self::deadline) |
-/// | look | [`status`](Self::status) |
-///
-/// A driver steps all that has happened, then polls until there is nothing more, then waits for an
-/// input or the deadline. The same inputs at the same instants give the same jobs.
+/// A driver passes each input to [`step`](Self::step), calls [`poll`](Self::poll) until it returns
+/// `None`, and then waits for the next input or the [`deadline`](Self::deadline). The same inputs
+/// at the same instants yield the same jobs.
 #[derive(Debug)]
 pub struct Replica {
-    settings: Settings,
-    policy: Policy,
-    conflicts: Conflicts,
+    phase: Phase,
+    cx: Context,
+    bootstrap: Bootstrap,
+    roster: Roster,
+    snapshots: Snapshots,
+    repair_server: RepairServer,
     /// Present until a restarted member has applied its log.
     replay: Option<Replay>,
-    identity: Identity,
-    now: Instant,
-    started_at: Instant,
-    jobs: VecDeque<Job>,
-    links: Links,
-    refusals: Refusals,
-    calls: Calls,
-    forming: Forming,
-    phase: Phase,
-    /// Its data is lost: it waits until it may set all of it aside.
-    lost: Option<Lost>,
-    /// What was last said of the list of peers, to say it again when it changes.
-    said: Hello,
-    say_again_at: Instant,
-    /// Calls that wait for a leader, and when to look for one again.
-    held: VecDeque<Token>,
-    held_until: Option<Instant>,
-    fetches: Fetches,
-    /// Snapshots on their way to others, and one that comes.
-    transfers: Transfers,
-    receiving: Option<Receiving>,
-    /// How many have begun to come.
-    receptions: u64,
-    /// Who waits for a snapshot, and copies that are being made.
-    copies: Copies,
-    /// Where the core's reads of old entries begin that are under way.
-    loads: BTreeMap<LoadId, Index>,
-    /// Where reads began that have failed, and have not been done since.
-    unread: BTreeSet<Index>,
-    /// Whether the log has room.
-    vacancy: Vacancy,
-    /// How the log grew.
-    trail: Trail,
-    /// The newest snapshot that was offered and that the machine here cannot read, and why.
-    illegible: Option<(Index, String)>,
-    /// It is to stop as soon as others can do without it.
-    leaving: Option<Leaving>,
-    /// Who founded the cluster, if that is known here.
-    founders: Option<Membership>,
-    /// Where the machine stood when it was opened or given a state: its mark, and what it had stored.
-    opened_at: (Index, Index),
-    /// What store and machine said when they failed.
-    store_said: Option<String>,
-    machine_said: Option<String>,
-    stopped: bool,
-}
-
-/// How far the node is.
-#[derive(Debug)]
-enum Phase {
-    /// It belongs to no cluster.
-    Fresh,
-    /// It has a genesis, or a snapshot, and is not done with it.
-    Entering(Box<Entering>),
-    /// It is a member whose log has holes.
-    Mending(Box<Mending>),
-    /// It is a member, and the core runs.
-    Member(Box<Member>),
-    /// It takes no part any more: why, and how far it was.
-    Out(Out, Reach),
+    shutdown: Option<Shutdown>,
 }
 
 impl Replica {
-    /// A node that begins with what its store and its machine held.
+    /// Creates a replica from the contents of its store and state machine.
     ///
     /// # Errors
     ///
-    /// If these do not belong together, data is missing, or the settings contradict each other.
+    /// If the two do not belong together, data is missing, or the settings are invalid.
     pub fn new(now: Instant, settings: Settings, start: Start) -> Result<Self, StartError> {
         Self::with_policy(now, settings, Policy::default(), start)
     }
 
-    /// As [`new`](Self::new), with a policy.
+    /// Like [`new`](Self::new), with a policy.
     ///
     /// # Errors
     ///
-    /// As [`new`](Self::new).
+    /// As for [`new`](Self::new).
     pub fn with_policy(
         now: Instant,
         settings: Settings,
@@ -173,288 +81,458 @@ impl Replica {
             start.base_snapshot()?;
         }
         let Start { identity, log, snapshot, genesis, founders, remarks, machine } = start;
-        marks::must_be_known(&machine, settings.machine.version)?;
-        let patience = settings.core.max_election_timeout;
+        restart::check_version(&machine, settings.machine.version)?;
+        let (standing, name) = (identity.standing, identity.name.clone());
+        let mut local = Local::new(now, settings, policy, identity);
+        log.remarks.iter().cloned().chain(remarks).for_each(|text| local.emit(Event::Remark(text)));
+        local.emit(Event::Loaded);
         let mut replica = Self {
-            settings,
-            policy,
-            conflicts: Conflicts::default(),
-            replay: Replay::at_start(&identity, &policy, log.last),
-            identity,
-            now,
-            started_at: now,
-            jobs: VecDeque::new(),
-            links: Links::default(),
-            refusals: Refusals::default(),
-            calls: Calls::new(),
-            forming: Forming::new(now, patience),
-            phase: Phase::Fresh,
-            lost: None,
-            said: Hello::default(),
-            say_again_at: now.after(patience),
-            held: VecDeque::new(),
-            held_until: None,
-            fetches: Fetches::default(),
-            transfers: Transfers::default(),
-            receiving: None,
-            receptions: 0,
-            copies: Copies::default(),
-            loads: BTreeMap::new(),
-            unread: BTreeSet::new(),
-            vacancy: Vacancy::default(),
-            trail: Trail::new(log.last.index),
-            illegible: None,
-            leaving: None,
-            founders,
-            opened_at: (Index::ZERO, Index::ZERO),
-            store_said: None,
-            machine_said: None,
-            stopped: false,
+            phase: Phase::New,
+            bootstrap: Bootstrap::new(founders, &local),
+            roster: Roster::default(),
+            snapshots: Snapshots::default(),
+            repair_server: RepairServer::default(),
+            replay: Replay::at_start(log.last, &local),
+            shutdown: None,
+            cx: Context::new(local, LogIo::new(log.last.index)),
         };
-        for remark in log.remarks.iter().chain(&remarks).cloned() {
-            replica.tell(Event::Remark(remark));
-        }
-        replica.tell(Event::Loaded);
-        match replica.identity.standing {
+        match standing {
             Standing::Fresh => {
-                replica.check_machine_is_empty(&machine)?;
-                replica.survey();
+                restart::check_empty(&machine, &replica.cx.local)?;
+                replica.try_bootstrap();
             }
-            Standing::Member => replica.return_to_cluster(log, snapshot, genesis, machine)?,
-            Standing::Removed => {
-                return Err(StartError::Removed { name: replica.identity.name });
+            Standing::Member => {
+                let stored = restart::open(log, snapshot, genesis, machine, &replica.cx.local)?;
+                replica.restart(stored)?;
             }
-            Standing::Differs => {
-                return Err(StartError::Differs { name: replica.identity.name });
+            Standing::Lost => {
+                replica.bootstrap.rejoin(&log, snapshot.as_ref(), &mut replica.cx)?;
+                replica.try_bootstrap();
+                if skiff_core::mutants::planted(skiff_core::mutants::Mutant::SetsAsideAtOnce) {
+                    replica
+                        .bootstrap
+                        .quarantine(replica.cx.local.identity.instance, &mut replica.cx.local);
+                }
             }
-            Standing::Lost => replica.wait_to_return(log, snapshot)?,
+            Standing::Removed => return Err(StartError::Removed { name }),
+            Standing::Differs => return Err(StartError::Differs { name }),
         }
         replica.check_replay();
         Ok(replica)
     }
 
-    /// Takes in one thing that happened. Time never goes back: an earlier `now` counts as the
-    /// latest one seen. Nothing is taken in any more once [`Job::Stop`] is put out.
+    /// Handles one input. An earlier `now` than before counts as the latest one seen. After
+    /// [`Job::Stop`], requests are refused and all other inputs ignored.
     pub fn step(&mut self, now: Instant, input: Input) {
-        self.now = self.now.max(now);
-        if self.stopped {
-            return self.refuse_stopped(&input);
-        }
-        self.take(input);
-        if matches!(self.phase, Phase::Fresh) && !self.stopped {
-            self.survey();
-        }
-        self.check_replay();
-        self.follow_members();
-        self.leave_if_free();
-        self.calls.trim();
-    }
-
-    fn take(&mut self, input: Input) {
-        match input {
-            Input::Timeout => self.timeout(),
-            Input::Join { address } => self.join(&address),
-            Input::CloseList => self.forming.close(),
-            Input::Bootstrap => self.bootstrap(),
-            Input::Signal { link, signal } => self.signal(link, signal),
-            Input::ConnectFailed { link, reason } => self.connect_failed(link, reason),
-            Input::Call { token, call, deadline } => {
-                let wanted = match call {
-                    Call::Command(command) => Wanted::Command(Proposal::Command(command)),
-                    Call::Session(ask) => Wanted::Command(Proposal::Session(ask)),
-                    Call::Read(consistency) => Wanted::Read(consistency),
-                    Call::Transfer(to) => Wanted::Transfer(to),
-                    Call::Fate(position) => Wanted::Fate(position),
-                    Call::Change(change) => Wanted::Change(change),
-                    Call::Snapshot => Wanted::Snapshot,
-                    Call::Compare => Wanted::Command(Proposal::Digest),
-                    Call::Time => Wanted::Time,
-                    Call::Backup { position, offset, bytes_max } => {
-                        Wanted::Backup(Copy { position, offset, bytes_max })
-                    }
-                    Call::Leave => {
-                        let name = self.identity.name.clone();
-                        Wanted::Change(MemberChange::Remove { name })
-                    }
-                };
-                self.call(token, wanted, deadline);
+        self.cx.local.now = self.cx.local.now.max(now);
+        if let Phase::Stopped = self.phase {
+            if let Input::Call { token, .. } = input {
+                let reason = Refused::Stopped { outcome: Outcome::NotApplied, position: None };
+                self.cx.local.push(Job::Refuse { token, reason });
             }
-            Input::Cancel { token } => self.cancel(token),
-            Input::Persisted { write } => self.persisted(write),
-            Input::WriteFailed { write, recoverable, reason } => {
-                self.write_failed(write, recoverable, reason);
-            }
-            Input::Room { room } => self.space_measured(room),
-            Input::Loaded { load, result } if Fetches::is_one(load) => {
-                self.fetch_loaded(load, result);
-            }
-            Input::Loaded { load, result } => self.loaded(load, result),
-            Input::Mended { prev, result } => self.mended(prev, result),
-            Input::Reloaded { result } => self.reloaded(result),
-            Input::SnapshotSaved { result } => self.snapshot_saved(result),
-            Input::SnapshotTaken { position, result } => self.snapshot_taken(position, result),
-            Input::PieceKept { reception, upto, result } => {
-                self.piece_kept(reception, upto, result);
-            }
-            Input::PieceRead { transfer, offset, result } => {
-                self.piece_read(transfer, offset, result);
-            }
-            Input::Identified { result } => self.identified(result),
-            Input::BegunAnew { result } => self.begun_anew(result),
-            Input::Captured { result } => self.captured(result),
-            Input::Restored { result } => self.restored(result),
-            Input::Applied { index } => self.applied(index),
-            Input::Digested { index, result } => self.digested(index, result),
-            Input::Checkpointed { position, result } => self.checkpointed(position, result),
-            Input::MachineFailed { index, reason } => self.machine_failed(index, reason),
-            Input::Responded { token, result } => self.responded(token, result),
-            Input::Leave => self.leave(),
-            Input::Stop => self.stop(Ok(())),
-        }
-    }
-
-    /// The next thing to do; `None` if there is nothing more for now.
-    pub fn poll(&mut self) -> Option<Job> {
-        loop {
-            if let Some(job) = self.jobs.pop_front() {
-                return Some(job);
-            }
-            let Phase::Member(member) = &mut self.phase else { return None };
-            let output = member.raft.poll()?;
-            if let Some(job) = self.output(output) {
-                return Some(job);
-            }
-        }
-    }
-
-    /// When [`Input::Timeout`] is due next, if nothing happens before.
-    #[must_use]
-    pub fn deadline(&self) -> Option<Instant> {
-        if self.stopped {
-            return None;
-        }
-        let core = match &self.phase {
-            Phase::Fresh => self.fresh_deadline(),
-            Phase::Entering(_) | Phase::Out(Out::Removed | Out::OldCopy(_), _) => None,
-            // It ends with the next hello, whether anybody hears that or not.
-            Phase::Out(Out::Differs(_), _) => Some(self.say_again_at),
-            Phase::Mending(mending) => mending.deadline(),
-            Phase::Member(member) => member.raft.deadline(),
-        };
-        let hello = self.links.open().next().map(|_| self.say_again_at);
-        let leaving = self.leaving.as_ref().map(Leaving::until);
-        let (links, calls) = (self.links.deadline(), self.calls.deadline());
-        let (transfers, copies) = (self.transfers.deadline(), self.copies.deadline());
-        let marks = match &self.phase {
-            Phase::Member(member) => member.marks.deadline(),
-            _ => None,
-        };
-        // One after the other: this is asked after every step.
-        let moments =
-            [core, hello, links, calls, self.held_until, leaving, transfers, copies, marks];
-        let never = Instant(u64::MAX);
-        let next = moments.iter().fold(never, |next, at| next.min(at.unwrap_or(never)));
-        (next != never).then_some(next)
-    }
-
-    /// Who leads, if known.
-    #[must_use]
-    pub fn leader(&self) -> Option<Leader> {
-        self.leader_named(self.raft()?.leader()?)
-    }
-
-    /// Whose data this is.
-    #[must_use]
-    pub const fn identity(&self) -> &Identity {
-        &self.identity
-    }
-
-    /// The core, once this node is a member. For tests and judges of simulations.
-    #[must_use]
-    pub fn raft(&self) -> Option<&Raft> {
-        match &self.phase {
-            Phase::Member(member) => Some(&member.raft),
-            Phase::Fresh | Phase::Entering(_) | Phase::Mending(_) | Phase::Out(..) => None,
-        }
-    }
-
-    /// Whether the node waits for entries that damage took from its log.
-    #[must_use]
-    pub const fn is_mending(&self) -> bool {
-        matches!(self.phase, Phase::Mending(_))
-    }
-
-    /// The members of the cluster, as far as this node knows.
-    fn membership(&self) -> Option<&Membership> {
-        match &self.phase {
-            Phase::Fresh | Phase::Entering(_) | Phase::Out(..) => None,
-            Phase::Mending(mending) => Some(&mending.membership),
-            Phase::Member(member) => Some(member.raft.membership()),
-        }
-    }
-
-    fn tell(&mut self, event: Event) {
-        self.jobs.push_back(Job::Event(event));
-    }
-
-    /// The time has come for something, or not yet.
-    fn timeout(&mut self) {
-        while let Some(token) = self.calls.take_expired(self.now) {
-            self.expire(token);
-        }
-        self.tend_links();
-        self.mend_on();
-        self.limit_retained_log();
-        self.tend_transfers();
-        self.tend_copies();
-        self.snapshot_if_due();
-        self.tend_marks();
-        if self.held_until.is_some_and(|at| at <= self.now) {
-            self.release_held();
-        }
-        if self.raft().and_then(Raft::deadline).is_some_and(|at| at <= self.now) {
-            self.step_core(core::Input::Timeout);
-        }
-    }
-
-    /// Ends: every call is answered, every connection closed, and nothing is done any more.
-    fn stop(&mut self, result: Result<(), ReplicaError>) {
-        if self.stopped {
             return;
         }
-        let result = result.and_then(|()| self.ends_with().cloned().map_or(Ok(()), Err));
-        if result.is_ok() {
-            self.last_mark();
+        if let Err(error) = self.dispatch(input) {
+            self.stop(Err(error));
         }
-        for token in self.calls.find(|_, stage| !matches!(stage, Stage::Done)) {
-            self.refuse_at_stop(token);
+        if let Phase::New = self.phase {
+            self.try_bootstrap();
         }
-        for link in self.links.all().collect::<Vec<_>>() {
-            self.jobs.push_back(Job::Close { link });
-        }
-        self.stopped = true;
-        self.phase = Phase::Fresh;
-        self.jobs.push_back(Job::Stop(result));
+        self.check_replay();
+        self.follow_membership();
+        self.continue_shutdown();
+        self.cx.requests.trim();
     }
 
-    /// Stops because something failed.
-    fn fail(&mut self, error: ReplicaError) {
-        self.stop(Err(error));
-    }
-
-    /// The failed store's own words.
-    fn store_words(&mut self) -> String {
-        mem::take(&mut self.store_said).unwrap_or_else(|| "it did not say why".to_owned())
-    }
-
-    fn check_machine_is_empty(&self, machine: &Opened) -> Result<(), StartError> {
-        match machine {
-            // What one has that returns to the instance it is of will be replaced.
-            Opened::At { mark, .. } if self.identity.instance == Some(mark.instance) => Ok(()),
-            Opened::At { mark, .. } if !self.settings.adopt_state => {
-                Err(StartError::NotEmpty { machine: mark.instance })
+    /// Returns the next job, or `None` if there is none until the next input.
+    pub fn poll(&mut self) -> Option<Job> {
+        loop {
+            if let Some(job) = self.cx.local.pop() {
+                return Some(job);
             }
-            _ => Ok(()),
+            let output = self.phase.member()?.raft.poll()?;
+            if let Some(job) = self.core_output(output) {
+                return Some(job);
+            }
         }
+    }
+
+    /// When the next [`Input::Timeout`] is due.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        let (phase, checkpoint) = match &self.phase {
+            Phase::New => (self.bootstrap.deadline(&self.cx), None),
+            Phase::Repairing(repair) => (repair.deadline(), None),
+            Phase::Member(member) => (member.raft.deadline(), member.checkpoint_deadline()),
+            // A diverged node stops at its next hello, even without connections.
+            Phase::Exiting(Exit::Diverged(_), _) => (Some(self.cx.peers.next_hello_at()), None),
+            Phase::Joining(_) | Phase::Exiting(..) => (None, None),
+            Phase::Stopped => return None,
+        };
+        let (peers, requests) = (self.cx.peers.deadline(), self.cx.requests.deadline());
+        let (snapshots, shutdown) =
+            (self.snapshots.deadline(), self.shutdown.map(Shutdown::deadline));
+        // A branch-free fold, since drivers call this after every step.
+        let never = Instant(u64::MAX);
+        let all = [phase, checkpoint, peers, requests, snapshots, shutdown];
+        Some(all.iter().fold(never, |next, at| next.min(at.unwrap_or(never))))
+            .filter(|at| *at != never)
+    }
+
+    /// The node's status.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        report::status(&self.phase, &self.bootstrap, &self.snapshots, &self.cx)
+    }
+
+    /// Conditions that restrict what the node serves.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        report::health(self.phase.view(), self.is_replaying(), &self.cx)
+    }
+
+    /// All other nodes that this node knows of (`peers` in the 2014 API).
+    #[must_use]
+    pub fn peers(&self) -> Vec<PeerStatus> {
+        report::peers(self.phase.view(), self.raft().map(Raft::status).as_ref(), &self.cx)
+    }
+
+    /// The current leader, if known.
+    #[must_use]
+    pub fn leader(&self) -> Option<Leader> {
+        self.phase.view().leader()
+    }
+
+    /// The node's identity.
+    #[must_use]
+    pub const fn identity(&self) -> &Identity {
+        &self.cx.local.identity
+    }
+
+    /// The Raft core, while this node is a running member. For tests and simulations.
+    #[must_use]
+    pub fn raft(&self) -> Option<&Raft> {
+        self.phase.view().raft
+    }
+
+    /// Whether the node is repairing a corrupt log.
+    #[must_use]
+    #[doc(alias = "is_repairing")]
+    pub const fn is_mending(&self) -> bool {
+        matches!(self.phase, Phase::Repairing(_))
+    }
+
+    /// Whether the state machine may lack committed entries that the log held at start-up.
+    #[must_use]
+    pub const fn is_replaying(&self) -> bool {
+        self.replay.is_some()
+    }
+
+    /// Whether the [`Job::TakeSnapshot`] in progress serves a backup and must not be stored. The
+    /// driver reports its size and checksum as usual, and produces its content on demand for each
+    /// [`Job::ReadPiece`] that [reads a stream](Self::reads_stream).
+    #[must_use]
+    pub const fn is_streaming(&self) -> bool {
+        self.snapshots.is_streaming()
+    }
+
+    /// Whether this [`Job::ReadPiece`] reads a [stream](Self::is_streaming).
+    #[must_use]
+    pub fn reads_stream(&self, transfer: u64) -> bool {
+        self.snapshots.reads_stream(transfer)
+    }
+
+    /// Whether [`Input::Cancel`] can still prevent a request's effect or shorten its wait. It
+    /// cannot once a command is in the log or a read is being served.
+    #[must_use]
+    pub fn can_cancel(&self, token: Token) -> bool {
+        use Stage::{Appended, Committed, Reading, Responding};
+        let stage = self.cx.requests.stage(token);
+        !matches!(stage, None | Some(Appended { .. } | Committed(_) | Reading(_) | Responding))
+    }
+
+    /// Reports that the store's files were deleted or replaced (`Some(reason)`), or are back. The
+    /// node refuses writes meanwhile, and serves reads and backups from its state machine.
+    pub fn set_detached(&mut self, reason: Option<String>) {
+        if self.cx.log.set_detached(reason, &mut self.cx.local) {
+            self.broadcast_hello();
+        }
+    }
+
+    /// An error stops the node.
+    fn dispatch(&mut self, input: Input) -> Result<(), ReplicaError> {
+        let cx = &mut self.cx;
+        match input {
+            Input::Timeout => self.tick()?,
+            Input::Leave => {
+                self.shutdown = self.shutdown.or_else(|| Some(Shutdown::new(&cx.local)))
+            }
+            Input::Stop => self.stop(Ok(())),
+            Input::Join { address } => {
+                if cx.peers.add_listed(&address, &mut cx.local) {
+                    self.bootstrap.peer_added(cx.local.now);
+                }
+            }
+            Input::CloseList => self.bootstrap.close_peer_list(),
+            Input::Bootstrap => {
+                if matches!(self.phase, Phase::New) && Bootstrap::is_allowed(&cx.local) {
+                    self.bootstrap_alone();
+                }
+            }
+            Input::Signal { link, signal } => self.signal(link, signal)?,
+            Input::ConnectFailed { link, reason } => {
+                cx.peers.connect_failed(link, reason, &mut cx.local)
+            }
+            Input::Call { token, call, deadline } => {
+                cx.requests.open(token, deadline);
+                let operation = Operation::from_call(call, &cx.local);
+                self.request(token, operation, deadline);
+            }
+            Input::Cancel { token } => self.cancel(token),
+            Input::Responded { token, result } if is_remote(token) => {
+                match result {
+                    Ok(response) => cx.respond(token, response),
+                    Err(refused) => cx.refuse(token, refused),
+                }
+                cx.requests.served(token);
+            }
+            Input::Room { room } => {
+                let uncheckpointed =
+                    self.phase.member().map_or(0, |member| member.uncheckpointed_bytes());
+                if cx.log.space_measured(room, uncheckpointed, &mut cx.local) {
+                    self.broadcast_hello();
+                }
+                if let Some(member) = self.phase.member() {
+                    transfer::if_full(&mut member.raft, &self.cx);
+                }
+            }
+            Input::Loaded { load, result } if RepairServer::owns(load) => {
+                self.repair_server.loaded(load, result, self.phase.log(), cx)?;
+            }
+            Input::PieceRead { transfer, offset, result } => {
+                self.snapshots.chunk_read((transfer, offset), result, self.phase.member(), cx);
+            }
+            Input::PieceKept { reception, upto, result } => {
+                let receiver = &mut self.snapshots.receiver;
+                if let Some(stored) =
+                    receiver.chunk_stored((reception, upto), result, &mut cx.local)?
+                {
+                    stored.complete.into_iter().for_each(|info| self.snapshot_received(info));
+                    self.cx.peers.send_to(stored.sender, stored.ack, &mut self.cx.local);
+                }
+            }
+            Input::BegunAnew { result } => {
+                if self.bootstrap.quarantined(result?, &mut cx.local)? {
+                    self.broadcast_hello();
+                }
+            }
+            Input::MachineFailed { reason, .. } if MachineError::is_corruption(&reason) => {
+                return Err(ReplicaError::MachineState { action: "read", reason });
+            }
+            input => self.complete(input)?,
+        }
+        Ok(())
+    }
+
+    /// Dispatches the result of a job that belongs to one phase.
+    fn complete(&mut self, input: Input) -> Result<(), ReplicaError> {
+        let (now, cx) = (self.cx.local.now, &mut self.cx);
+        match (&mut self.phase, input) {
+            (Phase::Member(member), Input::Persisted { write }) => {
+                member.raft.step(now, core::Input::Persisted { write });
+                cx.log.write_done(&mut cx.local);
+            }
+            (Phase::Member(member), Input::WriteFailed { write, recoverable, reason }) => {
+                cx.log.write_failed(reason);
+                let fault =
+                    if recoverable { Fault::WriteRefused { write } } else { Fault::StoreFailed };
+                member.raft.step(now, core::Input::Fault(fault));
+            }
+            (Phase::Member(member), Input::Loaded { load, result }) => {
+                if let Some(from) = cx.log.read_done(load) {
+                    cx.log.check_read(from, result == Err(core::LoadError::Failed), true)?;
+                }
+                member.raft.step(now, core::Input::Loaded { load, result });
+            }
+            (phase, Input::Applied { index }) => {
+                phase.member().into_iter().for_each(|member| member.entries_applied(index, now));
+                cx.requests.applied(index);
+            }
+            (phase, Input::MachineFailed { index, reason }) => {
+                cx.requests.machine_failed();
+                if let Some(member) = phase.member() {
+                    member.machine_failed(index, reason, now);
+                }
+            }
+            (Phase::Member(member), Input::Checkpointed { position, result }) => {
+                member.checkpointed(position, result, &mut cx.local)?;
+            }
+            (Phase::Member(member), Input::SnapshotTaken { position, result }) => {
+                self.snapshots.taken(position, result, member, cx)?;
+            }
+            (Phase::Member(member), Input::Restored { result }) => {
+                self.snapshots.restored(result, member, cx)?
+            }
+            (Phase::Member(member), Input::Digested { index, result }) => {
+                if member.digested(index, result, cx) {
+                    self.broadcast_hello();
+                }
+                self.check_digests();
+            }
+            (Phase::Joining(_), input) => self.continue_joining(input)?,
+            (Phase::Repairing(repair), Input::Persisted { .. }) => repair.compacted(&mut cx.local),
+            (Phase::Repairing(repair), Input::WriteFailed { recoverable, reason, .. }) => {
+                repair.compaction_failed(recoverable, reason, &mut cx.local)?;
+            }
+            (Phase::Repairing(repair), Input::Mended { prev, result }) => {
+                let next = repair.written(prev, result, &mut cx.local)?;
+                self.continue_repair(next)?;
+            }
+            (Phase::Repairing(repair), Input::Reloaded { result }) => {
+                let next = repair.reloaded(result?, &mut cx.local);
+                self.continue_repair(next)?;
+            }
+            (Phase::Exiting(..), Input::Identified { result }) => self.exit_recorded(result)?,
+            (Phase::Exiting(..), Input::Persisted { .. }) => cx.log.write_done(&mut cx.local),
+            // The job was started in an earlier phase, and its result is no longer needed.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Handles every timer that is due.
+    fn tick(&mut self) -> Result<(), ReplicaError> {
+        let now = self.cx.local.now;
+        while let Some(token) = self.cx.requests.take_expired(now) {
+            self.expire(token);
+        }
+        self.cx.peers.tick(&mut self.cx.local);
+        if self.cx.peers.next_hello_at() <= now {
+            self.stop_if_diverged()?;
+            self.hello_interval();
+        }
+        self.request_repair();
+        self.snapshots.tick(self.phase.member(), &mut self.cx);
+        if let Some(member) = self.phase.member() {
+            member.checkpoint_if_idle(&mut self.cx.local);
+        }
+        if self.cx.requests.is_retry_due(now) {
+            self.release_held();
+        }
+        if self.raft().and_then(Raft::deadline).is_some_and(|at| at <= now) {
+            self.phase.step_core(now, core::Input::Timeout);
+        }
+        Ok(())
+    }
+
+    /// Handles an output of the core. A job that it returns precedes any that it queues.
+    fn core_output(&mut self, output: Output) -> Option<Job> {
+        let (member, cx) = (self.phase.member()?, &mut self.cx);
+        match output {
+            Output::Persist(write) => {
+                let padding = cx.log.write_started(&write, member.raft.last(), cx.local.now);
+                self.snapshots.count_padding(padding);
+                return Some(Job::Write(write));
+            }
+            Output::Load { load, from, to, bytes_max } => {
+                cx.log.read_started(load, from);
+                return Some(Job::Load { load, from, to, bytes_max });
+            }
+            Output::Apply(mut apply) => {
+                apply.tokens.retain(|(index, token)| cx.requests.commit(*index, *token));
+                member.submit(&apply.entries, cx);
+                self.snapshots.entries_submitted(&apply.entries, member, cx);
+                member.checkpoint_if_due(&apply.entries, &mut cx.local);
+                return Some(Job::Apply(apply));
+            }
+            Output::Send { to, term, message } => {
+                let envelope = cx.local.envelope(to, Body::Raft { term, message });
+                return Some(Job::Send { link: cx.links().path(to)?, envelope });
+            }
+            Output::RestoreSnapshot { position } => {
+                return Some(self.snapshots.restore(position, member, &cx.local));
+            }
+            Output::SendSnapshot { to, position } => self.snapshots.send(to, position, member, cx),
+            Output::ReadReady { token, index } => match *cx.requests.stage(token)? {
+                Stage::BackupBarrier => {
+                    self.snapshots.await_snapshot(token, index, true, member, cx)
+                }
+                Stage::RemovalCheck(node) => removal::confirm(token, node, &member.raft, cx),
+                _ => return cx.requests.read_ready(token, index),
+            },
+            Output::Done { token } => changes::finished(token, &mut member.raft, cx),
+            Output::Rejected { token, reason } => self.rejected(token, reason),
+            Output::Event(event) => {
+                let event = self.core_event(event)?;
+                self.cx.local.emit(event);
+            }
+            Output::Stop(fatal) => {
+                let error = member.fatal_error(fatal, cx);
+                self.stop(Err(error));
+            }
+        }
+        None
+    }
+
+    /// Reacts to an event of the core, and returns the event to emit for it.
+    fn core_event(&mut self, event: core::Event) -> Option<Event> {
+        let (member, cx) = (self.phase.member()?, &mut self.cx);
+        let named = |view: View<'_>, id: core::NodeId| {
+            view.contact(id)
+                .unwrap_or_else(|| Leader { name: id.to_string(), address: String::new() })
+        };
+        Some(match event {
+            core::Event::State(state @ StateName::Leader) => {
+                self.snapshots.receiver.abort("this node leads now", &mut cx.local);
+                member.elected(cx.local.now);
+                Event::State(state.into())
+            }
+            core::Event::State(state) => {
+                self.snapshots.stepped_down(member, cx);
+                self.retry_comparisons();
+                Event::State(state.into())
+            }
+            core::Event::Leader { leader, term } => {
+                self.release_held();
+                Event::LeaderChanged {
+                    leader: leader.and_then(|id| self.phase.view().contact(id)),
+                    term,
+                }
+            }
+            core::Event::Reverted { node, matched, last } => {
+                if let Some(link) = cx.links().path(node) {
+                    let reason =
+                        format!("it had entries up to {matched}, and its log ends with {last}");
+                    self.report_stale(link, reason);
+                }
+                Event::Reverted { node, matched, last }
+            }
+            core::Event::Removed { .. } => {
+                self.exit_removed();
+                return None;
+            }
+            core::Event::WriteRefused { write } => {
+                let event = cx.log.write_refused(write);
+                self.refuse_held_commands();
+                event?
+            }
+            core::Event::TransferStarted { to } => {
+                Event::TransferStarted { to: named(self.phase.view(), to) }
+            }
+            core::Event::TransferDone { to } => {
+                Event::TransferDone { to: named(self.phase.view(), to) }
+            }
+            core::Event::TransferAborted { to, why } => {
+                self.release_held();
+                Event::TransferAborted { to: named(self.phase.view(), to), why }
+            }
+            core::Event::ElectionTimeout => Event::ElectionTimeout,
+            core::Event::NeedsSnapshot { node, next } => Event::NeedsSnapshot { node, next },
+            core::Event::LogCompacted { base } => Event::LogCompacted { base },
+            core::Event::SnapshotInstalled { position } => Event::SnapshotInstalled { position },
+            core::Event::SlowDisk { write } => Event::SlowDisk { write },
+            core::Event::LoadFailed { from } => Event::LoadFailed { from },
+            event => Event::Remark(format!("{event:?}")),
+        })
     }
 }

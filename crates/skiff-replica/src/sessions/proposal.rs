@@ -1,11 +1,11 @@
 //! Proposals, and the log entries of client sessions.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use skiff_core::{Input, LogTime, Payload, Token};
+use skiff_core::{LogTime, Payload};
 use skiff_transport::{Ask, SessionAsk};
 
 use super::SessionId;
-use crate::{settings::Settings, types::Malformed};
+use crate::types::Malformed;
 
 const MILLISECOND: u64 = 1_000_000;
 /// The maximum idle timeout, one day. Sessions are never evicted, so abandoned ones must expire.
@@ -50,16 +50,13 @@ impl Proposal {
         }
     }
 
-    /// Builds the core's input, adding the leader's log time and session limits.
-    pub(crate) fn into_input(self, token: Token, time: LogTime, settings: &Settings) -> Input {
+    /// Builds the entry's payload, adding the leader's session limits.
+    pub(crate) fn into_payload(self, limits: Limits) -> Payload {
         let ask = match self {
-            Self::Command(command) => {
-                return Input::Propose { token, payload: Payload::Command(command), time };
-            }
+            Self::Command(command) => return Payload::Command(command),
             Self::Session(ask) => ask,
-            Self::Digest => return Input::Propose { token, payload: Payload::Digest, time },
+            Self::Digest => return Payload::Digest,
         };
-        let limits = Limits { sessions: settings.sessions_max, bytes: settings.sessions_bytes };
         let entry = match ask {
             SessionAsk::Begin { timeout_ms } => SessionEntry::Begin {
                 timeout: timeout_ms
@@ -78,7 +75,7 @@ impl Proposal {
             }
             SessionAsk::End { session } => SessionEntry::End { session: SessionId(session) },
         };
-        Input::Propose { token, payload: Payload::Session(entry.encode()), time }
+        Payload::Session(entry.encode())
     }
 }
 

@@ -1,0 +1,117 @@
+//! A running member: its core, and the state machine's progress through the log.
+
+mod checkpoints;
+mod clock;
+mod compare;
+mod digests;
+
+use std::mem;
+
+use skiff_core::{self as core, Entry, Index, Instant, LogTime, Position, Raft};
+
+use self::{checkpoints::Checkpoints, clock::Clock, digests::Digests};
+use crate::{context::Context, error::ReplicaError};
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) raft: Raft,
+    /// The last entry that the state machine has applied.
+    applied: Index,
+    /// The last entry submitted to the driver. The core may have more ready that are not polled.
+    submitted: Index,
+    clock: Clock,
+    checkpoints: Checkpoints,
+    digests: Digests,
+    /// The state machine's reason for failing at an entry.
+    machine_error: Option<String>,
+}
+
+/// The position of the state machine when a member starts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MachineStart {
+    /// The index of its last checkpoint.
+    pub(crate) checkpoint: Index,
+    /// The last entry that it has stored, which can be after the checkpoint.
+    pub(crate) stored: Index,
+    /// The log time of its state. Unknown for a durable state machine that kept its data.
+    pub(crate) time: Option<LogTime>,
+}
+
+impl Member {
+    pub(crate) fn new(raft: Raft, start: MachineStart, now: Instant) -> Self {
+        let applied = raft.status().applied;
+        Self {
+            raft,
+            applied,
+            submitted: applied,
+            clock: Clock::new(start.time, now),
+            checkpoints: Checkpoints::new(start.checkpoint, start.stored),
+            digests: Digests::default(),
+            machine_error: None,
+        }
+    }
+
+    pub(crate) const fn applied(&self) -> Index {
+        self.applied
+    }
+
+    pub(crate) const fn submitted(&self) -> Index {
+        self.submitted
+    }
+
+    /// The last entry that a durable state machine held at start-up. It may not be known to be
+    /// committed yet.
+    pub(crate) const fn stored(&self) -> Index {
+        self.checkpoints.stored()
+    }
+
+    /// Records entries that are submitted to the state machine.
+    pub(crate) fn submit(&mut self, entries: &[Entry], cx: &mut Context) {
+        let Some(last) = entries.last() else { return };
+        self.clock.set_state_time(last.time);
+        let before = mem::replace(&mut self.submitted, last.index);
+        self.digest_if_due(before, last, cx);
+    }
+
+    pub(crate) fn entries_applied(&mut self, index: Index, now: Instant) {
+        self.applied = self.applied.max(index);
+        self.raft.step(now, core::Input::Applied { index });
+    }
+
+    /// Whether a job queued now would see the state machine exactly at the core's apply position.
+    pub(crate) fn is_at_apply_position(&self) -> bool {
+        let point = self.raft.mark_point();
+        point.is_some_and(|(at, _)| at.index >= self.stored() && at.index == self.submitted)
+    }
+
+    /// The state machine is about to load a snapshot with this log time.
+    pub(crate) const fn restore_started(&mut self, time: LogTime) {
+        self.clock.set_state_time(time);
+    }
+
+    /// The state machine has loaded a snapshot.
+    pub(crate) fn restored(&mut self, position: Position, now: Instant) {
+        self.applied = self.applied.max(position.index);
+        self.submitted = self.submitted.max(position.index);
+        self.digests.forget_own();
+        self.checkpoints.restored(position.index);
+        self.raft.step(now, core::Input::SnapshotRestored { position });
+    }
+
+    pub(crate) fn machine_failed(&mut self, index: Index, reason: String, now: Instant) {
+        self.machine_error = Some(reason);
+        self.raft.step(now, core::Input::Fault(core::Fault::MachineFailed { index }));
+    }
+
+    /// The error to stop with after the core has stopped.
+    pub(crate) fn fatal_error(&self, fatal: core::Fatal, cx: &mut Context) -> ReplicaError {
+        match fatal {
+            core::Fatal::StoreFailed => cx.log.fatal_error(),
+            core::Fatal::MachineFailed { index } => ReplicaError::Machine {
+                index,
+                reason: self.machine_error.clone().unwrap_or_default(),
+            },
+            fatal => ReplicaError::Core(fatal),
+        }
+    }
+}

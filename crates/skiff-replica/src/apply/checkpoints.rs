@@ -1,0 +1,147 @@
+//! Schedules the checkpoints of a durable state machine.
+
+use skiff_core::{self as core, Entry, Index, Instant, Position};
+
+use super::Member;
+use crate::{error::ReplicaError, job::Job, local::Local, machine::Mark};
+
+#[derive(Debug, Default)]
+pub(super) struct Checkpoints {
+    /// The newest finished checkpoint: the state machine has this entry after a crash.
+    newest: Index,
+    /// The last entry that the state machine held when it was opened. Until that entry is
+    /// submitted, its data is ahead of its sessions and must not be captured.
+    stored: Index,
+    /// The checkpoint in progress, and the size of the entries that it covers.
+    running: Option<Index>,
+    running_bytes: u64,
+    /// The size of the entries submitted since the last checkpoint started.
+    bytes: u64,
+    /// When to make a checkpoint if no further entry arrives.
+    idle_at: Option<Instant>,
+}
+
+impl Checkpoints {
+    pub(super) fn new(newest: Index, stored: Index) -> Self {
+        Self { newest, stored, ..Self::default() }
+    }
+
+    pub(super) const fn stored(&self) -> Index {
+        self.stored
+    }
+
+    /// The state machine loaded a snapshot, which it stores with a checkpoint.
+    pub(super) fn restored(&mut self, newest: Index) {
+        *self = Self { newest, running: self.running, idle_at: self.idle_at, ..Self::default() };
+    }
+
+    fn is_due(&self, submitted: Index, local: &Local) -> bool {
+        let policy = local.settings.marks;
+        submitted.0.saturating_sub(self.newest.0) >= policy.entries || self.bytes >= policy.bytes
+    }
+}
+
+impl Member {
+    /// The size of the submitted entries that no finished checkpoint covers.
+    pub(crate) fn uncheckpointed_bytes(&self) -> u64 {
+        let Checkpoints { bytes, running, running_bytes, .. } = self.checkpoints;
+        bytes + running.map_or(0, |_| running_bytes)
+    }
+
+    pub(crate) const fn checkpoint_deadline(&self) -> Option<Instant> {
+        self.checkpoints.idle_at
+    }
+
+    /// Counts submitted entries, and starts a checkpoint when there are enough.
+    pub(crate) fn checkpoint_if_due(&mut self, entries: &[Entry], local: &mut Local) {
+        let policy = local.settings.marks;
+        let Some(last) = entries.last().filter(|_| policy.kept) else { return };
+        self.checkpoints.bytes += entries.iter().map(Entry::size).sum::<usize>() as u64;
+        self.checkpoints.idle_at = Some(local.now.after(policy.idle));
+        if self.checkpoints.is_due(last.index, local) {
+            self.checkpoint(local);
+        }
+    }
+
+    pub(crate) fn checkpoint_if_idle(&mut self, local: &mut Local) {
+        if self.checkpoints.idle_at.take_if(|at| *at <= local.now).is_some() {
+            self.checkpoint(local);
+        }
+    }
+
+    /// Starts a checkpoint of the submitted entries, unless one exists or is in progress.
+    pub(crate) fn checkpoint(&mut self, local: &mut Local) {
+        if self.checkpoints.running.is_none()
+            && let Some(mark) = self.next_checkpoint(local)
+        {
+            let state = &mut self.checkpoints;
+            (state.running, state.running_bytes) = (Some(mark.position.index), state.bytes);
+            (state.bytes, state.idle_at) = (0, None);
+            local.push(Job::Checkpoint { mark });
+        }
+    }
+
+    /// Makes all submitted entries durable before a clean stop.
+    pub(crate) fn final_checkpoint(&self, local: &mut Local) {
+        if let Some(mark) = self.next_checkpoint(local)
+            && self.checkpoints.running != Some(mark.position.index)
+        {
+            local.push(Job::Checkpoint { mark });
+        }
+    }
+
+    fn next_checkpoint(&self, local: &Local) -> Option<Box<Mark>> {
+        let is_new = local.settings.marks.kept && self.submitted > self.checkpoints.newest;
+        let point = (is_new && self.is_at_apply_position()).then(|| self.raft.mark_point());
+        let (position, membership) = point??;
+        Some(Box::new(Mark::new(local.instance(), local.id(), position, membership)))
+    }
+
+    pub(crate) fn checkpointed(
+        &mut self,
+        Position { index, .. }: Position,
+        result: Result<(), String>,
+        local: &mut Local,
+    ) -> Result<(), ReplicaError> {
+        self.checkpoints.running.take_if(|running| *running == index);
+        match result {
+            // The earlier failure is the cause, and is already being reported.
+            Err(_) if self.machine_error.is_some() => return Ok(()),
+            Err(reason) => return Err(ReplicaError::MachineState { action: "keep", reason }),
+            Ok(()) => self.checkpoints.newest = self.checkpoints.newest.max(index),
+        }
+        self.raft.step(local.now, core::Input::Marked { index });
+        // Entries may have arrived, and the idle timer fired, during the checkpoint.
+        let ready = self.raft.mark_point().map_or(index, |(position, _)| position.index);
+        if self.checkpoints.is_due(ready, local) {
+            self.checkpoint(local);
+        } else if ready > self.checkpoints.newest {
+            self.checkpoints
+                .idle_at
+                .get_or_insert_with(|| local.now.after(local.settings.marks.idle));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{commit, context, jobs, member};
+
+    #[test]
+    fn one_checkpoint_runs_at_a_time() {
+        let (mut cx, mut member) = (context(), member());
+        (cx.local.settings.marks.kept, cx.local.settings.marks.entries) = (true, 1);
+        let mut started = Vec::new();
+        for _ in 0..2 {
+            let entries = commit(&mut member, &mut cx);
+            member.checkpoint_if_due(&entries, &mut cx.local);
+            started.extend(jobs(&mut cx));
+        }
+        let [Job::Checkpoint { mark }] = &started[..] else { panic!("{started:?}") };
+        member.checkpointed(mark.position, Ok(()), &mut cx.local).unwrap();
+        let is_next = |next: &Mark| next.position.index == member.submitted();
+        assert!(matches!(&jobs(&mut cx)[..], [Job::Checkpoint { mark }] if is_next(mark)));
+    }
+}

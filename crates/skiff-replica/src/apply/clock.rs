@@ -1,0 +1,77 @@
+//! The log time, which a leader stamps on its entries.
+//!
+//! It is the time of the last entry at the leader's election, plus the time since. So it never goes
+//! back, and it stands still while there is no leader.
+
+use skiff_core::{self as core, Instant, LogTime, Payload, Position, Term, Token};
+
+use super::Member;
+use crate::local::Local;
+
+#[derive(Debug)]
+pub(super) struct Clock {
+    /// The time of the last entry or snapshot submitted to the state machine, if known.
+    state_time: Option<LogTime>,
+    /// The last term that this node led, with the log time and local time of its election.
+    term: Term,
+    base: LogTime,
+    elected_at: Instant,
+}
+
+impl Clock {
+    pub(super) const fn new(state_time: Option<LogTime>, now: Instant) -> Self {
+        Self { state_time, term: Term(0), base: LogTime::ZERO, elected_at: now }
+    }
+
+    pub(super) const fn set_state_time(&mut self, time: LogTime) {
+        self.state_time = Some(time);
+    }
+}
+
+impl Member {
+    /// Starts the clock of a new leader. A request can reach the core before the election's event
+    /// is polled, so this may be called more than once.
+    pub(crate) fn elected(&mut self, now: Instant) {
+        if self.clock.term != self.raft.term() {
+            // Not the time of the state: unapplied entries may be much later.
+            let (term, base) = (self.raft.term(), self.raft.last_time());
+            self.clock = Clock { term, base, elected_at: now, ..self.clock };
+        }
+    }
+
+    pub(crate) fn leads_since(&self, now: Instant) -> Instant {
+        if self.clock.term == self.raft.term() { self.clock.elected_at } else { now }
+    }
+
+    /// The log time on this leader.
+    pub(crate) fn log_time(&mut self, now: Instant) -> LogTime {
+        self.elected(now);
+        LogTime(self.clock.base.0.saturating_add(now.since(self.clock.elected_at)))
+    }
+
+    /// The time of the last entry submitted to the state machine, if known.
+    pub(crate) fn state_time(&self) -> Option<LogTime> {
+        let is_last = self.raft.last().index == self.submitted;
+        self.clock.state_time.or_else(|| is_last.then(|| self.raft.last_time()))
+    }
+
+    /// Whether a committed entry, which every later leader has, is at most `lag` older than `time`.
+    pub(crate) fn is_time_committed(&self, time: LogTime, lag: u64) -> bool {
+        let is_near = |latest: LogTime| time.0.saturating_sub(latest.0) <= lag;
+        self.raft.term_at(self.raft.committed()) == Some(self.raft.term())
+            && self.state_time().is_some_and(is_near)
+    }
+
+    /// Appends an entry with the current log time. `None` if the core rejects it, which the core
+    /// then reports under `token`.
+    pub(crate) fn append(
+        &mut self,
+        token: Token,
+        payload: Payload,
+        local: &Local,
+    ) -> Option<Position> {
+        let (before, time) = (self.raft.last(), self.log_time(local.now));
+        self.raft.step(local.now, core::Input::Propose { token, payload, time });
+        Some(self.raft.last()).filter(|last| *last != before)
+    }
+}

@@ -1,0 +1,321 @@
+//! Records each member's digests, and decides whether this node has diverged.
+//!
+//! A node decides only about itself, from the digests of a majority of the voters at the digest's
+//! entry. All nodes use the same voters, so at most one value can have a majority.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use skiff_core::{
+    Index, Instant, Membership, NodeId, Position,
+    mutants::{Mutant, planted},
+};
+use skiff_transport::Digest;
+
+use crate::{comparison::Comparison, view::member_named};
+
+/// The number of recent digests kept per node, for a node that applies them late.
+const KEPT: usize = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct Digests {
+    /// The interval since the last digest entry has passed.
+    pub(super) is_due: bool,
+    /// A digest entry that this node has appended but not yet submitted.
+    pub(super) appended: Option<Position>,
+    /// The state machine provides no digest.
+    pub(super) is_unsupported: bool,
+    /// This node's digests, by ascending index.
+    own: VecDeque<Own>,
+    /// The other nodes' digests, newest last, each with its state machine version.
+    received: BTreeMap<NodeId, VecDeque<(u32, Digest)>>,
+    /// The newest index at which this node agreed with a majority, and when that was found.
+    agreed: Option<(Index, Instant)>,
+}
+
+/// This node's digest at one entry.
+#[derive(Debug)]
+struct Own {
+    index: Index,
+    /// The membership at that entry.
+    members: Membership,
+    /// `None` while it is computed.
+    value: Option<u64>,
+    since: Instant,
+    /// The number of diverged members already reported.
+    reported: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// This node agrees with a majority.
+    Agrees,
+    /// A majority agrees on another value.
+    Diverged,
+    /// No value is known to have a majority.
+    Undecided,
+}
+
+impl Digests {
+    /// The state machine computes its digest at `index`. Forgets the digests of former members.
+    pub(super) fn begin(&mut self, index: Index, members: Membership, now: Instant) {
+        self.received.retain(|node, _| members.contains(*node));
+        self.own.push_back(Own { index, members, value: None, since: now, reported: 0 });
+        if self.own.len() > KEPT {
+            self.own.pop_front();
+        }
+    }
+
+    /// `value` is `None` if the digest could not be computed.
+    pub(super) fn finish(&mut self, index: Index, value: Option<u64>) {
+        let Some(at) = self.own.iter().position(|own| own.index == index) else { return };
+        match (value, self.own.get_mut(at)) {
+            (Some(value), Some(own)) => own.value = Some(value),
+            _ => drop(self.own.remove(at)),
+        }
+    }
+
+    /// The state was replaced by a snapshot, so its earlier digests no longer describe it.
+    pub(super) fn forget_own(&mut self) {
+        self.own.clear();
+    }
+
+    /// Records another node's digest. Returns whether it is new.
+    pub(super) fn receive(&mut self, node: NodeId, version: u32, digest: Digest) -> bool {
+        let received = self.received.entry(node).or_default();
+        if received.back() == Some(&(version, digest)) {
+            return false;
+        }
+        received.retain(|(_, earlier)| earlier.index != digest.index);
+        received.push_back((version, digest));
+        if received.len() > KEPT {
+            received.pop_front();
+        }
+        true
+    }
+
+    pub(super) fn newest(&self) -> Option<Digest> {
+        let known = |own: &Own| own.value.map(|value| Digest { index: own.index, value });
+        self.own.iter().rev().find_map(known)
+    }
+
+    pub(super) const fn agreed(&self) -> Option<(Index, Instant)> {
+        self.agreed
+    }
+
+    /// Returns the index at which this node has diverged, if it has. Only the newest decidable
+    /// digest counts: a state that agrees now is correct, whatever it held before.
+    pub(super) fn check(&mut self, me: Me, now: Instant) -> Option<Index> {
+        let decided = |own: &Own| match self.verdict(own, me) {
+            Verdict::Undecided => None,
+            verdict => Some((own.index, verdict)),
+        };
+        let (index, verdict) = self.own.iter().rev().find_map(decided)?;
+        if verdict == Verdict::Diverged {
+            return Some(index);
+        }
+        if self.agreed.is_none_or(|(known, _)| known < index) {
+            self.agreed = Some((index, now));
+        }
+        None
+    }
+
+    fn verdict(&self, own: &Own, me: Me) -> Verdict {
+        let known = own.value.filter(|_| !planted(Mutant::DigestsNotCompared));
+        let Some(value) = known else { return Verdict::Undecided };
+        if self.has_majority(own, me, value) {
+            return Verdict::Agrees;
+        }
+        let voters = own.members.members().filter(|id| own.members.is_voter(*id));
+        let others =
+            voters.filter_map(|id| self.value_of(own, me, id)).filter(|other| *other != value);
+        let has_majority =
+            |other| self.has_majority(own, me, other) || planted(Mutant::MinorityBelieved);
+        if others.into_iter().any(has_majority) { Verdict::Diverged } else { Verdict::Undecided }
+    }
+
+    /// Whether a majority of the voters has this digest.
+    fn has_majority(&self, own: &Own, me: Me, value: u64) -> bool {
+        own.members.has_quorum(|id| self.value_of(own, me, id) == Some(value))
+    }
+
+    /// A node's digest at this entry. Another state machine version may hash the same state
+    /// differently, so its digests are ignored.
+    fn value_of(&self, own: &Own, me: Me, id: NodeId) -> Option<u64> {
+        if id == me.node {
+            return own.value;
+        }
+        let all = self.received.get(&id)?.iter();
+        let mut same =
+            all.filter(|(version, digest)| (*version, digest.index) == (me.version, own.index));
+        same.next().map(|(_, digest)| digest.value)
+    }
+
+    /// The comparison at this entry, and the members without a digest. `None` if this node has no
+    /// digest there.
+    pub(super) fn compare(&self, index: Index, me: Me) -> Option<(Comparison, Vec<NodeId>)> {
+        let own = self.own.iter().find(|own| own.index == index && own.value.is_some())?;
+        Some(self.comparison(own, me))
+    }
+
+    fn comparison(&self, own: &Own, me: Me) -> (Comparison, Vec<NodeId>) {
+        let (mut all, mut silent) = (Comparison::new(own.index), Vec::new());
+        // During a replacement two members share a name. Only the new one sends digests.
+        let is_current = |id, name: &str| member_named(&own.members, name) == Some(id);
+        let mut values = own.members.nodes.keys().filter_map(|id| self.value_of(own, me, *id));
+        let first = values.next();
+        let is_split = values.any(|value| Some(value) != first);
+        for (id, node) in own.members.nodes.iter().filter(|(id, node)| is_current(**id, &node.name))
+        {
+            let value = self.value_of(own, me, *id);
+            let names = match value {
+                Some(value) if self.has_majority(own, me, value) => &mut all.equal,
+                Some(_) if is_split => &mut all.different,
+                // The digests agree, but are too few for a majority.
+                Some(_) => continue,
+                None => {
+                    silent.push(*id);
+                    &mut all.silent
+                }
+            };
+            names.push(node.name.clone());
+        }
+        for names in [&mut all.equal, &mut all.different, &mut all.silent] {
+            names.sort();
+        }
+        (all, silent)
+    }
+
+    /// Returns a comparison with more diverged members than were reported before. Without a
+    /// majority it first waits for `delay`, since further digests may be in flight.
+    pub(super) fn report(&mut self, me: Me, now: Instant, delay: u64) -> Option<Comparison> {
+        let newest = self.own.iter().rposition(|own| own.value.is_some())?;
+        let (found, _) = self.comparison(self.own.get(newest)?, me);
+        let own = self.own.get_mut(newest)?;
+        let is_one_of_many = found.different.len() == 1 && found.equal.is_empty();
+        let waits = found.equal.is_empty() && now < own.since.after(delay);
+        if is_one_of_many || waits || found.different.len() <= own.reported {
+            return None;
+        }
+        own.reported = found.different.len();
+        Some(found)
+    }
+}
+
+/// This node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Me {
+    pub(super) node: NodeId,
+    /// Its state machine version.
+    pub(super) version: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ME: Me = Me { node: NodeId(1), version: 0 };
+    const NOW: Instant = Instant(0);
+
+    /// Node 1 of these voters, whose machine held `value` after entry 10.
+    fn of(voters: &[u128], value: u64) -> Digests {
+        let mut digests = Digests::default();
+        let mut members = Membership::of(voters.iter().map(|id| NodeId(*id)));
+        members.nodes.iter_mut().for_each(|(id, node)| node.name = id.to_string());
+        digests.begin(Index(10), members, NOW);
+        digests.finish(Index(10), Some(value));
+        digests
+    }
+
+    fn hear(digests: &mut Digests, node: u128, index: u64, value: u64) {
+        digests.receive(NodeId(node), 0, Digest { index: Index(index), value });
+    }
+
+    #[test]
+    fn whoever_differs_from_a_majority_is_wrong_and_nobody_else() {
+        let mut digests = of(&[1, 2, 3], 7);
+        hear(&mut digests, 2, 10, 8);
+        assert_eq!(digests.check(ME, NOW), None, "one against one");
+        hear(&mut digests, 3, 10, 8);
+        assert_eq!(digests.check(ME, NOW), Some(Index(10)));
+        hear(&mut digests, 3, 10, 7);
+        assert_eq!(digests.check(ME, NOW), None, "the newest word of each counts");
+        assert_eq!(digests.agreed(), Some((Index(10), NOW)));
+    }
+
+    #[test]
+    fn others_who_differ_among_themselves_are_no_majority() {
+        let mut digests = of(&[1, 2, 3, 4, 5], 7);
+        for (node, value) in [(2, 8), (3, 8), (4, 9), (5, 9)] {
+            hear(&mut digests, node, 10, value);
+        }
+        assert_eq!(digests.check(ME, NOW), None);
+        let (found, silent) = digests.compare(Index(10), ME).expect("it was looked at");
+        assert_eq!((found.equal.len(), found.different.len(), silent.len()), (0, 5, 0));
+    }
+
+    #[test]
+    fn learners_former_members_and_other_versions_count_for_nothing() {
+        let mut digests = of(&[1, 2, 3], 7);
+        for node in 4..9 {
+            hear(&mut digests, node, 10, 8);
+        }
+        digests.receive(NodeId(2), 1, Digest { index: Index(10), value: 8 });
+        digests.receive(NodeId(3), 1, Digest { index: Index(10), value: 8 });
+        assert_eq!(digests.check(ME, NOW), None);
+        assert_eq!(digests.compare(Index(10), ME).expect("it was looked at").1.len(), 2);
+    }
+
+    #[test]
+    fn what_others_said_before_is_current_for_who_is_behind() {
+        let mut digests = Digests::default();
+        for index in 1..=20 {
+            hear(&mut digests, 2, index, 8);
+            hear(&mut digests, 3, index, 8);
+        }
+        digests.begin(Index(12), Membership::of([1, 2, 3].map(NodeId)), NOW);
+        digests.finish(Index(12), Some(7));
+        assert_eq!(digests.check(ME, NOW), None, "that is too long ago");
+        digests.begin(Index(13), Membership::of([1, 2, 3].map(NodeId)), NOW);
+        assert_eq!(digests.check(ME, NOW), None, "it is being worked out");
+        digests.finish(Index(13), Some(7));
+        assert_eq!(digests.check(ME, NOW), Some(Index(13)));
+        digests.forget_own();
+        assert_eq!(digests.check(ME, NOW), None, "the machine was given another state");
+    }
+
+    #[test]
+    fn whoever_is_equal_now_is_not_blamed_for_before() {
+        let mut digests = of(&[1, 2, 3], 7);
+        digests.begin(Index(11), Membership::of([1, 2, 3].map(NodeId)), NOW);
+        digests.finish(Index(11), Some(5));
+        for node in [2, 3] {
+            hear(&mut digests, node, 10, 8);
+            hear(&mut digests, node, 11, 5);
+        }
+        assert_eq!(digests.check(ME, NOW), None);
+        assert_eq!(digests.agreed(), Some((Index(11), NOW)));
+    }
+
+    #[test]
+    fn who_differs_is_told_once_and_without_a_majority_later() {
+        let mut digests = of(&[1, 2, 3], 7);
+        assert_eq!(digests.report(ME, NOW, 5), None);
+        hear(&mut digests, 2, 10, 8);
+        assert_eq!(digests.report(ME, NOW, 5), None, "the third may be about to decide it");
+        let found = digests.report(ME, Instant(5), 5).expect("it has not");
+        assert_eq!(
+            (found.different.join(" "), found.silent.join(" ")),
+            ("n1 n2".into(), "n3".into())
+        );
+        assert_eq!(digests.report(ME, Instant(6), 5), None);
+        let mut digests = of(&[1, 2, 3], 7);
+        hear(&mut digests, 2, 10, 8);
+        hear(&mut digests, 3, 10, 7);
+        let found = digests.report(ME, NOW, 5).expect("a majority is sure");
+        assert_eq!(
+            (found.equal.join(" "), found.different.join(" ")),
+            ("n1 n3".into(), "n2".into())
+        );
+        assert_eq!(digests.report(ME, NOW, 5), None);
+    }
+}

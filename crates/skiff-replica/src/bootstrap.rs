@@ -1,0 +1,155 @@
+//! How a node becomes a member: by creating a cluster, by receiving the initial state (genesis) or
+//! a snapshot of one, or by restarting from its store.
+
+mod agreement;
+mod genesis;
+mod joining;
+mod rejoin;
+pub(crate) mod restart;
+
+use skiff_core::{Instant, Membership, Node, NodeId};
+use skiff_storage::{InstanceId, Standing};
+use skiff_transport::{Genesis, Hello, Listed};
+
+pub(crate) use self::joining::{Joining, Started};
+use self::{
+    agreement::{Agreement, Survey},
+    rejoin::Lost,
+};
+use crate::{context::Context, event::Event, local::Local, status::Waiting, types::GENESIS};
+
+#[derive(Debug)]
+pub(crate) struct Bootstrap {
+    agreement: Agreement,
+    /// The peer list in this node's hello.
+    advertised: PeerList,
+    started_at: Instant,
+    /// The first membership of the cluster, if known.
+    founders: Option<Membership>,
+    /// The cluster's genesis, once this node is a member.
+    genesis: Option<Genesis>,
+    /// Set while the node waits to rejoin after losing its data.
+    lost: Option<Lost>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct PeerList {
+    is_closed: bool,
+    nodes: Vec<Listed>,
+    unresolved: Vec<String>,
+}
+
+impl Bootstrap {
+    pub(crate) fn new(founders: Option<Membership>, local: &Local) -> Self {
+        Self {
+            agreement: Agreement::new(local),
+            advertised: PeerList::default(),
+            started_at: local.now,
+            founders,
+            genesis: None,
+            lost: None,
+        }
+    }
+
+    pub(crate) const fn founders(&self) -> Option<&Membership> {
+        self.founders.as_ref()
+    }
+
+    pub(crate) const fn peer_added(&mut self, now: Instant) {
+        self.agreement.peer_added(now);
+    }
+
+    pub(crate) const fn close_peer_list(&mut self) {
+        self.agreement.close();
+    }
+
+    pub(crate) fn waits(&self) -> &[Waiting] {
+        self.agreement.waits()
+    }
+
+    /// For a new node without transport, directory or peers: when it creates a cluster of one.
+    pub(crate) fn alone_at(&self, cx: &Context) -> Option<Instant> {
+        let local = &cx.local;
+        let is_alone = local.settings.lone
+            && !local.policy.forbid_bootstrap
+            && cx.links().listed().next().is_none();
+        is_alone.then(|| self.started_at.after(local.timeouts.election))
+    }
+
+    /// The deadline of a new node.
+    pub(crate) fn deadline(&self, cx: &Context) -> Option<Instant> {
+        self.alone_at(cx).or_else(|| self.agreement.deadline(&cx.local))
+    }
+
+    /// Whether a new node may create a cluster. A node that had one never does.
+    pub(crate) const fn is_allowed(local: &Local) -> bool {
+        local.identity.instance.is_none() && !local.policy.forbid_bootstrap
+    }
+
+    /// Compares the peer lists of all new nodes. Also returns whether this node's hello changed.
+    pub(crate) fn survey(&mut self, cx: &Context) -> (Survey, bool) {
+        let rejoins = cx.local.identity.instance.map(|instance| match &self.lost {
+            Some(lost) => Waiting::Lost { reason: lost.reason.clone() },
+            None => Waiting::Return { instance },
+        });
+        let survey = self.agreement.survey(rejoins, cx.links(), &cx.local);
+        let list = PeerList {
+            is_closed: survey.is_closed && !survey.sees_cluster(),
+            nodes: survey.list.iter().cloned().collect(),
+            unresolved: survey.unresolved.clone(),
+        };
+        let has_changed = list != self.advertised;
+        self.advertised = list;
+        (survey, has_changed)
+    }
+
+    /// Returns the first members, if this node is to create the cluster now.
+    pub(crate) fn conclude(
+        &mut self,
+        survey: Survey,
+        local: &mut Local,
+    ) -> Option<Vec<(NodeId, Node)>> {
+        self.agreement.set_waits(survey.waits, local);
+        survey.members.filter(|_| self.agreement.is_stable(local))
+    }
+
+    /// A hello with only the fields that describe the bootstrap.
+    pub(crate) fn hello(&self, local: &Local) -> Hello {
+        let former = self.lost.as_ref().map(|lost| lost.former).unwrap_or_default();
+        let mut hello = Hello { former, ..Hello::default() };
+        if local.identity.standing == Standing::Fresh {
+            let PeerList { is_closed, nodes, unresolved } = &self.advertised;
+            (hello.list_closed, hello.list, hello.unresolved) =
+                (*is_closed, nodes.clone(), unresolved.clone());
+        }
+        hello
+    }
+
+    /// Records that the node is now a running member, and keeps the genesis for new members.
+    pub(crate) fn finish(
+        &mut self,
+        mut genesis: Genesis,
+        newest_size: u64,
+        is_new: bool,
+        local: &mut Local,
+    ) {
+        let is_genesis = genesis.position == GENESIS;
+        if is_genesis || is_new {
+            self.founders = is_genesis.then(|| genesis.membership.clone());
+        }
+        if is_new && is_genesis && genesis.membership.contains(local.id()) {
+            let names = genesis.membership.nodes.values().map(|node| node.name.clone());
+            let mut members: Vec<String> = names.collect();
+            members.sort();
+            // The node with the lowest name creates the cluster.
+            let (instance, founder) = (InstanceId(genesis.instance), members.first().cloned());
+            local.emit(Event::Formed { instance, founder, members });
+        }
+        self.agreement.set_waits(Vec::new(), local);
+        let came_in_chunks = is_new && newest_size != genesis.content.len() as u64;
+        if came_in_chunks || genesis.content.len() > local.settings.genesis_bytes {
+            genesis = genesis::without_content(genesis);
+        }
+        self.genesis = Some(genesis);
+    }
+}

@@ -1,0 +1,132 @@
+//! Sends and verifies the genesis: the state and membership that a cluster starts with.
+
+use bytes::Bytes;
+use skiff_core::{LogTime, Membership, Position};
+use skiff_storage::{InstanceId, SnapshotMeta};
+use skiff_transport::{Admission, Body, Genesis};
+
+use super::Bootstrap;
+use crate::{
+    apply::Member,
+    context::Context,
+    event::{Event, Refusal},
+    local::Local,
+    machine::{SERDE_CODEC, is_extended},
+    peers::Peer,
+    snapshot::Snapshots,
+    types::{GENESIS, LinkId},
+};
+
+impl Bootstrap {
+    /// Sends its initial state to a new node that is in the committed `members`: the genesis if
+    /// that is in memory, or else the newest snapshot.
+    pub(crate) fn send_initial_state(
+        &self,
+        link: LinkId,
+        members: &Membership,
+        (snapshots, member): (&mut Snapshots, &mut Member),
+        cx: &mut Context,
+    ) {
+        let (Some(genesis), Some(peer)) = (self.genesis.clone(), cx.links().peer(link)) else {
+            return;
+        };
+        let (node, too_old) = (peer.node, peer.lacks_extended_encoding());
+        if !cx.peers.permit_genesis(link, &cx.local) {
+            return;
+        }
+        if genesis.position != GENESIS {
+            let initial = (snapshots.newest().clone(), Some(members.clone()));
+            snapshots.supply(node, initial, Some(member), cx);
+        } else if let Some(reason) = too_old
+            && genesis.codec == SERDE_CODEC
+            && is_extended(&genesis.content)
+        {
+            let reason = format!("the initial state is not sent: {reason}");
+            let (address, refusal) =
+                (cx.links().address(link), Refusal::Genesis { reason: reason.clone() });
+            if cx.peers.record(&address, &refusal, cx.local.now) {
+                cx.local.emit(Event::Remark(reason));
+            }
+        } else if genesis.membership.contains(node) {
+            cx.send(link, Body::Genesis(Box::new(genesis)));
+        } else {
+            let admission = Admission { membership: members.clone(), genesis };
+            cx.send(link, Body::Admission(Box::new(admission)));
+        }
+    }
+
+    /// Sends the current membership to a node of another instance, in a genesis without content.
+    pub(crate) fn show_membership(&self, link: LinkId, members: &Membership, cx: &mut Context) {
+        if let Some(genesis) = self.genesis.clone()
+            && cx.peers.permit_genesis(link, &cx.local)
+        {
+            let shown = without_content(Genesis { membership: members.clone(), ..genesis });
+            cx.send(link, Body::Genesis(Box::new(shown)));
+        }
+    }
+
+    /// Returns whether a new node can join with this genesis now. `admitted` is the current
+    /// membership, for a node that is not one of the first members. The sender repeats the genesis.
+    pub(crate) fn accepts_genesis(
+        &mut self,
+        link: LinkId,
+        genesis: &Genesis,
+        admitted: Option<&Membership>,
+        cx: &mut Context,
+    ) -> bool {
+        if !admitted.unwrap_or(&genesis.membership).contains(cx.local.id()) {
+            return false;
+        }
+        if let Err(reason) = verify(link, genesis, admitted.is_none(), cx) {
+            cx.peers.defer_admission(link, &reason);
+            cx.peers.report(&cx.links().address(link), Refusal::Genesis { reason }, &mut cx.local);
+            return false;
+        }
+        !self.quarantine_if_lost(link, cx)
+    }
+}
+
+fn verify(link: LinkId, genesis: &Genesis, is_founder: bool, cx: &Context) -> Result<(), String> {
+    let instance = Some(InstanceId(genesis.instance));
+    let is_of_another = |(_, peer): &(_, &Peer)| peer.is_member() && peer.instance() != instance;
+    if let Some((_, peer)) = cx.links().peers().find(is_of_another).filter(|_| is_founder) {
+        return Err(format!("`{}` is a member of a cluster of this name", peer.hello.name));
+    }
+    let senders = cx.links().peer(link).and_then(Peer::instance);
+    if genesis.cluster != cx.local.identity.cluster || instance != senders {
+        return Err("it is of another cluster or instance than its sender".to_owned());
+    }
+    if genesis.position != GENESIS {
+        return Err(format!("it stands for {}, not for {GENESIS}", genesis.position));
+    }
+    cx.local.check_format(genesis.machine_version, &genesis.codec)
+}
+
+/// Marks a genesis whose state is not in memory: it is too large, or this node never had it.
+pub(super) fn without_content(genesis: Genesis) -> Genesis {
+    Genesis { position: Position::ZERO, content: Bytes::new(), ..genesis }
+}
+
+pub(super) fn meta_of(genesis: &Genesis) -> SnapshotMeta {
+    SnapshotMeta {
+        instance: InstanceId(genesis.instance),
+        position: genesis.position,
+        membership: genesis.membership.clone(),
+        machine_version: genesis.machine_version,
+        codec: genesis.codec.clone(),
+        time: LogTime::ZERO,
+        terms: vec![(genesis.position.index, genesis.position.term)],
+    }
+}
+
+pub(super) fn from_meta(meta: SnapshotMeta, content: Bytes, local: &Local) -> Genesis {
+    Genesis {
+        cluster: local.identity.cluster.clone(),
+        instance: meta.instance.0,
+        position: meta.position,
+        membership: meta.membership,
+        machine_version: meta.machine_version,
+        codec: meta.codec,
+        content,
+    }
+}

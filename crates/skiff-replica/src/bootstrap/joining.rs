@@ -1,0 +1,290 @@
+//! The steps that make a node a member, for the cluster's creator and for all others.
+//!
+//! Each step is durable before the next: the initial snapshot, the log that starts after it, and
+//! the identity that says *member*. Only then is the genesis sent to peers or loaded into the state
+//! machine. A crash in between leaves either a new node, which starts over, or a member, whose
+//! state machine is restored at its next start.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use skiff_core::{
+    self as core, HardState, Membership, Node, NodeId, Position, Raft, Write, WriteId,
+    mutants::{Mutant, planted},
+};
+use skiff_storage::{Identity, InstanceId, SnapshotInfo, Standing, measure};
+use skiff_transport::Genesis;
+
+use super::genesis;
+use crate::{
+    apply::MachineStart,
+    error::{ReplicaError, StartError},
+    event::Event,
+    job::Job,
+    local::Local,
+    log_io::store_failed,
+    machine::Mark,
+    types::GENESIS,
+};
+
+/// The write that starts the log. The core's writes are numbered from 1.
+const FIRST_WRITE: WriteId = WriteId(0);
+
+/// A node whose core does not run yet. Each method ignores a result for another step.
+#[derive(Debug)]
+pub(crate) struct Joining {
+    step: Step,
+    genesis: Genesis,
+    /// The snapshot to start from, if it is not the genesis in memory.
+    newest: Option<SnapshotInfo>,
+    /// The core of a restarted member, which waits for its state machine.
+    raft: Option<Raft>,
+}
+
+/// The job in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// Reads the state machine's state. The cluster's creator makes it the genesis.
+    Capture {
+        is_creator: bool,
+    },
+    SaveSnapshot,
+    StartLog,
+    Identify,
+    Restore,
+}
+
+/// All that a running member is made of.
+#[derive(Debug)]
+pub(crate) struct Started {
+    pub(crate) raft: Raft,
+    pub(crate) genesis: Genesis,
+    pub(crate) newest: SnapshotInfo,
+    pub(crate) machine: MachineStart,
+    /// The node became a member in this run.
+    pub(crate) is_new: bool,
+}
+
+impl Joining {
+    /// Creates a cluster with these voters.
+    pub(crate) fn create(members: Vec<(NodeId, Node)>, local: &mut Local) -> Box<Self> {
+        let membership = Membership {
+            voters: members.iter().map(|(id, _)| *id).collect(),
+            nodes: members.into_iter().collect(),
+            ..Membership::default()
+        };
+        let genesis = Genesis {
+            cluster: local.identity.cluster.clone(),
+            instance: local.settings.instance_seed,
+            position: GENESIS,
+            membership,
+            machine_version: local.settings.machine.version,
+            codec: local.settings.machine.codec.clone(),
+            content: Bytes::new(),
+        };
+        local.push(Job::Capture);
+        Box::new(Self {
+            step: Step::Capture { is_creator: true },
+            genesis,
+            newest: None,
+            raft: None,
+        })
+    }
+
+    /// Joins with a genesis that a member sent.
+    pub(crate) fn from_genesis(mut genesis: Genesis, local: &mut Local) -> Box<Self> {
+        if planted(Mutant::InstanceDrawnAgain) {
+            genesis.instance = local.settings.instance_seed;
+        }
+        local.push(Job::Capture);
+        Box::new(Self {
+            step: Step::Capture { is_creator: false },
+            genesis,
+            newest: None,
+            raft: None,
+        })
+    }
+
+    /// Joins with a snapshot that a member sent, and that is already durable.
+    pub(crate) fn from_snapshot(info: SnapshotInfo, local: &mut Local) -> Box<Self> {
+        local.emit(Event::SnapshotInstalled { position: info.meta.position });
+        start_log(info.meta.position, local);
+        let genesis = genesis::from_meta(info.meta.clone(), Bytes::new(), local);
+        Box::new(Self { step: Step::StartLog, genesis, newest: Some(info), raft: None })
+    }
+
+    /// Loads a restarted member's newest snapshot.
+    pub(super) fn restart(
+        raft: Raft,
+        genesis: Genesis,
+        newest: SnapshotInfo,
+        local: &mut Local,
+    ) -> Box<Self> {
+        let joining = Self { step: Step::Restore, genesis, newest: Some(newest), raft: Some(raft) };
+        local.push(joining.restore_job(local));
+        Box::new(joining)
+    }
+
+    pub(crate) const fn raft(&self) -> Option<&Raft> {
+        self.raft.as_ref()
+    }
+
+    /// The first membership of the cluster, if known.
+    pub(crate) fn founders(&self) -> Option<&Membership> {
+        (self.genesis.position == GENESIS).then_some(&self.genesis.membership)
+    }
+
+    pub(crate) fn captured(
+        &mut self,
+        result: Result<Bytes, String>,
+        local: &mut Local,
+    ) -> Result<(), ReplicaError> {
+        let Step::Capture { is_creator } = self.step else { return Ok(()) };
+        if is_creator {
+            let failed = |reason| ReplicaError::MachineState { action: "give", reason };
+            self.genesis.content = result.map_err(failed)?;
+        } else if result.is_ok_and(|own| own != self.genesis.content) {
+            local.emit(Event::MachineReplaced { instance: InstanceId(self.genesis.instance) });
+        }
+        self.step = Step::SaveSnapshot;
+        let (meta, content) =
+            (Box::new(genesis::meta_of(&self.genesis)), self.genesis.content.clone());
+        local.push(Job::SaveSnapshot { meta, content });
+        Ok(())
+    }
+
+    pub(crate) fn snapshot_saved(
+        &mut self,
+        result: Result<(), String>,
+        local: &mut Local,
+    ) -> Result<(), ReplicaError> {
+        if self.advance(Step::SaveSnapshot, Step::StartLog) {
+            result.map_err(store_failed)?;
+            start_log(GENESIS, local);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the durable write was the one that starts the log.
+    pub(crate) fn log_started(&mut self, local: &mut Local) -> bool {
+        let is_current = self.advance(Step::StartLog, Step::Identify);
+        if is_current {
+            local.push(Job::Identify(Box::new(self.identity(local))));
+        }
+        is_current
+    }
+
+    /// Returns whether the node is now durably a member. The restore job is next.
+    pub(crate) fn identified(
+        &mut self,
+        result: Result<(), String>,
+        local: &mut Local,
+    ) -> Result<bool, ReplicaError> {
+        let is_current = self.advance(Step::Identify, Step::Restore);
+        if is_current {
+            result.map_err(store_failed)?;
+            local.identity = self.identity(local);
+        }
+        Ok(is_current)
+    }
+
+    /// The job that loads the initial state into the state machine.
+    pub(crate) fn restore_job(&self, local: &Local) -> Job {
+        let (node, genesis) = (local.id(), &self.genesis);
+        if let Some(newest) = &self.newest {
+            return Job::RestoreSnapshot { position: newest.meta.position, node };
+        }
+        let mark = Mark::new(local.instance(), node, genesis.position, genesis.membership.clone());
+        let mark = Box::new(mark.with_version(genesis.machine_version));
+        Job::Restore { content: genesis.content.clone(), mark }
+    }
+
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.step == Step::Restore
+    }
+
+    /// The state machine has loaded the state.
+    pub(crate) fn finish(self, local: &Local) -> Result<Started, StartError> {
+        let Self { genesis, newest, raft, .. } = self;
+        let newest = newest.unwrap_or_else(|| info_of(&genesis));
+        let (meta, position, is_new) = (&newest.meta, newest.meta.position, raft.is_none());
+        let initial = || core::Recovered {
+            hard_state: HardState { term: position.term, vote: None },
+            base: position,
+            last: position,
+            membership: meta.membership.clone(),
+            last_time: meta.time,
+            applied: position.index,
+            snapshot: position,
+            past: meta.terms.clone(),
+            ..core::Recovered::default()
+        };
+        let raft = raft.map_or_else(|| create_core(initial(), local), Ok)?;
+        let index = position.index;
+        let machine = MachineStart { checkpoint: index, stored: index, time: Some(meta.time) };
+        Ok(Started { raft, genesis, newest, machine, is_new })
+    }
+
+    fn advance(&mut self, from: Step, to: Step) -> bool {
+        let is_current = self.step == from;
+        if is_current {
+            self.step = to;
+        }
+        is_current
+    }
+
+    fn identity(&self, local: &Local) -> Identity {
+        let instance = Some(InstanceId(self.genesis.instance));
+        Identity { standing: Standing::Member, instance, ..local.identity.clone() }
+    }
+}
+
+pub(super) fn create_core(recovered: core::Recovered, local: &Local) -> Result<Raft, StartError> {
+    let mut config = local.settings.core.clone();
+    config.id = local.id();
+    // Each run of a node draws different election timeouts.
+    config.seed = config.seed.wrapping_add(local.identity.boot.wrapping_mul(0x9e37_79b9));
+    let marked = local.settings.marks.kept.then_some(recovered.applied);
+    Ok(Raft::new(local.now, config, core::Recovered { marked, ..recovered })?)
+}
+
+fn start_log(after: Position, local: &mut Local) {
+    let (hard_state, begin_after) = (HardState { term: after.term, vote: None }, Some(after));
+    local.push(Job::Write(Write { id: FIRST_WRITE, hard_state, begin_after, ..Write::default() }));
+}
+
+/// Describes the genesis as a snapshot.
+fn info_of(genesis: &Genesis) -> SnapshotInfo {
+    let content = &genesis.content;
+    let rest = |at: u64| {
+        let from = usize::try_from(at).unwrap_or(usize::MAX).min(content.len());
+        Ok::<_, Infallible>(content.slice(from..))
+    };
+    let Ok((size, checksum)) = measure(rest);
+    SnapshotInfo { meta: genesis::meta_of(genesis), size, checksum }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{context, jobs};
+
+    #[test]
+    fn a_node_is_a_member_only_once_its_snapshot_and_log_are_durable() {
+        let mut cx = context();
+        let local = &mut cx.local;
+        let mut joining = Joining::create(vec![(local.id(), local.as_member())], local);
+        joining.captured(Ok("state".into()), local).unwrap();
+        assert!(!joining.log_started(local), "the snapshot is not saved yet");
+        joining.snapshot_saved(Ok(()), local).unwrap();
+        assert!(joining.log_started(local));
+        assert_eq!(local.identity.standing, Standing::Fresh);
+        assert_eq!(joining.identified(Ok(()), local), Ok(true));
+        assert_eq!(local.identity.standing, Standing::Member);
+        let jobs = jobs(&mut cx);
+        assert!(matches!(
+            jobs[..],
+            [Job::Capture, Job::SaveSnapshot { .. }, Job::Write(_), Job::Identify(_)]
+        ));
+    }
+}

@@ -1,0 +1,192 @@
+//! Restarts a member from its store, and checks that log, snapshot and state machine agree.
+
+use bytes::Bytes;
+use skiff_core::{self as core, HardState, Index, NodeId, Position};
+use skiff_storage::{InstanceId, Recovered, SnapshotInfo, SnapshotMeta};
+
+use super::{
+    genesis,
+    joining::{Joining, Started, create_core},
+};
+use crate::{
+    apply::MachineStart, error::StartError, local::Local, machine::Opened, stored::Stored,
+};
+
+#[derive(Debug)]
+pub(crate) enum Resumed {
+    /// A durable state machine has kept its data.
+    Started(Box<Started>),
+    /// The state machine first loads the newest snapshot.
+    Restoring(Box<Joining>),
+}
+
+/// Checks that a member's store has a snapshot that its state machine can read.
+pub(crate) fn open(
+    log: Recovered,
+    snapshot: Option<SnapshotInfo>,
+    genesis: Option<(SnapshotMeta, Bytes)>,
+    machine: Opened,
+    local: &Local,
+) -> Result<Stored, StartError> {
+    let snapshot =
+        snapshot.ok_or_else(|| StartError::NoSnapshot { name: local.identity.name.clone() })?;
+    let meta = &snapshot.meta;
+    local
+        .check_format(meta.machine_version, &meta.codec)
+        .map_err(|reason| StartError::Format { reason })?;
+    let genesis = match genesis {
+        Some((meta, content)) => genesis::from_meta(meta, content, local),
+        None => genesis::without_content(genesis::from_meta(meta.clone(), Bytes::new(), local)),
+    };
+    Ok(Stored { log, snapshot, genesis, machine })
+}
+
+/// Creates the core from a log without gaps, or from a snapshot that replaces the log.
+pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, StartError> {
+    let follows = stored.log_follows_snapshot();
+    let Stored { log, snapshot: newest, genesis, machine } = stored;
+    let meta = &newest.meta;
+    let instance = local.identity.instance.unwrap_or(meta.instance);
+    // A crash while a state was adopted leaves the state machine with its former instance.
+    let may_adopt = local.settings.adopt_state && log.base == meta.position && log.last == log.base;
+    let position = match machine_position(&machine, instance, local.id()) {
+        Err(StartError::OtherInstance { .. }) if may_adopt => None,
+        position => position?,
+    };
+    let base = if follows { log.base } else { meta.position };
+    // Entries stored after the checkpoint are replayed for the sessions, but not applied again.
+    let usable = position.filter(|(checkpoint, _)| checkpoint.index >= base.index);
+    let recovered = recovered(log, meta, follows, usable.map(|(checkpoint, _)| checkpoint.index));
+    if let Some((checkpoint, stored)) = position {
+        check_in_log(&recovered, checkpoint, stored)?;
+    }
+    let raft = create_core(recovered, local)?;
+    let (knows, needs) = (local.settings.feature_level, raft.membership().level);
+    if knows < needs {
+        return Err(StartError::TooOld { knows, needs });
+    }
+    local.identity.instance = Some(instance);
+    let Some((checkpoint, stored)) = usable else {
+        return Ok(Resumed::Restoring(Joining::restart(raft, genesis, newest, local)));
+    };
+    let machine = MachineStart { checkpoint: checkpoint.index, stored, time: None };
+    Ok(Resumed::Started(Box::new(Started { raft, genesis, newest, machine, is_new: false })))
+}
+
+/// The core's initial state. Unless the log `follows` the snapshot, a crash interrupted the
+/// snapshot's installation, and the log is discarded.
+fn recovered(
+    mut log: Recovered,
+    meta: &SnapshotMeta,
+    follows: bool,
+    applied: Option<Index>,
+) -> core::Recovered {
+    let position = meta.position;
+    if !follows {
+        log.begin_after(position);
+    }
+    // Keep the entry of the snapshot's own membership, so that the core knows its index.
+    let newer = log.memberships.partition_point(|(index, _)| *index <= position.index);
+    let memberships = log.memberships.split_off(newer.saturating_sub(1));
+    let term = log.hard_state.term.max(position.term);
+    let vote = log.hard_state.vote.filter(|_| term == log.hard_state.term);
+    core::Recovered {
+        hard_state: HardState { term, vote },
+        base: log.base,
+        last: log.last,
+        terms: log.terms,
+        membership: meta.membership.clone(),
+        memberships,
+        last_time: log.last_time.max(meta.time),
+        applied: applied.unwrap_or(position.index),
+        marked: None,
+        snapshot: position,
+        begin_anew: !follows,
+        past: meta.terms.clone(),
+    }
+}
+
+/// A durable state machine's checkpoint and last stored entry. `None` if it is empty, or holds data
+/// from before this node rejoined under a new ID.
+fn machine_position(
+    machine: &Opened,
+    store: InstanceId,
+    node: NodeId,
+) -> Result<Option<(Position, Index)>, StartError> {
+    let Opened::At { mark, .. } = machine else { return Ok(None) };
+    if mark.instance != store {
+        return Err(StartError::OtherInstance { machine: mark.instance, store });
+    }
+    (mark.node == node).then(|| Ok((mark.position, last_applied(machine)?.0))).transpose()
+}
+
+/// Refuses data that a newer version of the state machine wrote.
+pub(crate) fn check_version(machine: &Opened, knows: u32) -> Result<(), StartError> {
+    match last_applied(machine)? {
+        (_, data) if data > knows => Err(StartError::NewerMachine { data, knows }),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a state machine with data on a new node, unless that data is adopted or will be replaced.
+pub(crate) fn check_empty(machine: &Opened, local: &Local) -> Result<(), StartError> {
+    let Opened::At { mark, .. } = machine else { return Ok(()) };
+    let is_allowed = local.settings.adopt_state || local.identity.instance == Some(mark.instance);
+    if is_allowed { Ok(()) } else { Err(StartError::NotEmpty { machine: mark.instance }) }
+}
+
+fn last_applied(machine: &Opened) -> Result<(Index, u32), StartError> {
+    machine.last_applied().map_err(|error| StartError::Mark { reason: error.reason })
+}
+
+/// Checks that the entries which the state machine has stored are those of this log.
+fn check_in_log(
+    log: &core::Recovered,
+    checkpoint: Position,
+    stored: Index,
+) -> Result<(), StartError> {
+    let (base, last, index) = (log.base, log.last.index, checkpoint.index);
+    if stored > last {
+        return Err(core::StartError::AppliedBeyondLog { applied: stored, last }.into());
+    }
+    let run = log.terms.iter().rev().find(|(first, _)| *first <= index);
+    let term = if index == base.index { Some(base.term) } else { run.map(|run| run.1) };
+    match term.filter(|term| index >= base.index && *term != checkpoint.term) {
+        Some(term) => {
+            Err(StartError::OtherLog { machine: checkpoint, log: Position { term, index } })
+        }
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_core::{Membership, Term};
+
+    use super::*;
+
+    #[test]
+    fn the_members_of_a_snapshot_stand_where_the_log_has_them() {
+        let members = |ids: &[u128]| Membership::of(ids.iter().map(|id| NodeId(*id)));
+        let log = Recovered {
+            hard_state: HardState { term: Term(1), vote: None },
+            base: Position::new(1, 1),
+            last: Position::new(1, 12),
+            terms: vec![(Index(2), Term(1))],
+            memberships: vec![
+                (Index(3), members(&[1, 2, 3])),
+                (Index(6), members(&[1, 2])),
+                (Index(10), members(&[1])),
+            ],
+            ..Recovered::default()
+        };
+        let position = Position::new(1, 8);
+        let meta =
+            SnapshotMeta { position, membership: members(&[1, 2]), ..SnapshotMeta::default() };
+        let found = recovered(log.clone(), &meta, true, None).memberships;
+        assert_eq!(found, log.memberships[1..]);
+        // The snapshot's membership entry is compacted.
+        let log = Recovered { memberships: vec![(Index(10), members(&[1]))], ..log };
+        assert_eq!(recovered(log.clone(), &meta, true, None).memberships, log.memberships);
+    }
+}

@@ -1,0 +1,150 @@
+//! Tracks the log's reads and writes in flight, its free space, and its growth.
+
+mod lag;
+mod space;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skiff_core::{Entry, Index, Instant, LoadId, Position, Write, WriteId};
+use skiff_storage::Room;
+
+pub(crate) use self::{lag::Growth, space::Space};
+use crate::{error::ReplicaError, event::Event, local::Local};
+
+#[derive(Debug)]
+pub(crate) struct LogIo {
+    /// The first index of each of the core's reads in flight.
+    reads: BTreeMap<LoadId, Index>,
+    /// The first index of each read that failed and has not succeeded since.
+    failed_reads: BTreeSet<Index>,
+    space: Space,
+    growth: Growth,
+    /// The store's reason for the last failed write.
+    write_error: Option<String>,
+}
+
+impl LogIo {
+    pub(crate) fn new(last: Index) -> Self {
+        Self {
+            reads: BTreeMap::new(),
+            failed_reads: BTreeSet::new(),
+            space: Space::default(),
+            growth: Growth::new(last),
+            write_error: None,
+        }
+    }
+
+    pub(crate) const fn space(&self) -> &Space {
+        &self.space
+    }
+
+    pub(crate) const fn growth(&self) -> &Growth {
+        &self.growth
+    }
+
+    /// The leader appended a command of this size.
+    pub(crate) const fn appended(&mut self, size: usize) {
+        self.space.append(size);
+    }
+
+    /// Records a write to a log that ends at `last`. Returns the bytes of padding that it takes.
+    pub(crate) fn write_started(&mut self, write: &Write, last: Position, now: Instant) -> u64 {
+        self.growth.record(write, now);
+        self.space.submit(&write.entries, write.entries.last().map(Entry::position) == Some(last))
+    }
+
+    pub(crate) fn write_done(&mut self, local: &mut Local) {
+        self.space.written().into_iter().for_each(|event| local.emit(event));
+    }
+
+    pub(crate) fn write_failed(&mut self, reason: String) {
+        self.write_error = Some(reason);
+    }
+
+    /// The core will retry a failed write. Returns an event for the first failure in a row.
+    pub(crate) fn write_refused(&mut self, write: WriteId) -> Option<Event> {
+        let reason = self.write_error.clone().unwrap_or_default();
+        self.space.refuse(reason.clone()).then_some(Event::WriteRefused { write, reason })
+    }
+
+    /// The error to stop with after a write failed permanently.
+    pub(crate) fn fatal_error(&mut self) -> ReplicaError {
+        store_failed(self.write_error.take().unwrap_or_else(|| "it did not say why".to_owned()))
+    }
+
+    pub(crate) fn read_started(&mut self, load: LoadId, from: Index) {
+        self.reads.insert(load, from);
+    }
+
+    /// Ends one of the core's reads, and returns its first index.
+    pub(crate) fn read_done(&mut self, load: LoadId) -> Option<Index> {
+        self.reads.remove(&load)
+    }
+
+    /// Fails when a read fails twice in a row while the core runs: a node that cannot read the
+    /// entries it acknowledged must neither lead nor vote. Its next start finds the corruption.
+    pub(crate) fn check_read(
+        &mut self,
+        from: Index,
+        has_failed: bool,
+        has_core: bool,
+    ) -> Result<(), ReplicaError> {
+        if !has_failed {
+            self.failed_reads.remove(&from);
+        // A node whose files are gone stays up: its state machine may be the only copy.
+        } else if !self.failed_reads.insert(from) && has_core && self.space.detached().is_none() {
+            return Err(ReplicaError::Unreadable { from });
+        }
+        Ok(())
+    }
+
+    /// Returns whether the node's ability to accept commands changed.
+    pub(crate) fn set_detached(&mut self, reason: Option<String>, local: &mut Local) -> bool {
+        self.update_space(local, |space| space.set_detached(reason))
+    }
+
+    /// Records a free-space measurement. `uncheckpointed` is the size of the entries that a durable
+    /// state machine has only cached. Returns whether the ability to accept commands changed.
+    pub(crate) fn space_measured(
+        &mut self,
+        mut room: Option<Room>,
+        uncheckpointed: u64,
+        local: &mut Local,
+    ) -> bool {
+        if let Some(room) = room.as_mut().filter(|_| local.settings.marks.kept) {
+            self.space.share_with_machine(room, uncheckpointed);
+        }
+        let reserve = local.settings.reserve_bytes;
+        self.update_space(local, |space| space.measured(room.as_ref(), reserve))
+    }
+
+    fn update_space(
+        &mut self,
+        local: &mut Local,
+        update: impl FnOnce(&mut Space) -> Option<Event>,
+    ) -> bool {
+        let was_full = self.space.why_full().is_some();
+        update(&mut self.space).into_iter().for_each(|event| local.emit(event));
+        was_full != self.space.why_full().is_some()
+    }
+}
+
+/// The fatal error for a failed write. A write reads no old data, so it never reports corruption.
+pub(crate) const fn store_failed(reason: String) -> ReplicaError {
+    ReplicaError::Store { reason, damaged: false }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_repeated_read_failure_stops_a_running_core() {
+        let (mut log, from) = (LogIo::new(Index(9)), Index(3));
+        for has_failed in [true, false, true] {
+            assert_eq!(log.check_read(from, has_failed, true), Ok(()));
+        }
+        assert_eq!(log.check_read(from, true, false), Ok(()), "the log is under repair");
+        assert_eq!(log.check_read(from, true, true), Err(ReplicaError::Unreadable { from }));
+    }
+}

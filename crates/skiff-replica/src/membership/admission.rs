@@ -1,0 +1,243 @@
+//! Admits a new node to a running cluster.
+//!
+//! The node asks for admission in each hello. A member passes that on to the leader, which adds it
+//! as a learner. Once that is committed, any member sends it the initial state. It then replicates
+//! like the others, and the leader promotes it. A node is admitted only at its own request or by an
+//! invitation that names its address.
+
+use skiff_core::{Change, Membership, Node, NodeId, Raft, quorum};
+use skiff_storage::InstanceId;
+use skiff_transport::{Body, Hello, Joins, Newcomer};
+
+use super::removal::REMOVED;
+use crate::{
+    apply::Member,
+    context::Context,
+    event::Event,
+    lineage::Lineage,
+    local::{Local, SECOND},
+    peers::Links,
+    policy::Admission,
+    settings::DECLINED_REPLACEMENT,
+    types::LinkId,
+    view::{View, member_at, member_named},
+};
+
+const UNKNOWN_CLUSTER: &str = "it has lost what told which cluster it belonged to, and no member here has its name or \
+     address: start it with peers of its own cluster, or, if it is to be new here, keep its directory and give it a new one";
+const LOST_VOTE: &str = "it is a voter here, and so had data that it has lost, which may have held a vote: start it with --rejoin";
+
+/// The admission policy in force.
+pub(crate) fn policy(local: &Local) -> Admission {
+    local.policy.admission.unwrap_or_else(|| Lineage::of(local.instance()).admission)
+}
+
+/// Adds this node's request for admission to the hello for `link`.
+pub(crate) fn request(hello: &mut Hello, link: LinkId, is_new: bool, cx: &Context) {
+    let (local, had_cluster) = (&cx.local, cx.local.identity.instance.is_some());
+    if is_new && (had_cluster || cx.links().listed().any(|dial| !dial.is_own)) {
+        hello.joins = if local.settings.learner { Joins::AsLearner } else { Joins::AsVoter };
+    }
+    // A node declines to replace a member by naming itself as its former self. An older release
+    // would misread that, so the node asks for nothing until it knows the peer's feature level.
+    if local.policy.forbid_replacement && !had_cluster {
+        match cx.links().peer(link).map(|peer| peer.hello.feature_level) {
+            Some(DECLINED_REPLACEMENT..) => hello.former = local.id(),
+            Some(_) => {}
+            None => hello.joins = Joins::Not,
+        }
+    }
+}
+
+/// The peer on this connection, if it belongs to no cluster.
+pub(super) fn newcomer(link: LinkId, links: &Links) -> Option<Newcomer> {
+    let peer = links.peer(link).filter(|peer| peer.is_new())?;
+    let hello = &peer.hello;
+    Some(Newcomer {
+        node: peer.node,
+        name: hello.name.clone(),
+        address: if hello.address.is_empty() {
+            links.dialled_at(link)
+        } else {
+            hello.address.clone()
+        },
+        joins: hello.joins,
+        named: hello.named,
+        feature_level: hello.feature_level,
+        former: Some(hello.former).filter(|former| *former != peer.node).unwrap_or_default(),
+    })
+}
+
+/// Handles the hello of a new node that is not in the committed membership.
+pub(crate) fn consider(link: LinkId, member: &mut Member, cx: &mut Context) {
+    let Some(new) = newcomer(link, cx.links()).filter(|new| new.joins != Joins::Not) else {
+        return;
+    };
+    let (raft, peer) = (&member.raft, cx.links().peer(link));
+    let members = raft.membership();
+    let is_unknown = peer.is_some_and(|peer| peer.instance() == Some(InstanceId::UNKNOWN))
+        && member_named(members, &new.name).or_else(|| member_at(members, &new.address)).is_none();
+    let declines = peer.is_some_and(|peer| peer.hello.former == new.node);
+    if raft.was_removed(new.node) || has_left(raft, &new) {
+        defer(link, new, REMOVED.to_owned(), true, cx);
+    } else if is_unknown {
+        defer(link, new, UNKNOWN_CLUSTER.to_owned(), false, cx);
+    } else if let Err(reason) =
+        check_invitation(&new, declines, members, &cx.local).and_then(|()| admit(&new, member, cx))
+    {
+        defer(link, new, reason, false, cx);
+    }
+}
+
+/// Handles a request for admission that another member passed on.
+pub(crate) fn forwarded(new: &Newcomer, member: &mut Member, cx: &mut Context) {
+    if member.raft.is_leader()
+        && check_invitation(new, false, member.raft.membership(), &cx.local).is_ok()
+    {
+        // Only the member that is connected to the node could deliver a refusal.
+        drop(admit(new, member, cx));
+    }
+}
+
+/// Refuses a voter that has lost its data but kept its ID, and returns whether it did. Unless it is
+/// one of the first members, it has acknowledged entries and may have voted under that ID.
+pub(crate) fn refuse_amnesiac(
+    link: LinkId,
+    members: &Membership,
+    founders: Option<&Membership>,
+    cx: &mut Context,
+) -> bool {
+    // If the first members are unknown here, a member that knows them admits the node.
+    let is_founder = |node| founders.is_some_and(|founders| founders.contains(node));
+    let had_data = |new: &Newcomer| members.is_voter(new.node) && !is_founder(new.node);
+    let Some(new) = newcomer(link, cx.links()).filter(had_data) else { return false };
+    defer(link, new, LOST_VOTE.to_owned(), false, cx);
+    true
+}
+
+/// Tells a new node why it is not admitted.
+fn defer(link: LinkId, new: Newcomer, reason: String, removed: bool, cx: &mut Context) {
+    if cx.peers.defer_admission(link, &reason) {
+        let Newcomer { name, node, address, .. } = new;
+        cx.local.emit(Event::AdmissionWaits { name, node, address, reason: reason.clone() });
+    }
+    cx.send(link, Body::NotYet { reason, removed });
+}
+
+/// Fails if the node may not join at its own request.
+fn check_invitation(
+    new: &Newcomer,
+    declines_replacement: bool,
+    members: &Membership,
+    local: &Local,
+) -> Result<(), String> {
+    let (address, is_closed) = (&new.address, policy(local) == Admission::Invitation);
+    match predecessor(members, new).and_then(|id| members.nodes.get(&id)) {
+        _ if members.contains(new.node) || members.contains(new.former) => Ok(()),
+        Some(Node { name, .. }) if is_closed || declines_replacement => Err(format!(
+            "it has the name or address of member `{name}` but not its data, and does not \
+             replace it automatically: check that its volume is mounted, or run \
+             `skiff member replace {name} {address}`"
+        )),
+        None if is_closed => Err(format!(
+            "the cluster admits members by invitation only: run `skiff member add {address}`"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Proposes the change that admits a node, or asks the leader to.
+fn admit(new: &Newcomer, member: &mut Member, cx: &mut Context) -> Result<(), String> {
+    let (raft, id) = (&member.raft, new.node);
+    let members = raft.membership();
+    if !raft.is_leader() {
+        let leader = raft.leader().ok_or_else(|| why_no_leader(raft, cx))?;
+        cx.peers.send_to(leader, Body::Newcomer(Box::new(new.clone())), &mut cx.local);
+        return Ok(());
+    }
+    let node =
+        Node { name: new.name.clone(), address: new.address.clone(), level: new.feature_level };
+    let (is_learner, timeout) = (new.joins == Joins::AsLearner, cx.local.timeouts.replacement);
+    let change = match predecessor(members, new) {
+        _ if members.contains(id) => return Ok(()),
+        None if is_learner => Change::AddLearner { id, node },
+        None => Change::AddVoter { id, node },
+        Some(old) if is_learner && members.is_voter(old) => {
+            return Err(format!(
+                "it wants to be a learner, but the voter {} is known by this name \
+                 or address: remove that one first",
+                View::of(raft).name_of(old)
+            ));
+        }
+        Some(old) if silence_of(old, member, cx) >= timeout => Change::Replace { old, id, node },
+        Some(old) => {
+            return Err(format!(
+                "the member {} is known by this name or address: once that one has answered nobody for \
+                 {} s, this node takes its place",
+                View::of(raft).name_of(old),
+                timeout.div_ceil(SECOND)
+            ));
+        }
+    };
+    cx.local.propose_change(&mut member.raft, change);
+    Ok(())
+}
+
+/// How long a member has been silent, as far as this leader can tell.
+fn silence_of(id: NodeId, member: &Member, cx: &Context) -> u64 {
+    let connections = cx.links().of_node(id).map(|(_, link)| link.heard_at);
+    let seen = cx.links().seen(id).map(|seen| seen.heard_at);
+    let replied = member.raft.status().peers.get(&id).and_then(|peer| peer.heard);
+    // The member may have answered the previous leader.
+    let last =
+        connections.chain(seen).chain(replied).fold(member.leads_since(cx.local.now), Ord::max);
+    if id == cx.local.id() { 0 } else { cx.local.now.since(last) }
+}
+
+fn why_no_leader(raft: &Raft, cx: &Context) -> String {
+    let members = raft.membership();
+    let is_up = |id: NodeId| id == cx.local.id() || cx.links().path(id).is_some();
+    if members.has_quorum(is_up) {
+        return "the cluster has no leader yet".to_owned();
+    }
+    let voters = members.members().filter(|id| members.is_voter(*id));
+    let (up, down): (Vec<NodeId>, Vec<NodeId>) = voters.partition(|id| is_up(*id));
+    let names = |ids: &[NodeId]| {
+        ids.iter().map(|id| View::of(raft).name_of(*id)).collect::<Vec<_>>().join(", ")
+    };
+    let needed = quorum::majority(up.len() + down.len()).saturating_sub(up.len()).max(1);
+    let which = if needed < down.len() { format!("{needed} of ") } else { String::new() };
+    format!(
+        "the cluster has no leader: of its voters only {} answer, which is no majority, and \
+         nobody can be admitted without one; start {which}{} with the data they had",
+        names(&up),
+        names(&down)
+    )
+}
+
+/// On the leader, cancels the automatic replacement of a voter that has returned.
+pub(crate) fn voter_returned(node: NodeId, raft: &mut Raft, local: &Local) {
+    let members = raft.membership();
+    let name = |id| members.nodes.get(id).map(|node| &node.name);
+    let mut pending = members.wishes.iter().filter(|_| raft.is_leader());
+    let successor = pending.find(|(id, old)| **old == Some(node) && name(id) == name(&node));
+    if let Some((&id, _)) = successor {
+        local.propose_change(raft, Change::Remove { id });
+    }
+}
+
+/// The member that a new node would replace.
+fn predecessor(members: &Membership, new: &Newcomer) -> Option<NodeId> {
+    let former = Some(new.former).filter(|former| members.contains(*former));
+    let at_address = || member_at(members, &new.address).filter(|_| !new.named);
+    member_named(members, &new.name).or(former).or_else(at_address)
+}
+
+/// Whether this leader knows that a node was removed before it lost its data; it then stays out. If
+/// a member has its name, it had instead begun to replace itself and lost its data again.
+fn has_left(raft: &Raft, new: &Newcomer) -> bool {
+    raft.is_leader()
+        && new.former != NodeId::default()
+        && raft.removed_as_of(new.former).is_some()
+        && member_named(raft.membership(), &new.name).is_none()
+}

@@ -1,0 +1,319 @@
+//! Serves requests to add, remove or replace a member. These are idempotent, so a request whose
+//! leader fails is retried with the next one until its deadline.
+
+use std::fmt;
+
+use bytes::Bytes;
+use skiff_core::{self as core, Change, Membership, Node, NodeId, Raft, Reject, Token};
+use skiff_transport::{Joins, MemberChange, Newcomer, Standing};
+
+use super::admission::newcomer;
+use crate::{
+    context::Context,
+    error::{Outcome, Refused, Why},
+    event::Refusal,
+    peers::Links,
+    requests::{Operation, Stage},
+    types::LinkId,
+    view::{View, member_at, member_named},
+};
+
+/// Why a change cannot be made.
+type Invalid = (Why, String);
+
+/// Starts a change on the leader; elsewhere forwards it or holds it.
+pub(crate) fn route(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) {
+    if raft.is_leader() {
+        return start(token, change, raft, cx);
+    }
+    if !cx.requests.has_hops_left(token, &cx.local) {
+        return cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() });
+    }
+    match raft.leader().and_then(|leader| cx.links().path(leader)) {
+        Some(link) => {
+            let request = cx.requests.forward_change(token, link, change, cx.local.now);
+            cx.send(link, request);
+        }
+        None => cx.hold(token, Operation::Change(change)),
+    }
+}
+
+fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) {
+    match resolve(&change, raft.membership(), cx.links()) {
+        Ok(Some(resolved)) => {
+            cx.requests.advance(token, Stage::Changing(change));
+            raft.step(cx.local.now, core::Input::ChangeMembership { token, change: resolved });
+        }
+        Ok(None) => {
+            cx.peers.dial(address_of(&change).unwrap_or_default(), &mut cx.local);
+            cx.requests.advance(token, Stage::Inviting(change));
+        }
+        Err((why, message)) => refuse(token, &change, Refused::Change { why, message }, cx),
+    }
+}
+
+/// Handles the leader's answer to a change that was forwarded on `link`.
+pub(crate) fn answered(token: Token, on: LinkId, result: Result<Bytes, Refused>, cx: &mut Context) {
+    let change = match cx.requests.stage(token) {
+        Some(Stage::ChangeForwarded { link, change }) if *link == on => change.clone(),
+        _ => return,
+    };
+    match result {
+        Ok(_) => cx.respond(token, Bytes::new()),
+        Err(Refused::NotLeader { .. }) => cx.hold(token, Operation::Change(change)),
+        Err(Refused::Stopped { .. } | Refused::Disconnected) => retry_in_doubt(token, change, cx),
+        Err(refused) => refuse(token, &change, refused, cx),
+    }
+}
+
+/// Retries the changes that were forwarded on a lost connection.
+pub(crate) fn connection_lost(link: LinkId, cx: &mut Context) {
+    for token in cx.requests.find(|stage| matches!(stage, Stage::ChangeForwarded { .. })) {
+        answered(token, link, Err(Refused::Disconnected), cx);
+    }
+}
+
+fn retry_in_doubt(token: Token, change: MemberChange, cx: &mut Context) {
+    cx.requests.set_in_doubt(token);
+    cx.hold(token, Operation::Change(change));
+}
+
+/// Refuses a change, unless it is a retried removal whose first attempt succeeded.
+fn refuse(token: Token, change: &MemberChange, refused: Refused, cx: &mut Context) {
+    let is_gone = matches!(
+        (change, &refused),
+        (MemberChange::Remove { .. }, Refused::Change { why: Why::UnknownMember, .. })
+    );
+    if is_gone && cx.requests.is_in_doubt(token) {
+        return cx.respond(token, Bytes::new());
+    }
+    cx.refuse(token, refused);
+}
+
+/// Resolves names and addresses to node IDs. `None` while no node has answered at the address.
+fn resolve(
+    change: &MemberChange,
+    members: &Membership,
+    links: &Links,
+) -> Result<Option<Change>, Invalid> {
+    let (address, old) = match change {
+        MemberChange::Remove { name } => {
+            return Ok(Some(Change::Remove { id: find(name, members)? }));
+        }
+        MemberChange::Replace { name, address } => match find(name, members) {
+            Ok(old) => (address, Some(old)),
+            // If the new member is there, this is a retry of a finished replacement.
+            Err(unknown) => {
+                let (id, node) = known_at(address, members).ok_or(unknown)?;
+                return Ok(Some(Change::Replace { old: NodeId::default(), id, node }));
+            }
+        },
+        MemberChange::AddLearner { address } | MemberChange::AddVoter { address } => {
+            (address, None)
+        }
+    };
+    let is_learner = matches!(change, MemberChange::AddLearner { .. });
+    Ok(node_at(address, old, is_learner, members, links)?.map(|(id, node)| match old {
+        Some(old) => Change::Replace { old, id, node },
+        None if is_learner => Change::AddLearner { id, node },
+        None => Change::AddVoter { id, node },
+    }))
+}
+
+fn find(name: &str, members: &Membership) -> Result<NodeId, Invalid> {
+    member_named(members, name).ok_or_else(|| {
+        let names: Vec<_> = members.nodes.values().map(|node| format!("`{}`", node.name)).collect();
+        (Why::UnknownMember, format!("no member is named `{name}`; there are {}", names.join(", ")))
+    })
+}
+
+fn known_at(address: &str, members: &Membership) -> Option<(NodeId, Node)> {
+    let id = member_at(members, address)?;
+    Some((id, members.nodes.get(&id)?.clone()))
+}
+
+/// The new node at this address, or the member there unless it is `old`.
+fn node_at(
+    address: &str,
+    old: Option<NodeId>,
+    is_learner: bool,
+    members: &Membership,
+    links: &Links,
+) -> Result<Option<(NodeId, Node)>, Invalid> {
+    let known = known_at(address, members).filter(|(id, _)| Some(*id) != old);
+    let mut peers = links.peers();
+    let peer = peers
+        .find(|(link, peer)| peer.hello.address == address || links.dialled_at(*link) == address);
+    let Some((link, peer)) = peer else { return Ok(known) };
+    let (name, level) = (peer.hello.name.clone(), peer.hello.feature_level);
+    match newcomer(link, links) {
+        Some(Newcomer { joins: Joins::AsLearner, address, .. }) if !is_learner => Err((
+            Why::Learner,
+            format!("`{name}` at {address} was started as a learner: add it as one"),
+        )),
+        Some(Newcomer { address, .. }) => Ok(Some((peer.node, Node { name, address, level }))),
+        None if known.is_some() => Ok(known),
+        None if members.contains(peer.node) && Some(peer.node) != old => {
+            Ok(Some((peer.node, Node { name, address: address.to_owned(), level })))
+        }
+        None if peer.hello.standing == Standing::Removed => Err((
+            Why::NotFresh,
+            format!("`{name}` at {address} was removed once: start it anew, to rejoin"),
+        )),
+        None => Err((Why::NotFresh, format!("`{name}` at {address} belongs to a cluster already"))),
+    }
+}
+
+fn address_of(change: &MemberChange) -> Option<&str> {
+    match change {
+        MemberChange::AddLearner { address }
+        | MemberChange::AddVoter { address }
+        | MemberChange::Replace { address, .. } => Some(address),
+        MemberChange::Remove { .. } => None,
+    }
+}
+
+/// Returns the change of an invitation that no longer has to wait for its node.
+pub(crate) fn answered_invitation(
+    token: Token,
+    view: View<'_>,
+    cx: &Context,
+) -> Option<MemberChange> {
+    let Stage::Inviting(change) = cx.requests.stage(token)? else { return None };
+    let none = Membership::default();
+    let waits = matches!(resolve(change, view.members.unwrap_or(&none), cx.links()), Ok(None));
+    (!waits).then(|| change.clone())
+}
+
+/// The requests that wait for a node at this address.
+pub(super) fn inviting(address: &str, cx: &Context) -> Vec<Token> {
+    cx.requests.find(
+        |stage| matches!(stage, Stage::Inviting(change) if address_of(change) == Some(address)),
+    )
+}
+
+/// Fails the invitations of a node whose name is taken. Waiting would not help.
+pub(crate) fn name_taken(address: &str, reason: &Refusal, cx: &mut Context) {
+    for token in inviting(address, cx) {
+        cx.refuse(
+            token,
+            Refused::Change { why: Why::NameTaken, message: rejected_at(address, reason) },
+        );
+    }
+}
+
+/// The refusal for an invitation that timed out.
+pub(crate) fn unanswered(change: &MemberChange, links: &Links) -> Refused {
+    let address = address_of(change).unwrap_or_default();
+    let dial = links.dials().iter().find(|dial| dial.address == address);
+    let message = match dial.and_then(|dial| dial.rejection.as_ref()) {
+        Some(reason) => rejected_at(address, reason),
+        None => format!(
+            "nobody answers at {address}: start a node there, with the name of this cluster"
+        ),
+    };
+    Refused::Change { why: Why::NobodyThere, message }
+}
+
+fn rejected_at(address: &str, reason: impl fmt::Display) -> String {
+    format!("the node at {address} was turned away: {reason}")
+}
+
+/// The core has finished a change or a leadership transfer. During a replacement two members share
+/// a name, and a removal by that name is done only once both are gone.
+pub(crate) fn finished(token: Token, raft: &mut Raft, cx: &mut Context) {
+    let members = raft.membership();
+    if let Some(Stage::Changing(change @ MemberChange::Remove { name })) = cx.requests.stage(token)
+        && member_named(members, name).is_some_and(|left| members.is_voter(left))
+    {
+        let change = change.clone();
+        cx.requests.set_in_doubt(token);
+        return route(token, change, raft, cx);
+    }
+    cx.respond(token, Bytes::new());
+}
+
+/// The core has rejected a change.
+pub(crate) fn rejected(
+    token: Token,
+    change: MemberChange,
+    reason: Reject,
+    view: View<'_>,
+    cx: &mut Context,
+) {
+    let name = |id| view.name_of(id);
+    let (why, message) = match reason {
+        Reject::NotLeader { .. } => return cx.hold(token, Operation::Change(change)),
+        Reject::LeadershipLost { .. } => return retry_in_doubt(token, change, cx),
+        Reject::ChangeInProgress => {
+            let message = "another change of the members is under way: try again once it is done";
+            (Why::InProgress, message.to_owned())
+        }
+        Reject::UnknownNode { node } => {
+            (Why::UnknownMember, format!("{} is no member, or no longer", name(node)))
+        }
+        Reject::WasRemoved { .. } => {
+            (Why::NotFresh, "the node there was removed once: start it anew, to rejoin".to_owned())
+        }
+        Reject::TooOld { node } => (
+            Why::TooOld,
+            format!(
+                "the version of {} does not know what the cluster uses: upgrade it",
+                name(node)
+            ),
+        ),
+        Reject::NameTaken { by } => {
+            (Why::NameTaken, format!("the member {} has this name: replace or remove it", name(by)))
+        }
+        Reject::AddressTaken { by } => (
+            Why::AddressTaken,
+            format!("the member {} is at this address: replace or remove it", name(by)),
+        ),
+        Reject::AlreadyVoter { node } => {
+            (Why::AlreadyVoter, format!("{} is a voter already", name(node)))
+        }
+        Reject::LastVoter { node } => (
+            Why::LastVoter,
+            format!("{} is the last voter: without it there is no cluster", name(node)),
+        ),
+        Reject::Unready { node } => (
+            Why::Unready,
+            format!(
+                "of those who would be the voters too few answer and have caught up: start {} \
+                 again, or see whether it can be reached",
+                name(node)
+            ),
+        ),
+        Reject::FixedMembership => (Why::Fixed, reason.to_string()),
+        Reject::Stopped { .. } => {
+            return cx
+                .refuse(token, Refused::Stopped { outcome: Outcome::Unknown, position: None });
+        }
+        reason => return cx.refuse(token, Refused::Unsupported { what: reason.to_string() }),
+    };
+    cx.refuse(token, Refused::Change { why, message });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        job::Job,
+        testing::{context, jobs, leader},
+    };
+
+    #[test]
+    fn removing_an_unknown_member_succeeds_only_as_a_retry() {
+        let (mut cx, mut raft) = (context(), leader());
+        cx.requests.set_in_doubt(Token(2));
+        for token in [Token(1), Token(2)] {
+            cx.requests.open(token, core::Instant(u64::MAX));
+            route(token, MemberChange::Remove { name: "gone".into() }, &mut raft, &mut cx);
+        }
+        let unknown =
+            |reason: &_| matches!(reason, Refused::Change { why: Why::UnknownMember, .. });
+        assert!(
+            matches!(&jobs(&mut cx)[..], [Job::Refuse { reason, .. }, Job::Respond { .. }] if unknown(reason))
+        );
+    }
+}

@@ -1,0 +1,344 @@
+//! Connections to other nodes and clients: dialling, handshakes, and filtering of messages.
+
+pub(crate) mod addresses;
+mod handshake;
+mod instances;
+mod links;
+mod rejections;
+mod status;
+
+use std::collections::BTreeSet;
+
+use skiff_core::{Instant, Membership, Message, Node, NodeId};
+use skiff_transport::{Body, Envelope, Genesis, Hello};
+
+pub(crate) use self::{
+    handshake::{Verdict, verify_hello},
+    links::{Links, Peer},
+};
+use self::{instances::Conflicts, rejections::Rejections};
+use crate::{
+    event::{Event, Refusal},
+    job::Job,
+    local::{GROUP, Local},
+    types::LinkId,
+    view::View,
+};
+
+#[derive(Debug)]
+pub(crate) struct Peers {
+    links: Links,
+    rejections: Rejections,
+    conflicts: Conflicts,
+    next_hello_at: Instant,
+}
+
+/// An envelope that passed the connection's checks.
+#[derive(Debug)]
+pub(crate) enum Received {
+    Hello(Box<Peer>),
+    /// A message from the accepted peer with this ID.
+    Message(NodeId, Body),
+    /// A rejected node of another instance sent its membership.
+    OtherInstance(Box<Genesis>),
+    /// The peer sent a request before its hello, and must be rejected.
+    BeforeHello,
+}
+
+impl Peers {
+    pub(crate) fn new(local: &Local) -> Self {
+        Self {
+            links: Links::default(),
+            rejections: Rejections::default(),
+            conflicts: Conflicts::default(),
+            next_hello_at: local.now.after(local.timeouts.election),
+        }
+    }
+
+    pub(crate) const fn links(&self) -> &Links {
+        &self.links
+    }
+
+    pub(crate) const fn next_hello_at(&self) -> Instant {
+        self.next_hello_at
+    }
+
+    /// Restarts the hello interval, and returns the connections that get a hello now.
+    pub(crate) fn start_hello_round(&mut self, local: &Local) -> Vec<LinkId> {
+        self.next_hello_at = local.now.after(local.timeouts.election);
+        self.links.open().collect()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let hello = self.links.open().next().map(|_| self.next_hello_at);
+        hello.into_iter().chain(self.links.deadline()).min()
+    }
+
+    /// Closes connections that timed out, and redials addresses that are due.
+    pub(crate) fn tick(&mut self, local: &mut Local) {
+        for link in self.links.due_to_close(local.now, local.timeouts.handshake) {
+            self.close(link, true, local);
+        }
+        for (link, address) in self.links.redial(local.now) {
+            local.push(Job::Connect { link, address });
+        }
+    }
+
+    /// Adds an address to the user's peer list. Returns whether it is new.
+    pub(crate) fn add_listed(&mut self, address: &str, local: &mut Local) -> bool {
+        if self.links.listed().any(|dial| dial.address == address) {
+            return false;
+        }
+        if address == local.settings.address {
+            self.links.add_own(address);
+        } else if let Some(link) = self.links.dial(address, true) {
+            local.push(Job::Connect { link, address: address.to_owned() });
+        }
+        true
+    }
+
+    pub(crate) fn dial(&mut self, address: &str, local: &mut Local) {
+        if let Some(link) = self.links.dial(address, false) {
+            local.push(Job::Connect { link, address: address.to_owned() });
+        }
+    }
+
+    pub(crate) fn dial_members(&mut self, members: &Membership, local: &mut Local) {
+        for (id, Node { address, .. }) in &members.nodes {
+            if *id != local.id() && !address.is_empty() {
+                self.dial(address, local);
+            }
+        }
+    }
+
+    /// Stops dialling all but the user's peer list and `keep`; with `None`, all addresses. Returns
+    /// the connections to close.
+    pub(crate) fn undial(&mut self, keep: Option<&BTreeSet<String>>) -> Vec<LinkId> {
+        self.links.undial(keep)
+    }
+
+    pub(crate) fn connect_failed(&mut self, link: LinkId, reason: String, local: &mut Local) {
+        let address = self.links.address(link);
+        self.links.set_rejection(link, reason.clone());
+        self.links.forget(link, None);
+        self.report(&address, Refusal::Address { reason }, local);
+    }
+
+    /// Returns whether the connection is still wanted, and so needs a hello.
+    pub(crate) fn connected(&mut self, link: LinkId, now: Instant) -> bool {
+        self.links.up(link, now)
+    }
+
+    /// Accepts a peer whose hello is valid.
+    pub(crate) fn accept(&mut self, link: LinkId, peer: Peer, view: View<'_>, local: &mut Local) {
+        if self.links.accept(link, peer)
+            && let Some(peer) = self.links.peer(link)
+        {
+            let status = status::of(peer, self.links.address(link), true, view);
+            local.emit(Event::PeerConnected(status));
+        }
+    }
+
+    /// Marks a connection as down. Returns the peer's ID if it has no other connection.
+    pub(crate) fn disconnected(
+        &mut self,
+        link: LinkId,
+        reason: &str,
+        view: View<'_>,
+        local: &mut Local,
+    ) -> Option<NodeId> {
+        let address = self.links.address(link);
+        let lost = self.links.down(link)?;
+        let peer = status::of(&lost, address, false, view);
+        local.emit(Event::PeerDisconnected { peer, reason: reason.to_owned() });
+        Some(lost.node)
+    }
+
+    /// Discards the history of a disconnected non-member.
+    pub(crate) fn forget_node(&mut self, node: NodeId) {
+        self.links.forget_node(node);
+    }
+
+    pub(crate) fn close(&mut self, link: LinkId, redial: bool, local: &mut Local) {
+        self.links.forget(link, redial.then(|| local.now.after(local.timeouts.redial)));
+        local.push(Job::Close { link });
+    }
+
+    /// Closes a connection from this node to itself. Only the dialling end does so, because it
+    /// knows the address.
+    pub(crate) fn close_loop(&mut self, link: LinkId, local: &mut Local) {
+        if self.links.mark_own(link) {
+            self.close(link, false, local);
+        }
+    }
+
+    /// Closes the connection of a rejected peer.
+    pub(crate) fn reject(&mut self, link: LinkId, reason: &Refusal, local: &mut Local) {
+        self.links.set_rejection(link, reason.to_string());
+        self.close(link, true, local);
+    }
+
+    /// Keeps the connection of a rejected peer open briefly, so that it can receive the reason.
+    pub(crate) fn linger(&mut self, link: LinkId, peer: Peer, reason: &Refusal, local: &Local) {
+        self.links.set_rejection(link, reason.to_string());
+        self.links.linger(link, peer, local.now.after(local.timeouts.election));
+    }
+
+    /// Counts a rejection, and emits an event unless the same one was emitted recently.
+    pub(crate) fn report(&mut self, address: &str, reason: Refusal, local: &mut Local) {
+        if self.record(address, &reason, local.now) {
+            local.emit(Event::PeerRefused { address: address.to_owned(), reason });
+        }
+    }
+
+    /// Counts a rejection. Returns whether it should be reported.
+    pub(crate) fn record(&mut self, address: &str, reason: &Refusal, now: Instant) -> bool {
+        self.rejections.record(now, address, reason)
+    }
+
+    /// Counts a message that was dropped without an event.
+    pub(crate) const fn count_dropped(&mut self) {
+        self.rejections.count_one();
+    }
+
+    pub(crate) const fn rejected(&self) -> u64 {
+        self.rejections.count()
+    }
+
+    /// Records why the new node on this connection is not admitted. Returns whether that changed.
+    pub(crate) fn defer_admission(&mut self, link: LinkId, reason: &str) -> bool {
+        self.links.defer_admission(link, reason)
+    }
+
+    /// Rate-limits the genesis. Returns whether it may be sent on this connection now.
+    pub(crate) fn permit_genesis(&mut self, link: LinkId, local: &Local) -> bool {
+        self.links.permit_genesis(link, local.now, local.timeouts.genesis_resend)
+    }
+
+    pub(crate) fn send(&self, link: LinkId, body: Body, local: &mut Local) {
+        let to = self.links.claimed(link).map(|peer| peer.node).unwrap_or_default();
+        local.push(Job::Send { link, envelope: local.envelope(to, body) });
+    }
+
+    /// Sends on the preferred connection to a node, or drops the message if there is none.
+    pub(crate) fn send_to(&self, node: NodeId, body: Body, local: &mut Local) {
+        if let Some(link) = self.links.path(node) {
+            self.send(link, body, local);
+        }
+    }
+
+    /// Checks an envelope against the connection's handshake. `None` if it is dropped.
+    pub(crate) fn receive(
+        &mut self,
+        link: LinkId,
+        envelope: Envelope,
+        view: View<'_>,
+        local: &Local,
+    ) -> Option<Received> {
+        let Envelope { group, from, to, boot, body } = envelope;
+        let connection = self.links.heard(link, local.now)?;
+        if connection.close_at.is_some() {
+            let Body::Genesis(shown) = body else { return None };
+            return Some(Received::OtherInstance(shown));
+        }
+        let sender = connection.peer.as_ref().map(|peer| (peer.node, peer.boot));
+        let is_addressed = to == local.id() || to == NodeId::default();
+        let received = match (body, sender) {
+            _ if group != GROUP => None,
+            (Body::Hello(hello), _) => {
+                Some(Received::Hello(Box::new(Peer { node: from, boot, hello: *hello })))
+            }
+            // These can overtake the hello, or the hello was lost. Their senders retry.
+            (
+                Body::Raft { .. }
+                | Body::Fetch(_)
+                | Body::Fetched(_)
+                | Body::Offer(_)
+                | Body::Piece(_)
+                | Body::Got(_),
+                None,
+            ) => None,
+            (_, None) => Some(Received::BeforeHello),
+            (body, Some(sender)) => (sender == (from, boot)
+                && is_addressed
+                && !self.is_disruptive(from, &body, view, local))
+            .then_some(Received::Message(from, body)),
+        };
+        if received.is_none() {
+            self.count_dropped();
+        }
+        received
+    }
+
+    /// Whether a non-member sent a message that could disturb a node with a working quorum.
+    ///
+    /// Raft must accept a leader that a lagging log does not list yet (dissertation 4.1). This only
+    /// delays that until the node has lost its current leader. Vote requests pass, because the
+    /// reply tells a removed node of its removal. So do appends of an old term, because the reply
+    /// deposes a removed node that still leads.
+    fn is_disruptive(&self, from: NodeId, body: &Body, view: View<'_>, local: &Local) -> bool {
+        let changes_state = match body {
+            Body::Raft { message: Message::PreVote { .. } | Message::Vote { .. }, .. } => false,
+            Body::Raft { term, message: Message::Append(_) } => {
+                view.raft.is_none_or(|raft| *term >= raft.term())
+            }
+            Body::Raft { .. } | Body::NotYet { .. } | Body::Offer(_) | Body::Newcomer(_) => true,
+            _ => false,
+        };
+        let Some(raft) = view.raft.filter(|_| changes_state) else { return false };
+        let Some(leader) = raft.leader() else { return false };
+        if leader == from || view.may_be_member(from) {
+            return false;
+        }
+        let is_connected = |id| id == local.id() || self.links.path(id).is_some();
+        is_connected(leader) && (!raft.is_leader() || raft.membership().has_quorum(is_connected))
+    }
+
+    /// The address to name in messages about a peer that was not accepted.
+    pub(crate) fn claimed_address(&self, link: LinkId, hello: &Hello) -> String {
+        match link {
+            LinkId::Accepted(_) if !hello.address.is_empty() => hello.address.clone(),
+            _ => self.links.address(link),
+        }
+    }
+
+    /// A member's feature level: from its hello, or else from the membership. Zero if unknown.
+    pub(crate) fn feature_level(&self, id: NodeId, node: &Node, local: &Local) -> u32 {
+        if id == local.id() {
+            return local.settings.feature_level;
+        }
+        self.links.hello_of(id).map_or_else(|| node.feature_level(), |hello| hello.feature_level)
+    }
+
+    /// A member's state machine version: from its hello, or else from the membership.
+    pub(crate) fn machine_version(&self, id: NodeId, node: &Node, local: &Local) -> u32 {
+        if id == local.id() {
+            return local.settings.machine.version;
+        }
+        let hello = self.links.hello_of(id);
+        hello.map_or_else(|| node.machine_version(), |hello| hello.machine_version)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{connect, context, leader};
+
+    #[test]
+    fn only_the_peer_of_the_handshake_is_heard() {
+        let (mut cx, raft) = (context(), leader());
+        let link = connect(&mut cx, 2);
+        let mut receive = |from, boot, view, body| {
+            let envelope = Envelope { group: GROUP, from: NodeId(from), to: NodeId(1), boot, body };
+            cx.peers.receive(link, envelope, view, &cx.local)
+        };
+        let body = || Body::NotYet { reason: String::new(), removed: true };
+        let none = View::default();
+        assert!(matches!(receive(2, 1, none, body()), Some(Received::Message(NodeId(2), _))));
+        assert!(receive(3, 1, none, body()).is_none(), "another node");
+        assert!(receive(2, 2, none, body()).is_none(), "another run");
+        assert!(receive(2, 1, View::of(&raft), body()).is_none(), "a non-member, to a leader");
+        assert_eq!(cx.peers.rejected(), 3);
+    }
+}

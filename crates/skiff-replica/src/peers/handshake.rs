@@ -1,0 +1,197 @@
+//! Verifies a peer's hello: its cluster, instance, feature level, boot counter and name.
+
+use skiff_core::{Index, NodeId, Raft};
+use skiff_transport::Standing;
+
+use super::links::{Link, Links, Peer};
+use crate::{event::Refusal, local::Local, types::LinkId, view::View};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Accept,
+    /// Accept the peer, and close these connections of its previous run or of a silent node with
+    /// its name.
+    Replace(Vec<LinkId>),
+    /// The peer is a recently heard node at a new address, or a copy of it. By its next hello the
+    /// original has either been heard again or timed out.
+    Undecided,
+    /// The connection leads to this node itself.
+    Loop,
+    Reject(Refusal),
+}
+
+pub(crate) fn verify_hello(
+    link: LinkId,
+    peer: &Peer,
+    links: &Links,
+    view: View<'_>,
+    local: &Local,
+) -> Verdict {
+    Handshake { peer, links, view, local }.verify(link).unwrap_or_else(Verdict::Reject)
+}
+
+struct Handshake<'a> {
+    peer: &'a Peer,
+    links: &'a Links,
+    view: View<'a>,
+    local: &'a Local,
+}
+
+impl Handshake<'_> {
+    fn verify(&self, link: LinkId) -> Result<Verdict, Refusal> {
+        let (peer, hello, identity) = (self.peer, &self.peer.hello, &self.local.identity);
+        if hello.cluster != identity.cluster {
+            let (ours, theirs) = (identity.cluster.clone(), hello.cluster.clone());
+            return Err(Refusal::OtherCluster { ours, theirs });
+        }
+        if let (Some(ours), Some(theirs)) = (identity.instance, peer.instance())
+            && !ours.may_be(theirs)
+        {
+            return Err(Refusal::OtherInstance { name: hello.name.clone(), ours, theirs });
+        }
+        let (before, changed) = (self.links.peer(link), "it changed who it is");
+        if peer.is_client() {
+            let is_same = before.is_none_or(Peer::is_client);
+            return is_same.then_some(Verdict::Accept).ok_or(Refusal::Protocol { what: changed });
+        }
+        if peer.node == identity.node {
+            let is_loop = hello.nonce == self.local.settings.nonce;
+            let copied = || Refusal::CopiedData { other: self.own_address() };
+            return is_loop.then_some(Verdict::Loop).ok_or_else(copied);
+        }
+        if before.is_some_and(|before| (before.node, before.boot) != (peer.node, peer.boot)) {
+            return Err(Refusal::Protocol { what: changed });
+        }
+        if peer.node == NodeId::default() {
+            return Err(Refusal::Protocol { what: "it has no id" });
+        }
+        if peer.is_member() && hello.instance.is_none() {
+            return Err(Refusal::Protocol { what: "it is a member of nothing" });
+        }
+        if hello.standing == Standing::Removed {
+            return Err(Refusal::Removed { name: hello.name.clone() });
+        }
+        self.verify_level()?;
+        let (boot, name) = (self.verify_boot()?, self.verify_name()?);
+        Ok(if boot == Verdict::Accept { name } else { boot })
+    }
+
+    /// Each side must support the feature level that the other's cluster uses.
+    fn verify_level(&self) -> Result<(), Refusal> {
+        let hello = &self.peer.hello;
+        let (name, theirs) = (hello.name.clone(), hello.feature_level);
+        let used = self.view.members.map_or(0, |members| members.level);
+        if theirs < used {
+            return Err(Refusal::TooOld { name, theirs, used });
+        }
+        let (used, ours) = (hello.level_in_use, self.local.settings.feature_level);
+        if ours < used { Err(Refusal::TooNew { name, ours, used }) } else { Ok(()) }
+    }
+
+    /// Detects a copied or rolled-back data directory, whose boot counter, term or log is behind
+    /// the node's earlier hellos.
+    fn verify_boot(&self) -> Result<Verdict, Refusal> {
+        let (peer, links) = (self.peer, self.links);
+        let Some(seen) = links.seen(peer.node) else { return Ok(Verdict::Accept) };
+        let is_recent = self.local.now.since(seen.heard_at) <= self.local.timeouts.peer_silence;
+        if peer.boot < seen.boot {
+            return Err(Refusal::OldData { theirs: peer.boot, seen: seen.boot });
+        }
+        if peer.boot == seen.boot {
+            return match links.of_node(peer.node).next() {
+                _ if peer.hello.nonce == seen.nonce => Ok(Verdict::Accept),
+                Some((other, _)) => Err(Refusal::CopiedData { other: links.address(other) }),
+                None if is_recent => Err(Refusal::CopiedData { other: seen.address.clone() }),
+                // The directory was rolled back to before its previous start.
+                None => {
+                    Err(Refusal::OldData { theirs: peer.boot, seen: seen.boot.saturating_add(1) })
+                }
+            };
+        }
+        if peer.hello.term < seen.term {
+            return Err(Refusal::OldTerm { theirs: peer.hello.term, seen: seen.term });
+        }
+        if peer.hello.durable < seen.committed {
+            return Err(Refusal::OldLog { theirs: peer.hello.durable, seen: seen.committed });
+        }
+        // If an earlier run is still alive, this peer is a copy and not a restart.
+        let earlier = links.of_node(peer.node).find(|(_, link)| {
+            self.is_alive(link) && link.peer.as_ref().is_some_and(|old| old.boot < peer.boot)
+        });
+        if let Some((link, _)) = earlier {
+            return Err(Refusal::CopiedData { other: links.address(link) });
+        }
+        let has_moved = peer.hello.address != seen.address;
+        Ok(if has_moved && is_recent { Verdict::Undecided } else { self.replace() })
+    }
+
+    /// A name belongs to the member that has it, or else to the first live node that claimed it.
+    fn verify_name(&self) -> Result<Verdict, Refusal> {
+        let (peer, identity) = (self.peer, &self.local.identity);
+        let taken = |other| Refusal::NameTaken { name: peer.hello.name.clone(), other };
+        let both_vote = |other| self.view.both_vote(peer.node, other);
+        // The peer may have replaced this node by an entry that this node lacks.
+        let is_ahead = peer.is_member()
+            && peer.hello.committed > self.view.raft.map_or(Index::ZERO, Raft::committed)
+            && peer.instance() == identity.instance;
+        if peer.hello.name == identity.name && !both_vote(identity.node) && !is_ahead {
+            return Err(taken(self.own_address()));
+        }
+        let mut verdict = Verdict::Accept;
+        for (_, other) in self.links.peers().filter(|(_, other)| self.is_rival(other)) {
+            // A returning voter takes its name back from the learner that was to replace it.
+            let outranks = self.rank(peer.node) > self.rank(other.node);
+            match self.links.of_node(other.node).find(|(_, link)| self.is_alive(link)) {
+                Some((link, _)) if !outranks => return Err(taken(self.links.address(link))),
+                _ => verdict = self.replace(),
+            }
+        }
+        Ok(verdict)
+    }
+
+    fn replace(&self) -> Verdict {
+        let is_replaced = |old: &Peer| {
+            self.is_rival(old) || (old.node == self.peer.node && old.boot < self.peer.boot)
+        };
+        let links = self.links.open();
+        Verdict::Replace(links.filter(|id| self.links.peer(*id).is_some_and(is_replaced)).collect())
+    }
+
+    fn is_rival(&self, other: &Peer) -> bool {
+        other.shares_name(self.peer) && !self.view.both_vote(self.peer.node, other.node)
+    }
+
+    fn is_alive(&self, link: &Link) -> bool {
+        self.local.now.since(link.heard_at) <= self.local.timeouts.peer_silence
+    }
+
+    /// Voters rank above learners, and learners above non-members.
+    fn rank(&self, node: NodeId) -> (bool, bool) {
+        (self.view.is_voter(node), self.view.is_member(node))
+    }
+
+    fn own_address(&self) -> String {
+        let address = &self.local.settings.address;
+        if address.is_empty() { "this node".to_owned() } else { address.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{connect, context, peer};
+
+    #[test]
+    fn a_restart_is_told_from_a_copy_and_a_rollback() {
+        let mut cx = context();
+        let first = connect(&mut cx, 2);
+        let verify = |cx: &crate::context::Context, boot| {
+            let peer = Peer { boot, ..peer(2) };
+            verify_hello(LinkId::Accepted(9), &peer, cx.links(), View::default(), &cx.local)
+        };
+        assert_eq!(verify(&cx, 0), Verdict::Reject(Refusal::OldData { theirs: 0, seen: 1 }));
+        assert!(matches!(verify(&cx, 2), Verdict::Reject(Refusal::CopiedData { .. })));
+        cx.local.now = cx.local.now.after(cx.local.timeouts.peer_silence + 1);
+        assert_eq!(verify(&cx, 2), Verdict::Replace(vec![first]));
+    }
+}

@@ -1,0 +1,72 @@
+//! Counts rejected peers, and rate-limits the events about them.
+
+use std::collections::BTreeMap;
+
+use skiff_core::Instant;
+
+use crate::{event::Refusal, local::SECOND};
+
+/// The interval between reports of the same rejection.
+const INTERVAL: u64 = 10 * SECOND;
+/// Bounds the memory that rejected peers can occupy.
+const ADDRESSES: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct Rejections {
+    count: u64,
+    reported: BTreeMap<String, (Refusal, Instant)>,
+}
+
+impl Rejections {
+    pub(super) const fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(super) const fn count_one(&mut self) {
+        self.count += 1;
+    }
+
+    /// Counts a rejection. Returns whether it should be reported.
+    pub(super) fn record(&mut self, now: Instant, address: &str, reason: &Refusal) -> bool {
+        self.count += 1;
+        let known = self.reported.get(address);
+        if known.is_some_and(|(last, at)| last == reason && now.since(*at) < INTERVAL) {
+            return false;
+        }
+        if known.is_none() && self.reported.len() >= ADDRESSES {
+            self.reported.retain(|_, (_, at)| now.since(*at) < INTERVAL);
+            if self.reported.len() >= ADDRESSES {
+                return false;
+            }
+        }
+        self.reported.insert(address.to_owned(), (reason.clone(), now));
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_same_is_told_once_in_a_while_and_counted_each_time() {
+        let mut rejections = Rejections::default();
+        let (one, other) = (Refusal::Protocol { what: "a" }, Refusal::Protocol { what: "b" });
+        assert!(rejections.record(Instant(0), "here", &one));
+        assert!(!rejections.record(Instant(1), "here", &one));
+        assert!(rejections.record(Instant(2), "here", &other));
+        assert!(rejections.record(Instant(2), "there", &other));
+        assert!(rejections.record(Instant(2 + INTERVAL), "here", &other));
+        assert_eq!(rejections.count(), 5);
+    }
+
+    #[test]
+    fn a_flood_from_many_addresses_is_bounded() {
+        let mut rejections = Rejections::default();
+        let reason = Refusal::Protocol { what: "a" };
+        for number in 0..10 * ADDRESSES {
+            rejections.record(Instant(1), &number.to_string(), &reason);
+        }
+        assert_eq!(rejections.reported.len(), ADDRESSES);
+    }
+}

@@ -1,0 +1,386 @@
+//! Repairs a corrupt log: fetches the lost entries from other members.
+//!
+//! While the log has a gap the core does not run. The node does not know what it has acknowledged,
+//! so it neither votes nor campaigns nor acknowledges. It asks one peer after another for the
+//! entries that end with the last one of a gap. That needs no leader, so members with different
+//! gaps repair each other. Once no gap is left, the node starts as after any crash.
+//!
+//! If the peers have compacted the entries, a snapshot replaces them. It must cover every gap, or
+//! prove that the rest was never committed: terms only grow along a log, so no committed entry of
+//! an earlier term follows the snapshot. Entries after the snapshot stay only if the log agrees
+//! with the snapshot's last entry.
+
+mod server;
+
+use std::{collections::BTreeSet, mem};
+
+use skiff_core::{
+    Entry, Index, Instant, Membership, NodeId, Position, Write, WriteId,
+    mutants::{Mutant, planted},
+};
+use skiff_storage::{Hole, Recovered, SnapshotInfo};
+use skiff_transport::{Body, Fetch, Fetched, Found};
+
+pub(crate) use self::server::{RepairServer, Source};
+use crate::{
+    context::Context,
+    error::{NotMended, ReplicaError, StartError},
+    event::Event,
+    job::Job,
+    local::Local,
+    log_io::store_failed,
+    status::Waiting,
+    stored::{Durable, Stored},
+};
+
+/// The most entries before a gap that one request asks for.
+const OVERLAP_MAX: u64 = 1024;
+/// The write that compacts the log up to the snapshot. The core's writes are numbered from 1.
+const COMPACTION: WriteId = WriteId(0);
+
+/// The next step after an event of the repair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub(crate) enum Next {
+    Wait,
+    /// Call [`Repair::request_entries`].
+    Request,
+    /// The log is usable: start the core.
+    Finish,
+}
+
+#[derive(Debug)]
+pub(crate) struct Repair {
+    stored: Stored,
+    /// The newest membership that is still readable.
+    members: Membership,
+    /// The request in flight: its peer and its deadline.
+    pending: Option<(NodeId, Instant)>,
+    /// The ID of the latest request, and its peer.
+    request_id: u64,
+    last_asked: NodeId,
+    /// The peers asked in this round.
+    asked: BTreeSet<NodeId>,
+    /// The peers that have lost the same entries, by their latest answer.
+    also_corrupt: BTreeSet<NodeId>,
+    retry_at: Option<Instant>,
+    /// Since when all other voters lack the entries, and whether that was reported.
+    unavailable_since: Option<Instant>,
+    is_unrepairable: bool,
+    /// A job of the store is in flight.
+    is_busy: bool,
+    /// A snapshot that covers the gaps has arrived, so the log must be read again.
+    needs_reload: bool,
+    /// The number of entries before the gap to request as well. It doubles each time one of them
+    /// turns out to conflict.
+    overlap: u64,
+}
+
+impl Repair {
+    /// Fails if there is no other node to repair the log from.
+    pub(crate) fn new(stored: Stored, local: &mut Local) -> Result<Self, StartError> {
+        let Stored { log, snapshot, .. } = &stored;
+        let newest = log.memberships.last().map(|(_, members)| members);
+        let members = newest.unwrap_or(&snapshot.meta.membership).clone();
+        // The lost entries may have added the peers that the user lists.
+        let is_alone =
+            members.voters.iter().all(|id| *id == local.id()) && !local.settings.has_peers;
+        let is_covered = |gap: &Hole| gap.last.index <= snapshot.meta.position.index;
+        if let Some(gap) = log.holes.first().filter(|_| is_alone)
+            && !log.holes.last().is_none_or(is_covered)
+        {
+            return Err(StartError::Lost { hole: gap.clone() });
+        }
+        log.holes.iter().for_each(|gap| local.emit(Event::Hole(gap.clone())));
+        Ok(Self {
+            stored,
+            members,
+            pending: None,
+            request_id: 0,
+            last_asked: NodeId::default(),
+            asked: BTreeSet::new(),
+            also_corrupt: BTreeSet::new(),
+            retry_at: None,
+            unavailable_since: None,
+            is_unrepairable: false,
+            is_busy: false,
+            needs_reload: false,
+            overlap: 0,
+        })
+    }
+
+    pub(crate) const fn stored(&self) -> &Stored {
+        &self.stored
+    }
+
+    pub(crate) fn into_stored(self) -> Stored {
+        self.stored
+    }
+
+    pub(crate) const fn members(&self) -> &Membership {
+        &self.members
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.pending.map(|(_, until)| until).or(self.retry_at).filter(|_| !self.is_busy)
+    }
+
+    pub(crate) const fn durable(&self) -> Durable {
+        let log = &self.stored.log;
+        Durable { term: log.hard_state.term, last: log.last.index, committed: Index::ZERO }
+    }
+
+    pub(crate) fn waits(&self) -> Vec<Waiting> {
+        let lost = self.is_unrepairable;
+        let waits = |gap: &Hole| Waiting::Entries { first: gap.first, last: gap.last.index, lost };
+        self.stored.log.holes.iter().map(waits).collect()
+    }
+
+    /// Asks the next peer for the newest gap, if it is time to. `snapshot_heard_at` is the time of
+    /// the last chunk of an incoming snapshot.
+    pub(crate) fn request_entries(&mut self, snapshot_heard_at: Option<Instant>, cx: &mut Context) {
+        let (now, timeout) = (cx.local.now, cx.local.timeouts.repair_response);
+        if self.is_busy {
+            return;
+        }
+        if self.needs_reload && self.retry_at.is_none_or(|at| at <= now) {
+            self.needs_reload = false;
+            return self.submit(Job::Reload, &mut cx.local);
+        }
+        self.asked.extend(self.pending.take_if(|(_, until)| *until <= now).map(|(node, _)| node));
+        if self.retry_at.take_if(|at| *at <= now).is_some() && !planted(Mutant::AskedOnce) {
+            self.asked.clear();
+        }
+        if self.pending.is_some() || self.retry_at.is_some() {
+            return;
+        }
+        // The lost entries may have added members, so any peer that claims to be one is asked.
+        let peers = cx.links().peers();
+        let unasked =
+            peers.filter(|(_, peer)| peer.is_member() && !self.asked.contains(&peer.node));
+        // Round robin, so that a slow peer does not starve the others.
+        let next = unasked.min_by_key(|(_, peer)| (peer.node <= self.last_asked, peer.node));
+        let is_receiving = snapshot_heard_at.is_some_and(|at| now.since(at) <= timeout);
+        let Some((link, peer)) = next.filter(|_| !is_receiving) else { return self.end_round(cx) };
+        let Some(gap) = self.stored.log.holes.last() else { return };
+        let from =
+            Index(gap.first.0.saturating_sub(self.overlap)).max(self.stored.log.base.index.next());
+        self.request_id += 1;
+        (self.pending, self.last_asked) = (Some((peer.node, now.after(timeout))), peer.node);
+        cx.send(link, Body::Fetch(Box::new(Fetch { id: self.request_id, from, last: gap.last })));
+    }
+
+    /// Schedules the next round, and reports a gap that no other voter can fill.
+    fn end_round(&mut self, cx: &mut Context) {
+        let (now, me) = (cx.local.now, cx.local.id());
+        self.retry_at = Some(now.after(cx.local.timeouts.election));
+        let wiped: BTreeSet<_> = cx.links().peers().map(|(_, peer)| peer.hello.former).collect();
+        let mut others = self.members.voters.iter().filter(|id| **id != me).peekable();
+        // If no other voter is known, the lost entries are the ones that name them.
+        let is_unavailable = others.peek().is_some()
+            && others.all(|id| self.also_corrupt.contains(id) || wiped.contains(id));
+        if !is_unavailable {
+            (self.unavailable_since, self.is_unrepairable) = (None, false);
+        // The peers may still be repairing each other, so the report waits.
+        } else if now.since(*self.unavailable_since.get_or_insert(now))
+            >= cx.local.timeouts.repair_failure
+            && !mem::replace(&mut self.is_unrepairable, true)
+            && let Some(gap) = self.stored.log.holes.last()
+        {
+            cx.local.emit(Event::HoleStays(gap.clone()));
+        }
+    }
+
+    /// Handles a peer's answer.
+    pub(crate) fn fetched(&mut self, from: NodeId, fetched: Fetched, cx: &mut Context) -> Next {
+        let is_current = fetched.id == self.request_id;
+        let pending = self.pending.take_if(|(node, _)| is_current && *node == from);
+        let Some(gap) = pending.and_then(|_| self.stored.log.holes.last()) else {
+            return Next::Wait;
+        };
+        let found = validate(&fetched, gap, self.stored.log.base.index).unwrap_or_else(|| {
+            cx.peers.count_dropped();
+            Found::Differs
+        });
+        self.asked.insert(from);
+        if found == Found::Damaged {
+            self.also_corrupt.insert(from);
+        } else {
+            self.also_corrupt.remove(&from);
+        }
+        let Fetched { prev, mut entries, .. } = fetched;
+        let job = match found {
+            Found::Entries => Some(Job::Mend { prev, entries }),
+            Found::Committed => entries.pop().map(|entry| Job::EndWith { entry: Box::new(entry) }),
+            // A peer that has compacted the entries offers its snapshot.
+            Found::Differs | Found::Damaged | Found::Compacted => None,
+        };
+        let Some(job) = job else { return Next::Request };
+        self.submit(job, &mut cx.local);
+        Next::Wait
+    }
+
+    /// The store has written the entries after `prev`, or, with `None`, truncated the log.
+    pub(crate) fn written(
+        &mut self,
+        prev: Option<Position>,
+        result: Result<(), NotMended>,
+        local: &mut Local,
+    ) -> Result<Next, ReplicaError> {
+        self.is_busy = false;
+        if let Err(NotMended { recoverable: true, reason, .. }) = result {
+            self.retry_write(reason, local);
+            return Ok(Next::Wait);
+        }
+        result?;
+        self.asked.clear();
+        self.also_corrupt.clear();
+        (self.unavailable_since, self.is_unrepairable) = (None, false);
+        // The local snapshot may cover the rest of the gap.
+        let snapshot = self.stored.snapshot.meta.position;
+        if prev.is_some_and(|prev| !self.shrink_gap(prev) && !self.is_covered_by(snapshot)) {
+            return Ok(Next::Request);
+        }
+        self.submit(Job::Reload, local);
+        Ok(Next::Wait)
+    }
+
+    /// Ends the newest gap at `last`. Returns whether that seems to close it; a reload confirms.
+    fn shrink_gap(&mut self, last: Position) -> bool {
+        let log = &mut self.stored.log;
+        let (matches, is_base) =
+            (log.term_at(last.index) == Some(last.term), last.index <= log.base.index);
+        let Some(gap) = log.holes.last_mut() else { return true };
+        let is_before = last.index < gap.first;
+        (gap.first, gap.last) = (gap.first.min(last.index), last);
+        let is_closed = is_base || (is_before && matches);
+        if is_closed {
+            self.overlap = 0;
+        } else if is_before {
+            self.overlap = (2 * self.overlap).clamp(1, OVERLAP_MAX);
+        }
+        is_closed
+    }
+
+    pub(crate) fn reloaded(&mut self, log: Recovered, local: &mut Local) -> Next {
+        (self.stored.log, self.is_busy) = (log, false);
+        if self.stored.log.holes.is_empty() {
+            local.emit(Event::Mended);
+            return Next::Finish;
+        }
+        self.use_snapshot(local).unwrap_or(Next::Request)
+    }
+
+    /// Whether every lost entry is in a snapshot that ends at `position`, or was never committed.
+    pub(crate) fn is_covered_by(&self, position: Position) -> bool {
+        self.stored.log.holes.last().is_none_or(|gap| {
+            gap.last.index <= position.index
+                || gap.last.term < position.term
+                || planted(Mutant::CoversTooLittle)
+        })
+    }
+
+    pub(crate) fn snapshot_received(&mut self, info: SnapshotInfo) {
+        if info.meta.position.index > self.stored.snapshot.meta.position.index {
+            self.stored.snapshot = info;
+            // Entries may have been repaired since the log was read.
+            (self.needs_reload, self.retry_at) = (true, None);
+        }
+    }
+
+    /// Replaces the lost entries with the newest snapshot. `None` if it does not cover them.
+    pub(crate) fn use_snapshot(&mut self, local: &mut Local) -> Option<Next> {
+        let position = self.stored.snapshot.meta.position;
+        if !self.is_covered_by(position) {
+            return None;
+        }
+        if !self.stored.log_follows_snapshot() {
+            local.emit(Event::SnapshotInstalled { position });
+            return Some(Next::Finish);
+        }
+        let (hard_state, compact_to) = (self.stored.log.hard_state, Some(position));
+        self.pending = None;
+        self.submit(
+            Job::Write(Write { id: COMPACTION, hard_state, compact_to, ..Write::default() }),
+            local,
+        );
+        Some(Next::Wait)
+    }
+
+    pub(crate) fn compacted(&self, local: &mut Local) {
+        local.push(Job::Reload);
+        local.emit(Event::SnapshotInstalled { position: self.stored.snapshot.meta.position });
+    }
+
+    pub(crate) fn compaction_failed(
+        &mut self,
+        is_recoverable: bool,
+        reason: String,
+        local: &mut Local,
+    ) -> Result<(), ReplicaError> {
+        if !is_recoverable {
+            return Err(store_failed(reason));
+        }
+        (self.is_busy, self.needs_reload) = (false, true);
+        self.retry_write(reason, local);
+        Ok(())
+    }
+
+    /// The store refused a write, for example for lack of space.
+    fn retry_write(&mut self, reason: String, local: &mut Local) {
+        self.retry_at = Some(local.now.after(local.timeouts.election));
+        local.emit(Event::MendRefused { reason });
+    }
+
+    fn submit(&mut self, job: Job, local: &mut Local) {
+        self.is_busy = true;
+        local.push(job);
+    }
+}
+
+/// Checks that an answer's entries are consecutive and fit the gap. `None` if they do not.
+fn validate(fetched: &Fetched, gap: &Hole, base: Index) -> Option<Found> {
+    let Fetched { found, prev, entries, .. } = fetched;
+    let follows = |first: &Entry| first.index == prev.index.next() && first.term >= prev.term;
+    let is_log = entries.first().is_some_and(follows)
+        && entries.is_sorted_by_key(|entry| entry.term)
+        && entries.windows(2).all(|pair| pair[0].index == pair[1].index.prev())
+        && (base..gap.last.index).contains(&prev.index);
+    let last = entries.last().filter(|_| is_log).map(Entry::position);
+    let is_valid = match found {
+        Found::Entries => last == Some(gap.last),
+        // A committed entry that conflicts with the gap's last proves that it was never committed.
+        Found::Committed => last.filter(|_| entries.len() == 1).is_some_and(|last| {
+            (last.index == gap.last.index && last.term != gap.last.term)
+                || (last.index < gap.last.index && last.term > gap.last.term)
+        }),
+        Found::Differs | Found::Damaged | Found::Compacted => true,
+    };
+    is_valid.then_some(*found)
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_core::Term;
+
+    use super::*;
+    use crate::testing::{connect, context, entry, jobs, sent, stored};
+
+    #[test]
+    fn peers_are_asked_in_turn_and_only_the_lost_entry_is_accepted() {
+        let (mut cx, mut stored) = (context(), stored(9));
+        let (first, last) = (Index(5), Position::new(1, 5));
+        let (path, reason) = Default::default();
+        stored.log.holes.push(Hole { first, last, path, offset: 0, reason });
+        let mut repair = Repair::new(stored, &mut cx.local).unwrap();
+        let _links = [2, 3].map(|node| connect(&mut cx, node));
+        for (id, node, term, next) in [(1, 2, 2, Next::Request), (2, 3, 1, Next::Wait)] {
+            repair.request_entries(None, &mut cx);
+            assert_eq!(sent(&mut cx), [Body::Fetch(Box::new(Fetch { id, from: first, last }))]);
+            let entries = vec![Entry { term: Term(term), ..entry(5) }];
+            let answer = Fetched { id, found: Found::Entries, prev: Position::new(1, 4), entries };
+            assert_eq!(repair.fetched(NodeId(node), answer, &mut cx), next);
+        }
+        assert!(matches!(jobs(&mut cx)[..], [Job::Mend { .. }]));
+    }
+}

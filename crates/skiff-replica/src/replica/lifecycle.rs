@@ -1,0 +1,332 @@
+//! Moves the replica between its phases.
+
+use std::mem;
+
+use bytes::Bytes;
+use skiff_core::{
+    Node, NodeId,
+    mutants::{Mutant, planted},
+};
+use skiff_storage::{Identity, SnapshotInfo, Standing};
+use skiff_transport::{Genesis, MemberChange};
+
+use super::{
+    Replica,
+    phase::{Exit, Phase},
+};
+use crate::{
+    apply::Member,
+    bootstrap::{
+        Joining, Started,
+        restart::{self, Resumed},
+    },
+    error::{Refused, ReplicaError, StartError},
+    event::Event,
+    input::Input,
+    job::Job,
+    log_io::store_failed,
+    membership::{Roster, transfer::Shutdown},
+    repair::{Next, Repair},
+    requests::{Operation, Stage},
+    status::State,
+    stored::Stored,
+    types::LinkId,
+};
+
+const JOINS_BY_GENESIS: &str = "this node becomes a member by what its cluster began with";
+
+impl Replica {
+    /// The one place where the phase changes. Returns the previous phase.
+    const fn transition(&mut self, phase: Phase) -> Phase {
+        mem::replace(&mut self.phase, phase)
+    }
+
+    /// On a new node, creates the cluster if all nodes agree and it is this node's turn.
+    pub(super) fn try_bootstrap(&mut self) {
+        if let Some(at) = self.bootstrap.alone_at(&self.cx) {
+            if self.cx.local.now >= at {
+                self.bootstrap_alone();
+            }
+            return;
+        }
+        let (survey, has_changed) = self.bootstrap.survey(&self.cx);
+        if has_changed {
+            self.broadcast_hello();
+        }
+        if let Some(members) = self.bootstrap.conclude(survey, &mut self.cx.local) {
+            self.create_cluster(members);
+        }
+    }
+
+    pub(super) fn bootstrap_alone(&mut self) {
+        self.create_cluster(vec![(self.cx.local.id(), self.cx.local.as_member())]);
+    }
+
+    fn create_cluster(&mut self, members: Vec<(NodeId, Node)>) {
+        self.snapshots.receiver.abort(JOINS_BY_GENESIS, &mut self.cx.local);
+        let joining = Joining::create(members, &mut self.cx.local);
+        self.transition(Phase::Joining(joining));
+    }
+
+    pub(super) fn join(&mut self, genesis: Genesis) {
+        self.snapshots.receiver.abort(JOINS_BY_GENESIS, &mut self.cx.local);
+        let joining = Joining::from_genesis(genesis, &mut self.cx.local);
+        self.transition(Phase::Joining(joining));
+    }
+
+    /// Whether this node created its cluster without any other node.
+    pub(super) fn bootstrapped_alone(&self) -> bool {
+        let founders = match &self.phase {
+            Phase::Joining(joining) => joining.founders(),
+            Phase::Member(_) => self.bootstrap.founders(),
+            _ => None,
+        };
+        founders.is_some_and(|founders| founders.members().eq([self.cx.local.id()]))
+    }
+
+    /// A snapshot from a peer is durable and verified.
+    pub(super) fn snapshot_received(&mut self, info: SnapshotInfo) {
+        match &mut self.phase {
+            Phase::Member(member) => self.snapshots.install(info, member, self.cx.local.now),
+            Phase::New => {
+                let joining = Joining::from_snapshot(info, &mut self.cx.local);
+                self.transition(Phase::Joining(joining));
+            }
+            Phase::Repairing(repair) => {
+                repair.snapshot_received(info);
+                self.request_repair();
+            }
+            Phase::Joining(_) | Phase::Exiting(..) | Phase::Stopped => {}
+        }
+    }
+
+    pub(super) fn continue_joining(&mut self, input: Input) -> Result<(), ReplicaError> {
+        let Phase::Joining(joining) = &mut self.phase else { return Ok(()) };
+        let local = &mut self.cx.local;
+        match input {
+            Input::Captured { result } => joining.captured(result, local)?,
+            Input::SnapshotSaved { result } => joining.snapshot_saved(result, local)?,
+            Input::Persisted { .. } => {
+                let is_started = joining.log_started(local);
+                if is_started && planted(Mutant::MemberTooEarly) {
+                    self.continue_joining(Input::Identified { result: Ok(()) })?;
+                }
+            }
+            Input::WriteFailed { reason, .. } => return Err(store_failed(reason)),
+            Input::Identified { result } => {
+                let is_member = joining.identified(result, local)?;
+                if is_member {
+                    let restore = joining.restore_job(local);
+                    self.broadcast_hello();
+                    self.cx.local.push(restore);
+                }
+            }
+            Input::Restored { result } if joining.is_restoring() => {
+                result.map_err(|reason| ReplicaError::MachineState { action: "take", reason })?;
+                if let Phase::Joining(joining) = self.transition(Phase::New) {
+                    self.start_member(joining.finish(&self.cx.local)?);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Restarts a member from its store, with a repair first if its log has gaps.
+    pub(super) fn restart(&mut self, stored: Stored) -> Result<(), StartError> {
+        let is_intact = stored.log.holes.is_empty() || !stored.log_follows_snapshot();
+        if is_intact || planted(Mutant::HolesForgotten) {
+            return self.resume(stored);
+        }
+        let local = &mut self.cx.local;
+        local.identity.instance.get_or_insert(stored.snapshot.meta.instance);
+        let mut repair = Box::new(Repair::new(stored, local)?);
+        self.cx.peers.dial_members(repair.members(), local);
+        // The log follows the snapshot, so the result is at most a compaction to wait for.
+        repair.use_snapshot(local);
+        self.transition(Phase::Repairing(repair));
+        Ok(())
+    }
+
+    pub(super) fn request_repair(&mut self) {
+        if let Phase::Repairing(repair) = &mut self.phase {
+            repair.request_entries(self.snapshots.receiver.heard_at(), &mut self.cx);
+        }
+    }
+
+    pub(super) fn continue_repair(&mut self, next: Next) -> Result<(), StartError> {
+        if next == Next::Finish
+            && let Phase::Repairing(repair) = self.transition(Phase::New)
+        {
+            return self.resume(repair.into_stored());
+        }
+        if next == Next::Request {
+            self.request_repair();
+        }
+        Ok(())
+    }
+
+    fn resume(&mut self, stored: Stored) -> Result<(), StartError> {
+        match restart::resume(stored, &mut self.cx.local)? {
+            Resumed::Started(started) => self.start_member(*started),
+            Resumed::Restoring(joining) => drop(self.transition(Phase::Joining(joining))),
+        }
+        Ok(())
+    }
+
+    fn start_member(&mut self, Started { raft, genesis, newest, machine, is_new }: Started) {
+        let local = &mut self.cx.local;
+        self.bootstrap.finish(genesis, newest.size, is_new, local);
+        self.snapshots.start(newest);
+        self.roster = Roster::of(&raft);
+        self.cx.peers.dial_members(raft.membership(), local);
+        let members = raft.committed_membership().1.clone();
+        let member = Box::new(Member::new(raft, machine, local.now));
+        self.transition(Phase::Member(member));
+        let waiting = self
+            .cx
+            .links()
+            .peers()
+            .filter(|(_, peer)| peer.is_new() && members.contains(peer.node));
+        for link in waiting.map(|(link, _)| link).collect::<Vec<_>>() {
+            self.welcome(link, &members);
+        }
+        self.release_held();
+    }
+
+    fn exit(&mut self, exit: Exit) {
+        self.transition(Phase::Exiting(exit, self.phase.durable()));
+    }
+
+    /// The node's removal is committed.
+    pub(super) fn exit_removed(&mut self) {
+        let node = self.bootstrap.abandon_rejoin().unwrap_or_else(|| self.cx.local.id());
+        self.exit(Exit::Removed);
+        let cx = &mut self.cx;
+        for token in cx.requests.find(|_| true) {
+            match cx.requests.stage(token) {
+                Some(
+                    Stage::Changing(MemberChange::Remove { name })
+                    | Stage::ChangeForwarded { change: MemberChange::Remove { name }, .. }
+                    | Stage::Held(Operation::Change(MemberChange::Remove { name })),
+                ) if *name == cx.local.identity.name => cx.respond(token, Bytes::new()),
+                Some(Stage::Held(_)) => cx.refuse(token, Refused::NotLeader { leader: None }),
+                _ => cx.refuse_stopped(token),
+            }
+        }
+        // Announced before it is durable, so that no new node waits for this one to bootstrap.
+        cx.local.identity.standing = Standing::Removed;
+        self.broadcast_hello();
+        let identity = Identity { node, ..self.cx.local.identity.clone() };
+        self.cx.local.push(Job::Identify(Box::new(identity)));
+    }
+
+    /// A member has seen newer data from this node than it has now. A vote may be missing, so the
+    /// node stops taking part at once. That is safest while a leader exists, because the others can
+    /// then do without this node's entries.
+    pub(super) fn exit_stale(&mut self, link: LinkId, reason: String) {
+        let takes_part =
+            matches!(self.phase, Phase::Joining(_) | Phase::Repairing(_) | Phase::Member(_));
+        if takes_part && self.cx.local.identity.standing == Standing::Member {
+            let peer = self.cx.links().peer(link).map(|peer| format!("`{}`", peer.hello.name));
+            self.exit(Exit::Stale(ReplicaError::OldCopy {
+                peer: peer.unwrap_or_default(),
+                reason,
+            }));
+            self.cx.local.persist_standing(Standing::Lost);
+        }
+    }
+
+    /// Evaluates the digests, and exits if this node's state machine has diverged.
+    pub(super) fn check_digests(&mut self) {
+        if let Some(Err(error)) =
+            self.phase.member().map(|member| member.check_digests(&mut self.cx))
+        {
+            self.exit(Exit::Diverged(error));
+            self.refuse_all();
+            self.cx.local.persist_standing(Standing::Differs);
+        }
+    }
+
+    /// The store has recorded why the node exits, or has failed to.
+    pub(super) fn exit_recorded(&mut self, result: Result<(), String>) -> Result<(), ReplicaError> {
+        let local = &mut self.cx.local;
+        if let Phase::Exiting(Exit::Diverged(_), _) = self.phase {
+            if let Err(reason) = result {
+                local.emit(Event::Remark(format!(
+                    "it cannot be written down that this node differs from the others ({reason}): set its \
+                     directory aside before it is started again, or it may serve what is wrong"
+                )));
+            }
+            local.identity.standing = Standing::Differs;
+            let has_peers = self.cx.links().open().next().is_some();
+            return if has_peers { Ok(()) } else { self.stop_if_diverged() };
+        }
+        // A stale node that could not record it would vote after a restart, so that error wins.
+        result.map_err(store_failed)?;
+        if let Some(error) = self.phase.pending_error() {
+            return Err(error.clone());
+        }
+        let (name, node) = (local.identity.name.clone(), local.id());
+        let (dialled, reason) =
+            (self.cx.peers.undial(None), "this node was removed from the cluster");
+        self.close_all(dialled, reason, false);
+        let links = self.cx.links();
+        let nodes =
+            links.all().filter(|link| links.peer(*link).is_some_and(|peer| !peer.is_client()));
+        self.close_all(nodes.collect(), reason, false);
+        self.cx.local.emit(Event::MemberLeft { name, node });
+        self.cx.local.emit(Event::State(State::Idle));
+        Ok(())
+    }
+
+    /// Fails once a divergence is recorded.
+    pub(super) fn stop_if_diverged(&self) -> Result<(), ReplicaError> {
+        let is_recorded = self.cx.local.identity.standing == Standing::Differs;
+        self.phase.pending_error().filter(|_| is_recorded).cloned().map_or(Ok(()), Err)
+    }
+
+    /// Ends a graceful shutdown once nothing is left to wait for.
+    pub(super) fn continue_shutdown(&mut self) {
+        let (Some(shutdown), now) = (&mut self.shutdown, self.cx.local.now) else { return };
+        let may_stop = match &mut self.phase {
+            _ if now >= shutdown.deadline() => true,
+            Phase::Member(member) if !planted(Mutant::LeavesAtOnce) => {
+                if shutdown.awaits_leader(&mut member.raft, now) {
+                    return;
+                }
+                if shutdown.announce() {
+                    self.broadcast_hello();
+                    self.release_held();
+                }
+                Shutdown::is_drained(&self.cx)
+            }
+            // An exiting node first records its reason.
+            phase => phase.pending_error().is_none(),
+        };
+        if may_stop {
+            self.stop(Ok(()));
+        }
+    }
+
+    /// Refuses every request, closes every connection, and emits the last job.
+    pub(super) fn stop(&mut self, result: Result<(), ReplicaError>) {
+        let result = result.and_then(|()| self.phase.pending_error().cloned().map_or(Ok(()), Err));
+        match self.transition(Phase::Stopped) {
+            Phase::Stopped => return,
+            Phase::Member(member) if result.is_ok() => member.final_checkpoint(&mut self.cx.local),
+            _ => {}
+        }
+        self.refuse_all();
+        for link in self.cx.peers.links().all() {
+            self.cx.local.push(Job::Close { link });
+        }
+        self.cx.local.push(Job::Stop(result));
+    }
+
+    fn refuse_all(&mut self) {
+        for token in self.cx.requests.find(|_| true) {
+            self.cx.refuse_stopped(token);
+        }
+    }
+}

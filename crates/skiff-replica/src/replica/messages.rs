@@ -1,0 +1,353 @@
+//! Dispatches the events of connections and the messages of peers.
+
+use skiff_core::{
+    self as core, Membership, NodeId,
+    mutants::{Mutant, planted},
+};
+use skiff_transport::{Admission, Body, Genesis, Offer, Signal};
+
+use super::{Replica, phase::Phase, report};
+use crate::{
+    error::{Refused, ReplicaError},
+    event::Refusal,
+    membership::{self, admission, changes, removal, transfer::Shutdown},
+    peers::{Peer, Received, Verdict, addresses, verify_hello},
+    types::LinkId,
+    view::{member_at, member_named},
+};
+
+const REJECTED: &str = "it was turned away";
+
+impl Replica {
+    pub(super) fn signal(&mut self, link: LinkId, signal: Signal) -> Result<(), ReplicaError> {
+        let cx = &mut self.cx;
+        match signal {
+            Signal::Up => {
+                // The previous connection is gone, even if no signal said so.
+                self.disconnected(link, "it was connected anew");
+                if self.cx.peers.connected(link, self.cx.local.now) {
+                    self.send_hello(link);
+                }
+            }
+            Signal::Down(reason) => {
+                self.disconnected(link, &reason);
+                if matches!(link, LinkId::Accepted(_)) && self.cx.links().get(link).is_some() {
+                    self.cx.peers.close(link, false, &mut self.cx.local);
+                }
+            }
+            Signal::Received(envelope) => {
+                match cx.peers.receive(link, envelope, self.phase.view(), &cx.local) {
+                    Some(Received::Message(from, body)) => self.message(link, from, body)?,
+                    Some(Received::Hello(peer)) => self.hello(link, *peer),
+                    Some(Received::OtherInstance(shown)) => {
+                        self.other_instance_shown(link, &shown)?
+                    }
+                    Some(Received::BeforeHello) => {
+                        let reason =
+                            Refusal::Protocol { what: "it spoke before it said who it is" };
+                        self.reject(link, &self.cx.links().address(link), reason);
+                    }
+                    None => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn message(&mut self, link: LinkId, from: NodeId, body: Body) -> Result<(), ReplicaError> {
+        let Some(peer) = self.cx.links().peer(link) else { return Ok(()) };
+        let (is_member, is_new_peer) = (peer.is_member(), peer.is_new());
+        let is_ours = is_member && peer.instance() == self.cx.local.identity.instance;
+        // A new node has no instance yet, so it listens to the members of any.
+        let is_new = matches!(self.phase, Phase::New);
+        let may_admit = is_ours || (is_member && is_new);
+        match body {
+            Body::Raft { term, message } if is_ours => {
+                self.phase
+                    .step_core(self.cx.local.now, core::Input::Message { from, term, message });
+            }
+            Body::Request(request) => self.remote_request(link, *request),
+            Body::Answer(answer) => self.answered(link, *answer),
+            Body::Genesis(shown) if is_member && !is_ours && self.bootstrapped_alone() => {
+                self.other_instance_shown(link, &shown)?;
+            }
+            Body::Genesis(genesis) if is_member => {
+                if is_new && self.bootstrap.accepts_genesis(link, &genesis, None, &mut self.cx) {
+                    self.join(*genesis);
+                }
+            }
+            Body::Admission(admission) if is_member => {
+                let Admission { membership, genesis } = *admission;
+                if is_new
+                    && self.bootstrap.accepts_genesis(
+                        link,
+                        &genesis,
+                        Some(&membership),
+                        &mut self.cx,
+                    )
+                {
+                    self.join(genesis);
+                }
+            }
+            Body::Newcomer(newcomer) if is_ours => {
+                if let Some(member) = self.phase.member() {
+                    admission::forwarded(&newcomer, member, &mut self.cx);
+                }
+            }
+            Body::NotYet { reason, removed } if may_admit => {
+                self.cx.peers.defer_admission(link, &reason);
+                // The core learns of a removal by itself, unless its log ends before the admission.
+                let me = self.cx.local.id();
+                let is_unlisted =
+                    |raft: &core::Raft| !raft.membership().contains(me) && !raft.was_removed(me);
+                if removed && (is_new || self.raft().is_some_and(is_unlisted)) {
+                    self.exit_removed();
+                }
+            }
+            Body::OldCopy { reason } if is_ours && self.phase.knows_member(from) => {
+                self.exit_stale(link, reason)
+            }
+            Body::Fetch(fetch) if is_ours => {
+                let Some(log) = self.phase.log() else { return Ok(()) };
+                if self.repair_server.fetch(link, *fetch, log, &mut self.cx) {
+                    let newest = match &self.phase {
+                        Phase::Repairing(repair) => repair.stored().snapshot.clone(),
+                        _ => self.snapshots.newest().clone(),
+                    };
+                    self.snapshots.supply(from, (newest, None), self.phase.member(), &mut self.cx);
+                }
+            }
+            Body::Fetched(fetched) if is_ours => {
+                if let Phase::Repairing(repair) = &mut self.phase {
+                    let next = repair.fetched(from, *fetched, &mut self.cx);
+                    self.continue_repair(next)?;
+                }
+            }
+            Body::Offer(offer) if may_admit => self.snapshot_offered(link, from, *offer),
+            Body::Piece(chunk) if may_admit => {
+                self.snapshots.receiver.chunk(link, from, *chunk, &mut self.cx)
+            }
+            Body::Got(ack) if is_ours || is_new_peer => {
+                self.snapshots.acknowledged(from, *ack, self.phase.member(), &mut self.cx);
+            }
+            _ => self.cx.peers.count_dropped(),
+        }
+        Ok(())
+    }
+
+    fn snapshot_offered(&mut self, link: LinkId, from: NodeId, offer: Offer) {
+        let admits =
+            offer.admits.as_ref().is_some_and(|members| members.contains(self.cx.local.id()));
+        if admits && self.bootstrap.quarantine_if_lost(link, &mut self.cx) {
+            return; // The sender repeats its offer.
+        }
+        let is_needed = match &self.phase {
+            Phase::Member(member) => self.snapshots.is_needed(offer.position, member),
+            Phase::Repairing(repair) => repair.is_covered_by(offer.position),
+            Phase::New => admits,
+            Phase::Joining(_) | Phase::Exiting(..) | Phase::Stopped => false,
+        };
+        let leader = self.raft().and_then(core::Raft::leader);
+        self.snapshots.receiver.offered((link, from), offer, is_needed, leader, &mut self.cx);
+    }
+
+    fn hello(&mut self, link: LinkId, peer: Peer) {
+        match verify_hello(link, &peer, self.cx.links(), self.phase.view(), &self.cx.local) {
+            Verdict::Accept => self.accept(link, peer),
+            Verdict::Replace(replaced) => {
+                self.close_all(replaced, "the node was started again", true);
+                self.accept(link, peer);
+            }
+            Verdict::Undecided => {}
+            Verdict::Loop => self.cx.peers.close_loop(link, &mut self.cx.local),
+            Verdict::Reject(reason) => self.reject_hello(link, peer, reason),
+        }
+    }
+
+    /// Passes a valid hello to each component that uses it.
+    fn accept(&mut self, link: LinkId, peer: Peer) {
+        let (node, is_new_node) = (peer.node, peer.is_new());
+        if self.phase.member().is_some_and(|member| member.receive_digest(&peer)) {
+            self.check_digests();
+        }
+        let before = self.cx.links().peer(link).map(|before| before.hello.leaving);
+        let starts_shutdown = peer.hello.leaving && before != Some(true);
+        self.cx.peers.accept(link, peer, self.phase.view(), &mut self.cx.local);
+        if let Some(raft) = self.raft().filter(|_| is_new_node) {
+            let members = raft.committed_membership().1.clone();
+            if members.contains(node) {
+                self.welcome(link, &members);
+            } else {
+                self.resume_invitations();
+                self.phase
+                    .member()
+                    .into_iter()
+                    .for_each(|member| admission::consider(link, member, &mut self.cx));
+            }
+        }
+        if starts_shutdown {
+            self.send_hello(link);
+        }
+        if let Some(member) = self.phase.member() {
+            removal::notify(link, node, &mut member.raft, &mut self.cx);
+            admission::voter_returned(node, &mut member.raft, &self.cx.local);
+        }
+        self.release_held();
+        self.request_repair();
+        self.snapshots.peer_heard(node, before.is_none(), self.phase.member(), &mut self.cx);
+        if before.is_none() {
+            self.resume_invitations();
+        }
+    }
+
+    /// Sends its initial state to a new node that is in the committed `members`.
+    pub(super) fn welcome(&mut self, link: LinkId, members: &Membership) {
+        if !admission::refuse_amnesiac(link, members, self.bootstrap.founders(), &mut self.cx)
+            && let Some(member) = self.phase.member()
+        {
+            self.bootstrap.send_initial_state(
+                link,
+                members,
+                (&mut self.snapshots, member),
+                &mut self.cx,
+            );
+        }
+    }
+
+    /// Rejects a peer. A member that can act on the reason receives it first.
+    fn reject_hello(&mut self, link: LinkId, peer: Peer, reason: Refusal) {
+        let (address, node) = (self.cx.peers.claimed_address(link, &peer.hello), peer.node);
+        let is_removed = self.raft().is_some_and(|raft| raft.removed_as_of(node).is_some());
+        match (&reason, peer.is_member()) {
+            // With a member's name or address, it may be that member, bootstrapped again.
+            (&Refusal::OtherInstance { theirs, .. }, is_member) => {
+                let members = self.phase.view().members.filter(|_| is_member);
+                let contested = members.and_then(|members| {
+                    member_at(members, &address).or_else(|| member_named(members, &peer.hello.name))
+                });
+                self.linger(link, peer, &reason);
+                if let Some(id) = contested {
+                    let (view, cx) = (self.phase.view(), &mut self.cx);
+                    view.raft.iter().for_each(|raft| {
+                        self.bootstrap.show_membership(link, raft.membership(), cx)
+                    });
+                    cx.peers.member_contested(&view.name_of(id), &address, theirs, &mut cx.local);
+                }
+            }
+            (Refusal::OldData { .. } | Refusal::OldTerm { .. } | Refusal::OldLog { .. }, true) => {
+                self.linger(link, peer, &reason);
+                self.report_stale(link, reason.to_string());
+            }
+            // Its replacement has taken its name.
+            (Refusal::NameTaken { .. }, true) if is_removed => {
+                self.linger(link, peer, &reason);
+                if let Some(member) = self.phase.member() {
+                    removal::notify(link, node, &mut member.raft, &mut self.cx);
+                }
+            }
+            _ => {
+                if let (Refusal::Removed { .. }, Some(member)) = (&reason, self.phase.member()) {
+                    removal::remove_again(&peer, &mut member.raft, &self.cx);
+                }
+                return self.reject(link, &address, reason);
+            }
+        }
+        self.cx.peers.report(&address, reason, &mut self.cx.local);
+    }
+
+    fn reject(&mut self, link: LinkId, address: &str, reason: Refusal) {
+        self.disconnected(link, REJECTED);
+        self.cx.peers.reject(link, &reason, &mut self.cx.local);
+        if let Refusal::NameTaken { .. } = reason {
+            changes::name_taken(address, &reason, &mut self.cx);
+        }
+        self.cx.peers.report(address, reason, &mut self.cx.local);
+    }
+
+    fn linger(&mut self, link: LinkId, peer: Peer, reason: &Refusal) {
+        self.disconnected(link, REJECTED);
+        self.cx.peers.linger(link, peer, reason, &self.cx.local);
+    }
+
+    /// Tells a member that its data directory is stale.
+    pub(super) fn report_stale(&mut self, link: LinkId, reason: String) {
+        if !planted(Mutant::OldCopyUntold) {
+            self.cx.send(link, Body::OldCopy { reason });
+        }
+    }
+
+    fn other_instance_shown(&mut self, link: LinkId, shown: &Genesis) -> Result<(), ReplicaError> {
+        let is_alone = self.bootstrapped_alone();
+        let Some(members) = self.phase.view().members else { return Ok(()) };
+        self.cx.peers.other_instance_shown(link, shown, members, is_alone, &mut self.cx.local)
+    }
+
+    /// Ends everything that was in flight on a connection.
+    fn disconnected(&mut self, link: LinkId, reason: &str) {
+        let cx = &mut self.cx;
+        if let Some(node) = cx.peers.disconnected(link, reason, self.phase.view(), &mut cx.local) {
+            self.phase.step_core(cx.local.now, core::Input::Unreachable { node });
+            if !self.phase.view().is_member(node) {
+                cx.peers.forget_node(node);
+            }
+        }
+        for token in cx.requests.forwarded_on(link) {
+            cx.refuse(token, Refused::Disconnected);
+        }
+        changes::connection_lost(link, cx);
+        for token in cx.requests.of_link(link) {
+            self.cancel(token);
+        }
+    }
+
+    pub(super) fn close_all(&mut self, links: Vec<LinkId>, reason: &str, redial: bool) {
+        for link in links {
+            self.disconnected(link, reason);
+            self.cx.peers.close(link, redial, &mut self.cx.local);
+        }
+    }
+
+    /// Keeps the connections in line with the core's membership.
+    pub(super) fn follow_membership(&mut self) {
+        if self.phase.member().is_some_and(|member| self.roster.update(&member.raft, &mut self.cx))
+        {
+            self.undial_others();
+        }
+    }
+
+    fn undial_others(&mut self) {
+        let Some(member) = self.phase.member() else { return };
+        let links = self.roster.undial_others(&member.raft, &mut self.cx);
+        self.close_all(links, "it is no member any more", false);
+    }
+
+    /// The periodic work that accompanies a round of hellos.
+    pub(super) fn hello_interval(&mut self) {
+        let hints = self.phase.member().map(|member| {
+            membership::record_member_updates(&mut member.raft, &self.cx);
+            addresses::hinted(&member.raft, self.cx.links(), &self.cx.local)
+        });
+        for address in hints.into_iter().flatten() {
+            if self.cx.links().dials().iter().all(|dial| dial.address != address) {
+                // Outdated hints must not pile up.
+                self.undial_others();
+                self.cx.peers.dial(&address, &mut self.cx.local);
+            }
+        }
+        self.phase.member().into_iter().for_each(|member| member.append_due_digest(&self.cx));
+        self.check_digests();
+        self.broadcast_hello();
+    }
+
+    pub(super) fn broadcast_hello(&mut self) {
+        for link in self.cx.peers.start_hello_round(&self.cx.local) {
+            self.send_hello(link);
+        }
+    }
+
+    pub(super) fn send_hello(&mut self, link: LinkId) {
+        let is_leaving = self.shutdown.is_some_and(Shutdown::is_announced);
+        let hello = report::hello(link, is_leaving, &self.phase, &self.bootstrap, &self.cx);
+        self.cx.send(link, Body::Hello(Box::new(hello)));
+    }
+}

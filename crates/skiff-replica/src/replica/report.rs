@@ -1,0 +1,154 @@
+//! Describes the node: its status for users, and its hello for peers. Changes nothing.
+
+use std::collections::BTreeSet;
+
+use skiff_core::{self as core, Index, NodeId, Raft, quorum};
+use skiff_storage::Standing;
+use skiff_transport::{self as wire, Hello};
+
+use super::phase::{Exit, Phase};
+use crate::{
+    bootstrap::Bootstrap,
+    context::Context,
+    membership::{self, admission},
+    peers::addresses,
+    requests::validation::full_quorum,
+    snapshot::Snapshots,
+    status::{Health, PeerProgress, PeerStatus, State, Status, TrailsBy, Waiting},
+    stored::Durable,
+    types::LinkId,
+    view::View,
+};
+
+pub(super) fn status(
+    phase: &Phase,
+    bootstrap: &Bootstrap,
+    snapshots: &Snapshots,
+    cx: &Context,
+) -> Status {
+    let (identity, view) = (&cx.local.identity, phase.view());
+    let core = view.raft.map(Raft::status);
+    let mut waiting_for = match phase {
+        Phase::New | Phase::Stopped => bootstrap.waits().to_vec(),
+        Phase::Joining(_) if identity.standing == Standing::Fresh => vec![Waiting::Founding],
+        Phase::Repairing(repair) => repair.waits(),
+        Phase::Member(member) => membership::blocked_promotions(&member.raft, &cx.local),
+        Phase::Exiting(Exit::Removed, _) => vec![Waiting::Removed],
+        Phase::Joining(_) | Phase::Exiting(..) => Vec::new(),
+    };
+    waiting_for.extend(snapshots.receiver.waits_for_upgrade(view.raft));
+    Status {
+        name: identity.name.clone(),
+        node: identity.node,
+        cluster: identity.cluster.clone(),
+        instance: identity.instance,
+        address: cx.local.settings.address.clone(),
+        standing: identity.standing,
+        state: view.raft.map_or(State::Idle, |raft| raft.state().into()),
+        term: view.raft.map(Raft::term).unwrap_or_default(),
+        leader: view.leader(),
+        voter: view.is_voter(identity.node),
+        tolerates: view.raft.filter(|raft| raft.is_leader()).map(|raft| fault_tolerance(raft, cx)),
+        first: core.as_ref().map_or(Index::ZERO, |core| core.base.index.next()),
+        snapshot: core.as_ref().map_or(Index::ZERO, |core| core.snapshot.index),
+        room: cx.space().room().cloned(),
+        peers: peers(view, core.as_ref(), cx),
+        waiting_for,
+        refused: cx.peers.rejected(),
+        waiting_calls: cx.requests.len(),
+        waiting_bytes: cx.requests.waiting_bytes(),
+        sending: snapshots.transfers(),
+        receiving: snapshots.receiver.status(),
+        equal: if let Phase::Member(member) = phase { member.last_agreement(cx) } else { None },
+        core,
+    }
+}
+
+pub(super) fn health(view: View<'_>, replaying: bool, cx: &Context) -> Health {
+    let members = view.members.into_iter().flat_map(|members| &members.nodes);
+    let versions = members.map(|(id, node)| (*id, cx.peers.machine_version(*id, node, &cx.local)));
+    let quorum = || full_quorum(view.raft?, cx.links(), &cx.local);
+    Health {
+        replaying,
+        writes_refused: cx.space().refuses(0).or_else(quorum),
+        detached: cx.space().detached().map(str::to_owned),
+        conflicts: cx.peers.conflicts(cx.local.now),
+        admission: admission::policy(&cx.local),
+        machine_versions: versions.collect(),
+    }
+}
+
+/// The peers, with their replication lag if this node leads.
+pub(super) fn peers(view: View<'_>, core: Option<&core::Status>, cx: &Context) -> Vec<PeerStatus> {
+    let progress = |node| {
+        let (last, matched) = (core?.last.index, core?.peers.get(&node)?.matched);
+        let lag = cx.log.growth().lag(matched);
+        let trails_by = TrailsBy {
+            entries: last.0.saturating_sub(matched.0),
+            bytes: lag.map(|lag| lag.bytes),
+            nanos: lag.map(|lag| lag.since.map_or(0, |at| cx.local.now.since(at))),
+        };
+        Some(PeerProgress { matched, trails_by })
+    };
+    let peers = cx.peers.statuses(view, &cx.local).into_iter();
+    peers.map(|peer| PeerStatus { progress: peer.node.and_then(progress), ..peer }).collect()
+}
+
+/// How many more of the connected, writable voters may fail. In a joint membership, the lower of
+/// both halves.
+fn fault_tolerance(raft: &Raft, cx: &Context) -> usize {
+    let is_up = |id: &&NodeId| {
+        **id == cx.local.id() || cx.links().hello_of(**id).is_some_and(|hello| !hello.full)
+    };
+    let spare = |voters: &BTreeSet<NodeId>| {
+        voters.iter().filter(is_up).count().saturating_sub(quorum::majority(voters.len()))
+    };
+    let halves = [&raft.membership().voters, &raft.membership().outgoing];
+    halves.into_iter().filter(|half| !half.is_empty()).map(spare).min().unwrap_or(0)
+}
+
+pub(super) fn hello(
+    link: LinkId,
+    leaving: bool,
+    phase: &Phase,
+    bootstrap: &Bootstrap,
+    cx: &Context,
+) -> Hello {
+    let (identity, settings, view) = (&cx.local.identity, &cx.local.settings, phase.view());
+    let Durable { term, last, committed } = phase.durable();
+    let mut hello = Hello {
+        cluster: identity.cluster.clone(),
+        instance: identity.instance.map(|instance| instance.0),
+        name: identity.name.clone(),
+        address: settings.address.clone(),
+        standing: match identity.standing {
+            Standing::Fresh | Standing::Lost => wire::Standing::Fresh,
+            Standing::Member | Standing::Differs => wire::Standing::Member,
+            Standing::Removed => wire::Standing::Removed,
+        },
+        nonce: settings.nonce,
+        term,
+        durable: last,
+        committed,
+        feature_level: settings.feature_level,
+        leaving,
+        farewell: is_done_with(link, cx),
+        full: cx.space().refuses(0).is_some(),
+        named: settings.named,
+        level_in_use: view.members.map_or(0, |members| members.level),
+        machine_version: settings.machine.version,
+        ..bootstrap.hello(&cx.local)
+    };
+    if let Phase::Member(member) = phase {
+        hello.digest = member.newest_digest();
+        hello.moved = addresses::moved(&member.raft, cx.links(), &cx.local);
+    }
+    admission::request(&mut hello, link, matches!(phase, Phase::New), cx);
+    hello
+}
+
+/// Whether the peer on `link` is shutting down and owes this node no answer.
+pub(super) fn is_done_with(link: LinkId, cx: &Context) -> bool {
+    cx.links().peer(link).is_some_and(|peer| peer.hello.leaving)
+        && cx.requests.forwarded_on(link).is_empty()
+}

@@ -1,0 +1,436 @@
+//! Routes each request: to the core, to a component, to the leader, or into a queue.
+
+use bytes::Bytes;
+use skiff_core::{
+    self as core, Index, Instant, NodeId, Raft, Reject, Token,
+    mutants::{Mutant, planted},
+};
+use skiff_transport::{Answer, Consistency, Request, SessionAsk};
+
+use super::{
+    Replica,
+    phase::{Exit, Phase},
+    report,
+};
+use crate::{
+    commit_status::Fate,
+    error::{NoSnapshot, Refused},
+    job::Job,
+    membership::{
+        changes,
+        transfer::{self, Shutdown},
+    },
+    requests::{Operation, Stage, validation},
+    sessions::Proposal,
+    types::{LinkId, is_remote},
+};
+
+/// The longest that a remote request waits for the replay while no leader is known.
+const REPLAY_WAIT_MS: u64 = 5_000;
+
+impl Replica {
+    pub(super) fn remote_request(&mut self, link: LinkId, request: Request) {
+        let Request { id, mut timeout_ms, hops, ask } = request;
+        let Some(operation) = Operation::from_ask(ask, &self.cx.local) else {
+            return self.cx.peers.count_dropped();
+        };
+        // These time out with a specific reason, which must reach the client before its deadline.
+        if let Operation::Change(_) = operation {
+            timeout_ms -= timeout_ms / 16;
+        } else if self.needs_replay(&operation) {
+            timeout_ms -= timeout_ms / 4;
+            timeout_ms = timeout_ms.min(self.leader().map_or(REPLAY_WAIT_MS, |_| u64::MAX));
+        }
+        let cx = &mut self.cx;
+        match cx.requests.open_remote(link, (id, hops, timeout_ms), &operation, &cx.local) {
+            (token, Ok(deadline)) => self.request(token, operation, deadline),
+            (token, Err(busy)) => cx.refuse(token, busy),
+        }
+    }
+
+    /// The entry point of all local and remote requests.
+    pub(super) fn request(&mut self, token: Token, operation: Operation, deadline: Instant) {
+        let is_inquiry = matches!(operation, Operation::Status | Operation::CommitStatus(_));
+        if deadline <= self.cx.local.now {
+            self.expire(token);
+        } else if self.shutdown.is_some_and(Shutdown::is_announced) && !is_inquiry {
+            let other = self.raft().and_then(Raft::leader).filter(|id| *id != self.cx.local.id());
+            match other.and_then(|id| self.phase.view().contact(id)) {
+                None if !is_remote(token) => self.cx.refuse_stopped(token),
+                leader => self.cx.refuse(token, Refused::NotLeader { leader }),
+            }
+        } else if !self.needs_replay(&operation) {
+            self.serve(token, operation);
+        } else if let Phase::Exiting(..) = self.phase {
+            self.cx.refuse(token, Refused::NotReplayed);
+        } else if let Some(replay) = &mut self.replay {
+            replay.hold(token, operation, &mut self.cx.requests);
+        }
+    }
+
+    /// Whether a request would be answered from a state that is not replayed yet.
+    fn needs_replay(&self, operation: &Operation) -> bool {
+        self.is_replaying()
+            && !self.is_mending()
+            && !self.bootstrap.is_lost()
+            && match operation {
+                Operation::Snapshot => !matches!(self.phase, Phase::New),
+                Operation::Backup(read) => read.is_local(),
+                operation => operation.consistency() == Some(Consistency::Local),
+            }
+    }
+
+    /// Ends the replay if it is complete, and serves the requests that waited for it.
+    pub(super) fn check_replay(&mut self) {
+        let Phase::Member(member) = &self.phase else { return };
+        let (applied, stored, links) = (member.applied(), member.stored(), self.cx.links());
+        let done =
+            self.replay.take_if(|replay| replay.is_complete(&member.raft, applied, stored, links));
+        let Some(replay) = done else { return };
+        for token in replay.into_waiting() {
+            if let Some(operation) = self.cx.requests.held_operation(token) {
+                self.serve(token, operation);
+            }
+        }
+    }
+
+    fn serve(&mut self, token: Token, operation: Operation) {
+        let cx = &mut self.cx;
+        match (operation, &mut self.phase) {
+            (Operation::Command(proposal), _) => {
+                match validation::check_payload(token, &proposal, &cx.local) {
+                    None => self.route(token, Operation::Command(proposal)),
+                    Some(refused) => cx.refuse(token, refused),
+                }
+            }
+            (read @ (Operation::Read(consistency) | Operation::Query { consistency, .. }), _) => {
+                match consistency {
+                    Consistency::Linearizable => self.route(token, read),
+                    Consistency::Local => self.read_locally(token, read),
+                    _ => {
+                        let what = format!("reading with consistency {consistency:?}");
+                        cx.refuse(token, Refused::Unsupported { what });
+                    }
+                }
+            }
+            (change @ Operation::Change(_), _) => self.route(token, change),
+            (Operation::Status, _) => {
+                cx.requests.advance(token, Stage::Responding);
+                cx.local.push(Job::Describe { token });
+            }
+            (Operation::CommitStatus(position), phase) => {
+                let status = match (cx.local.identity.instance, phase) {
+                    (Some(ours), _) if !ours.may_be(position.instance) => Fate::OtherInstance,
+                    (Some(_), Phase::Member(member)) => member.raft.fate(position.place()).into(),
+                    _ => Fate::Undecided,
+                };
+                cx.respond(token, Bytes::from_static(status.as_str().as_bytes()));
+            }
+            (Operation::Transfer(to), Phase::Member(member)) => {
+                transfer::request(token, to.as_deref(), &mut member.raft, cx);
+            }
+            (Operation::Time, Phase::Member(member)) if member.raft.is_leader() => {
+                let time = member.log_time(cx.local.now);
+                if member.is_time_committed(time, cx.local.timeouts.election)
+                    || planted(Mutant::TimeNotWritten)
+                {
+                    return cx.respond(token, Bytes::copy_from_slice(&time.0.to_le_bytes()));
+                }
+                // The next leader resumes from the last entry's time, so an entry must record this
+                // one. Ending session 0 has no effect, and its response is the entry's time.
+                self.route(
+                    token,
+                    Operation::Command(Proposal::Session(SessionAsk::End { session: 0 })),
+                );
+            }
+            (Operation::Transfer(_) | Operation::Time, phase) => {
+                cx.refuse(token, Refused::NotLeader { leader: phase.view().leader() });
+            }
+            (Operation::Snapshot, _) if cx.space().detached().is_some() => {
+                let message = cx.space().detached().unwrap_or_default().to_owned();
+                cx.refuse(token, Refused::NoSnapshot { why: NoSnapshot::Failed, message });
+            }
+            (Operation::Snapshot, Phase::Member(member)) => {
+                self.snapshots.request_snapshot(token, member, cx)
+            }
+            (Operation::Backup(read), Phase::Member(member)) => {
+                self.snapshots.request_backup(token, read, member, cx);
+            }
+            (Operation::Snapshot | Operation::Backup(_), phase) => {
+                let (why, message) = match phase {
+                    Phase::Repairing(_) => (
+                        NoSnapshot::Mending,
+                        "the log of this node has holes, which the other members fill: ask another member",
+                    ),
+                    _ => (
+                        NoSnapshot::NotMember,
+                        "this node is no member of a cluster, so it has nothing to take a snapshot of",
+                    ),
+                };
+                cx.refuse(token, Refused::NoSnapshot { why, message: message.to_owned() });
+            }
+        }
+    }
+
+    fn read_locally(&mut self, token: Token, read: Operation) {
+        let index = match &self.phase {
+            Phase::Member(member) => member.applied(),
+            Phase::New if !self.bootstrap.is_lost() => Index::ZERO,
+            Phase::Joining(_) | Phase::Exiting(Exit::Removed, _) => Index::ZERO,
+            // The state machine is not restored, or cannot be trusted.
+            _ => return self.cx.refuse(token, Refused::NotLeader { leader: None }),
+        };
+        self.cx.requests.advance(token, Stage::Reading(read.into_query()));
+        if let Some(job) = self.cx.requests.read_ready(token, index) {
+            self.cx.local.push(job);
+        }
+    }
+
+    /// Routes a request that needs the leader: a command, a linearizable read or a change.
+    fn route(&mut self, token: Token, operation: Operation) {
+        let cx = &mut self.cx;
+        match (operation, &mut self.phase) {
+            (Operation::Command(proposal), Phase::Member(_)) => self.route_command(token, proposal),
+            (Operation::Change(change), Phase::Member(member)) => {
+                changes::route(token, change, &mut member.raft, cx)
+            }
+            (read, Phase::Member(member)) if member.raft.leader().is_some() => {
+                // A follower that cannot store entries would never reach the read index.
+                if !member.raft.is_leader() && cx.space().is_unwritable() {
+                    return cx
+                        .refuse(token, Refused::NotLeader { leader: self.phase.view().leader() });
+                }
+                cx.requests.advance(token, Stage::Reading(read.into_query()));
+                member.raft.step(cx.local.now, core::Input::Read { token });
+            }
+            (operation, Phase::New) if self.bootstrap.alone_at(cx).is_some() => {
+                if let Operation::Command(_) = operation {
+                    self.bootstrap_alone();
+                }
+                self.hold(token, operation);
+            }
+            (operation, _) => self.hold_or_refuse(token, operation),
+        }
+    }
+
+    /// On a member, appends a command if this node leads, and otherwise forwards it to the leader.
+    fn route_command(&mut self, token: Token, proposal: Proposal) {
+        if let Some(refused) = self.check_command(token, &proposal) {
+            return self.refuse_command(token, proposal, refused);
+        }
+        let (Some(member), cx) = (self.phase.member(), &mut self.cx) else { return };
+        let must_wait = validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local);
+        match member.raft.leader() {
+            _ if must_wait => {}
+            None => return self.hold_or_refuse(token, Operation::Command(proposal)),
+            // During a leadership transfer, commands wait for the next leader.
+            Some(_) if member.raft.is_leader() && member.raft.holds_proposals() => {}
+            Some(_) if member.raft.is_leader() && proposal == Proposal::Digest => {
+                if member.compare(token, cx) {
+                    return;
+                }
+            }
+            Some(_) if member.raft.is_leader() => {
+                let (size, in_session) =
+                    (proposal.size(), matches!(proposal, Proposal::Session(_)));
+                let payload = proposal.into_payload(cx.local.session_limits());
+                if let Some(position) = member.append(token, payload, &cx.local) {
+                    cx.log.appended(size);
+                    cx.requests.advance(token, Stage::Appended { position, in_session });
+                }
+                return;
+            }
+            Some(_) if !cx.requests.may_forward(token, &cx.local) => {
+                return cx.refuse(token, Refused::NotLeader { leader: self.phase.view().leader() });
+            }
+            Some(leader) => {
+                if let Some(link) = self.link_to_leader(leader) {
+                    return match self.cx.requests.forward(token, link, proposal, &self.cx.local) {
+                        Ok(request) => self.cx.send(link, request),
+                        Err(busy) => self.cx.refuse(token, busy),
+                    };
+                }
+            }
+        }
+        self.hold(token, Operation::Command(proposal));
+    }
+
+    /// The reason to refuse a command that this node would now append or forward.
+    fn check_command(&self, token: Token, proposal: &Proposal) -> Option<Refused> {
+        let (raft, cx) = (self.raft()?, &self.cx);
+        if !raft.is_leader() {
+            raft.leader().filter(|_| cx.requests.may_forward(token, &cx.local))?;
+        } else if !raft.holds_proposals()
+            && let Some(full) =
+                validation::check_space(proposal, raft, cx.space(), cx.links(), &cx.local)
+        {
+            return Some(full);
+        }
+        validation::check_versions(proposal.command()?, raft.membership(), &cx.peers, &cx.local)
+    }
+
+    /// Refuses a command, unless a full leader can pass it on with its leadership.
+    fn refuse_command(&mut self, token: Token, proposal: Proposal, refused: Refused) {
+        if let (Refused::Full { .. }, Some(member)) = (&refused, self.phase.member())
+            && self.cx.requests.is_new(token)
+        {
+            // A leader that is measured as full tries a transfer only at each measurement.
+            if self.cx.space().why_full().is_none() {
+                transfer::if_full(&mut member.raft, &self.cx);
+            }
+            if member.raft.holds_proposals() {
+                self.broadcast_hello();
+                return self.hold(token, Operation::Command(proposal));
+            }
+        }
+        self.cx.refuse(token, refused);
+    }
+
+    /// The connection for forwarding to the leader, unless the leader is shutting down.
+    fn link_to_leader(&self, leader: NodeId) -> Option<LinkId> {
+        let links = self.cx.links();
+        links.path(leader).filter(|_| links.hello_of(leader).is_none_or(|hello| !hello.leaving))
+    }
+
+    /// Handles the leader's answer to a forwarded request.
+    pub(super) fn answered(&mut self, on: LinkId, answer: Answer) {
+        let (token, result) = (Token(answer.id), answer.result.map_err(Refused::from));
+        let command = match self.cx.requests.stage(token) {
+            Some(Stage::Forwarded { link, command }) if *link == on => command.clone(),
+            _ => return changes::answered(token, on, result, &mut self.cx),
+        };
+        match result {
+            Ok(response) => self.cx.respond(token, response),
+            Err(Refused::LeadershipLost { .. }) if planted(Mutant::RetriesTheUnknown) => {
+                self.hold(token, Operation::Command(command));
+            }
+            // Only this refusal proves that the command was not appended, so a retry is safe.
+            Err(Refused::NotLeader { .. }) => self.hold(token, Operation::Command(command)),
+            Err(refused) => self.cx.refuse(token, refused),
+        }
+        if report::is_done_with(on, &self.cx) {
+            self.send_hello(on);
+        }
+    }
+
+    /// The core has rejected a request.
+    pub(super) fn rejected(&mut self, token: Token, reason: Reject) {
+        let view = self.phase.view();
+        match (self.cx.requests.stage(token), &reason) {
+            (Some(Stage::Changing(change)), _) => {
+                changes::rejected(token, change.clone(), reason, view, &mut self.cx);
+            }
+            (Some(Stage::Reading(query)), Reject::NotLeader { .. })
+                if self.may_await_leader(token) =>
+            {
+                let consistency = Consistency::Linearizable;
+                let read = query.clone().map(|query| Operation::Query { query, consistency });
+                self.cx.hold(token, read.unwrap_or(Operation::Read(consistency)));
+            }
+            _ => {
+                let refused = self.cx.requests.refusal_for(token, reason, view, &self.cx.local);
+                self.cx.refuse(token, refused);
+            }
+        }
+    }
+
+    fn may_await_leader(&self, token: Token) -> bool {
+        self.cx.requests.may_forward(token, &self.cx.local) || self.is_sole_voter()
+    }
+
+    /// Whether only this node can lead, and so soon will.
+    fn is_sole_voter(&self) -> bool {
+        let me = self.cx.local.id();
+        match self.raft().map(Raft::membership) {
+            Some(members) => members.is_voter(me) && members.has_quorum(|id| id == me),
+            None => self.bootstrapped_alone(),
+        }
+    }
+
+    fn hold_or_refuse(&mut self, token: Token, operation: Operation) {
+        let may_wait = matches!(operation, Operation::Change(_)) || self.may_await_leader(token);
+        if !may_wait || matches!(self.phase, Phase::New | Phase::Exiting(..)) {
+            return self.cx.refuse(token, Refused::NotLeader { leader: None });
+        }
+        self.hold(token, operation);
+    }
+
+    fn hold(&mut self, token: Token, operation: Operation) {
+        match self.cannot_lead().filter(|_| matches!(operation, Operation::Command(_))) {
+            Some(full) => self.cx.refuse(token, full),
+            None => self.cx.hold(token, operation),
+        }
+    }
+
+    /// The refusal for commands on a sole voter that cannot write: no leader will be elected.
+    fn cannot_lead(&self) -> Option<Refused> {
+        let reason = self.cx.space().why_full().filter(|_| self.cx.space().is_unwritable())?;
+        self.is_sole_voter().then(|| Refused::Full { reason: reason.to_owned() })
+    }
+
+    pub(super) fn refuse_held_commands(&mut self) {
+        let Some(full) = self.cannot_lead() else { return };
+        for token in
+            self.cx.requests.find(|stage| matches!(stage, Stage::Held(Operation::Command(_))))
+        {
+            self.cx.refuse(token, full.clone());
+        }
+    }
+
+    /// Routes the held requests again, if there is a leader now.
+    pub(super) fn release_held(&mut self) {
+        let is_reachable = |id| id == self.cx.local.id() || self.link_to_leader(id).is_some();
+        let has_leader = self.raft().and_then(Raft::leader).is_some_and(is_reachable);
+        for token in self.cx.requests.release(has_leader, &self.cx.local) {
+            if let Some(operation) = self.cx.requests.held_operation(token) {
+                self.route(token, operation);
+            }
+        }
+    }
+
+    /// Routes the invitations whose node has connected.
+    pub(super) fn resume_invitations(&mut self) {
+        for token in self.cx.requests.find(|stage| matches!(stage, Stage::Inviting(_))) {
+            if let Some(change) = changes::answered_invitation(token, self.phase.view(), &self.cx) {
+                self.route(token, Operation::Change(change));
+            }
+        }
+    }
+
+    /// This node no longer leads, so its comparisons start again with the next leader.
+    pub(super) fn retry_comparisons(&mut self) {
+        for token in self.cx.requests.find(|stage| matches!(stage, Stage::Comparing { .. })) {
+            self.hold_or_refuse(token, Operation::Command(Proposal::Digest));
+        }
+    }
+
+    /// The caller is gone. A command that is already in the log stays there.
+    pub(super) fn cancel(&mut self, token: Token) {
+        if self.cx.requests.abandon(token).is_some_and(|(stage, _)| stage.is_in_core()) {
+            self.phase.step_core(self.cx.local.now, core::Input::Cancel { token });
+        }
+    }
+
+    /// A request's deadline has passed.
+    pub(super) fn expire(&mut self, token: Token) {
+        let refused = match self.cx.requests.stage(token) {
+            None => return,
+            Some(Stage::Inviting(change)) => changes::unanswered(change, self.cx.links()),
+            Some(Stage::Held(operation)) if self.needs_replay(operation) => Refused::NotReplayed,
+            Some(stage) => {
+                if stage.is_in_core() {
+                    self.phase.step_core(self.cx.local.now, core::Input::Cancel { token });
+                }
+                let (outcome, position) = self.cx.requests.outcome(token, &self.cx.local);
+                Refused::Timeout { outcome, position }
+            }
+        };
+        if planted(Mutant::AnswersTwice)
+            && !is_remote(token)
+            && matches!(refused, Refused::Timeout { .. })
+        {
+            return self.cx.local.push(Job::Refuse { token, reason: refused });
+        }
+        self.cx.refuse(token, refused);
+    }
+}

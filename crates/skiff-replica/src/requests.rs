@@ -1,0 +1,365 @@
+//! Tracks local and remote requests from their arrival to their one reply.
+
+mod deadlines;
+mod forwarding;
+mod outcome;
+mod replay;
+mod ring;
+mod stage;
+pub(crate) mod validation;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use skiff_core::{Index, Instant, Token};
+use skiff_transport::Answer;
+
+use self::{deadlines::Deadlines, ring::Ring, stage::OVERHEAD};
+pub(crate) use self::{
+    replay::Replay,
+    stage::{BackupRead, Operation, Stage},
+};
+use crate::{
+    error::{Outcome, Refused},
+    job::Job,
+    local::{Local, MILLISECOND},
+    types::{LinkId, REMOTE, is_remote},
+};
+
+/// The longest timeout of a remote request: one hour.
+const TIMEOUT_MAX_MS: u64 = 3_600_000;
+
+/// The sender of a remote request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Origin {
+    pub(crate) link: LinkId,
+    /// The sender's ID for the request.
+    id: u64,
+    /// How often the request was forwarded before it arrived here.
+    hops: u32,
+    bytes: usize,
+}
+
+/// The reply to a finished request.
+#[derive(Debug)]
+pub(crate) enum Reply {
+    Local(Job),
+    Remote(LinkId, Answer),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    local: Ring,
+    remote: Ring,
+    remote_count: u64,
+    origins: BTreeMap<Token, Origin>,
+    deadlines: Deadlines,
+    /// Commands submitted to the state machine, by ascending index.
+    committed: VecDeque<(Index, Token)>,
+    /// Requests that wait for a leader, and when to look for one again.
+    held: VecDeque<Token>,
+    retry_at: Option<Instant>,
+    /// The size of held and forwarded requests.
+    waiting_bytes: usize,
+    /// The size of remote requests.
+    remote_bytes: usize,
+    /// The size of each abandoned request that the driver still serves. They count towards
+    /// `remote_bytes`, so that a slow state machine cannot be flooded.
+    abandoned: BTreeMap<Token, usize>,
+    /// Membership changes that a previous leader may have started.
+    in_doubt: BTreeSet<Token>,
+    /// After the state machine failed, a committed command may never be applied.
+    has_machine_failed: bool,
+}
+
+impl Requests {
+    pub(crate) const fn len(&self) -> usize {
+        self.local.waiting + self.remote.waiting
+    }
+
+    pub(crate) const fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
+    pub(crate) fn open(&mut self, token: Token, deadline: Instant) {
+        self.ring_mut(token).open(token, deadline);
+        self.deadlines.add(deadline, token);
+    }
+
+    /// Opens a remote request. Returns its deadline, or a refusal if remote requests are over budget.
+    pub(crate) fn open_remote(
+        &mut self,
+        link: LinkId,
+        (id, hops, timeout_ms): (u64, u32, u64),
+        operation: &Operation,
+        local: &Local,
+    ) -> (Token, Result<Instant, Refused>) {
+        let bytes = self.remote_bytes;
+        let token = self.register_remote(Origin { link, id, hops, bytes: operation.size() });
+        let deadline = local.now.after(timeout_ms.min(TIMEOUT_MAX_MS) * MILLISECOND);
+        self.open(token, deadline);
+        (
+            token,
+            (bytes <= local.settings.remote_bytes)
+                .then_some(deadline)
+                .ok_or(Refused::Busy { bytes }),
+        )
+    }
+
+    /// Opens a request of the replica's own, which ends when the connection does.
+    pub(crate) fn open_internal(&mut self, link: LinkId, stage: Stage, deadline: Instant) -> Token {
+        let token = self.register_remote(Origin { link, id: 0, hops: 0, bytes: 0 });
+        self.open(token, deadline);
+        self.advance(token, stage);
+        token
+    }
+
+    fn register_remote(&mut self, mut origin: Origin) -> Token {
+        let token = Token(REMOTE + self.remote_count);
+        self.remote_count += 1;
+        origin.bytes += OVERHEAD;
+        self.remote_bytes += origin.bytes;
+        self.origins.insert(token, origin);
+        token
+    }
+
+    /// `None` once the request is finished.
+    pub(crate) fn stage(&self, token: Token) -> Option<&Stage> {
+        Some(&self.ring(token).get(token)?.stage)
+    }
+
+    pub(crate) fn deadline_of(&self, token: Token) -> Option<Instant> {
+        Some(self.ring(token).get(token)?.deadline)
+    }
+
+    /// Whether the request was not queued before. An admitted request is never refused as overload.
+    pub(crate) fn is_new(&self, token: Token) -> bool {
+        matches!(self.stage(token), Some(Stage::New))
+    }
+
+    /// Moves a request to another stage, unless it is finished.
+    pub(crate) fn advance(&mut self, token: Token, stage: Stage) {
+        let bytes = stage.size();
+        if let Some(old) = self.ring_mut(token).advance(token, stage) {
+            self.waiting_bytes += bytes;
+            self.waiting_bytes -= old.size();
+        }
+    }
+
+    /// Records that a command is committed. Returns whether its caller still waits.
+    pub(crate) fn commit(&mut self, index: Index, token: Token) -> bool {
+        let Some(Stage::Appended { position, .. }) = self.stage(token) else { return false };
+        self.advance(token, Stage::Committed(*position));
+        self.committed.push_back((index, token));
+        true
+    }
+
+    /// Finishes the local commands up to `index`. The state machine's task has answered them.
+    pub(crate) fn applied(&mut self, index: Index) {
+        while let Some((_, token)) = self.committed.front().copied().filter(|(at, _)| *at <= index)
+        {
+            self.committed.pop_front();
+            if !is_remote(token) {
+                self.close(token);
+            }
+        }
+    }
+
+    pub(crate) const fn machine_failed(&mut self) {
+        self.has_machine_failed = true;
+    }
+
+    /// Finishes a request without a reply. `None` if it was already finished.
+    pub(crate) fn close(&mut self, token: Token) -> Option<(Stage, Option<Origin>)> {
+        let stage = self.ring_mut(token).close(token)?;
+        self.waiting_bytes -= stage.size();
+        self.in_doubt.remove(&token);
+        let origin = if is_remote(token) { self.origins.remove(&token) } else { None };
+        self.remote_bytes -= origin.map_or(0, |origin| origin.bytes);
+        Some((stage, origin))
+    }
+
+    /// Like [`close`](Self::close), but the driver may still be serving the request.
+    pub(crate) fn abandon(&mut self, token: Token) -> Option<(Stage, Option<Origin>)> {
+        let closed = self.close(token)?;
+        if let (Stage::Responding, Some(origin)) = &closed {
+            self.remote_bytes += origin.bytes;
+            self.abandoned.insert(token, origin.bytes);
+        }
+        Some(closed)
+    }
+
+    /// The driver has finished serving a request, abandoned or not.
+    pub(crate) fn served(&mut self, token: Token) {
+        self.remote_bytes -= self.abandoned.remove(&token).unwrap_or(0);
+    }
+
+    pub(crate) fn respond(&mut self, token: Token, response: Bytes) -> Option<Reply> {
+        Some(match self.close(token)?.1 {
+            Some(Origin { link, id, .. }) => {
+                Reply::Remote(link, Answer { id, result: Ok(response) })
+            }
+            None => Reply::Local(Job::Respond { token, response }),
+        })
+    }
+
+    pub(crate) fn refuse(&mut self, token: Token, reason: Refused) -> Option<Reply> {
+        // The next leader may complete a membership change, so a rejected retry must report an
+        // unknown outcome.
+        let is_unknown = reason.outcome() == Outcome::NotApplied && self.is_in_doubt(token);
+        let reason = if is_unknown { Refused::Disconnected } else { reason };
+        match self.abandon(token)? {
+            (Stage::RemovalCheck(_), _) => None,
+            (_, Some(Origin { link, id, .. })) => {
+                Some(Reply::Remote(link, Answer { id, result: Err(reason.into()) }))
+            }
+            (_, None) => Some(Reply::Local(Job::Refuse { token, reason })),
+        }
+    }
+
+    /// Finishes a read whose index is applied, and returns the job that serves it.
+    pub(crate) fn read_ready(&mut self, token: Token, index: Index) -> Option<Job> {
+        let Stage::Reading(query) = self.stage(token)? else { return None };
+        let Some(query) = query.clone() else {
+            self.close(token);
+            return Some(Job::ReadReady { token, index });
+        };
+        self.advance(token, Stage::Responding);
+        Some(Job::Query { token, query, until: self.deadline_of(token)? })
+    }
+
+    /// Records that a membership change may have started, with an unknown result.
+    pub(crate) fn set_in_doubt(&mut self, token: Token) {
+        self.in_doubt.insert(token);
+    }
+
+    pub(crate) fn is_in_doubt(&self, token: Token) -> bool {
+        self.in_doubt.contains(&token)
+    }
+
+    /// The unfinished requests whose stage matches.
+    pub(crate) fn find(&self, matches: impl Fn(&Stage) -> bool) -> Vec<Token> {
+        let all = self.local.iter().chain(self.remote.iter());
+        all.filter(|(_, stage)| matches(stage)).map(|(token, _)| token).collect()
+    }
+
+    /// The requests that arrived on this connection.
+    pub(crate) fn of_link(&self, link: LinkId) -> Vec<Token> {
+        let of_link = self.origins.iter().filter(|(_, origin)| origin.link == link);
+        of_link.map(|(token, _)| *token).collect()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.deadlines.next().into_iter().chain(self.retry_at).min()
+    }
+
+    pub(crate) fn take_expired(&mut self, now: Instant) -> Option<Token> {
+        loop {
+            let token = self.deadlines.take_due(now)?;
+            if self.stage(token).is_some() {
+                return Some(token);
+            }
+        }
+    }
+
+    /// Drops the deadlines of finished requests.
+    pub(crate) fn trim(&mut self) {
+        let (local, remote) = (&self.local, &self.remote);
+        self.deadlines.trim(local.waiting + remote.waiting, |token| {
+            let ring = if is_remote(token) { remote } else { local };
+            ring.get(token).is_some()
+        });
+    }
+
+    const fn ring(&self, token: Token) -> &Ring {
+        if is_remote(token) { &self.remote } else { &self.local }
+    }
+
+    const fn ring_mut(&mut self, token: Token) -> &mut Ring {
+        if is_remote(token) { &mut self.remote } else { &mut self.local }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_core::Position;
+
+    use super::*;
+    use crate::sessions::Proposal;
+
+    const POSITION: Position = Position::new(1, 1);
+
+    #[test]
+    fn each_call_is_closed_once() {
+        let mut requests = Requests::default();
+        for token in 1..=3 {
+            requests.open(Token(token), Instant(10));
+        }
+        assert!(requests.close(Token(2)).is_some());
+        assert!(requests.close(Token(2)).is_none());
+        assert!(requests.close(Token(1)).is_some());
+        assert!(requests.close(Token(1)).is_none());
+        assert_eq!(requests.len(), 1);
+        assert_eq!(requests.take_expired(Instant(10)), Some(Token(3)));
+        assert!(requests.take_expired(Instant(10)).is_none());
+    }
+
+    #[test]
+    fn one_that_waits_long_does_not_keep_the_others() {
+        let mut requests = Requests::default();
+        for token in 1..=100_000 {
+            requests.open(Token(token), Instant(token));
+            if token > 2 {
+                requests.close(Token(token));
+            }
+            requests.trim();
+        }
+        assert!(requests.local.slots.len() < 2 * ring::IDLE);
+        let waiting = requests.find(|_| true);
+        assert_eq!(waiting, [Token(1), Token(2)]);
+        assert_eq!(requests.deadline(), Some(Instant(1)));
+        requests.advance(Token(1), Stage::Responding);
+        assert!(matches!(requests.close(Token(1)), Some((Stage::Responding, None))));
+        assert!(requests.close(Token(1)).is_none());
+        assert_eq!(requests.len(), 1);
+        assert_eq!(requests.take_expired(Instant(2)), Some(Token(2)));
+    }
+
+    #[test]
+    fn bytes_are_counted_while_a_command_is_kept() {
+        let mut requests = Requests::default();
+        let command = Bytes::from_static(&[0; 100]);
+        let command = Proposal::Command(command);
+        let held = Stage::Held(Operation::Command(command.clone()));
+        requests.open(Token(1), Instant(10));
+        requests.advance(Token(1), held.clone());
+        assert_eq!(requests.waiting_bytes(), 100 + OVERHEAD);
+        requests.advance(Token(1), Stage::Forwarded { link: LinkId::Dialled(1), command });
+        assert_eq!(requests.waiting_bytes(), 100 + OVERHEAD);
+        requests.advance(Token(1), Stage::Appended { position: POSITION, in_session: false });
+        assert_eq!(requests.waiting_bytes(), 0);
+        requests.advance(Token(1), held);
+        requests.close(Token(1));
+        assert_eq!(requests.waiting_bytes(), 0);
+    }
+
+    #[test]
+    fn what_the_machine_applied_is_done_for_local_callers_only() {
+        let mut requests = Requests::default();
+        let origin = Origin { link: LinkId::Accepted(1), id: 7, hops: 0, bytes: 5 };
+        let remote = requests.register_remote(origin);
+        for token in [Token(1), remote] {
+            requests.open(token, Instant(10));
+            requests.advance(token, Stage::Appended { position: POSITION, in_session: false });
+            requests.commit(Index(2), token);
+        }
+        requests.applied(Index(1));
+        assert_eq!(requests.len(), 2);
+        requests.applied(Index(2));
+        assert_eq!(requests.len(), 1);
+        assert_eq!(requests.remote_bytes, 5 + OVERHEAD);
+        let (_, origin) = requests.close(remote).expect("it waits for its response");
+        assert_eq!(origin.map(|origin| origin.id), Some(7));
+        assert_eq!(requests.remote_bytes, 0);
+    }
+}

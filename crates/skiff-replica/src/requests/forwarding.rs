@@ -1,0 +1,133 @@
+//! Forwards a request to the leader, or holds it until there is one.
+
+use std::{collections::VecDeque, mem};
+
+use skiff_core::{Instant, Token};
+use skiff_transport::{Ask, Body, MemberChange, Request};
+
+use super::{
+    Requests,
+    stage::{Operation, Stage},
+};
+use crate::{
+    error::Refused,
+    local::{Local, MILLISECOND},
+    sessions::Proposal,
+    types::LinkId,
+};
+
+impl Requests {
+    /// Whether the request is below the limit of hops, which ends forwarding loops.
+    pub(crate) fn has_hops_left(&self, token: Token, local: &Local) -> bool {
+        self.hops(token) < local.settings.hops_max
+    }
+
+    /// Whether a follower may forward this command. Membership changes are always forwarded.
+    pub(crate) fn may_forward(&self, token: Token, local: &Local) -> bool {
+        local.settings.forward && self.has_hops_left(token, local)
+    }
+
+    fn hops(&self, token: Token) -> u32 {
+        self.origins.get(&token).map_or(0, |origin| origin.hops)
+    }
+
+    /// Returns the message that takes a command to the leader on `link`. The command is kept, to be
+    /// retried if that node no longer leads.
+    pub(crate) fn forward(
+        &mut self,
+        token: Token,
+        link: LinkId,
+        command: Proposal,
+        local: &Local,
+    ) -> Result<Body, Refused> {
+        let bytes = self.waiting_bytes;
+        if bytes > 0 && bytes + command.size() > local.settings.waiting_bytes && self.is_new(token)
+        {
+            return Err(Refused::Busy { bytes });
+        }
+        self.advance(token, Stage::Forwarded { link, command: command.clone() });
+        Ok(self.message(token, command.into(), local.now))
+    }
+
+    /// Returns the message that takes a membership change to the leader on `link`.
+    pub(crate) fn forward_change(
+        &mut self,
+        token: Token,
+        link: LinkId,
+        change: MemberChange,
+        now: Instant,
+    ) -> Body {
+        self.advance(token, Stage::ChangeForwarded { link, change: change.clone() });
+        self.message(token, Ask::Change(change), now)
+    }
+
+    fn message(&self, token: Token, ask: Ask, now: Instant) -> Body {
+        let timeout_ms = self.deadline_of(token).unwrap_or(now).since(now).div_ceil(MILLISECOND);
+        let hops = self.hops(token) + 1;
+        Body::Request(Box::new(Request { id: token.0, timeout_ms, hops, ask }))
+    }
+
+    /// The commands that await an answer on this connection.
+    pub(crate) fn forwarded_on(&self, on: LinkId) -> Vec<Token> {
+        self.find(|stage| matches!(stage, Stage::Forwarded { link, .. } if *link == on))
+    }
+
+    /// Holds a request until there is a leader or its deadline passes.
+    pub(crate) fn hold(
+        &mut self,
+        token: Token,
+        operation: Operation,
+        local: &Local,
+    ) -> Result<(), Refused> {
+        if self.is_new(token) && self.waiting_bytes > local.settings.waiting_bytes {
+            return Err(Refused::Busy { bytes: self.waiting_bytes });
+        }
+        self.advance(token, Stage::Held(operation));
+        self.held.push_back(token);
+        self.retry_at
+            .get_or_insert_with(|| local.now.after(local.settings.core.heartbeat_interval));
+        Ok(())
+    }
+
+    pub(crate) fn is_retry_due(&self, now: Instant) -> bool {
+        self.retry_at.is_some_and(|at| at <= now)
+    }
+
+    /// Returns the held requests if a leader is reachable, and otherwise schedules a retry.
+    pub(crate) fn release(&mut self, has_leader: bool, local: &Local) -> VecDeque<Token> {
+        self.retry_at = None;
+        let mut held = mem::take(&mut self.held);
+        if has_leader {
+            return held;
+        }
+        held.retain(|token| self.stage(*token).is_some());
+        let retry_at = local.now.after(local.settings.core.heartbeat_interval);
+        (self.retry_at, self.held) = ((!held.is_empty()).then_some(retry_at), held);
+        VecDeque::new()
+    }
+
+    pub(crate) fn held_operation(&self, token: Token) -> Option<Operation> {
+        let Stage::Held(operation) = self.stage(token)? else { return None };
+        Some(operation.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{error::Outcome, testing::context};
+
+    #[test]
+    fn a_held_command_is_not_applied_but_a_forwarded_one_is_in_doubt() {
+        let (local, mut requests, token) = (context().local, Requests::default(), Token(1));
+        let command = Proposal::Command("x".into());
+        requests.open(token, Instant(1_500_000));
+        requests.hold(token, Operation::Command(command.clone()), &local).unwrap();
+        assert!(requests.release(false, &local).is_empty());
+        assert_eq!(requests.outcome(token, &local).0, Outcome::NotApplied);
+        assert_eq!(requests.release(true, &local), [token]);
+        let sent = requests.forward(token, LinkId::Dialled(1), command, &local).unwrap();
+        assert!(matches!(sent, Body::Request(sent) if (sent.hops, sent.timeout_ms) == (1, 2)));
+        assert_eq!(requests.outcome(token, &local).0, Outcome::Unknown);
+    }
+}

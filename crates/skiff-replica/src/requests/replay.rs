@@ -1,0 +1,65 @@
+//! Holds local reads and snapshots until a restarted node has replayed its log.
+//!
+//! The commit index is not stored, so a restarted node applies its log only once a leader confirms
+//! it. Until then its state machine may lack data that the node itself acknowledged.
+
+use skiff_core::{Index, Position, Raft, Term, Token};
+use skiff_storage::Standing;
+
+use super::{
+    Requests,
+    stage::{Operation, Stage},
+};
+use crate::{local::Local, peers::Links};
+
+#[derive(Debug)]
+pub(crate) struct Replay {
+    /// The end of the log at start-up. For a node without its data: the leader's commit index, once
+    /// that is known.
+    end: Option<Position>,
+    waiting: Vec<Token>,
+}
+
+impl Replay {
+    /// `None` for a node that may be part of a new cluster: it has no data to wait for.
+    pub(crate) fn at_start(log_end: Position, local: &Local) -> Option<Self> {
+        let has_cluster = local.identity.standing != Standing::Fresh
+            || local.identity.instance.is_some()
+            || local.policy.forbid_bootstrap;
+        let end = (local.identity.standing == Standing::Member).then_some(log_end);
+        has_cluster.then_some(Self { end, waiting: Vec::new() })
+    }
+
+    pub(crate) fn hold(&mut self, token: Token, operation: Operation, requests: &mut Requests) {
+        if self.waiting.len() > 2 * requests.len() {
+            self.waiting.retain(|token| requests.stage(*token).is_some());
+        }
+        self.waiting.push(token);
+        requests.advance(token, Stage::Held(operation));
+    }
+
+    /// Whether the replay is complete. `stored` is the index that a durable state machine held at
+    /// start-up.
+    pub(crate) fn is_complete(
+        &mut self,
+        raft: &Raft,
+        applied: Index,
+        stored: Index,
+        links: &Links,
+    ) -> bool {
+        if self.end.is_none() {
+            let index =
+                raft.leader().and_then(|id| links.hello_of(id)).map(|hello| hello.committed);
+            let index = index.or_else(|| raft.is_leader().then(|| raft.last().index));
+            self.end = index.map(|index| Position { term: Term(u64::MAX), index });
+        }
+        // An applied entry of a later term proves that the rest of the old log was not committed.
+        self.end.is_some_and(|end| {
+            applied.max(stored) >= end.index || raft.term_at(applied) > Some(end.term)
+        })
+    }
+
+    pub(crate) fn into_waiting(self) -> Vec<Token> {
+        self.waiting
+    }
+}

@@ -1,0 +1,199 @@
+//! The kinds of request, and the stages that a request passes through.
+
+use bytes::Bytes;
+use skiff_core::{Index, Instant, NodeId, Position};
+use skiff_storage::InstanceId;
+use skiff_transport::{Ask, Consistency, MemberChange};
+
+use crate::{
+    error::EntryPosition, input::Call, local::Local, sessions::Proposal, settings::DIGESTS,
+    types::LinkId,
+};
+
+/// The bytes that each request counts for beyond its payload.
+pub(super) const OVERHEAD: usize = 64;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Operation {
+    /// Append, replicate and apply an entry.
+    Command(Proposal),
+    /// Let a local caller read the state machine.
+    Read(Consistency),
+    /// Run an encoded query for a remote caller.
+    Query {
+        query: Bytes,
+        consistency: Consistency,
+    },
+    /// Transfer leadership to the named voter, or to any.
+    Transfer(Option<String>),
+    /// Report whether an entry was committed.
+    CommitStatus(EntryPosition),
+    Change(MemberChange),
+    Snapshot,
+    Backup(BackupRead),
+    Status,
+    /// Report the log time.
+    Time,
+}
+
+impl Operation {
+    pub(crate) fn from_call(call: Call, local: &Local) -> Self {
+        match call {
+            Call::Command(command) => Self::Command(Proposal::Command(command)),
+            Call::Session(ask) => Self::Command(Proposal::Session(ask)),
+            Call::Read(consistency) => Self::Read(consistency),
+            Call::Transfer(to) => Self::Transfer(to),
+            Call::Fate(position) => Self::CommitStatus(position),
+            Call::Change(change) => Self::Change(change),
+            Call::Snapshot => Self::Snapshot,
+            Call::Compare => Self::Command(Proposal::Digest),
+            Call::Time => Self::Time,
+            Call::Backup { position, offset, bytes_max } => {
+                Self::Backup(BackupRead { position, offset, bytes_max })
+            }
+            Call::Leave => Self::Change(MemberChange::Remove { name: local.identity.name.clone() }),
+        }
+    }
+
+    /// `None` if this node does not support the request.
+    pub(crate) fn from_ask(ask: Ask, local: &Local) -> Option<Self> {
+        Some(match ask {
+            Ask::Command(command) => Self::Command(Proposal::Command(command)),
+            Ask::Session(ask) => Self::Command(Proposal::Session(ask)),
+            Ask::Query { query, consistency } => Self::Query { query, consistency },
+            Ask::Transfer { to } => Self::Transfer(to),
+            Ask::Fate { instance, position } => {
+                Self::CommitStatus(EntryPosition::new(InstanceId(instance), position))
+            }
+            Ask::Snapshot => Self::Snapshot,
+            Ask::Compare if local.settings.feature_level >= DIGESTS => {
+                Self::Command(Proposal::Digest)
+            }
+            Ask::Time => Self::Time,
+            Ask::Backup { position, offset, bytes_max } => {
+                Self::Backup(BackupRead { position, offset, bytes_max })
+            }
+            Ask::Status => Self::Status,
+            Ask::Change(change) => Self::Change(change),
+            _ => return None,
+        })
+    }
+
+    /// The memory that the request occupies while it is served, in bytes.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Command(proposal) => proposal.size(),
+            Self::Query { query, .. } => query.len(),
+            Self::Transfer(Some(to)) => to.len(),
+            Self::Backup(read) if read.position.is_some() => read.limit(),
+            _ => 0,
+        }
+    }
+
+    /// The consistency of a read or query.
+    pub(crate) const fn consistency(&self) -> Option<Consistency> {
+        match self {
+            Self::Read(consistency) | Self::Query { consistency, .. } => Some(*consistency),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn into_query(self) -> Option<Bytes> {
+        let Self::Query { query, .. } = self else { return None };
+        Some(query)
+    }
+}
+
+/// The start of a backup, or a request for one of its chunks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BackupRead {
+    /// The snapshot to read; `None` starts a backup.
+    pub(crate) position: Option<Position>,
+    pub(crate) offset: u64,
+    bytes_max: u32,
+}
+
+impl BackupRead {
+    const CHUNK_MAX: usize = 1 << 20;
+
+    /// Whether this starts a backup of the node's own state, which needs no quorum.
+    pub(crate) const fn is_local(&self) -> bool {
+        self.position.is_none() && self.offset == Ask::LOCAL_BACKUP
+    }
+
+    /// The largest chunk to return.
+    pub(crate) fn limit(&self) -> usize {
+        usize::try_from(self.bytes_max).unwrap_or(usize::MAX).min(Self::CHUNK_MAX)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Stage {
+    New,
+    /// Waiting for a leader, or for the log to be replayed.
+    Held(Operation),
+    /// A command that was sent to the leader.
+    Forwarded {
+        link: LinkId,
+        command: Proposal,
+    },
+    /// A membership change that was sent to the leader.
+    ChangeForwarded {
+        link: LinkId,
+        change: MemberChange,
+    },
+    /// A membership change that waits for a node to answer at its address.
+    Inviting(MemberChange),
+    /// A membership change in the core.
+    Changing(MemberChange),
+    /// A command in the log. A session's command may be there twice, but is applied at most once.
+    Appended {
+        position: Position,
+        in_session: bool,
+    },
+    /// A committed command that the state machine has yet to apply.
+    Committed(Position),
+    /// A read that waits for its read index, with the query of a remote caller.
+    Reading(Option<Bytes>),
+    /// A backup that waits for the read index which its snapshot must include.
+    BackupBarrier,
+    /// The replica's own read, which confirms that this peer was removed.
+    RemovalCheck(NodeId),
+    /// A comparison that waits for the members' digests at `index`.
+    Comparing {
+        index: Index,
+        until: Instant,
+    },
+    /// Waiting for a snapshot, or for the rate limit of a backup.
+    Snapshot,
+    /// A leadership transfer in the core.
+    Transferring,
+    /// The driver is producing the response.
+    Responding,
+    Done,
+}
+
+impl Stage {
+    /// Whether the core holds the request and can cancel it.
+    pub(crate) const fn is_in_core(&self) -> bool {
+        matches!(
+            self,
+            Self::Reading(_)
+                | Self::BackupBarrier
+                | Self::RemovalCheck(_)
+                | Self::Transferring
+                | Self::Changing(_)
+        )
+    }
+
+    /// The bytes that the stage keeps in memory.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Held(Operation::Command(command)) | Self::Forwarded { command, .. } => {
+                OVERHEAD + command.size()
+            }
+            Self::Held(Operation::Query { query, .. }) => OVERHEAD + query.len(),
+            _ => 0,
+        }
+    }
+}

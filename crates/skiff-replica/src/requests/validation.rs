@@ -1,0 +1,137 @@
+//! Checks a command before it is forwarded or appended: its size and encoding, the members'
+//! versions, and free space.
+
+use bytes::Bytes;
+use skiff_core::{Change, Membership, Node, NodeId, Raft, Token};
+
+use crate::{
+    error::{Outcome, Refused},
+    local::Local,
+    log_io::Space,
+    peers::{Links, Peers},
+    sessions::Proposal,
+    settings::EXTENDED_ENCODING,
+    types::is_remote,
+    view::View,
+};
+
+/// Refuses a command that is too large or does not decode.
+pub(crate) fn check_payload(token: Token, proposal: &Proposal, local: &Local) -> Option<Refused> {
+    let (size, limit) = (proposal.size(), local.settings.core.command_bytes);
+    if size > limit {
+        return Some(Refused::TooLarge { size, limit });
+    }
+    if local.policy.local_commands_checked && !is_remote(token) {
+        return None;
+    }
+    let reason = (local.settings.check)(proposal.command()?).err()?;
+    Some(Refused::Undecodable { reason, outcome: Outcome::NotApplied })
+}
+
+/// Refuses a command that a member is too old to decode or apply. A follower checks before it
+/// forwards, because an older leader cannot tell what the command requires.
+pub(crate) fn check_versions(
+    command: &Bytes,
+    members: &Membership,
+    peers: &Peers,
+    local: &Local,
+) -> Option<Refused> {
+    let reason = old_state_machine(command, members, peers, local)
+        .or_else(|| old_release(command, members, peers, local))?;
+    Some(Refused::UpgradeRequired { reason })
+}
+
+fn old_state_machine(
+    command: &Bytes,
+    members: &Membership,
+    peers: &Peers,
+    local: &Local,
+) -> Option<String> {
+    let own = Some(local.settings.machine.version).filter(|own| *own > 0)?;
+    let version = |(id, node)| (peers.machine_version(id, node, local), node);
+    let versions = members.nodes.iter().map(|(id, node)| version((*id, node)));
+    let oldest = versions.min_by_key(|(version, _)| *version);
+    let (oldest, Node { name, .. }) = oldest.filter(|(oldest, _)| *oldest < own)?;
+    let required = local.policy.classify(command).required_version;
+    (oldest < required).then(|| {
+        format!(
+            "the command requires state machine version {required}, but member `{name}` is only \
+             known to have version {oldest}: upgrade and start that member, or remove it"
+        )
+    })
+}
+
+fn old_release(
+    command: &Bytes,
+    members: &Membership,
+    peers: &Peers,
+    local: &Local,
+) -> Option<String> {
+    if !needs_higher_level(command, members, local) {
+        return None;
+    }
+    let is_old =
+        |(id, node): &(&NodeId, &Node)| peers.feature_level(**id, node, local) < EXTENDED_ENCODING;
+    let (_, Node { name, .. }) = members.nodes.iter().find(is_old)?;
+    Some(format!(
+        "member `{name}` runs a release of Skiff that cannot decode this command: upgrade and \
+         start that member, or remove it"
+    ))
+}
+
+fn needs_higher_level(command: &Bytes, members: &Membership, local: &Local) -> bool {
+    members.level < EXTENDED_ENCODING && local.policy.is_extended(command)
+}
+
+/// On the leader, raises the cluster's feature level ahead of the first extended command, so that
+/// no older node can join and receive it. Returns whether the command must wait for that.
+pub(crate) fn awaits_feature_level(proposal: &Proposal, raft: &mut Raft, local: &Local) -> bool {
+    let Some(command) = proposal.command() else { return false };
+    let may_raise = raft.is_leader() && !local.settings.core.options.fixed_membership;
+    if !may_raise || !needs_higher_level(command, raft.membership(), local) {
+        return false;
+    }
+    raise_feature_level(EXTENDED_ENCODING, raft, local);
+    needs_higher_level(command, raft.membership(), local)
+}
+
+/// Raises the cluster's feature level, once the membership records it for every member.
+pub(crate) fn raise_feature_level(level: u32, raft: &mut Raft, local: &Local) {
+    if raft.membership().nodes.values().all(|node| node.feature_level() >= level) {
+        local.propose_change(raft, Change::Raise { level });
+    }
+}
+
+/// Refuses a proposal for which the leader or its quorum has no space.
+pub(crate) fn check_space(
+    proposal: &Proposal,
+    raft: &Raft,
+    space: &Space,
+    links: &Links,
+    local: &Local,
+) -> Option<Refused> {
+    let own = space.refuses(proposal.size());
+    let has_reserve = own.is_none() || space.reserve_holds(proposal.size());
+    let reason = own.or_else(|| full_quorum(raft, links, local))?;
+    // A session would store the response, which may be as large as the deleted data.
+    let frees_space = |command| local.policy.classify(command).frees_space;
+    let uses_reserve =
+        has_reserve && matches!(proposal, Proposal::Command(command) if frees_space(command));
+    (!uses_reserve).then_some(Refused::Full { reason })
+}
+
+/// Names a full voter that the leader needs for a quorum. Writes would use up its reserve, and
+/// then not even a delete could commit.
+pub(crate) fn full_quorum(raft: &Raft, links: &Links, local: &Local) -> Option<String> {
+    let members = Some(raft.membership()).filter(|_| links.any_full() && raft.is_leader())?;
+    let (_, full) =
+        links.peers().find(|(_, peer)| peer.hello.full && members.is_voter(peer.node))?;
+    let has_space = |id| id == local.id() || links.hello_of(id).is_some_and(|hello| !hello.full);
+    (!members.has_quorum(has_space)).then(|| {
+        format!(
+            "member {} is needed for a quorum, but has no space left or has lost its files: see \
+             its status for the remedy, or start another voter",
+            View::of(raft).name_of(full.node)
+        )
+    })
+}

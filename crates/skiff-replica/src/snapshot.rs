@@ -1,0 +1,405 @@
+//! Takes, sends, receives and installs snapshots, and serves backups from them.
+//!
+//! The parts do not know each other. This module coordinates them, since a new snapshot displaces
+//! files that a transfer or a backup may still read.
+
+mod backups;
+mod install;
+mod receiver;
+mod schedule;
+mod sender;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use skiff_core::{
+    self as core, Entry, Index, Instant, LogTime, Membership, NodeId, Payload, Position, Token,
+    mutants::{Mutant, planted},
+};
+use skiff_storage::{SnapshotInfo, SnapshotMeta};
+use skiff_transport::Got;
+
+use self::{
+    backups::Backups,
+    receiver::Receiver,
+    schedule::Schedule,
+    sender::{Ended, Sender},
+};
+use crate::{
+    apply::Member,
+    context::Context,
+    error::{NotKept, Refused, ReplicaError},
+    event::Event,
+    job::Job,
+    log_io::store_failed,
+    requests::{BackupRead, Stage},
+    status::TransferStatus,
+    types::GENESIS,
+    view::View,
+};
+
+/// Methods take `Option<&mut Member>` where they also serve a node whose core does not run.
+#[derive(Debug, Default)]
+pub(crate) struct Snapshots {
+    schedule: Schedule,
+    sender: Sender,
+    backups: Backups,
+    pub(crate) receiver: Receiver,
+    /// The snapshots that the state machine is loading, in order.
+    restoring: VecDeque<Position>,
+    /// The last ID given to a transfer or to a backup's read.
+    last_id: u64,
+}
+
+impl Snapshots {
+    /// Starts a member's snapshots with the newest one in its store.
+    pub(crate) fn start(&mut self, newest: SnapshotInfo) {
+        self.schedule = Schedule::new(newest);
+    }
+
+    pub(crate) const fn newest(&self) -> &SnapshotInfo {
+        self.schedule.newest()
+    }
+
+    pub(crate) fn transfers(&self) -> Vec<TransferStatus> {
+        self.sender.list().collect()
+    }
+
+    pub(crate) const fn is_streaming(&self) -> bool {
+        self.backups.is_streaming()
+    }
+
+    pub(crate) fn reads_stream(&self, id: u64) -> bool {
+        self.backups.reads_stream(id)
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.sender.deadline().into_iter().chain(self.backups.deadline()).min()
+    }
+
+    pub(crate) fn tick(&mut self, mut member: Option<&mut Member>, cx: &mut Context) {
+        if let Some(member) = &mut member {
+            self.limit_retained_log(member, cx);
+        }
+        self.tick_transfers(member.as_deref_mut(), cx);
+        self.tick_backups(member.as_deref_mut(), cx);
+        if let Some(member) = member {
+            self.take_if_due(member, cx);
+        }
+    }
+
+    /// The log took this much disk space beyond its entries.
+    pub(crate) const fn count_padding(&mut self, bytes: u64) {
+        self.schedule.count_padding(bytes);
+    }
+
+    pub(crate) fn entries_submitted(
+        &mut self,
+        entries: &[Entry],
+        member: &mut Member,
+        cx: &mut Context,
+    ) {
+        self.schedule.count_entries(entries);
+        self.take_if_due(member, cx);
+        self.serve_waiters(false, member, cx);
+    }
+
+    /// Also called on every tick and after every snapshot: a due snapshot may have had to wait, and
+    /// an idle node applies no entry that would trigger it.
+    fn take_if_due(&mut self, member: &mut Member, cx: &mut Context) {
+        if self.schedule.is_due(member.submitted(), cx) {
+            self.take(false, member, cx);
+        }
+        if self.schedule.should_reclaim_space(member.submitted(), cx) {
+            self.take(false, member, cx);
+        }
+    }
+
+    /// Starts a snapshot of the submitted entries, unless the schedule forbids it or it would
+    /// displace a file that is being read.
+    fn take(&mut self, is_requested: bool, member: &mut Member, cx: &mut Context) {
+        let newest = self.newest().meta.position.index;
+        let is_older = |position: Position| position.index < newest;
+        let displaces = self.sender.positions().chain(self.backups.positions()).any(is_older);
+        let streams = cx.local.policy.stream_backups
+            && self.backups.awaits_backup()
+            && !self.schedule.can_store(cx.space());
+        let may_start = self.schedule.may_start(is_requested, cx.local.now);
+        if !may_start || (displaces && !streams) || !member.is_at_apply_position() {
+            return;
+        }
+        let Some(time) = member.state_time() else {
+            // The next entry tells the time, but without a leader there will be none.
+            if is_requested && member.raft.leader().is_none() {
+                let reason = "nobody leads, and until then it is not known of which time it is";
+                self.backups.refuse_waiters(reason, false, cx);
+            }
+            return;
+        };
+        // A snapshot at the genesis position would be read in the genesis format.
+        let Some(point) = member.raft.snapshot_point().filter(|point| point.position != GENESIS)
+        else {
+            return;
+        };
+        let (position, format) = (point.position, &cx.local.settings.machine);
+        let meta = Box::new(SnapshotMeta {
+            instance: cx.local.instance(),
+            position,
+            time,
+            membership: point.membership,
+            terms: point.terms,
+            machine_version: format.version,
+            codec: format.codec.clone(),
+        });
+        self.schedule.started(position, !streams, cx.local.now);
+        self.backups.set_streaming(streams);
+        if streams {
+            return cx.local.push(Job::TakeSnapshot { meta });
+        }
+        cx.local.emit(Event::SnapshotStarted { position });
+        cx.local.push(Job::TakeSnapshot { meta });
+        // The log is compacted only up to a durable state machine's checkpoint.
+        member.checkpoint(&mut cx.local);
+    }
+
+    pub(crate) fn taken(
+        &mut self,
+        position: Position,
+        result: Result<Box<SnapshotInfo>, NotKept>,
+        member: &mut Member,
+        cx: &mut Context,
+    ) -> Result<(), ReplicaError> {
+        let Some(bytes) = self.schedule.finish(position) else { return Ok(()) };
+        let now = cx.local.now;
+        match result {
+            result if self.backups.is_streaming() => {
+                self.backups.stream_ready(result, cx);
+                self.serve_waiters(false, member, cx);
+            }
+            Ok(info) => {
+                let (size, has_shrunk) = (info.size, info.size < self.newest().size / 2);
+                member.raft.set_keep_entries(self.schedule.succeeded(*info, bytes, cx));
+                cx.local.emit(Event::SnapshotTaken { position, size });
+                member.raft.step(now, core::Input::SnapshotTaken { position });
+                if has_shrunk && cx.space().is_low() {
+                    // The store keeps two snapshots. A further entry allows a second small one,
+                    // which displaces the large one. Only a leader appends it.
+                    let (token, payload, time) = (Token::ZERO, Payload::Noop, LogTime::ZERO);
+                    member.raft.step(now, core::Input::Propose { token, payload, time });
+                }
+                self.serve_waiters(false, member, cx);
+                self.take_if_due(member, cx);
+            }
+            Err(NotKept { recoverable: true, reason }) => {
+                self.schedule.failed(&cx.local);
+                // Backups fall back to a stream if the driver can serve one.
+                self.backups.refuse_waiters(&reason, cx.local.policy.stream_backups, cx);
+                self.serve_waiters(false, member, cx);
+                cx.local.emit(Event::SnapshotAborted { position, reason });
+            }
+            Err(NotKept { reason, .. }) => return Err(store_failed(reason)),
+        }
+        Ok(())
+    }
+
+    /// Retakes the newest snapshot if it is the unreadable one, because members may need it.
+    /// Backups of older snapshots lose their files and must start again.
+    fn replace_unreadable(&mut self, position: Position, member: &mut Member, cx: &mut Context) {
+        if self.newest().meta.position == position {
+            self.backups.release_before(position.index);
+            self.take(false, member, cx);
+            self.tick_backups(Some(member), cx);
+        }
+    }
+
+    /// Releases the log that slow members and backups hold beyond the limit.
+    fn limit_retained_log(&mut self, member: &mut Member, cx: &mut Context) {
+        let limit = self.schedule.retained_log_limit(cx);
+        let entries = cx.space().without_padding(limit).try_into().unwrap_or(usize::MAX);
+        // The log after the newest snapshot stays in any case.
+        let released =
+            member.raft.limit_retained_log(entries).min(self.newest().meta.position.index);
+        if cx.space().is_low() {
+            self.backups.release_before(released);
+        }
+        for TransferStatus { node, position, .. } in self.transfers() {
+            if position.index < released {
+                let reason = format!(
+                    "the log retained for {} exceeds the limit of {limit} bytes; the transfer \
+                     restarts with a newer snapshot. If this repeats, raise the snapshot rate or \
+                     the retained log limit",
+                    View::of(&member.raft).name_of(node)
+                );
+                let ended = self.sender.abort(node, reason, &mut cx.local);
+                self.transfer_ended(ended, Some(member), cx);
+            }
+        }
+    }
+
+    /// Serves a request for a snapshot of everything that the state machine has been given.
+    pub(crate) fn request_snapshot(&mut self, token: Token, member: &mut Member, cx: &mut Context) {
+        // Not the applied index: a caller can have its response before the replica learns of it.
+        let newest = member.raft.snapshot().index;
+        let index = member.raft.snapshot_point().map_or(newest, |point| point.position.index);
+        let index = index.max(member.stored());
+        let index = if planted(Mutant::OldSnapshotAnswers) { newest } else { index };
+        self.await_snapshot(token, index, false, member, cx);
+    }
+
+    /// Starts a backup, or serves one of its chunks.
+    pub(crate) fn request_backup(
+        &mut self,
+        token: Token,
+        read: BackupRead,
+        member: &mut Member,
+        cx: &mut Context,
+    ) {
+        if read.position.is_some() {
+            self.backups.read_chunk(token, read, self.schedule.newest(), &mut self.last_id, cx);
+        } else if read.is_local() {
+            self.await_snapshot(token, member.submitted().max(member.stored()), true, member, cx);
+        } else if cx.space().is_unwritable() && !member.raft.is_leader() {
+            cx.refuse(token, Refused::NotLeader { leader: View::of(&member.raft).leader() });
+        } else if planted(Mutant::BackupWithoutRound) {
+            self.await_snapshot(token, member.applied(), true, member, cx);
+        } else {
+            // A backup must hold every acknowledged write, so it needs a read index.
+            cx.requests.advance(token, Stage::BackupBarrier);
+            member.raft.step(cx.local.now, core::Input::Read { token });
+        }
+    }
+
+    /// Answers a request once there is a snapshot that includes `index`.
+    pub(crate) fn await_snapshot(
+        &mut self,
+        token: Token,
+        index: Index,
+        is_backup: bool,
+        member: &mut Member,
+        cx: &mut Context,
+    ) {
+        cx.requests.advance(token, Stage::Snapshot);
+        // Nothing has changed for the earlier waiters, and there may be many.
+        let earlier = self.backups.wait_alone(token, index, is_backup);
+        self.serve_waiters(true, member, cx);
+        self.backups.resume_waiting(earlier);
+    }
+
+    /// Answers the requests that the newest snapshot satisfies, and starts one for the rest.
+    /// `existed` tells the callers that no snapshot was taken for them.
+    fn serve_waiters(&mut self, existed: bool, member: &mut Member, cx: &mut Context) {
+        if self.backups.serve(self.schedule.newest(), existed, cx) {
+            self.take(true, member, cx);
+        }
+    }
+
+    fn tick_backups(&mut self, member: Option<&mut Member>, cx: &mut Context) {
+        let newest = member.as_ref().map(|_| self.schedule.newest());
+        if self.backups.tick(newest, &mut self.last_id, cx)
+            && let Some(member) = member
+        {
+            self.serve_waiters(false, member, cx);
+        }
+    }
+
+    /// Sends the snapshot that the core asks for to a follower.
+    pub(crate) fn send(
+        &mut self,
+        to: NodeId,
+        position: Position,
+        member: &mut Member,
+        cx: &mut Context,
+    ) {
+        if self.newest().meta.position != position {
+            return self.transfer_ended(Some(Ended::failed(to, position)), Some(member), cx);
+        }
+        self.last_id += 1;
+        self.sender.start(self.last_id, to, self.newest().clone(), &mut cx.local);
+        self.tick_transfers(Some(member), cx);
+    }
+
+    /// Sends a snapshot to a node that follows no leader: a new member of `admits`, or a member
+    /// whose log needs entries that are compacted here.
+    pub(crate) fn supply(
+        &mut self,
+        to: NodeId,
+        (info, admits): (SnapshotInfo, Option<Membership>),
+        member: Option<&mut Member>,
+        cx: &mut Context,
+    ) {
+        if self.sender.supply(&mut self.last_id, to, info, admits, &mut cx.local) {
+            self.tick_transfers(member, cx);
+        }
+    }
+
+    fn tick_transfers(&mut self, mut member: Option<&mut Member>, cx: &mut Context) {
+        for TransferStatus { node, .. } in self.transfers() {
+            let ended = self.sender.tick(node, cx);
+            self.transfer_ended(ended, member.as_deref_mut(), cx);
+        }
+    }
+
+    /// A peer sent a hello. `is_new` if its connection is new.
+    pub(crate) fn peer_heard(
+        &mut self,
+        node: NodeId,
+        is_new: bool,
+        member: Option<&mut Member>,
+        cx: &mut Context,
+    ) {
+        let ended = self.sender.offer_again(node, is_new, cx);
+        self.transfer_ended(ended, member, cx);
+    }
+
+    pub(crate) fn acknowledged(
+        &mut self,
+        node: NodeId,
+        ack: Got,
+        member: Option<&mut Member>,
+        cx: &mut Context,
+    ) {
+        let ended = self.sender.acknowledged(node, ack, cx);
+        self.transfer_ended(ended, member, cx);
+    }
+
+    pub(crate) fn chunk_read(
+        &mut self,
+        (id, offset): (u64, u64),
+        result: Result<Bytes, String>,
+        member: Option<&mut Member>,
+        cx: &mut Context,
+    ) {
+        let newest = member.as_ref().map(|_| self.newest().meta.position);
+        if let Some(position) = self.backups.chunk_read(id, &result, newest, cx) {
+            if let Some(member) = member.filter(|_| result.is_err()) {
+                self.replace_unreadable(position, member, cx);
+            }
+        } else {
+            let ended = self.sender.chunk_read(id, offset, result, cx);
+            self.transfer_ended(ended, member, cx);
+        }
+    }
+
+    /// Ends the transfers that this node made as leader.
+    pub(crate) fn stepped_down(&mut self, member: &mut Member, cx: &mut Context) {
+        self.sender.stepped_down();
+        self.serve_waiters(false, member, cx);
+    }
+
+    fn transfer_ended(
+        &mut self,
+        ended: Option<Ended>,
+        member: Option<&mut Member>,
+        cx: &mut Context,
+    ) {
+        let Some((Ended { node, position, arrived, is_unreadable }, member)) = ended.zip(member)
+        else {
+            return;
+        };
+        if is_unreadable {
+            self.replace_unreadable(position, member, cx);
+        }
+        member.raft.step(cx.local.now, core::Input::SnapshotSent { node, position, arrived });
+        self.serve_waiters(false, member, cx);
+    }
+}

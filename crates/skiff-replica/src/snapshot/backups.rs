@@ -1,0 +1,265 @@
+//! Requests that wait for a snapshot, and backups that read one. A backup requests each chunk, so
+//! it never receives more than it can store.
+
+use std::{collections::BTreeMap, mem};
+
+use bytes::{Bytes, BytesMut};
+use skiff_core::{
+    Index, Instant, NodeId, Position, Token,
+    mutants::{Mutant, planted},
+};
+use skiff_storage::SnapshotInfo;
+use skiff_transport::wire;
+
+use super::sender::offer;
+use crate::{
+    context::Context,
+    error::{NoSnapshot, NotKept, Refused},
+    job::Job,
+    local::{Local, SECOND},
+    requests::{BackupRead, Stage},
+    taken_snapshot::Taken,
+};
+
+/// Under a rate limit, a backup gets at least this many chunks a second, so that none times out.
+const CHUNKS_PER_SECOND: u64 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Backups {
+    waiters: Vec<Waiter>,
+    /// The snapshots that backups are reading, whose files must stay.
+    pins: BTreeMap<Index, Pin>,
+    /// The chunks being read, by the ID of the read.
+    reads: BTreeMap<u64, (Token, Position)>,
+    /// The requests that wait for the rate limit.
+    throttled: Vec<(Token, BackupRead)>,
+    /// The snapshot being taken is streamed to a backup instead of stored.
+    is_streaming: bool,
+}
+
+/// A request for a snapshot that includes `index`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Waiter {
+    token: Token,
+    index: Index,
+    is_backup: bool,
+}
+
+#[derive(Debug)]
+struct Pin {
+    info: SnapshotInfo,
+    until: Instant,
+    /// When the rate limit allows the next chunk.
+    chunk_at: Instant,
+    /// The content comes from the driver's stream, not from a file.
+    is_stream: bool,
+}
+
+impl Backups {
+    /// The snapshots whose files must stay.
+    pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
+        let pins = self.pins.values().filter(|_| !planted(Mutant::BackupLosesItsFile));
+        pins.filter(|pin| !pin.is_stream).map(|pin| pin.info.meta.position)
+    }
+
+    /// Allows the files of snapshots before `index` to be removed.
+    pub(super) fn release_before(&mut self, index: Index) {
+        self.pins.retain(|at, pin| *at >= index || pin.is_stream);
+    }
+
+    pub(super) fn awaits_backup(&self) -> bool {
+        self.waiters.iter().any(|waiter| waiter.is_backup)
+    }
+
+    pub(super) const fn is_streaming(&self) -> bool {
+        self.is_streaming
+    }
+
+    pub(super) const fn set_streaming(&mut self, is_streaming: bool) {
+        self.is_streaming = is_streaming;
+    }
+
+    pub(super) fn reads_stream(&self, id: u64) -> bool {
+        let pin = self.reads.get(&id).and_then(|(_, position)| self.pins.get(&position.index));
+        pin.is_some_and(|pin| pin.is_stream)
+    }
+
+    /// When the next throttled chunk is due, or a pin expires that may block a waiter.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let pin =
+            self.pins.values().map(|pin| pin.until).min().filter(|_| !self.waiters.is_empty());
+        let chunk_at =
+            |(_, read): &(_, BackupRead)| Some(self.pins.get(&read.position?.index)?.chunk_at);
+        self.throttled.iter().filter_map(chunk_at).chain(pin).min()
+    }
+
+    /// Makes this request the only waiter, and returns the others.
+    pub(super) fn wait_alone(
+        &mut self,
+        token: Token,
+        index: Index,
+        is_backup: bool,
+    ) -> Vec<Waiter> {
+        mem::replace(&mut self.waiters, vec![Waiter { token, index, is_backup }])
+    }
+
+    pub(super) fn resume_waiting(&mut self, waiters: Vec<Waiter>) {
+        self.waiters.extend(waiters);
+    }
+
+    /// Answers the waiters that `newest` satisfies. Returns whether others remain.
+    pub(super) fn serve(&mut self, newest: &SnapshotInfo, existed: bool, cx: &mut Context) -> bool {
+        let position = newest.meta.position;
+        for waiter in mem::take(&mut self.waiters) {
+            let is_deleted = cx.local.policy.stream_backups && cx.space().detached().is_some();
+            if !is_waiting(waiter.token, cx) {
+                continue;
+            } else if waiter.index > position.index || (waiter.is_backup && is_deleted) {
+                self.waiters.push(waiter);
+            } else if waiter.is_backup {
+                self.start_backup(waiter.token, newest.clone(), false, cx);
+            } else {
+                cx.respond(waiter.token, Taken::new(position, newest.size, existed).encode());
+            }
+        }
+        !self.waiters.is_empty()
+    }
+
+    /// Gives a stream to one waiting backup: it can be read only once.
+    pub(super) fn stream_ready(
+        &mut self,
+        result: Result<Box<SnapshotInfo>, NotKept>,
+        cx: &mut Context,
+    ) {
+        self.is_streaming = false;
+        let info = match result {
+            Ok(info) => *info,
+            Err(error) => return self.refuse_waiters(&error.reason, false, cx),
+        };
+        let is_served = |one: &Waiter| one.is_backup && one.index <= info.meta.position.index;
+        if let Some(at) = self.waiters.iter().position(is_served) {
+            let token = self.waiters.remove(at).token;
+            self.start_backup(token, info, true, cx);
+        }
+    }
+
+    pub(super) fn refuse_waiters(&mut self, reason: &str, keeps_backups: bool, cx: &mut Context) {
+        for waiter in self.waiters.extract_if(.., |waiter| !(keeps_backups && waiter.is_backup)) {
+            if is_waiting(waiter.token, cx) {
+                let message = format!("the snapshot could not be taken: {reason}");
+                cx.refuse(waiter.token, Refused::NoSnapshot { why: NoSnapshot::Failed, message });
+            }
+        }
+    }
+
+    /// Responds with the snapshot's description, encoded as an offer.
+    fn start_backup(
+        &mut self,
+        token: Token,
+        info: SnapshotInfo,
+        is_stream: bool,
+        cx: &mut Context,
+    ) {
+        let mut response = BytesMut::new();
+        wire::encode(&cx.local.envelope(NodeId::default(), offer(0, &info, None)), &mut response);
+        self.pin(info, is_stream, &cx.local);
+        cx.respond(token, response.freeze());
+    }
+
+    fn pin(&mut self, info: SnapshotInfo, is_stream: bool, local: &Local) -> &mut Pin {
+        let (index, until) =
+            (info.meta.position.index, local.now.after(local.timeouts.backup_idle));
+        let chunk_at =
+            self.pins.remove(&index).map_or(local.now, |pin| pin.chunk_at.max(local.now));
+        self.pins.entry(index).or_insert(Pin { info, until, chunk_at, is_stream })
+    }
+
+    /// Retries throttled requests and expires pins. Returns whether a pin expired. `newest` is
+    /// `None` if the node is not a running member.
+    pub(super) fn tick(
+        &mut self,
+        newest: Option<&SnapshotInfo>,
+        last_id: &mut u64,
+        cx: &mut Context,
+    ) -> bool {
+        for (token, read) in mem::take(&mut self.throttled) {
+            if let Some(newest) = newest.filter(|_| is_waiting(token, cx)) {
+                self.read_chunk(token, read, newest, last_id, cx);
+            }
+        }
+        let before = self.pins.len();
+        self.pins.retain(|_, pin| cx.local.now < pin.until);
+        self.pins.len() < before
+    }
+
+    pub(super) fn read_chunk(
+        &mut self,
+        token: Token,
+        read: BackupRead,
+        newest: &SnapshotInfo,
+        last_id: &mut u64,
+        cx: &mut Context,
+    ) {
+        let (position, offset) = (read.position.unwrap_or_default(), read.offset);
+        let pinned = self.pins.get(&position.index);
+        // The newest snapshot needs no pin, so a backup can resume after a pause or a restart.
+        let known = [pinned.map(|pin| &pin.info), Some(newest)];
+        let Some(info) =
+            known.into_iter().flatten().find(|info| info.meta.position == position).cloned()
+        else {
+            let message = format!("the snapshot of {position} is not there any more: begin again");
+            return cx.refuse(token, Refused::NoSnapshot { why: NoSnapshot::Gone, message });
+        };
+        let (left, is_stream) =
+            (info.size.saturating_sub(offset), pinned.is_some_and(|pin| pin.is_stream));
+        let pin = self.pin(info, is_stream, &cx.local);
+        if left == 0 {
+            return cx.respond(token, Bytes::new());
+        }
+        if cx.local.now < pin.chunk_at {
+            cx.requests.advance(token, Stage::Snapshot);
+            return self.throttled.push((token, read));
+        }
+        let mut bytes_max = read.limit().max(1);
+        if let Some(rate) = cx.local.settings.snapshots.rate.map(|rate| rate.max(1)) {
+            let chunk = usize::try_from(rate / CHUNKS_PER_SECOND).unwrap_or(usize::MAX);
+            bytes_max = bytes_max.min(chunk.max(1));
+            pin.chunk_at =
+                pin.chunk_at.after(left.min(bytes_max as u64).saturating_mul(SECOND) / rate);
+        }
+        *last_id += 1;
+        self.reads.insert(*last_id, (token, position));
+        cx.requests.advance(token, Stage::Responding);
+        cx.local.push(Job::ReadPiece { transfer: *last_id, position, offset, bytes_max });
+    }
+
+    /// Answers a backup with a chunk. Returns its snapshot, or `None` if the read is no backup's.
+    pub(super) fn chunk_read(
+        &mut self,
+        id: u64,
+        result: &Result<Bytes, String>,
+        newest: Option<Position>,
+        cx: &mut Context,
+    ) -> Option<Position> {
+        let (token, position) = self.reads.remove(&id)?;
+        if let Some(bytes) = result.as_ref().ok().filter(|bytes| !bytes.is_empty()) {
+            cx.respond(token, bytes.clone());
+        } else {
+            let reason = result.as_ref().err().map_or("it is too short", String::as_str);
+            // A snapshot from the leader displaces older ones, even if they are pinned.
+            let (why, message) = if newest == Some(position) {
+                (NoSnapshot::Failed, format!("the snapshot cannot be read: {reason}"))
+            } else {
+                let message = format!("the snapshot of {position} is gone ({reason}): begin again");
+                (NoSnapshot::Gone, message)
+            };
+            cx.refuse(token, Refused::NoSnapshot { why, message });
+        }
+        cx.requests.served(token);
+        Some(position)
+    }
+}
+
+fn is_waiting(token: Token, cx: &Context) -> bool {
+    matches!(cx.requests.stage(token), Some(Stage::Snapshot))
+}

@@ -1,0 +1,233 @@
+//! Receives a snapshot in chunks. The old state stays untouched until the store has verified the
+//! whole snapshot.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use skiff_core::{
+    Index, Instant, NodeId, Raft,
+    mutants::{Mutant, planted},
+};
+use skiff_storage::{SnapshotInfo, SnapshotMeta};
+use skiff_transport::{Body, Got, Offer, Progress, SnapshotPiece};
+
+use crate::{
+    context::Context,
+    error::{NotKept, ReplicaError},
+    event::Event,
+    job::Job,
+    local::Local,
+    log_io::store_failed,
+    status::{TransferStatus, Waiting},
+    types::{LinkId, Piece},
+};
+
+/// At most this many send windows wait for the disk.
+const WINDOWS: u64 = 4;
+
+#[derive(Debug, Default)]
+pub(crate) struct Receiver {
+    current: Option<Reception>,
+    /// Identifies the current reception, so that the store's results for earlier ones are ignored.
+    id: u64,
+    /// The last offered snapshot that the state machine is too old to read, and the reason.
+    incompatible: Option<(Index, String)>,
+}
+
+#[derive(Debug)]
+struct Reception {
+    from: NodeId,
+    transfer: u64,
+    info: Arc<SnapshotInfo>,
+    /// The bytes submitted to the store, and the bytes that it has stored.
+    submitted: u64,
+    stored: u64,
+    /// The offset at which a gap was last reported to the sender.
+    gap: Option<u64>,
+    heard_at: Instant,
+}
+
+/// The result of storing a chunk.
+#[derive(Debug)]
+pub(crate) struct Stored {
+    /// The snapshot, if it is now complete and verified. Install it before acknowledging.
+    pub(crate) complete: Option<SnapshotInfo>,
+    pub(crate) sender: NodeId,
+    pub(crate) ack: Body,
+}
+
+impl Receiver {
+    pub(crate) fn status(&self) -> Option<TransferStatus> {
+        let Reception { from, info, stored, .. } = self.current.as_ref()?;
+        let (position, size) = (info.meta.position, info.size);
+        Some(TransferStatus { node: *from, position, kept: *stored, size })
+    }
+
+    /// When the sender of the current snapshot was last heard.
+    pub(crate) fn heard_at(&self) -> Option<Instant> {
+        self.current.as_ref().map(|current| current.heard_at)
+    }
+
+    /// Reports that the node needs a snapshot which it is too old to read.
+    pub(crate) fn waits_for_upgrade(&self, raft: Option<&Raft>) -> Option<Waiting> {
+        let (index, reason) = self.incompatible.as_ref()?;
+        let is_needed = raft.is_none_or(|raft| raft.committed() < *index);
+        is_needed.then(|| Waiting::Snapshot { reason: reason.clone() })
+    }
+
+    /// Accepts, resumes or refuses an offer.
+    pub(crate) fn offered(
+        &mut self,
+        (link, from): (LinkId, NodeId),
+        offer: Offer,
+        is_needed: bool,
+        leader: Option<NodeId>,
+        cx: &mut Context,
+    ) {
+        let (transfer, position, now) = (offer.transfer, offer.position, cx.local.now);
+        let info = info_of(offer, link, cx);
+        if let Some(current) = self.current.as_mut().filter(|current| *current.info == info) {
+            (current.from, current.transfer) = (from, transfer);
+            (current.heard_at, current.gap) = (now, None);
+            return cx.send(link, ack(transfer, current.submitted, Progress::Going));
+        }
+        // The leader's offer wins, unless it is older than its own current one. Other senders do
+        // not know of each other, so the first keeps its turn until it falls silent.
+        let replaces = |current: &Reception| {
+            let is_newer = position.index >= current.info.meta.position.index
+                || (current.from != from && !planted(Mutant::ExpectsOldSender));
+            (leader == Some(from) && is_newer)
+                || now.since(current.heard_at) > cx.local.timeouts.snapshot_receive
+        };
+        if !is_needed || !self.current.as_ref().is_none_or(replaces) {
+            return cx.send(link, ack(transfer, 0, Progress::Refused));
+        }
+        if let Err(reason) = cx.local.check_format(info.meta.machine_version, &info.meta.codec) {
+            self.incompatible = Some((position.index, reason.clone()));
+            cx.local.emit(Event::SnapshotAborted { position, reason });
+            return cx.send(link, ack(transfer, 0, Progress::Refused));
+        }
+        self.abort("another one comes", &mut cx.local);
+        let (size, info) = (info.size, Arc::new(info));
+        cx.local.emit(Event::SnapshotReceiving { from, position, size });
+        (self.id, self.incompatible) = (self.id + 1, None);
+        let new =
+            Reception { from, transfer, info, submitted: 0, stored: 0, gap: None, heard_at: now };
+        let current = self.current.insert(new);
+        if size == 0 {
+            return current.store(self.id, Bytes::new(), &mut cx.local);
+        }
+        cx.send(link, ack(transfer, 0, Progress::Going));
+    }
+
+    pub(crate) fn chunk(
+        &mut self,
+        link: LinkId,
+        from: NodeId,
+        chunk: SnapshotPiece,
+        cx: &mut Context,
+    ) {
+        let is_current = |one: &&mut Reception| (one.from, one.transfer) == (from, chunk.transfer);
+        let Some(current) = self.current.as_mut().filter(is_current) else { return };
+        current.heard_at = cx.local.now;
+        let submitted = current.submitted;
+        if submitted - current.stored > WINDOWS * cx.local.settings.snapshots.window_bytes {
+            return; // The disk is stuck. Dropping the chunk bounds memory; the sender repeats it.
+        }
+        let is_next = chunk.offset == submitted || planted(Mutant::PiecesAnywhere);
+        let fits = (1..=current.info.size - submitted).contains(&(chunk.bytes.len() as u64));
+        if is_next && fits {
+            current.store(self.id, chunk.bytes, &mut cx.local);
+        } else if chunk.offset > submitted && current.gap.replace(submitted) != Some(submitted) {
+            cx.send(link, ack(chunk.transfer, submitted, Progress::Gap));
+        }
+    }
+
+    /// Handles the store's result for the chunk that ends at `end`. `None` if it is stale.
+    pub(crate) fn chunk_stored(
+        &mut self,
+        (id, end): (u64, u64),
+        result: Result<(), NotKept>,
+        local: &mut Local,
+    ) -> Result<Option<Stored>, ReplicaError> {
+        let Some(current) = self.current.as_mut().filter(|_| id == self.id) else {
+            return Ok(None);
+        };
+        let (sender, transfer) = (current.from, current.transfer);
+        let (progress, complete) = match result {
+            Ok(()) if end < current.info.size => {
+                current.stored = current.stored.max(end);
+                (Progress::Going, None)
+            }
+            Ok(()) => {
+                (Progress::Done, self.current.take().map(|done| Arc::unwrap_or_clone(done.info)))
+            }
+            Err(NotKept { recoverable: true, reason }) => {
+                self.abort(&reason, local);
+                (Progress::Failed, None)
+            }
+            Err(NotKept { reason, .. }) => return Err(store_failed(reason)),
+        };
+        Ok(Some(Stored { complete, sender, ack: ack(transfer, end, progress) }))
+    }
+
+    /// Discards the chunks received so far.
+    pub(crate) fn abort(&mut self, reason: &str, local: &mut Local) {
+        let Some(Reception { info, .. }) = self.current.take() else { return };
+        local.push(Job::ForgetPieces);
+        local.emit(Event::SnapshotAborted { position: info.meta.position, reason: reason.into() });
+    }
+}
+
+impl Reception {
+    fn store(&mut self, reception: u64, bytes: Bytes, local: &mut Local) {
+        let (info, offset) = (Arc::clone(&self.info), self.submitted);
+        self.submitted += bytes.len() as u64;
+        local.push(Job::KeepPiece(Piece { reception, info, offset, bytes }));
+    }
+}
+
+fn info_of(offer: Offer, link: LinkId, cx: &Context) -> SnapshotInfo {
+    let senders = cx.links().peer(link).and_then(|peer| peer.instance());
+    let meta = SnapshotMeta {
+        // A new node joins the sender's instance.
+        instance: cx.local.identity.instance.or(senders).unwrap_or_default(),
+        position: offer.position,
+        time: offer.time,
+        membership: offer.membership,
+        terms: offer.terms,
+        machine_version: offer.machine_version,
+        codec: offer.codec,
+    };
+    SnapshotInfo { meta, size: offer.size, checksum: offer.checksum }
+}
+
+fn ack(transfer: u64, kept: u64, progress: Progress) -> Body {
+    Body::Got(Box::new(Got { transfer, kept, progress }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{connect, context, sent};
+
+    #[test]
+    fn a_gap_is_reported_once_and_only_the_last_chunk_completes_the_snapshot() {
+        let (mut cx, mut receiver, from) = (context(), Receiver::default(), NodeId(2));
+        let link = connect(&mut cx, 2);
+        let codec = cx.local.settings.machine.codec.clone();
+        let offer = Offer { transfer: 7, size: 4, codec, ..Offer::default() };
+        receiver.offered((link, from), offer, true, None, &mut cx);
+        for offset in [2, 2, 0, 2] {
+            let chunk = SnapshotPiece { transfer: 7, offset, bytes: "ab".into() };
+            receiver.chunk(link, from, chunk, &mut cx);
+        }
+        assert_eq!(sent(&mut cx), [ack(7, 0, Progress::Going), ack(7, 0, Progress::Gap)]);
+        let mut is_complete = |id, end| {
+            let stored = receiver.chunk_stored((id, end), Ok(()), &mut cx.local).unwrap();
+            stored.map(|stored| stored.complete.is_some())
+        };
+        let results = [is_complete(0, 4), is_complete(1, 2), is_complete(1, 4)];
+        assert_eq!(results, [None, Some(false), Some(true)]);
+    }
+}

@@ -1,0 +1,168 @@
+//! Decides when a member takes a snapshot, and how much log it keeps.
+
+use skiff_core::{Entry, Index, Instant, Position};
+use skiff_storage::SnapshotInfo;
+
+use crate::{context::Context, local::Local, log_io::Space};
+
+/// The delay after a failed snapshot doubles at most this often.
+const DOUBLINGS_MAX: u32 = 6;
+/// Small writes take far more disk space than their entries. A snapshot is also due after this much
+/// padding, or after padding has taken this fraction of the available space.
+const PADDING_MAX: u64 = 256 << 20;
+const PADDING_DIVISOR: u64 = 4;
+/// The default limit of the log retained for a slow member, unless the snapshot is large.
+const RETAINED_BYTES: u64 = 128 << 20;
+/// The retained log takes at most this fraction of the space available to the log.
+const RETAINED_DIVISOR: u64 = 2;
+
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    /// The newest durable snapshot.
+    newest: SnapshotInfo,
+    /// The snapshot in progress, and the value of `bytes` at its start.
+    running: Option<(Position, u64)>,
+    /// The size of the entries submitted since the newest snapshot, and their padding in the log.
+    bytes: u64,
+    padding: u64,
+    retry_at: Option<Instant>,
+    failures: u32,
+    /// While the disk is full: the index and time of the last attempt to reclaim space.
+    reclaimed: Option<(Index, Instant)>,
+}
+
+impl Schedule {
+    pub(super) fn new(newest: SnapshotInfo) -> Self {
+        Self { newest, ..Self::default() }
+    }
+
+    pub(super) const fn newest(&self) -> &SnapshotInfo {
+        &self.newest
+    }
+
+    pub(super) fn running(&self) -> Option<Position> {
+        self.running.map(|(position, _)| position)
+    }
+
+    pub(super) fn count_entries(&mut self, entries: &[Entry]) {
+        self.bytes += entries.iter().map(Entry::size).sum::<usize>() as u64;
+    }
+
+    pub(super) const fn count_padding(&mut self, bytes: u64) {
+        self.padding += bytes;
+    }
+
+    pub(super) const fn restored(&mut self) {
+        self.bytes = 0;
+    }
+
+    pub(super) fn is_due(&self, submitted: Index, cx: &Context) -> bool {
+        let count = self.entries_until(submitted);
+        let is_padded = is_automatic(&cx.local) && self.is_padded(cx.space());
+        count > 0
+            && (is_padded
+                || cx.local.settings.snapshots.is_due(count, self.bytes, self.newest.size))
+    }
+
+    /// Deleted data leaves the disk only through a snapshot, so a full node tries one at intervals
+    /// while it applies entries, regardless of earlier failures.
+    pub(super) fn should_reclaim_space(&mut self, submitted: Index, cx: &Context) -> bool {
+        if !cx.space().is_low() || !is_automatic(&cx.local) {
+            self.reclaimed = None;
+            return false;
+        }
+        let now = cx.local.now;
+        let (index, at) = *self.reclaimed.get_or_insert((self.newest.meta.position.index, now));
+        let is_due = now.since(at) >= cx.local.timeouts.snapshot_retry
+            && submitted > index
+            && self.running.is_none();
+        self.retry_at.take_if(|_| is_due);
+        is_due
+    }
+
+    /// Only a requested snapshot ignores the delay after a failure.
+    pub(super) fn may_start(&self, is_requested: bool, now: Instant) -> bool {
+        self.running.is_none() && (is_requested || self.retry_at.is_none_or(|at| at <= now))
+    }
+
+    /// Whether the next snapshot can be expected to fit on the disk.
+    pub(super) fn can_store(&self, space: &Space) -> bool {
+        self.failures == 0 && space.holds_snapshot(self.newest.size.saturating_add(self.bytes))
+    }
+
+    pub(super) fn started(&mut self, position: Position, is_stored: bool, now: Instant) {
+        self.running = Some((position, self.bytes));
+        if is_stored {
+            self.reclaimed = self.reclaimed.map(|_| (position.index, now));
+        }
+    }
+
+    /// Ends the snapshot in progress, and returns the size of the entries that it covers.
+    pub(super) fn finish(&mut self, position: Position) -> Option<u64> {
+        self.running.take_if(|(running, _)| *running == position).map(|(_, bytes)| bytes)
+    }
+
+    /// Returns the number of entries that the log should keep before the new snapshot.
+    pub(super) fn succeeded(&mut self, info: SnapshotInfo, bytes: u64, cx: &Context) -> u64 {
+        // The trailing window is measured in entries, so it could keep all the padding.
+        let mut keep = cx.local.settings.core.keep_entries;
+        if self.is_padded(cx.space()) || cx.space().is_low() {
+            keep = keep.min(self.entries_until(info.meta.position.index) / PADDING_DIVISOR);
+        }
+        (self.bytes, self.padding) = (self.bytes.saturating_sub(bytes), 0);
+        (self.retry_at, self.failures) = (None, 0);
+        self.stored(info);
+        keep
+    }
+
+    pub(super) fn failed(&mut self, local: &Local) {
+        let delay = local.timeouts.snapshot_retry << self.failures.min(DOUBLINGS_MAX);
+        self.retry_at = Some(local.now.after(delay));
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    /// Records a durable snapshot. It may replace one at the same position.
+    pub(super) fn stored(&mut self, info: SnapshotInfo) {
+        if info.meta.position.index >= self.newest.meta.position.index {
+            self.newest = info;
+        }
+    }
+
+    /// The most log to retain for slow members, in bytes.
+    pub(super) fn retained_log_limit(&self, cx: &Context) -> u64 {
+        let default = RETAINED_BYTES.max(self.newest.size.saturating_mul(2));
+        let limit = cx.local.policy.retained_log_bytes.unwrap_or(default);
+        limit.min(cx.space().available() / RETAINED_DIVISOR)
+    }
+
+    const fn entries_until(&self, index: Index) -> u64 {
+        index.0.saturating_sub(self.newest.meta.position.index.0)
+    }
+
+    fn is_padded(&self, space: &Space) -> bool {
+        self.padding > PADDING_MAX.max(self.newest.size).min(space.available() / PADDING_DIVISOR)
+    }
+}
+
+fn is_automatic(local: &Local) -> bool {
+    local.settings.snapshots.entries.or(local.settings.snapshots.bytes).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_storage::Room;
+
+    use super::*;
+    use crate::testing::{context, snapshot};
+
+    #[test]
+    fn the_retained_log_is_limited_by_snapshot_size_and_free_space() {
+        let mut cx = context();
+        let limit = |size, cx: &Context| Schedule::new(snapshot(5, size)).retained_log_limit(cx);
+        assert_eq!((limit(1, &cx), limit(1 << 30, &cx)), (128 << 20, 2 << 30));
+        let room =
+            Room { path: "d".into(), free: 6 << 20, own: 0, total: 1 << 30, step: 1, log: 0 };
+        cx.log.space_measured(Some(room), 0, &mut cx.local);
+        assert_eq!(limit(1 << 30, &cx), 3 << 20);
+    }
+}

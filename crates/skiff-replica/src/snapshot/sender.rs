@@ -1,0 +1,365 @@
+//! Sends snapshots to other nodes: an offer, then chunks within the receiver's window. After an
+//! interruption, the transfer resumes at the offset that the receiver reports.
+
+use std::{collections::BTreeMap, mem};
+
+use bytes::Bytes;
+use skiff_core::{
+    Instant, Membership, NodeId, Position,
+    mutants::{Mutant, planted},
+};
+use skiff_storage::SnapshotInfo;
+use skiff_transport::{Body, Got, Offer, Progress, SnapshotPiece};
+
+use crate::{
+    context::Context,
+    event::Event,
+    job::Job,
+    local::{Local, SECOND},
+    machine::{SERDE_CODEC, is_extended},
+    status::TransferStatus,
+    types::GENESIS,
+};
+
+#[derive(Debug, Default)]
+pub(super) struct Sender {
+    transfers: BTreeMap<NodeId, Transfer>,
+}
+
+/// The result of a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Ended {
+    pub(super) node: NodeId,
+    pub(super) position: Position,
+    pub(super) arrived: bool,
+    /// The local file may be corrupt.
+    pub(super) is_unreadable: bool,
+}
+
+impl Ended {
+    pub(super) const fn failed(node: NodeId, position: Position) -> Self {
+        Self { node, position, arrived: false, is_unreadable: false }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Transfer {
+    id: u64,
+    info: SnapshotInfo,
+    /// The current membership, for a receiver that has none yet.
+    admits: Option<Membership>,
+    /// The receiver follows no leader, so the transfer does not depend on this node's role.
+    is_supplied: bool,
+    /// The bytes that the receiver has stored; `None` until it answers the latest offer.
+    acked: Option<u64>,
+    /// The receiver's last report, also for an earlier offer.
+    reported: Option<u64>,
+    /// The offset of the next chunk.
+    next: u64,
+    is_reading: bool,
+    /// The read in flight is for `encoding`, and is not sent.
+    is_inspecting: bool,
+    encoding: Encoding,
+    progress_at: Instant,
+    offer_at: Instant,
+    /// When the rate limit allows the next chunk, and whether one waits for that.
+    chunk_at: Instant,
+    is_throttled: bool,
+}
+
+/// What is known of the form of a snapshot's state. It is read only for a receiver that cannot
+/// decode extended forms, before any chunk is sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Encoding {
+    /// The content starts with the length of the sessions, which precede the state.
+    #[default]
+    Unknown,
+    /// The first byte of the state is at this offset.
+    At(u64),
+    Plain,
+    Extended,
+}
+
+impl Encoding {
+    const LENGTH_BYTES: usize = size_of::<u64>();
+
+    fn of(info: &SnapshotInfo) -> Self {
+        if info.meta.codec != SERDE_CODEC {
+            Self::Plain
+        } else if info.meta.position.index > GENESIS.index {
+            Self::Unknown
+        } else {
+            Self::At(0)
+        }
+    }
+
+    /// Takes the bytes that were read for this state. After a truncated or corrupt length, the next
+    /// read fails.
+    fn after(self, bytes: &[u8]) -> Self {
+        match self {
+            Self::Unknown => {
+                let length = bytes.first_chunk().copied().map_or(u64::MAX, u64::from_le_bytes);
+                Self::At(length.saturating_add(Self::LENGTH_BYTES as u64))
+            }
+            _ if is_extended(bytes) => Self::Extended,
+            _ => Self::Plain,
+        }
+    }
+}
+
+impl Transfer {
+    fn read(&mut self, offset: u64, bytes_max: usize, local: &mut Local) {
+        self.is_reading = true;
+        let (transfer, position) = (self.id, self.info.meta.position);
+        local.push(Job::ReadPiece { transfer, position, offset, bytes_max });
+    }
+}
+
+impl Sender {
+    pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
+        self.list().map(|transfer| transfer.position)
+    }
+
+    pub(super) fn list(&self) -> impl Iterator<Item = TransferStatus> {
+        self.transfers.iter().map(|(node, Transfer { info, acked, .. })| TransferStatus {
+            node: *node,
+            position: info.meta.position,
+            kept: acked.unwrap_or(0),
+            size: info.size,
+        })
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let due = |transfer: &Transfer| match transfer.is_throttled {
+            true => transfer.offer_at.min(transfer.chunk_at),
+            false => transfer.offer_at,
+        };
+        self.transfers.values().map(due).min()
+    }
+
+    /// Starts a transfer, whose offer goes out with the next tick.
+    pub(super) fn start(&mut self, id: u64, to: NodeId, info: SnapshotInfo, local: &mut Local) {
+        local.emit(Event::SnapshotSending { node: to, position: info.meta.position });
+        let (encoding, now) = (Encoding::of(&info), local.now);
+        let transfer = Transfer { id, info, encoding, ..Transfer::default() };
+        let transfer = Transfer { progress_at: now, offer_at: now, chunk_at: now, ..transfer };
+        self.transfers.insert(to, transfer);
+    }
+
+    /// Starts a transfer to a node that follows no leader, or updates the membership in a running
+    /// one. Returns whether an offer is due.
+    pub(super) fn supply(
+        &mut self,
+        last_id: &mut u64,
+        to: NodeId,
+        info: SnapshotInfo,
+        admits: Option<Membership>,
+        local: &mut Local,
+    ) -> bool {
+        let is_new = !self.transfers.contains_key(&to);
+        if is_new {
+            *last_id += 1;
+            self.start(*last_id, to, info, local);
+        }
+        let changed = self.transfers.get_mut(&to).filter(|one| is_new || one.admits != admits);
+        let Some(transfer) = changed else { return false };
+        (transfer.admits, transfer.offer_at) = (admits, local.now);
+        transfer.is_supplied |= is_new;
+        true
+    }
+
+    pub(super) fn stepped_down(&mut self) {
+        self.transfers.retain(|_, transfer| transfer.is_supplied);
+    }
+
+    pub(super) fn abort(
+        &mut self,
+        node: NodeId,
+        reason: String,
+        local: &mut Local,
+    ) -> Option<Ended> {
+        let position = self.transfers.remove(&node)?.info.meta.position;
+        local.emit(Event::SnapshotAborted { position, reason });
+        Some(Ended::failed(node, position))
+    }
+
+    /// Repeats the offer at once if the receiver has not answered it, or if its connection is new
+    /// and chunks may be lost.
+    pub(super) fn offer_again(
+        &mut self,
+        node: NodeId,
+        is_new: bool,
+        cx: &mut Context,
+    ) -> Option<Ended> {
+        let transfer = self.transfers.get_mut(&node).filter(|one| is_new || one.acked.is_none())?;
+        transfer.offer_at = cx.local.now;
+        self.tick(node, cx)
+    }
+
+    /// Times a transfer out, repeats its offer, or continues it.
+    pub(super) fn tick(&mut self, node: NodeId, cx: &mut Context) -> Option<Ended> {
+        let (now, timeouts) = (cx.local.now, &cx.local.timeouts);
+        let transfer = self.transfers.get_mut(&node)?;
+        if now >= transfer.progress_at.after(timeouts.snapshot_send) {
+            let reason = format!("{node} has not answered for a long time");
+            return self.abort(node, reason, &mut cx.local);
+        }
+        if now >= transfer.offer_at {
+            (transfer.offer_at, transfer.acked) = (now.after(timeouts.snapshot_offer), None);
+            let offer = offer(transfer.id, &transfer.info, transfer.admits.clone());
+            cx.peers.send_to(node, offer, &mut cx.local);
+        }
+        self.read_next(node, cx)
+    }
+
+    /// Reads the next chunk if the window and the rate limit allow it. For a receiver that cannot
+    /// decode extended forms, it first reads the state's encoding.
+    fn read_next(&mut self, node: NodeId, cx: &mut Context) -> Option<Ended> {
+        let transfer = self.transfers.get_mut(&node)?;
+        transfer.is_throttled = false;
+        let receiver = cx.links().path(node).and_then(|link| cx.links().peer(link));
+        if transfer.encoding != Encoding::Plain
+            && let Some(reason) = receiver.and_then(|peer| peer.lacks_extended_encoding())
+        {
+            let offset = match transfer.encoding {
+                Encoding::Unknown => 0,
+                Encoding::At(offset) => offset,
+                Encoding::Plain | Encoding::Extended => {
+                    return self.abort(node, reason, &mut cx.local);
+                }
+            };
+            if !transfer.is_reading {
+                transfer.is_inspecting = true;
+                transfer.read(offset, Encoding::LENGTH_BYTES, &mut cx.local);
+            }
+            return None;
+        }
+        let settings = &cx.local.settings.snapshots;
+        let in_flight = transfer.next.saturating_sub(transfer.acked?);
+        let is_full = in_flight >= settings.window_bytes && !planted(Mutant::FloodsWithPieces);
+        let may_read = !is_full && !transfer.is_reading && transfer.next < transfer.info.size;
+        transfer.is_throttled = may_read && cx.local.now < transfer.chunk_at;
+        if may_read && !transfer.is_throttled {
+            transfer.read(transfer.next, settings.piece_bytes, &mut cx.local);
+        }
+        None
+    }
+
+    pub(super) fn chunk_read(
+        &mut self,
+        id: u64,
+        offset: u64,
+        result: Result<Bytes, String>,
+        cx: &mut Context,
+    ) -> Option<Ended> {
+        let (&node, transfer) =
+            self.transfers.iter_mut().find(|(_, transfer)| transfer.id == id)?;
+        transfer.is_reading = false;
+        let bytes = match result {
+            Ok(bytes) if !bytes.is_empty() => bytes,
+            result => {
+                let reason = result.err().unwrap_or_else(|| "it is too short".to_owned());
+                let ended = self.abort(node, reason, &mut cx.local)?;
+                return Some(Ended { is_unreadable: true, ..ended });
+            }
+        };
+        if mem::take(&mut transfer.is_inspecting) {
+            transfer.encoding = transfer.encoding.after(&bytes);
+        // The receiver may have asked for another offset during the read.
+        } else if transfer.next == offset && transfer.acked.is_some() {
+            let length = bytes.len() as u64;
+            transfer.next += length;
+            if let Some(rate) = cx.local.settings.snapshots.rate {
+                let pause = length.saturating_mul(SECOND) / rate.max(1);
+                transfer.chunk_at = transfer.chunk_at.max(cx.local.now).after(pause);
+                transfer.progress_at = transfer.progress_at.max(transfer.chunk_at);
+            }
+            let chunk = SnapshotPiece { transfer: id, offset, bytes };
+            cx.peers.send_to(node, Body::Piece(Box::new(chunk)), &mut cx.local);
+        }
+        self.read_next(node, cx)
+    }
+
+    pub(super) fn acknowledged(
+        &mut self,
+        node: NodeId,
+        ack: Got,
+        cx: &mut Context,
+    ) -> Option<Ended> {
+        let is_current = |one: &&mut Transfer| one.id == ack.transfer && ack.kept <= one.info.size;
+        let transfer = self.transfers.get_mut(&node).filter(is_current)?;
+        let (now, position) = (cx.local.now, transfer.info.meta.position);
+        match ack.progress {
+            Progress::Going | Progress::Gap => {
+                let resumes = transfer.acked.is_none() || ack.progress == Progress::Gap;
+                if resumes && !planted(Mutant::ResumesWhereItWas) {
+                    transfer.next = ack.kept;
+                }
+                transfer.acked = transfer.acked.max(Some(ack.kept));
+                // A receiver with a stuck disk still answers, so only a new offset is progress.
+                if transfer.reported.replace(ack.kept) != Some(ack.kept) {
+                    transfer.progress_at = now;
+                    transfer.offer_at = now.after(cx.local.timeouts.snapshot_offer);
+                }
+                self.read_next(node, cx)
+            }
+            Progress::Done => {
+                self.transfers.remove(&node);
+                cx.local.emit(Event::SnapshotSent { node, position });
+                Some(Ended { arrived: true, ..Ended::failed(node, position) })
+            }
+            Progress::Refused | Progress::Failed => {
+                // A complete snapshot that fails verification may be corrupt on this node.
+                let is_unreadable =
+                    ack.progress == Progress::Failed && ack.kept == transfer.info.size;
+                let version = transfer.info.meta.machine_version;
+                let reason = match cx.links().hello_of(node) {
+                    Some(hello) if hello.machine_version < version => format!(
+                        "its state has version {version}, and the machine of `{0}` knows up to {1}: upgrade `{0}`",
+                        hello.name, hello.machine_version
+                    ),
+                    _ => format!("{node} does not take it"),
+                };
+                Some(Ended { is_unreadable, ..self.abort(node, reason, &mut cx.local)? })
+            }
+        }
+    }
+}
+
+pub(super) fn offer(transfer: u64, info: &SnapshotInfo, admits: Option<Membership>) -> Body {
+    let SnapshotInfo { meta, size, checksum } = info.clone();
+    Body::Offer(Box::new(Offer {
+        transfer,
+        position: meta.position,
+        time: meta.time,
+        membership: meta.membership,
+        terms: meta.terms,
+        machine_version: meta.machine_version,
+        codec: meta.codec,
+        size,
+        checksum,
+        admits,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{connect, context, jobs, snapshot};
+
+    #[test]
+    fn a_transfer_resumes_at_the_receivers_offset_and_times_out() {
+        let (mut cx, mut sender, node) = (context(), Sender::default(), NodeId(2));
+        connect(&mut cx, 2);
+        sender.start(7, node, snapshot(5, 100), &mut cx.local);
+        assert_eq!(sender.tick(node, &mut cx), None);
+        sender.acknowledged(
+            node,
+            Got { transfer: 7, kept: 60, progress: Progress::Going },
+            &mut cx,
+        );
+        assert!(matches!(jobs(&mut cx).last(), Some(Job::ReadPiece { offset: 60, .. })));
+        cx.local.now = cx.local.now.after(cx.local.timeouts.snapshot_send);
+        assert_eq!(sender.tick(node, &mut cx), Some(Ended::failed(node, Position::new(1, 5))));
+    }
+}

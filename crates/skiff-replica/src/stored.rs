@@ -1,0 +1,45 @@
+//! The data that a member finds in its store at start-up.
+
+use skiff_core::{Index, Position, Raft, Term};
+use skiff_storage::{Recovered, SnapshotInfo};
+use skiff_transport::Genesis;
+
+use crate::machine::Opened;
+
+#[derive(Debug)]
+pub(crate) struct Stored {
+    pub(crate) log: Recovered,
+    /// The newest intact snapshot.
+    pub(crate) snapshot: SnapshotInfo,
+    pub(crate) genesis: Genesis,
+    pub(crate) machine: Opened,
+}
+
+impl Stored {
+    /// Whether the log contains the snapshot's last entry or starts after it. Before a gap this is
+    /// unknown until the repair, since the lost entries may have replaced earlier ones; but no
+    /// entry there has a later term than the last lost one.
+    pub(crate) fn log_follows_snapshot(&self) -> bool {
+        let Position { index, term } = self.snapshot.meta.position;
+        match self.log.holes.last() {
+            Some(gap) if index < gap.last.index => term <= gap.last.term,
+            _ => self.log.term_at(index) == Some(term),
+        }
+    }
+}
+
+/// The progress that a node reports in its hello. Peers use it to detect a later run with less
+/// data, so it includes only durable state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Durable {
+    pub(crate) term: Term,
+    pub(crate) last: Index,
+    pub(crate) committed: Index,
+}
+
+impl Durable {
+    pub(crate) fn of(raft: &Raft) -> Self {
+        let (term, last) = (raft.durable_hard_state().term, raft.durable());
+        Self { term, last, committed: raft.committed().min(last) }
+    }
+}
