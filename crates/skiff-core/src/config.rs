@@ -142,13 +142,13 @@ impl Config {
         }
         let numbers = [
             ("the heartbeat interval", self.heartbeat_interval == 0),
-            ("the window in messages", self.window_messages == 0),
-            ("the window in bytes", self.window_bytes == 0),
-            ("the bytes of an append", self.append_bytes == 0),
-            ("the bytes of a write", self.write_bytes == 0),
-            ("the bytes of an apply", self.apply_bytes == 0),
-            ("the bytes waiting for commit", self.uncommitted_bytes == 0),
-            ("the bytes of a command", self.command_bytes == 0),
+            ("`window_messages`", self.window_messages == 0),
+            ("`window_bytes`", self.window_bytes == 0),
+            ("`append_bytes`", self.append_bytes == 0),
+            ("`write_bytes`", self.write_bytes == 0),
+            ("`apply_bytes`", self.apply_bytes == 0),
+            ("`uncommitted_bytes`", self.uncommitted_bytes == 0),
+            ("`command_bytes`", self.command_bytes == 0),
         ];
         match numbers.iter().find(|(_, zero)| *zero) {
             Some((name, _)) => Err(ConfigError::Zero(name)),

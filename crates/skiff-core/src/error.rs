@@ -15,13 +15,15 @@ pub enum Reject {
         leader: Option<NodeId>,
     },
     /// Too many bytes are waiting to be committed or applied. Nothing was appended; retry later.
-    #[error("too much is waiting to be committed or applied ({bytes} bytes)")]
+    #[error(
+        "the leader is busy: {bytes} bytes are waiting to be committed or applied; retry later"
+    )]
     Busy {
         /// Bytes not yet committed, or not yet dispatched to the state machine.
         bytes: usize,
     },
     /// The command exceeds the size limit. Nothing was appended.
-    #[error("the command has {size} bytes, the limit is {limit}")]
+    #[error("the command is too large: {size} bytes, the limit is {limit}")]
     TooLarge {
         /// The size of the command in bytes.
         size: usize,
@@ -29,13 +31,13 @@ pub enum Reject {
         limit: usize,
     },
     /// A leadership transfer is in progress. Nothing was appended; retry when it ends.
-    #[error("leadership is being handed over to {to}")]
+    #[error("leadership is being transferred to {to}")]
     Transferring {
         /// The transfer target.
         to: NodeId,
     },
     /// The leadership transfer failed.
-    #[error("leadership was not handed over: {why}")]
+    #[error("leadership was not transferred: {why}")]
     NotTransferred {
         /// The transfer target, if known.
         to: Option<NodeId>,
@@ -43,7 +45,7 @@ pub enum Reject {
         why: TransferFailure,
     },
     /// Another membership change is in progress. Retry when it completes.
-    #[error("another change of the membership is under way")]
+    #[error("another membership change is in progress")]
     ChangeInProgress,
     /// The node is not a member, or was removed while the request was pending.
     #[error("{node} is not a member")]
@@ -52,52 +54,52 @@ pub enum Reject {
         node: NodeId,
     },
     /// The node was removed, and can rejoin only with a new ID.
-    #[error("{node} was removed once, and can come back only as a new node")]
+    #[error("{node} was removed from the cluster and can rejoin only as a new node")]
     WasRemoved {
         /// The node.
         node: NodeId,
     },
     /// The node does not support the feature level that is in use or requested.
-    #[error("{node} runs a version that is too old for what the log holds, or is to hold")]
+    #[error("{node} does not support the required feature level; upgrade it")]
     TooOld {
         /// The node.
         node: NodeId,
     },
     /// Another member already has this name.
-    #[error("the member {by} has this name already")]
+    #[error("the name is already used by member {by}")]
     NameTaken {
         /// The member.
         by: NodeId,
     },
     /// Another member already has this address.
-    #[error("the member {by} is at this address already")]
+    #[error("the address is already used by member {by}")]
     AddressTaken {
         /// The member.
         by: NodeId,
     },
     /// A voter cannot be demoted to learner or replace another member.
-    #[error("{node} is a voter already")]
+    #[error("{node} is already a voter")]
     AlreadyVoter {
         /// The node.
         node: NodeId,
     },
     /// The last voter cannot be removed.
-    #[error("{node} is the last voter, without which there is no cluster")]
+    #[error("{node} is the last voter and cannot be removed")]
     LastVoter {
         /// The node.
         node: NodeId,
     },
     /// The change would lose quorum: too few of the new voters are responding and caught up.
-    #[error("too few of the voters to be answer and have caught up: {node} does not")]
+    #[error("this change would lose quorum: {node} is not responding or has not caught up")]
     Unready {
         /// One voter that is not ready.
         node: NodeId,
     },
     /// The membership is set externally ([`Options::fixed_membership`](crate::Options)).
-    #[error("the members are set from outside, not by agreement")]
+    #[error("the membership is set externally and cannot be changed through the log")]
     FixedMembership,
     /// Leadership was lost after the entry was appended: it may or may not be committed later.
-    #[error("leadership was lost after the entry {position} was appended")]
+    #[error("leadership was lost after entry {position} was appended; it may still be committed")]
     LeadershipLost {
         /// The position at which the entry was appended.
         position: Position,
@@ -106,7 +108,7 @@ pub enum Reject {
     },
     /// The entry is committed, but this node installed a snapshot instead of applying it, so the
     /// state machine's response is not available here.
-    #[error("the entry {position} is committed, its response is not known here")]
+    #[error("entry {position} is committed, but its response is not available on this node")]
     ResponseLost {
         /// The entry's position.
         position: Position,
@@ -138,30 +140,30 @@ impl Reject {
 #[non_exhaustive]
 pub enum TransferFailure {
     /// The target is not a member.
-    #[error("no member is called so")]
+    #[error("the target is not a member")]
     Unknown,
     /// The target is not a voter, or is about to lose its vote.
-    #[error("the member has no vote")]
+    #[error("the target is not a voter")]
     NotVoter,
     /// The target is disconnected or has not responded for an election timeout.
     #[doc(alias = "unreachable")]
-    #[error("the member does not answer")]
+    #[error("the target is not responding")]
     Silent,
     /// No other voter is responding and able to catch up from the log.
     #[doc(alias = "no target")]
-    #[error("no other voter answers that could be brought up to date")]
+    #[error("no other voter is responding and able to catch up")]
     Nobody,
     /// Another transfer is in progress.
-    #[error("leadership is being handed over already")]
+    #[error("another transfer is in progress")]
     InProgress,
     /// The target did not catch up within an election timeout.
-    #[error("the member was not up to date within an election timeout")]
+    #[error("the target did not catch up within an election timeout")]
     Behind,
     /// The target caught up but did not become leader within an election timeout.
-    #[error("the member did not take over within an election timeout")]
+    #[error("the target did not become leader within an election timeout")]
     NotTaken,
     /// A member other than the target became leader.
-    #[error("another member leads now")]
+    #[error("a different member became leader")]
     Elsewhere,
 }
 
@@ -170,7 +172,7 @@ pub enum TransferFailure {
 #[non_exhaustive]
 pub enum Fatal {
     /// The log store failed.
-    #[error("the log store failed: nothing more can be made durable")]
+    #[error("the log store failed: entries can no longer be read or written")]
     StoreFailed,
     /// The state machine failed.
     #[error("the state machine failed at index {index}")]
@@ -179,7 +181,9 @@ pub enum Fatal {
         index: Index,
     },
     /// A committed entry has a kind that this version does not know.
-    #[error("entry {index} has kind {kind}, which this version does not know: upgrade this node")]
+    #[error(
+        "entry {index} has kind {kind}, which this version does not support; upgrade this node"
+    )]
     UnknownEntry {
         /// The index of the entry.
         index: Index,
@@ -189,7 +193,7 @@ pub enum Fatal {
     /// A leader tried to overwrite a committed entry. Either the two logs belong to different
     /// clusters or a quorum lost data.
     #[error(
-        "the leader {leader} of term {term} wants entry {index} replaced, but {committed} is committed here: a majority lost data, or belongs to another cluster; keep this node's directory, it may be the last to hold it"
+        "leader {leader} of term {term} tried to overwrite committed entry {index} (commit index {committed}): a majority lost data or belongs to another cluster; keep this node's data directory, which may hold the only copy"
     )]
     CommittedConflict {
         /// The leader.
@@ -202,7 +206,7 @@ pub enum Fatal {
         committed: Index,
     },
     /// An invariant was violated, which is a bug in Skiff.
-    #[error("broken invariant: {0}; please report this")]
+    #[error("invariant violated: {0}; please report this bug")]
     Broken(&'static str),
 }
 
@@ -215,7 +219,7 @@ pub enum StartError {
     Config(#[from] ConfigError),
     /// The state machine has applied more than the log holds: the log lost entries.
     #[error(
-        "the state machine has applied {applied}, but the log ends at {last}: the log lost entries; put back the log and the machine that belong together"
+        "the log lost entries: it ends at index {last}, but the state machine has applied index {applied}; restore a matching log and state machine"
     )]
     AppliedBeyondLog {
         /// The last applied index.
@@ -225,7 +229,7 @@ pub enum StartError {
     },
     /// Entries are missing between the last applied index and the start of the log.
     #[error(
-        "the state machine has applied {applied}, but the log begins after {base}: put back the log and the machine that belong together"
+        "the state machine is behind the log: it has applied index {applied}, but the log starts after index {base}; restore a matching log and state machine"
     )]
     AppliedBeforeLog {
         /// The last applied index.
@@ -269,12 +273,12 @@ pub enum ConfigError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum LoadError {
     /// The entry was compacted.
-    #[error("compacted")]
+    #[error("the entry was compacted")]
     Compacted,
     /// The entry was truncated.
-    #[error("truncated")]
+    #[error("the entry was truncated")]
     Truncated,
     /// The read failed.
-    #[error("the store could not read")]
+    #[error("the log store could not read the entry")]
     Failed,
 }

@@ -141,7 +141,7 @@ impl Log {
 
     /// Removes the entries from `from` on. None of them may be committed.
     pub(crate) fn truncate(&mut self, from: Index) {
-        debug_assert!(from > self.committed, "what is committed is never cut");
+        debug_assert!(from > self.committed, "committed entries are never truncated");
         let keep = from.prev();
         let cached = self.cache.partition_point(|entry| entry.index < from);
         let bytes: usize = self.cache.drain(cached..).map(|entry| entry.size()).sum();
@@ -329,9 +329,9 @@ fn check(recovered: &Recovered) -> Result<(), StartError> {
         .all(|(first, term)| (base.index < *first && *first <= last.index) && *term >= base.term);
     let begin = terms.first().map_or(last.index, |run| run.0.prev());
     let end = terms.last().map_or(base.term, |run| run.1);
-    must(last.index >= base.index, "it ends before it begins")?;
+    must(last.index >= base.index, "its last index is below its base index")?;
     must(ascend && inside, "its terms are out of order")?;
-    must(begin == base.index && end == last.term, "its terms do not cover it")?;
+    must(begin == base.index && end == last.term, "its terms do not cover all entries")?;
     must(hard_state.term >= last.term, "the current term is below that of the last entry")?;
     if *applied > last.index {
         return Err(StartError::AppliedBeyondLog { applied: *applied, last: last.index });

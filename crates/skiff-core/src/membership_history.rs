@@ -91,22 +91,22 @@ mod tests {
         assert!(confirms(&history, 12, 11));
         // As leader of an earlier term, the node had started another change.
         history.append(Index(15), of(&[1, 3]));
-        assert!(confirms(&history, 12, 11), "something else stands at 12 here");
-        assert!(!confirms(&history, 12, 12), "and it is what was committed");
+        assert!(confirms(&history, 12, 11), "the local entry at 12 differs");
+        assert!(!confirms(&history, 12, 12), "the local entry at 12 is committed");
         assert!(confirms(&history, 16, 11));
         // The node was added after other nodes had been removed.
         let mut history = MembershipHistory::new(Index(10), of(&[1, 2, 4]), Vec::new());
         history.append(Index(12), of(&[1, 2]));
         history.append(Index(15), of(&[1, 2, 3]));
-        assert!(!confirms(&history, 12, 10), "this is known, and what came of it");
+        assert!(!confirms(&history, 12, 10), "the node was added after index 12");
         // A sender restored from a snapshot reports the snapshot's index, not the membership's.
-        assert!(!confirms(&history, 13, 10), "nor is it between the two");
-        assert!(confirms(&history, 15, 10), "another change was agreed on in the place of its own");
+        assert!(!confirms(&history, 13, 10), "the node was added after index 13");
+        assert!(confirms(&history, 15, 10), "a different change was committed at 15");
         // The node has its own removal, followed by a change that may be uncommitted.
         let mut history = MembershipHistory::new(Index(10), of(&[1, 2, 3]), Vec::new());
         history.append(Index(12), of(&[1, 2]));
         history.append(Index(15), of(&[1, 2, 4]));
-        assert!(confirms(&history, 12, 10), "it is out by whatever stands here");
+        assert!(confirms(&history, 12, 10), "every later membership excludes the node");
     }
 
     #[test]

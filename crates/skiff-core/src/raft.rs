@@ -274,7 +274,7 @@ impl Raft {
         match transition {
             Transition::Stay | Transition::Stop(_) => {}
             Transition::Follow { term, leader } => {
-                debug_assert!(term >= local.hard.term, "a term never goes back");
+                debug_assert!(term >= local.hard.term, "the term never decreases");
                 if term > local.hard.term {
                     local.hard = HardState { term, vote: None };
                 }

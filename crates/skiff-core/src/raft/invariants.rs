@@ -17,30 +17,30 @@ pub(crate) fn check(raft: &Raft) -> Checked {
     let local = &raft.local;
     let (log, apply, hard) = (&local.log, &local.apply, local.hard);
     let last = log.last;
-    must(log.base.index <= log.committed, "the log begins with what is committed")?;
-    must(log.base.index <= local.snapshot.index, "a snapshot covers what the log lacks")?;
+    must(log.base.index <= log.committed, "only committed entries are compacted")?;
+    must(log.base.index <= local.snapshot.index, "a snapshot covers all compacted entries")?;
     must(
         apply.restore.is_some() || log.base.index <= apply.applied,
-        "what is compacted is applied",
+        "only applied entries are compacted",
     )?;
-    must(log.committed <= last.index, "what is committed is in the log")?;
-    must(log.durable <= last.index, "what is durable is in the log")?;
-    must(log.stored <= last.index, "what is handed to the store is in the log")?;
-    must(log.durable <= log.stored, "what is durable was handed to the store")?;
+    must(log.committed <= last.index, "the commit index is within the log")?;
+    must(log.durable <= last.index, "the durable index is within the log")?;
+    must(log.stored <= last.index, "the last index sent to the store is within the log")?;
+    must(log.durable <= log.stored, "durable entries were sent to the store")?;
     must(
         log.outstanding.is_none_or(|write| write.last <= last.index),
-        "an outstanding write carries no more than the log",
+        "the outstanding write ends within the log",
     )?;
-    must(last.term <= hard.term, "no entry is of a term above the current one")?;
-    must(apply.applied <= apply.dispatched, "only what was handed out is applied")?;
-    must(apply.dispatched <= log.committed, "nothing is applied before it is committed")?;
-    must(local.disk.durable.term <= hard.term, "the durable term is not above the current one")?;
+    must(last.term <= hard.term, "no entry's term exceeds the current term")?;
+    must(apply.applied <= apply.dispatched, "only dispatched entries are applied")?;
+    must(apply.dispatched <= log.committed, "only committed entries are applied")?;
+    must(local.disk.durable.term <= hard.term, "the durable term is at most the current term")?;
     must(log.cached_from() <= last.index.next(), "the cache ends where the log ends")?;
     match &raft.role {
         Role::Leader(leader) => check_leader(raft, leader),
         Role::Candidate(_) => must(hard.vote == Some(local.id()), "a candidate votes for itself"),
         Role::Follower(follower) => {
-            must(follower.verified <= last.index, "what the leader verified is in the log")
+            must(follower.verified <= last.index, "a follower's matched prefix is within its log")
         }
         Role::PreCandidate(_) => Ok(()),
     }
@@ -51,29 +51,29 @@ fn check_leader(raft: &Raft, leader: &Leader) -> Checked {
     let last = local.log.last.index;
     must(local.hard.vote == Some(local.id()), "a leader voted for itself")?;
     must(local.is_vote_durable(), "a leader's own vote is durable")?;
-    must(local.election_deadline.is_none(), "a leader does not campaign")?;
+    must(local.election_deadline.is_none(), "a leader has no election timer")?;
     for progress in leader.peers.values() {
-        must(progress.matched <= last, "nobody matches more than the leader has")?;
-        must(progress.next <= last.next(), "nothing beyond the log is sent")?;
+        must(progress.matched <= last, "a match index is within the leader's log")?;
+        must(progress.next <= last.next(), "a next index is at most the last index + 1")?;
         must(
             progress.reverted
                 || progress.state == PeerState::NeedsSnapshot
                 || progress.next > progress.matched,
-            "what matched is not sent again",
+            "a peer's next index is above its match index",
         )?;
         must(
             progress.inflights.queue.len() <= local.config.window_messages,
-            "no more is on its way than the window allows",
+            "in-flight messages fit the flow-control window",
         )?;
         // The last Append may exceed the window.
         let before_newest = progress.inflights.queue.iter().rev().skip(1);
         must(
             before_newest.map(|one| one.bytes).sum::<usize>() < local.config.window_bytes,
-            "no more bytes are on their way than the window allows",
+            "in-flight bytes fit the flow-control window",
         )?;
         must(
             progress.round_acked <= progress.round_sent,
-            "only rounds that were sent are answered",
+            "a heartbeat round is acknowledged only after it is sent",
         )?;
     }
     check_changes(raft)
@@ -87,8 +87,8 @@ fn check_changes(raft: &Raft) -> Checked {
     let own = |index: &Index| log.term_at(*index) == Some(local.hard.term);
     let (count, any_own) =
         pending.fold((0, false), |(count, any), (index, _)| (count + 1, any || own(index)));
-    must(!any_own || count == 1, "at most one change of membership is uncommitted")?;
-    must(!any_own || own(&committed), "no change begins before the term's first entry is committed")
+    must(!any_own || count == 1, "at most one membership change is uncommitted")?;
+    must(!any_own || own(&committed), "a membership change follows a commit in its term")
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -126,21 +126,21 @@ impl PreviousState {
     pub(crate) fn check(&self, raft: &Raft) -> Checked {
         let local = &raft.local;
         let hard = local.hard;
-        must(hard.term >= self.hard.term, "a term never goes back")?;
+        must(hard.term >= self.hard.term, "the term never decreases")?;
         must(
             hard.term > self.hard.term || self.hard.vote.is_none() || hard.vote == self.hard.vote,
-            "a vote is given once a term",
+            "a node votes at most once per term",
         )?;
-        must(local.snapshot.index >= self.snapshot, "the newest snapshot never goes back")?;
-        must(local.log.base.index >= self.base, "what is compacted does not come back")?;
-        must(local.log.committed >= self.committed, "the commit index never goes back")?;
-        must(local.apply.applied >= self.applied, "the applied index never goes back")?;
-        must(local.apply.dispatched >= self.dispatched, "nothing is applied twice")?;
+        must(local.snapshot.index >= self.snapshot, "the snapshot index never decreases")?;
+        must(local.log.base.index >= self.base, "the log's base index never decreases")?;
+        must(local.log.committed >= self.committed, "the commit index never decreases")?;
+        must(local.apply.applied >= self.applied, "the applied index never decreases")?;
+        must(local.apply.dispatched >= self.dispatched, "no entry is applied twice")?;
         must(
             self.committed_at.is_none()
                 || self.committed < local.log.base.index
                 || local.log.position_at(self.committed) == self.committed_at,
-            "what is committed is never replaced",
+            "a committed entry is never replaced",
         )?;
         let still_leads = self.leads && raft.is_leader() && hard.term == self.hard.term;
         must(
@@ -149,7 +149,7 @@ impl PreviousState {
         )?;
         must(
             self.leads || !raft.is_leader() || hard.vote == Some(self.me),
-            "who becomes leader voted for itself",
+            "a new leader voted for itself",
         )?;
         check(raft)
     }
