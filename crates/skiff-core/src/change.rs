@@ -238,7 +238,7 @@ impl Membership {
         let mut next = self.enter_joint(voters);
         next.wishes.remove(&id);
         if let Some(old) = replaced {
-            // A membership written by an older release may list other successors. They stay learners.
+            // An older release may have recorded other successors. They stay learners.
             next.wishes.retain(|_, replaces| *replaces != Some(old));
         }
         next

@@ -87,8 +87,7 @@ impl Leader {
 impl Progress {
     fn next_append(&mut self, id: NodeId, round: Round, local: &mut Local) -> Option<Append> {
         if self.next.prev() < local.log.base.index && self.state != PeerState::NeedsSnapshot {
-            // The next entry was compacted. Probe whether the peer has it before sending a
-            // snapshot.
+            // The next entry was compacted. A probe shows whether the peer needs a snapshot.
             self.become_probe(self.next, local);
         }
         let heartbeat = self.round_sent < round && (self.heartbeat_due || !self.paused);

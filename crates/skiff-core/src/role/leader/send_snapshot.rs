@@ -25,8 +25,8 @@ impl Leader {
         let timeout = RETAIN_TIMEOUTS * local.config.max_election_timeout;
         let floor = local.log.window_start(u64::MAX, LEARNER_RETAINED_BYTES);
         let needed = |(id, peer): (&NodeId, &Progress)| match peer.snapshot.retain_after {
-            // The peer needs every entry after the snapshot. Ignore `matched`: it may have lost
-            // entries.
+            // The peer needs every entry after the snapshot. Its match index is unreliable,
+            // because it may have lost entries.
             Some(index) if peer.state != PeerState::Replicate || peer.reverted => Some(index),
             Some(index) => Some(index.max(peer.matched)),
             None if peer.state == PeerState::NeedsSnapshot => None,
