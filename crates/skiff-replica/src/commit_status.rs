@@ -25,7 +25,7 @@ pub enum Fate {
 
 /// A string that is not a known [`Fate`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("`{0}` is no fate that this version knows")]
+#[error("unknown commit status `{0}`")]
 pub struct UnknownFate(pub String);
 
 impl Fate {

@@ -290,7 +290,7 @@ pub enum Event {
 #[non_exhaustive]
 pub enum Refusal {
     /// The peer belongs to a cluster with a different name.
-    #[error("it belongs to cluster `{theirs}`, this node to `{ours}`")]
+    #[error("the peer belongs to cluster `{theirs}`, but this node to `{ours}`")]
     OtherCluster {
         /// This node's cluster name.
         ours: String,
@@ -299,7 +299,7 @@ pub enum Refusal {
     },
     /// The peer belongs to a different instance of the cluster.
     #[error(
-        "`{name}` belongs to instance {theirs} of the cluster, this node to {ours}: instances cannot be merged; to move a node, keep its data directory and start it on a new one"
+        "`{name}` belongs to cluster instance {theirs}, but this node to {ours}: instances cannot be merged; to move a node, keep its data directory and start it on a new one"
     )]
     OtherInstance {
         /// The peer's name.
@@ -310,7 +310,7 @@ pub enum Refusal {
         theirs: InstanceId,
     },
     /// Another live node has the same name.
-    #[error("its name `{name}` is that of another live node at {other}: give each node its own")]
+    #[error("a live node at {other} is already named `{name}`: give each node a unique name")]
     NameTaken {
         /// The duplicate name.
         name: String,
@@ -319,7 +319,7 @@ pub enum Refusal {
     },
     /// The peer and another live node run on copies of the same data directory.
     #[error(
-        "its data is that of a live node at {other}: one of them runs on a copy, which must stop"
+        "the peer has the same data as the live node at {other}: stop the one that runs on a copy"
     )]
     CopiedData {
         /// The other node's address.
@@ -327,7 +327,7 @@ pub enum Refusal {
     },
     /// The peer's data directory is stale: its boot count went backwards.
     #[error(
-        "its data was opened {theirs} times, but {seen} openings were seen: it runs on an old copy, which must stop"
+        "the peer's data directory is stale (boot count {theirs}, previously {seen}): stop that node"
     )]
     OldData {
         /// The boot count that the peer reports.
@@ -337,7 +337,7 @@ pub enum Refusal {
     },
     /// The peer's data directory is stale: its term went backwards.
     #[error(
-        "its data is of term {theirs}, but it had reached term {seen}: it runs on an old copy, which must stop"
+        "the peer's data directory is stale (term {theirs}, previously {seen}): stop that node"
     )]
     OldTerm {
         /// The term that the peer reports.
@@ -347,7 +347,7 @@ pub enum Refusal {
     },
     /// The peer's data directory is stale: its log lacks a committed entry that it once held.
     #[error(
-        "its log ends with {theirs}, but it had the committed entry {seen}: it runs on an old copy, which must stop"
+        "the peer's data directory is stale (its log ends at {theirs}, but it had committed entry {seen}): stop that node"
     )]
     OldLog {
         /// The peer's last index.
@@ -357,7 +357,7 @@ pub enum Refusal {
     },
     /// The peer does not support this cluster's [feature level](crate::FEATURE_LEVEL).
     #[error(
-        "the cluster uses feature level {used}, and the version of `{name}` knows up to {theirs}: upgrade that node"
+        "the cluster uses feature level {used}, but `{name}` supports up to {theirs}: upgrade that node"
     )]
     TooOld {
         /// The peer's name.
@@ -369,7 +369,7 @@ pub enum Refusal {
     },
     /// This node does not support the feature level of the peer's cluster.
     #[error(
-        "the cluster of `{name}` uses feature level {used}, and this node's version knows up to {ours}: upgrade this node"
+        "the cluster of `{name}` uses feature level {used}, but this node supports up to {ours}: upgrade this node"
     )]
     TooNew {
         /// The peer's name.
@@ -386,13 +386,13 @@ pub enum Refusal {
         name: String,
     },
     /// The peer violated the protocol, for example by sending a message before the handshake.
-    #[error("it does not keep to the protocol: {what}")]
+    #[error("the peer violated the protocol: {what}")]
     Protocol {
         /// The violation.
         what: &'static str,
     },
     /// The initial snapshot that the peer offered is unusable on this node.
-    #[error("its genesis cannot be used here: {reason}")]
+    #[error("the peer's initial snapshot is unusable on this node: {reason}")]
     Genesis {
         /// The problem and its remedy.
         reason: String,

@@ -300,24 +300,24 @@ impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Peers => f.write_str(
-                "it was told of no peers: name them, or say that it is to be a cluster of its own",
+                "no peers are configured: add peers, or bootstrap a single-node cluster",
             ),
             Self::BootstrapForbidden => f.write_str(
-                "it has no data and bootstrapping is forbidden: check that its volume is mounted, \
-                 or add it to a running cluster with `skiff member add`. A new cluster needs \
-                 `skiff init` first, on a new directory",
+                "this node has no data and bootstrapping is forbidden: check that its volume is \
+                 mounted, or add it to a running cluster with `skiff member add`. A new cluster \
+                 needs `skiff init` first, on a new directory",
             ),
-            Self::OwnList => f.write_str("peers may still be named: its list is not closed"),
-            Self::Address { address } => write!(f, "nobody answers at {address}"),
+            Self::OwnList => f.write_str("this node's peer list is not closed yet"),
+            Self::Address { address } => write!(f, "no response from {address}"),
             Self::Refused { address, reason } => {
-                write!(f, "the node at {address} was turned away: {reason}")
+                write!(f, "the node at {address} was rejected: {reason}")
             }
-            Self::PeerList { name } => write!(f, "the list of `{name}` is not closed"),
+            Self::PeerList { name } => write!(f, "the peer list of `{name}` is not closed yet"),
             Self::PeerWaits { name, addresses } => {
-                write!(f, "`{name}` gets no answer at {}", addresses.join(", "))
+                write!(f, "`{name}` cannot reach {}", addresses.join(", "))
             }
             Self::OtherList { name, address, only_there, only_here } => {
-                write!(f, "`{name}` at {address} was given another list of peers")?;
+                write!(f, "`{name}` at {address} has a different peer list")?;
                 if !only_there.is_empty() {
                     write!(f, ", with {}", only_there.join(", "))?;
                 }
@@ -326,22 +326,21 @@ impl fmt::Display for Waiting {
                 }
                 Ok(())
             }
-            Self::Founder { name } => write!(f, "all agree; `{name}` founds the cluster"),
+            Self::Founder { name } => write!(f, "waiting for `{name}` to bootstrap the cluster"),
             Self::Entries { first, last, lost: false } => write!(
                 f,
-                "entries {first} to {last} of its log are damaged, and no other member that answers has \
-                 given them back yet"
+                "log entries {first} to {last} are corrupt, and no member has supplied them yet"
             ),
             Self::Entries { first, last, .. } => write!(
                 f,
-                "entries {first} to {last} of its log are damaged, and every other voter has lost them too: put \
-                 the damaged file of any of them back from a copy, and start that one again"
+                "log entries {first} to {last} are corrupt, and every other voter has lost them \
+                 too: restore the corrupt file on any voter from a copy, and restart that voter"
             ),
-            Self::Founding => f.write_str("this node is founding the cluster"),
+            Self::Founding => f.write_str("this node is bootstrapping the cluster"),
             Self::Admission { name, address, instance, reason } => {
                 write!(
                     f,
-                    "`{name}` at {address} belongs to instance {instance}, which does not hold this node yet"
+                    "`{name}` at {address} belongs to instance {instance}, which has not admitted this node yet"
                 )?;
                 if reason.is_empty() { Ok(()) } else { write!(f, ": {reason}") }
             }
@@ -349,29 +348,29 @@ impl fmt::Display for Waiting {
                 let (names, one) = (silent.join(", "), silent.first().map_or("", String::as_str));
                 write!(
                     f,
-                    "`{learner}` stays a learner while a voter is silent ({names}): start it again, or \
-                     `skiff member remove {one}`, or `skiff member replace {one} ADDRESS`"
+                    "`{learner}` stays a learner while a voter is unreachable ({names}): restart \
+                     it, or run `skiff member remove {one}` or `skiff member replace {one} ADDRESS`"
                 )
             }
             Self::Snapshot { reason } => {
-                write!(f, "the others can only give it a snapshot, which it cannot read: {reason}")
+                write!(f, "this node needs a snapshot that it cannot read: {reason}")
             }
             Self::Removed => f.write_str(
-                "it was removed from its cluster; to belong to it again, start it with --rejoin",
+                "this node was removed from its cluster; to join again, start it with --rejoin",
             ),
             Self::Lost { reason } => write!(
                 f,
-                "its data is lost ({reason}); once a majority of the others has agreed to do without, it sets \
-                 all it has aside and begins anew. If no majority is left, keep the directory and see \
-                 `skiff recover --help`"
+                "this node's data is lost ({reason}); once a majority of the other voters agrees to \
+                 replace it, it quarantines its files and rejoins as a new node. If no majority is \
+                 left, keep the directory and see `skiff recover --help`"
             ),
             Self::Return { instance } => {
-                write!(f, "it has begun anew, and returns to instance {instance} of the cluster")
+                write!(f, "this node was reset and is rejoining cluster instance {instance}")
             }
             Self::PeerReturns { name, address, instance } => write!(
                 f,
-                "`{name}` at {address} has lost its data of instance {instance}: no cluster is founded beside \
-                 that; start the members that have theirs"
+                "`{name}` at {address} has lost its data of instance {instance}, so no new cluster \
+                 is bootstrapped; start the members that still have their data"
             ),
         }
     }

@@ -42,7 +42,7 @@ impl Taken {
     /// If the input is truncated.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = bytes;
-        let short = |_| Malformed::new("what was told of a snapshot is too short");
+        let short = |_| Malformed::new("the snapshot response is truncated");
         Ok(Self {
             index: Index(from.try_get_u64_le().map_err(short)?),
             term: Term(from.try_get_u64_le().map_err(short)?),

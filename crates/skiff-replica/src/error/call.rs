@@ -20,7 +20,7 @@ pub enum CommandError {
         leader: Option<Leader>,
     },
     /// Too many requests are pending. The command was not applied: retry later.
-    #[error("too much is under way ({bytes} bytes): try again later")]
+    #[error("too many pending requests ({bytes} bytes): try again later")]
     Busy {
         /// The size of the pending requests in bytes.
         bytes: usize,
@@ -32,7 +32,7 @@ pub enum CommandError {
         reason: String,
     },
     /// The command exceeds the size limit and was not applied.
-    #[error("the command has {size} bytes, the limit is {limit}")]
+    #[error("the command is too large: {size} bytes, the limit is {limit}")]
     TooLarge {
         /// Its size in bytes.
         size: usize,
@@ -40,7 +40,7 @@ pub enum CommandError {
         limit: usize,
     },
     /// The deadline passed before the response arrived.
-    #[error("the deadline passed{}", outcome_hint(*outcome, position.as_ref()))]
+    #[error("the request timed out{}", outcome_hint(*outcome, position.as_ref()))]
     Timeout {
         /// Whether the request took effect or still may.
         outcome: Outcome,
@@ -48,7 +48,7 @@ pub enum CommandError {
         position: Option<EntryPosition>,
     },
     /// Leadership was lost after the command was appended. It may still be applied.
-    #[error("leadership was lost while entry {position} was replicated: it may still take effect")]
+    #[error("leadership was lost while replicating entry {position}: it may still be applied")]
     LeadershipLost {
         /// The position at which the entry was appended.
         position: EntryPosition,
@@ -56,7 +56,9 @@ pub enum CommandError {
         leader: Option<Leader>,
     },
     /// The connection to the node handling the command was lost. It may still be applied.
-    #[error("the connection broke before the response came: the command may still take effect")]
+    #[error(
+        "the connection was lost before the response arrived: the command may still be applied"
+    )]
     Disconnected,
     /// The node stopped.
     #[error("the node stopped{}", outcome_hint(*outcome, position.as_ref()))]
@@ -67,7 +69,7 @@ pub enum CommandError {
         position: Option<EntryPosition>,
     },
     /// The command or its response could not be encoded or decoded.
-    #[error("not understood: {reason}")]
+    #[error("encoding or decoding failed: {reason}")]
     Undecodable {
         /// The error message.
         reason: String,
@@ -76,13 +78,13 @@ pub enum CommandError {
     },
     /// The session expired or was closed. This attempt was not applied, and the outcome of any
     /// earlier attempt is no longer known.
-    #[error("the session has expired or was ended{}", outcome_hint(*outcome, None))]
+    #[error("the session has expired or was closed{}", outcome_hint(*outcome, None))]
     SessionExpired {
         /// `NotApplied`, unless there was an earlier attempt.
         outcome: Outcome,
     },
     /// A later command of the session was applied. This one was applied earlier or never will be.
-    #[error("a later command of the session was executed already")]
+    #[error("a later command of the session was already applied")]
     Acknowledged,
     /// The session limit is reached. The command was not applied: retry later.
     #[error("{reason}")]
@@ -91,7 +93,7 @@ pub enum CommandError {
         reason: String,
     },
     /// An earlier attempt was applied, and its response is no longer cached.
-    #[error("the command took effect before, only its response is lost")]
+    #[error("the command was already applied, but its response is no longer available")]
     ResponseLost,
     /// The operation is not supported. The command was not applied.
     #[error("{what} is not supported yet")]
@@ -123,22 +125,22 @@ pub enum ReadError {
         leader: Option<Leader>,
     },
     /// Too many requests are pending: retry later.
-    #[error("too much is under way ({bytes} bytes): try again later")]
+    #[error("too many pending requests ({bytes} bytes): try again later")]
     Busy {
         /// The size of the pending requests in bytes.
         bytes: usize,
     },
     /// The deadline passed.
-    #[error("the deadline passed")]
+    #[error("the request timed out")]
     Timeout,
     /// The connection to the node handling the request was lost.
-    #[error("the connection broke before the answer came")]
+    #[error("the connection was lost before the response arrived")]
     Disconnected,
     /// The node stopped.
     #[error("the node stopped")]
     Stopped,
     /// The query or its answer could not be encoded or decoded.
-    #[error("not understood: {reason}")]
+    #[error("encoding or decoding failed: {reason}")]
     Undecodable {
         /// The error message.
         reason: String,
@@ -270,10 +272,12 @@ impl ReadError {
 fn outcome_hint(outcome: Outcome, position: Option<&EntryPosition>) -> String {
     let place = position.map(|position| format!(" (entry {position})")).unwrap_or_default();
     match outcome {
-        Outcome::NotApplied => "; the command had no effect".to_owned(),
-        Outcome::Unknown => format!("; the command may have taken effect, or do so later{place}"),
+        Outcome::NotApplied => "; the command was not applied".to_owned(),
+        Outcome::Unknown => {
+            format!("; the command may have been applied or may be applied later{place}")
+        }
         Outcome::AppliedResponseLost => {
-            format!("; the command took effect, only its response is lost{place}")
+            format!("; the command was applied, but its response was lost{place}")
         }
     }
 }

@@ -14,7 +14,7 @@ use super::{
 pub enum ChangeError {
     /// No leader is known, and only a leader can change the membership.
     #[doc(alias = "ENOTLEADER")]
-    #[error("nobody is known to lead, and only a leader can change the members")]
+    #[error("no leader is known, and only a leader can change the membership")]
     NotLeader {
         /// The leader, if known.
         leader: Option<Leader>,
@@ -28,22 +28,22 @@ pub enum ChangeError {
         message: String,
     },
     /// Too many requests are pending: retry later.
-    #[error("too much is under way ({bytes} bytes): try again later")]
+    #[error("too many pending requests ({bytes} bytes): try again later")]
     Busy {
         /// The size of the pending requests in bytes.
         bytes: usize,
     },
     /// The deadline passed. The leader completes a change that has started; retrying is safe.
-    #[error("the deadline passed{}", if *begun { "; the change goes on" } else { "; nothing was changed" })]
+    #[error("the request timed out{}", if *begun { "; the change may still complete" } else { "; nothing was changed" })]
     Timeout {
         /// Whether the change may have started.
         begun: bool,
     },
     /// The node stopped.
-    #[error("the node stopped; asking another node again is harmless")]
+    #[error("the node stopped; it is safe to retry on another node")]
     Stopped,
     /// The connection to the node handling the request was lost.
-    #[error("the connection broke before the answer came; asking again is harmless")]
+    #[error("the connection was lost before the response arrived; it is safe to retry")]
     Disconnected,
     /// A rejection that has no variant here, for example from a newer release.
     #[error("{}", .0.message)]

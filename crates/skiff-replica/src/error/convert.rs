@@ -145,7 +145,7 @@ impl From<Refused> for ReadError {
             | Refused::SessionsFull { .. }
             | Refused::ResponseLost) => Self::Other(Box::new(other.into())),
             Refused::TooLarge { size, limit } => Self::Undecodable {
-                reason: format!("the question has {size} bytes, the limit is {limit}"),
+                reason: format!("the query is too large: {size} bytes, the limit is {limit}"),
             },
             Refused::Timeout { .. } => Self::Timeout,
             Refused::Disconnected => Self::Disconnected,

@@ -14,14 +14,14 @@ pub enum StartError {
     #[error("{0}")]
     Core(#[from] core::StartError),
     /// A member has no snapshot, not even the cluster's initial one.
-    #[error("the store of member `{name}` has no snapshot: its data was lost; put it back")]
+    #[error("member `{name}` has no snapshot: data was lost; restore the missing files")]
     NoSnapshot {
         /// This node's name.
         name: String,
     },
     /// Entries are missing between the latest snapshot and the start of the log.
     #[error(
-        "the log begins after {log}, but the newest snapshot is of {snapshot}: data was lost; put it back"
+        "the log starts after {log}, but the latest snapshot ends at {snapshot}: data was lost; restore the missing files"
     )]
     Gap {
         /// The position after which the log starts.
@@ -31,7 +31,7 @@ pub enum StartError {
     },
     /// Log entries are corrupt, and there is no other voter to repair them from.
     #[error(
-        "entries {} to {} are lost: {} is damaged at byte {} ({}), and this node is the only voter of its cluster; put the file back from a copy, or, if others have joined since, start it with one of them as a peer; otherwise `skiff recover` keeps the entries before the corruption",
+        "entries {} to {} are lost: {} is damaged at byte {} ({}), and this node is the only voter; restore the file from a copy, or, if other members have joined since, start the node with one of them as a peer; otherwise `skiff recover` keeps the entries before the corruption",
         hole.first, hole.last.index, hole.path.display(), hole.offset, hole.reason
     )]
     Lost {
@@ -40,7 +40,7 @@ pub enum StartError {
     },
     /// A member's data is beyond repair, and it knows no peer to rejoin through.
     #[error(
-        "{reason}. If other members have all that this node had, name them as its peers: it then sets what is here aside and begins anew. Otherwise `skiff recover` keeps the data that is still readable"
+        "{reason}. If other members have all of this node's data, configure them as its peers: it then quarantines its files and rejoins as a new node. Otherwise `skiff recover` keeps the data that is still readable"
     )]
     Damaged {
         /// A description of the loss.
@@ -48,7 +48,7 @@ pub enum StartError {
     },
     /// The node was removed from its cluster.
     #[error(
-        "`{name}` was removed from its cluster, and stays out of it; to belong to it again, start it with `--rejoin`, which sets its directory aside, and without bootstrap"
+        "`{name}` was removed from its cluster; to join again, start it with `--rejoin`, which quarantines its data directory, and without bootstrap"
     )]
     Removed {
         /// This node's name.
@@ -57,7 +57,7 @@ pub enum StartError {
     /// The node's state machine diverged from a majority of the voters in an earlier run.
     #[doc(alias = "diverged")]
     #[error(
-        "the state machine of `{name}` was found to hold something else than those of the others, and is not used any more; start the node with `--rejoin`, which sets its directory aside: it gets the state of the others and takes its own place"
+        "the state machine of `{name}` diverged from the majority and is disabled; start the node with `--rejoin`, which quarantines its data directory and fetches the state from the other members"
     )]
     Differs {
         /// This node's name.
@@ -65,7 +65,7 @@ pub enum StartError {
     },
     /// The state machine and the store belong to different instances of the cluster.
     #[error(
-        "the state machine belongs to instance {machine} of the cluster, its store to {store}: use the machine and the directory that belong together"
+        "the state machine belongs to cluster instance {machine}, but the data directory to {store}: use a state machine and a data directory that belong together"
     )]
     OtherInstance {
         /// The state machine's instance ID.
@@ -75,7 +75,7 @@ pub enum StartError {
     },
     /// The state machine's last checkpointed entry conflicts with the log.
     #[error(
-        "the state machine has applied {machine}, but the log has {log} there: put back the log and the machine that belong together"
+        "the state machine has applied entry {machine}, but the log has {log} at that index: restore a log and a state machine that belong together"
     )]
     OtherLog {
         /// The entry according to the state machine.
@@ -84,14 +84,14 @@ pub enum StartError {
         log: Position,
     },
     /// The state machine's checkpoint metadata cannot be decoded.
-    #[error("what the state machine has kept of its place in the log cannot be read: {reason}")]
+    #[error("cannot read the state machine's checkpoint: {reason}")]
     Mark {
         /// The decoding error.
         reason: String,
     },
     /// The data was written by a newer version of the state machine.
     #[error(
-        "the data of the state machine has version {data}, and the machine of this program knows up to {knows}: upgrade this node; its data is left as it is"
+        "the state machine's data has version {data}, but this program supports up to {knows}: upgrade this node; the data is unchanged"
     )]
     NewerMachine {
         /// The version that wrote the data.
@@ -101,7 +101,7 @@ pub enum StartError {
     },
     /// The state machine has data, but the data directory is new.
     #[error(
-        "the state machine holds data of instance {machine}, but the node's directory is new: use the directory that belongs to it, or adopt its state"
+        "the state machine has data from cluster instance {machine}, but the data directory is new: use the matching directory, or adopt the state into a new cluster"
     )]
     NotEmpty {
         /// The state machine's instance ID.
@@ -109,7 +109,7 @@ pub enum StartError {
     },
     /// This release does not support the cluster's feature level.
     #[error(
-        "its cluster uses feature level {needs}, and this version of skiff knows up to {knows}: upgrade this node"
+        "the cluster uses feature level {needs}, but this version of skiff supports up to {knows}: upgrade this node"
     )]
     TooOld {
         /// The highest level that this node supports.
@@ -137,7 +137,7 @@ pub enum ReplicaError {
     Start(#[from] StartError),
     /// The store failed.
     #[error(
-        "the store failed, nothing more can be made durable: {reason}; see to the disk, then start the node again"
+        "the store failed and accepts no more writes: {reason}; check the disk, then restart the node"
     )]
     Store {
         /// The store's error message.
@@ -147,7 +147,7 @@ pub enum ReplicaError {
     },
     /// Reading durable entries failed twice in a row.
     #[error(
-        "entries from {from} on are durable and cannot be read back: see to the disk, then start the node again; if they are damaged, it gets them back from the other members"
+        "cannot read the log from index {from}: check the disk, then restart the node; it repairs corrupt entries from the other members"
     )]
     Unreadable {
         /// The first index requested.
@@ -156,7 +156,7 @@ pub enum ReplicaError {
     /// This node's data directory is stale: a member has seen a later state of it.
     #[doc(alias = "stale")]
     #[error(
-        "this node's data is an old copy, as {peer} says: {reason}. Put back the newest copy, or start the node again: it then begins anew, once the others have agreed to do without what it had"
+        "this node's data directory is stale, according to {peer}: {reason}. Restore the latest copy, or restart the node: it rejoins as a new node once the cluster has committed its replacement"
     )]
     OldCopy {
         /// The member that reported it.
@@ -175,7 +175,7 @@ pub enum ReplicaError {
         reason: String,
     },
     /// The state machine failed outside of applying an entry.
-    #[error("the state machine cannot {action} its state: {reason}")]
+    #[error("the state machine cannot {} its state: {reason}", operation(action))]
     MachineState {
         /// `"give"` (snapshot), `"take"` (restore), `"keep"` (checkpoint) or `"read"`.
         action: &'static str,
@@ -185,10 +185,10 @@ pub enum ReplicaError {
     /// The state machine diverged from a majority of the voters.
     #[doc(alias = "diverged")]
     #[error(
-        "the state machine holds something else after entry {index} than those of a majority of the voters; {}; whatever changed it is not in the log. Start the node with `--rejoin`, which sets its directory aside: it gets the state of the others and takes its own place",
+        "the state machine diverged from a majority of the voters at index {index}; {}; the change did not come from the log. Start the node with `--rejoin`, which quarantines its data directory and fetches the state from the other members",
         match agreed {
-            Some(agreed) => format!("after entry {agreed} they still held the same"),
-            None => "they were not compared before, since this node was started".to_owned(),
+            Some(agreed) => format!("the states last matched at index {agreed}"),
+            None => "this was the first comparison since the node started".to_owned(),
         }
     )]
     Differs {
@@ -211,6 +211,16 @@ pub enum ReplicaError {
         /// The member of the original cluster that was contacted.
         peer: String,
     },
+}
+
+/// The standard term for the `action` of [`ReplicaError::MachineState`].
+fn operation(action: &str) -> &str {
+    match action {
+        "give" => "snapshot",
+        "take" => "restore",
+        "keep" => "checkpoint",
+        other => other,
+    }
 }
 
 impl From<NotMended> for ReplicaError {

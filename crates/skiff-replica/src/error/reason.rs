@@ -62,7 +62,7 @@ pub(super) fn position_from(refusal: &wire::Refusal) -> Option<EntryPosition> {
 
 pub(super) fn leader_hint(leader: Option<&Leader>) -> String {
     leader.map_or_else(
-        || "; who leads is not known yet".to_owned(),
+        || "; the leader is unknown".to_owned(),
         |leader| format!("; the leader is {leader}"),
     )
 }

@@ -22,22 +22,22 @@ pub enum SnapshotError {
     },
     /// No leader is reachable to confirm that a backup covers every acknowledged write.
     #[doc(alias = "ENOTLEADER")]
-    #[error("no leader could be asked what was acknowledged{}", leader_hint(leader.as_ref()))]
+    #[error("cannot reach a leader to confirm that the backup is up to date{}", leader_hint(leader.as_ref()))]
     NotLeader {
         /// The leader, if known.
         leader: Option<Leader>,
     },
     /// Too many requests are pending: retry later.
-    #[error("too much is under way ({bytes} bytes): try again later")]
+    #[error("too many pending requests ({bytes} bytes): try again later")]
     Busy {
         /// The size of the pending requests in bytes.
         bytes: usize,
     },
     /// The deadline passed. A snapshot in progress continues.
-    #[error("the deadline passed before the snapshot was there; one that is being taken goes on")]
+    #[error("the request timed out; a snapshot in progress continues")]
     Timeout,
     /// The connection to the node handling the request was lost.
-    #[error("the connection broke before the answer came")]
+    #[error("the connection was lost before the response arrived")]
     Disconnected,
     /// The node stopped.
     #[error("the node stopped")]

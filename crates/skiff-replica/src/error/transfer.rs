@@ -21,22 +21,22 @@ pub enum TransferError {
         leader: Option<Leader>,
     },
     /// The leader rejected or aborted the transfer.
-    #[error("leadership was not handed over: {why}")]
+    #[error("leadership transfer failed: {why}")]
     NotTransferred {
         /// Why the transfer failed.
         why: TransferFailure,
     },
     /// Too many requests are pending: retry later.
-    #[error("too much is under way ({bytes} bytes): try again later")]
+    #[error("too many pending requests ({bytes} bytes): try again later")]
     Busy {
         /// The size of the pending requests in bytes.
         bytes: usize,
     },
     /// The deadline passed before the new leader was known.
-    #[error("the deadline passed before it was known who leads")]
+    #[error("the request timed out before the new leader was known")]
     Timeout,
     /// The connection to the node handling the request was lost.
-    #[error("the connection broke before the answer came")]
+    #[error("the connection was lost before the response arrived")]
     Disconnected,
     /// The node stopped.
     #[error("the node stopped")]

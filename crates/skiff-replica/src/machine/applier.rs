@@ -139,7 +139,7 @@ impl<M: Snapshots> Applier<M> {
         if applied == index && self.sessions_at == index {
             return Ok(());
         }
-        let reason = format!("the machine stands at {applied}, and was wanted at {index}");
+        let reason = format!("the state machine is at index {applied}, expected {index}");
         Err(MachineError { reason })
     }
 
@@ -216,12 +216,12 @@ impl<M: Snapshots> Applier<M> {
         let Progress { current, pending, answers, .. } = progress;
         done.map_err(|error| ApplyError { index: current, reason: error.reason })?;
         if current < last_command(entries) {
-            let reason = "the machine left commands of a batch unapplied".to_owned();
+            let reason = "the state machine left commands of a batch unapplied".to_owned();
             return Err(ApplyError { index: current.next(), reason });
         }
         let session_replies = answers.iter().filter(|answer| answer.token.is_some()).count();
         if responses.len() - answered + session_replies != waiting.len() || pending.is_some() {
-            let reason = "the machine left commands of a batch unanswered".to_owned();
+            let reason = "the state machine left commands of a batch unanswered".to_owned();
             return Err(ApplyError { index: current, reason });
         }
         self.answers.extend(answers);
@@ -251,11 +251,11 @@ impl<M: Snapshots> Applier<M> {
         let mut expected = self.applied.next();
         for entry in entries {
             if entry.index != expected {
-                let reason = format!("entry {expected} was to be applied, {} came", entry.index);
+                let reason = format!("expected entry {expected}, received {}", entry.index);
                 return Err(ApplyError { index: expected, reason });
             }
             if let Payload::Unknown { kind, .. } = entry.payload {
-                let reason = format!("kind {kind} is not known: upgrade this node");
+                let reason = format!("unknown entry kind {kind}: upgrade this node");
                 return Err(ApplyError { index: expected, reason });
             }
             expected = expected.next();

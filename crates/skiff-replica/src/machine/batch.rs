@@ -51,7 +51,7 @@ impl From<Verdict> for Result<Bytes, Refused> {
             Verdict::Acknowledged => Err(Refused::Acknowledged),
             Verdict::Expired => Err(Refused::SessionExpired),
             Verdict::TooMany { sessions } => Err(Refused::SessionsFull {
-                reason: format!("there are {sessions} sessions, as many as may be"),
+                reason: format!("the limit of {sessions} sessions is reached"),
             }),
         }
     }
@@ -120,7 +120,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     /// If a command has not been taken or still needs a response.
     pub fn stored(&mut self) -> Result<Bytes, MachineError> {
         if self.next_command()?.is_some() {
-            return Err(MachineError::new("commands of the batch are left"));
+            return Err(MachineError::new("the batch still has unapplied commands"));
         }
         let answers = self.progress.executed.clone();
         Ok(Stored { version: M::VERSION, last: self.last.index, answers }.encode())
@@ -133,7 +133,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     /// If it cannot be decoded, or the previous session command still needs a response.
     pub fn next_command(&mut self) -> Result<Option<(M::Command, At)>, MachineError> {
         if self.progress.pending.is_some() {
-            return Err(MachineError::new("the machine left a command of a session unanswered"));
+            return Err(MachineError::new("the state machine left a session command unanswered"));
         }
         while let Some(entry) = self.entries.next() {
             let command = match &entry.payload {

@@ -77,8 +77,8 @@ impl Mark {
     /// If the input is malformed or in a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = bytes;
-        let short = |_| Malformed::new("the mark is too short");
-        check_format("the mark", from.try_get_u8().map_err(short)?, Self::FORMAT)?;
+        let short = |_| Malformed::new("the checkpoint mark is truncated");
+        check_format("the checkpoint mark", from.try_get_u8().map_err(short)?, Self::FORMAT)?;
         let version = from.try_get_u32_le().map_err(short)?;
         let instance = InstanceId(from.try_get_u128_le().map_err(short)?);
         let node = NodeId(from.try_get_u128_le().map_err(short)?);
@@ -87,7 +87,7 @@ impl Mark {
         let length = from.try_get_u64_le().map_err(short)?;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         let Some((membership, sessions)) = from.split_at_checked(length) else {
-            return Err(Malformed::new("the mark is too short"));
+            return Err(Malformed::new("the checkpoint mark is truncated"));
         };
         let membership = Membership::decode(membership).map_err(Malformed::new)?;
         let position = Position { term, index };
@@ -123,7 +123,7 @@ pub(crate) struct Stored {
 }
 
 /// The name of a [`Stored`] in error messages.
-const RECORD: &str = "what was kept of a batch";
+const RECORD: &str = "the stored batch record";
 
 impl Stored {
     const FORMAT: u8 = 1;
@@ -143,7 +143,7 @@ impl Stored {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = bytes;
-        let short = |_| Malformed::new(format!("{RECORD} is too short"));
+        let short = |_| Malformed::new(format!("{RECORD} is truncated"));
         check_format(RECORD, from.try_get_u8().map_err(short)?, Self::FORMAT)?;
         let version = from.try_get_u32_le().map_err(short)?;
         let last = Index(from.try_get_u64_le().map_err(short)?);
@@ -153,7 +153,7 @@ impl Stored {
             let length = from.try_get_u64_le().map_err(short)?;
             let length = usize::try_from(length).unwrap_or(usize::MAX);
             let Some((answer, rest)) = from.split_at_checked(length) else {
-                return Err(Malformed::new(format!("{RECORD} is too short")));
+                return Err(Malformed::new(format!("{RECORD} is truncated")));
             };
             answers.push((index, Bytes::copy_from_slice(answer)));
             from = rest;
@@ -177,5 +177,5 @@ fn check_format(what: &str, found: u8, known: u8) -> Result<(), Malformed> {
     if found == known {
         return Ok(());
     }
-    Err(Malformed::new(format!("{what} has format {found}, this version of skiff knows {known}")))
+    Err(Malformed::new(format!("{what} has format {found}, but this release supports {known}")))
 }

@@ -47,10 +47,7 @@ impl Incoming {
         }
         let begun = self.sink.take().filter(|(position, _)| *position == meta.position);
         let Some((position, mut sink)) = begun else {
-            return Err(StoreError::Busy(format!(
-                "another snapshot than that of {}",
-                meta.position
-            )));
+            return Err(StoreError::Busy(format!("a snapshot other than {}", meta.position)));
         };
         sink.write(&piece.bytes)?;
         if piece.is_last() {

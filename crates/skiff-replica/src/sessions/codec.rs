@@ -52,11 +52,11 @@ impl Sessions {
         let version = from.try_get_u8().unwrap_or_default();
         if version != VERSION {
             return Err(Malformed::new(format!(
-                "the sessions have version {version}, this version of skiff knows {VERSION}"
+                "the session table has version {version}, but this release supports {VERSION}"
             )));
         }
         let all = Self::take(&mut from).filter(|_| from.is_empty());
-        all.ok_or_else(|| Malformed::new("the sessions are cut short, too long or out of order"))
+        all.ok_or_else(|| Malformed::new("the session table is truncated, too long or unsorted"))
     }
 
     /// The header of every snapshot except the initial one: an 8-byte length and the encoded table.
@@ -81,7 +81,7 @@ impl Sessions {
         let mut sessions = Vec::new();
         let read = from.take(length).read_to_end(&mut sessions).map_err(Malformed::new)?;
         if read as u64 != length {
-            return Err(Malformed::new("the sessions in a snapshot are cut short"));
+            return Err(Malformed::new("the snapshot's session table is truncated"));
         }
         Self::decode(&sessions)
     }

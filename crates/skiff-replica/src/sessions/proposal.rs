@@ -187,7 +187,7 @@ impl SessionEntry {
     /// If the input is truncated, has trailing bytes or has an unknown tag.
     pub fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
         let mut from = bytes.clone();
-        let entry = take(&mut from).ok_or_else(|| Malformed::new("a session's entry is short"))?;
+        let entry = take(&mut from).ok_or_else(|| Malformed::new("truncated session entry"))?;
         match entry {
             Some(Self::Command { session, number, .. }) => {
                 Ok(Self::Command { session, number, command: from })
@@ -196,8 +196,8 @@ impl SessionEntry {
                 Ok(Self::Single { session, until, limits, command: from })
             }
             Some(entry) if from.is_empty() => Ok(entry),
-            Some(_) => Err(Malformed::new("a session's entry is too long")),
-            None => Err(Malformed::new("a session's entry is of a kind that is not known")),
+            Some(_) => Err(Malformed::new("trailing bytes in a session entry")),
+            None => Err(Malformed::new("unknown kind of session entry")),
         }
     }
 }

@@ -47,7 +47,7 @@ fn a_third_node_that_comes_a_minute_later_is_waited_for_by_name() {
     world.run(60 * SECOND);
     for name in ["a", "b"] {
         assert_eq!(world.status(name).state, State::Idle);
-        assert!(waits(&world, name).contains(&"nobody answers at c:1".to_owned()));
+        assert!(waits(&world, name).contains(&"no response from c:1".to_owned()));
         let told = world.events(name).iter().any(|event| match event {
             Event::Waiting(waits) => waits.contains(&Waiting::Address { address: "c:1".into() }),
             _ => false,
@@ -68,7 +68,7 @@ fn lists_that_differ_form_nothing_and_say_whose() {
     world.run(20 * SECOND);
     assert!(instances(&world).is_empty());
     let words = waits(&world, "a");
-    let expected = "`c` at c:1 was given another list of peers, without a";
+    let expected = "`c` at c:1 has a different peer list, without a";
     assert!(words.contains(&expected.to_owned()), "{words:?}");
     let words = waits(&world, "c");
     assert!(words.iter().any(|words| words.contains("with a")), "{words:?}");
@@ -149,7 +149,10 @@ fn two_nodes_of_one_name_are_refused_with_both_addresses() {
     });
     assert!(refused, "{:?}", world.events("a"));
     let words = waits(&world, "a");
-    assert!(words.iter().any(|words| words.contains("another live node at b:1")), "{words:?}");
+    assert!(
+        words.iter().any(|words| words.contains("a live node at b:1 is already named `b`")),
+        "{words:?}"
+    );
 }
 
 /// The founder crashes at each of its early jobs in turn, before doing it or right after; then the
@@ -237,8 +240,8 @@ fn an_open_list_is_waited_for() {
     world.join("b", "a:1");
     world.run(2 * SECOND);
     assert!(instances(&world).is_empty());
-    assert_eq!(waits(&world, "a"), ["the list of `b` is not closed"]);
-    assert_eq!(waits(&world, "b"), ["peers may still be named: its list is not closed"]);
+    assert_eq!(waits(&world, "a"), ["the peer list of `b` is not closed yet"]);
+    assert_eq!(waits(&world, "b"), ["this node's peer list is not closed yet"]);
     serves(&mut world, &["a", "b"]);
 }
 
@@ -292,7 +295,7 @@ fn two_of_three_wiped() {
         for name in ["b", "c"] {
             assert_eq!(world.status(name).standing, Standing::Fresh, "{third}");
             let words = waits(&world, name);
-            let expected = if third == "never" { "nobody answers at a:1" } else { "`a` at a:1" };
+            let expected = if third == "never" { "no response from a:1" } else { "`a` at a:1" };
             assert!(words.iter().any(|w| w.starts_with(expected)), "{third}: {words:?}");
         }
         if third != "never" {
@@ -371,9 +374,7 @@ fn without_peers_or_bootstrap_a_node_waits_and_says_both_ways_on() {
     world.add("a", Spec::default());
     world.run(20 * SECOND);
     assert_eq!(world.status("a").state, State::Idle);
-    assert!(
-        waits(&world, "a")[0].contains("name them, or say that it is to be a cluster of its own")
-    );
+    assert!(waits(&world, "a")[0].contains("add peers, or bootstrap a single-node cluster"));
 }
 
 #[test]

@@ -307,7 +307,7 @@ fn equal_names_with_other_ids_are_another_list() {
     world.run(SECOND);
     assert_eq!(world.status("a").standing, Standing::Fresh);
     let words: Vec<_> = world.status("a").waiting_for.iter().map(ToString::to_string).collect();
-    assert!(words.iter().any(|w| w.contains("`x` at x:9 was given another list")), "{words:?}");
+    assert!(words.iter().any(|w| w.contains("`x` at x:9 has a different peer list")), "{words:?}");
 }
 
 /// Who listens where nobody has answered yet is no stranger, only early; anybody else is one.
@@ -323,9 +323,9 @@ fn who_comes_before_it_is_reached_was_not_given_another_list() {
         peer.meets(&mut world, "a");
         world.run(SECOND);
         let words: Vec<_> = world.status("a").waiting_for.iter().map(ToString::to_string).collect();
-        let told = words.iter().any(|w| w.ends_with("was given another list of peers, with z"));
+        let told = words.iter().any(|w| w.ends_with("has a different peer list, with z"));
         assert_eq!(told, stranger, "{words:?}");
-        assert!(words.contains(&"nobody answers at b:1".to_owned()), "{words:?}");
+        assert!(words.contains(&"no response from b:1".to_owned()), "{words:?}");
     }
 }
 
