@@ -22,6 +22,7 @@ use crate::{
 /// Owns a state machine and runs the machine lane of [`Job`](crate::Job) on it.
 ///
 /// Read through [`machine`](Self::machine). To read concurrently, put the applier behind a lock.
+/// Methods that return a `Result` report a failure or panic of the state machine as an error.
 #[derive(Debug)]
 pub struct Applier<M> {
     machine: M,
@@ -264,10 +265,6 @@ impl<M: Snapshots> Applier<M> {
     }
 
     /// Serializes the current state, without the sessions.
-    ///
-    /// # Errors
-    ///
-    /// If the state machine fails or panics.
     pub fn capture(&self) -> Result<Bytes, MachineError> {
         self.ensure_usable()?;
         catch(|| {
@@ -295,19 +292,11 @@ impl<M: Snapshots> Applier<M> {
 
     /// Replaces the state with `content`, written by version `mark.version`, and resumes after the
     /// mark. Except in the initial snapshot, `content` starts with the [sessions](Sessions::head).
-    ///
-    /// # Errors
-    ///
-    /// If the state machine fails or panics.
     pub fn restore(&mut self, content: &[u8], mark: Mark) -> Result<(), MachineError> {
         self.restore_from(&mut &content[..], mark)
     }
 
     /// Like [`restore`](Self::restore), but reads from a stream.
-    ///
-    /// # Errors
-    ///
-    /// If the state machine fails or panics.
     pub fn restore_from(&mut self, from: &mut dyn Read, mark: Mark) -> Result<(), MachineError> {
         let (instance, applied) = (mark.instance, mark.position.index);
         let (mut from, machine) = (from, &mut self.machine);

@@ -159,10 +159,6 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     /// Takes as many commands as can be applied before any needs a response; none at the end. Use
     /// it when calls into the state machine are expensive, and [respond](Self::respond_to) in
     /// order.
-    ///
-    /// # Errors
-    ///
-    /// As for [`next_command`](Self::next_command).
     pub fn next_commands(&mut self) -> Result<Vec<(M::Command, At)>, MachineError> {
         let mut commands = Vec::new();
         while let Some(one) = self.next_command()? {

@@ -22,10 +22,6 @@ pub trait Encoded: Sized + Send + 'static {
     fn encode(&self) -> Result<Bytes, Malformed>;
 
     /// Decodes a value.
-    ///
-    /// # Errors
-    ///
-    /// If the bytes do not encode this type.
     fn decode(bytes: &Bytes) -> Result<Self, Malformed>;
 
     /// Validates bytes before they enter the log.

@@ -50,10 +50,6 @@ pub trait Snapshots: StateMachine {
     }
 
     /// Quickly captures a view of the state, between batches. The writer runs on another thread.
-    ///
-    /// # Errors
-    ///
-    /// If the state machine fails.
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError>;
 
     /// Replaces the state with the exact bytes that [`snapshot`](Self::snapshot) wrote on some

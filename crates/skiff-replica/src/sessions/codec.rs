@@ -70,10 +70,6 @@ impl Sessions {
     }
 
     /// Reads a snapshot's [header](Self::head), leaving `from` at the state machine's data.
-    ///
-    /// # Errors
-    ///
-    /// If the header is unreadable or malformed.
     pub fn read_head(from: &mut dyn Read) -> Result<Self, Malformed> {
         let mut length = [0; 8];
         from.read_exact(&mut length).map_err(Malformed::new)?;
