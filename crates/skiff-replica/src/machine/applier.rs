@@ -22,6 +22,7 @@ use crate::{
 /// Owns a state machine and runs the machine lane of [`Job`](crate::Job) on it.
 ///
 /// Read through [`machine`](Self::machine). To read concurrently, put the applier behind a lock.
+/// Methods that return a `Result` report a failure or panic of the state machine as an error.
 #[derive(Debug)]
 pub struct Applier<M> {
     machine: M,
@@ -139,7 +140,7 @@ impl<M: Snapshots> Applier<M> {
         if applied == index && self.sessions_at == index {
             return Ok(());
         }
-        let reason = format!("the machine stands at {applied}, and was wanted at {index}");
+        let reason = format!("the state machine is at index {applied}, expected {index}");
         Err(MachineError { reason })
     }
 
@@ -216,12 +217,12 @@ impl<M: Snapshots> Applier<M> {
         let Progress { current, pending, answers, .. } = progress;
         done.map_err(|error| ApplyError { index: current, reason: error.reason })?;
         if current < last_command(entries) {
-            let reason = "the machine left commands of a batch unapplied".to_owned();
+            let reason = "the state machine left commands of a batch unapplied".to_owned();
             return Err(ApplyError { index: current.next(), reason });
         }
         let session_replies = answers.iter().filter(|answer| answer.token.is_some()).count();
         if responses.len() - answered + session_replies != waiting.len() || pending.is_some() {
-            let reason = "the machine left commands of a batch unanswered".to_owned();
+            let reason = "the state machine left commands of a batch unanswered".to_owned();
             return Err(ApplyError { index: current, reason });
         }
         self.answers.extend(answers);
@@ -251,11 +252,11 @@ impl<M: Snapshots> Applier<M> {
         let mut expected = self.applied.next();
         for entry in entries {
             if entry.index != expected {
-                let reason = format!("entry {expected} was to be applied, {} came", entry.index);
+                let reason = format!("expected entry {expected}, received {}", entry.index);
                 return Err(ApplyError { index: expected, reason });
             }
             if let Payload::Unknown { kind, .. } = entry.payload {
-                let reason = format!("kind {kind} is not known: upgrade this node");
+                let reason = format!("unknown entry kind {kind}: upgrade this node");
                 return Err(ApplyError { index: expected, reason });
             }
             expected = expected.next();
@@ -264,10 +265,6 @@ impl<M: Snapshots> Applier<M> {
     }
 
     /// Serializes the current state, without the sessions.
-    ///
-    /// # Errors
-    ///
-    /// If the state machine fails or panics.
     pub fn capture(&self) -> Result<Bytes, MachineError> {
         self.ensure_usable()?;
         catch(|| {
@@ -295,19 +292,11 @@ impl<M: Snapshots> Applier<M> {
 
     /// Replaces the state with `content`, written by version `mark.version`, and resumes after the
     /// mark. Except in the initial snapshot, `content` starts with the [sessions](Sessions::head).
-    ///
-    /// # Errors
-    ///
-    /// If the state machine fails or panics.
     pub fn restore(&mut self, content: &[u8], mark: Mark) -> Result<(), MachineError> {
         self.restore_from(&mut &content[..], mark)
     }
 
     /// Like [`restore`](Self::restore), but reads from a stream.
-    ///
-    /// # Errors
-    ///
-    /// If the state machine fails or panics.
     pub fn restore_from(&mut self, from: &mut dyn Read, mark: Mark) -> Result<(), MachineError> {
         let (instance, applied) = (mark.instance, mark.position.index);
         let (mut from, machine) = (from, &mut self.machine);
