@@ -1,7 +1,7 @@
-//! What every store must do, as a suite that whoever writes a provider can run from their tests.
+//! A conformance suite for storage providers, to be run from their tests.
 //!
-//! Each property is a function that takes an empty place and panics, saying what is wrong, if the
-//! property does not hold. [`check_all`] runs them all, each on a place of its own:
+//! Each property is a function that takes an empty [`Persistence`] and panics with an explanation
+//! if the property does not hold. [`check_all`] runs each property on a new provider:
 //!
 //! ```
 //! use skiff_storage::{MemoryPersistence, conformance};
@@ -36,10 +36,10 @@ pub use snapshots::{
 
 use crate::store::Persistence;
 
-/// A property that every store must have, to be checked on an empty place.
+/// A property that every store must have. Its argument must be an empty provider.
 pub type Property = fn(&dyn Persistence);
 
-/// All properties with their names, so that each can be a test of its own.
+/// All properties with their names, for running each as a separate test.
 pub const PROPERTIES: &[(&str, Property)] = &[
     ("a_fresh_place_becomes_a_new_store", a_fresh_place_becomes_a_new_store),
     ("the_boot_counter_rises_with_each_opening", the_boot_counter_rises_with_each_opening),
@@ -73,11 +73,11 @@ pub const PROPERTIES: &[(&str, Property)] = &[
     ("snapshots_survive_reopening", snapshots_survive_reopening),
 ];
 
-/// Checks all properties, each on an empty place made by `empty`.
+/// Checks all properties, each on a new provider returned by `empty`.
 ///
 /// # Panics
 ///
-/// If one does not hold, with what was expected and what was found.
+/// If a property does not hold. The message gives the expected and the actual result.
 pub fn check_all(empty: impl Fn() -> Box<dyn Persistence>) {
     for (_, property) in PROPERTIES {
         property(&*empty());

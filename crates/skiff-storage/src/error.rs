@@ -5,40 +5,40 @@ use std::{io, path::PathBuf, sync::Arc};
 use skiff_core::{Index, Position};
 use thiserror::Error;
 
-/// Why a store could not do what it was asked. After an error that is not
-/// [recoverable](Self::is_recoverable), the store has failed and makes nothing durable any more.
+/// An error from a store. After an error that is not [recoverable](Self::is_recoverable), the store
+/// has failed and persists nothing more.
 ///
-/// `Clone`, since one failed sync answers many.
+/// The type is `Clone` because one failed sync is reported to many writes.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The operation, as a verb.
         action: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// There is no room for this write; nothing of it was kept. The store can go on.
+    /// The disk is full. The write had no effect, and the store remains usable.
     #[error(
-        "no space left for the log in {}: make room, the node then goes on by itself",
+        "no space left for the log in {}; free some disk space, and the node resumes automatically",
         path.display()
     )]
     Full {
-        /// Where.
+        /// The file or directory that could not be written.
         path: PathBuf,
     },
-    /// The process, or the whole system, has as many files and connections open as may be.
+    /// The process or the system has reached its limit of open files and sockets.
     #[error(
-        "cannot make a file for {}, since too many files and connections are open: allow more (`ulimit -n`); a node \
-         goes on by itself once it can",
+        "cannot create a file for {}: too many open files; raise the limit (`ulimit -n`), and the \
+         node resumes automatically",
         path.display()
     )]
     TooManyFiles {
-        /// Where.
+        /// The file or directory that could not be written.
         path: PathBuf,
     },
     /// The store's files were deleted, moved or replaced while it was open, so a restart would not
@@ -54,47 +54,51 @@ pub enum StoreError {
         /// What is missing.
         reason: String,
     },
-    /// An earlier sync failed, so nothing that is in memory can be trusted to be on disk.
-    #[error("the store failed earlier and takes no more writes: {reason}")]
+    /// An earlier write or sync failed, so the contents of the disk are unknown.
+    #[error("the store accepts no more writes after an earlier failure: {reason}")]
     Poisoned {
         /// The first failure.
         reason: String,
     },
-    /// Another process holds the directory.
+    /// The directory is locked by another process or node.
     #[error("{} is in use by {holder}; each node needs a directory of its own", path.display())]
     Locked {
         /// The directory.
         path: PathBuf,
-        /// Who holds it: "process 123", or "another process".
+        /// The lock's holder, such as "process 123" or "another process".
         holder: String,
     },
-    /// Something that had been written is damaged.
+    /// Stored data is corrupt.
     #[error(
-        "{} is damaged at byte {offset}{}: {reason}; nothing was cut off, keep the directory",
+        "{} is damaged at byte {offset}{}: {reason}; nothing was truncated, keep the directory",
         path.display(),
         at_index(*index)
     )]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte offset of the corruption.
         offset: u64,
-        /// The log index that is hit, as far as known.
+        /// The affected log index, if known.
         index: Option<Index>,
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
     },
-    /// Something that must be there is not: the data was lost, which is not the same as being new.
-    #[error("{} has lost data: {reason}; put all of it back, it is no new directory", path.display())]
+    /// Required data is missing or stale. The directory must not be treated as a new one.
+    #[error(
+        "{} has lost data: {reason}; restore its current files, do not treat it as a new directory",
+        path.display()
+    )]
     Lost {
         /// The directory.
         path: PathBuf,
         /// What is missing.
         reason: String,
     },
-    /// A newer version of Skiff wrote this.
+    /// A newer version of Skiff wrote the file.
     #[error(
-        "{} has format {found}, this version of skiff knows up to {known}: upgrade skiff",
+        "{} has format {found}, but this version of skiff supports formats up to {known}; upgrade \
+         skiff",
         path.display()
     )]
     NewerFormat {
@@ -102,40 +106,41 @@ pub enum StoreError {
         path: PathBuf,
         /// Its format version.
         found: u32,
-        /// The newest known.
+        /// The newest supported format version.
         known: u32,
     },
     /// The store belongs to another node or cluster.
     #[error(
-        "this store belongs to {what} `{found}`, not to `{wanted}`; give that {what} name, or use another directory"
+        "this store belongs to {what} `{found}`, not to `{wanted}`; use the stored {what} name or \
+         another directory"
     )]
     Foreign {
         /// "node" or "cluster".
         what: &'static str,
-        /// Whose it is.
+        /// The stored name.
         found: String,
-        /// Who asked.
+        /// The requested name.
         wanted: String,
     },
-    /// The entries asked for are not in the log: it begins after them.
-    #[error("entry {index} is compacted: the log begins after it")]
+    /// The requested entries precede the start of the log.
+    #[error("entry {index} was removed from the log by compaction")]
     Compacted {
-        /// The first entry asked for.
+        /// The first requested index.
         index: Index,
     },
-    /// The entries asked for are not in the log: it ends before them.
+    /// The requested entries are past the end of the log.
     #[error("entry {index} is not in the log")]
     Missing {
-        /// The first entry asked for.
+        /// The first requested index.
         index: Index,
     },
-    /// Somebody else is at it already. Try again later.
-    #[error("{0} is being written already")]
+    /// The same snapshot is already being written. Retry later.
+    #[error("{0} is already being written")]
     Busy(String),
     /// The caller broke the contract of the store.
     #[error("misuse of the store: {0}")]
     Misuse(String),
-    /// A provider's own failure.
+    /// Any other failure, such as one specific to a provider.
     #[error("{0}")]
     Other(String),
 }
@@ -145,27 +150,29 @@ fn at_index(index: Option<Index>) -> String {
 }
 
 impl StoreError {
-    /// An [`Io`](Self::Io) error: `action` is a verb, as in "cannot *write* …".
+    /// Creates an [`Io`](Self::Io) error. `action` is a verb, as in "cannot *write* …".
     pub fn io(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
         Self::Io { action, path: path.into(), source: Arc::new(source) }
     }
 
-    /// Whether data is damaged or lost: to try again, or to start again, does not help.
+    /// Returns `true` if data is corrupt or lost, so that neither a retry nor a restart helps.
+    #[doc(alias = "is_corruption")]
     #[must_use]
     pub const fn is_damage(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::Lost { .. })
     }
 
-    /// A snapshot that was written is not the one that was meant: size and checksum of both.
+    /// Creates the error for a snapshot whose `(size, checksum)` differs from the expected one.
     #[must_use]
     pub fn not_as_expected(position: Position, found: (u64, u32), expected: (u64, u32)) -> Self {
         Self::Other(format!(
-            "the snapshot of {position} came as {} bytes with checksum {:08x}, {} bytes with {:08x} were meant",
+            "the snapshot at {position} has {} bytes with checksum {:08x}, expected {} bytes with \
+             checksum {:08x}",
             found.0, found.1, expected.0, expected.1
         ))
     }
 
-    /// Whether the store is as before and can go on.
+    /// Returns `true` if the operation had no effect and the store remains usable.
     #[must_use]
     pub const fn is_recoverable(&self) -> bool {
         matches!(

@@ -6,16 +6,16 @@ use skiff_core::NodeId;
 
 use crate::error::StoreError;
 
-/// Names one founding of a cluster: 128 random bits drawn by its founder. Two clusters of one name
-/// are told apart by it.
+/// Identifies one bootstrap of a cluster: 128 random bits chosen by the bootstrapping node. It
+/// distinguishes clusters that have the same name.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceId(pub u128);
 
 impl InstanceId {
-    /// Stands for one that a node has belonged to and does not know any more.
+    /// A placeholder for an instance that the node belonged to but whose ID it has lost.
     pub const UNKNOWN: Self = Self(0);
 
-    /// Whether both may be the same.
+    /// Returns `true` if the IDs are equal or either is [`UNKNOWN`](Self::UNKNOWN).
     #[must_use]
     pub fn may_be(self, other: Self) -> bool {
         self == other || [self, other].contains(&Self::UNKNOWN)
@@ -34,81 +34,86 @@ impl fmt::Display for InstanceId {
     }
 }
 
-/// How a store's node stands to its cluster.
+/// The membership status of a store's node.
+#[doc(alias = "membership status")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Standing {
-    /// It has never belonged to one: no term, no vote.
+    /// The node has never been a member, and has no term or vote.
     #[default]
     Fresh,
-    /// It belongs to one, and the store holds its genesis or a later snapshot.
+    /// The node is a member. The store holds the initial snapshot or a later one.
     Member,
-    /// It was removed and stays out until it is told to rejoin.
+    /// The node was removed, and stays out of the cluster until it is started with `rejoin`.
     Removed,
-    /// Its state machine was found to hold something else than those of the others: it stays out until it is told
-    /// to rejoin.
+    /// The node's state machine diverged from the other members'. The node stays out of the cluster
+    /// until it is started with `rejoin`.
+    #[doc(alias = "diverged")]
     Differs,
-    /// It belongs to one, but not all is there that it had: more is lost than can be mended, or others have
-    /// seen more of it. It takes part in nothing until the store [begins anew](crate::LogStore::begin_anew).
+    /// The node is a member, but has lost data beyond repair or was reported as stale by a peer. It
+    /// does not participate until the store is [reset](crate::LogStore::begin_anew).
     Lost,
 }
 
 impl Standing {
-    /// Whether a node of this standing stays out until it begins anew.
+    /// Returns `true` if the node was removed or has diverged, and must rejoin as a new node.
     #[must_use]
     pub const fn is_out(self) -> bool {
         matches!(self, Self::Removed | Self::Differs)
     }
 }
 
-/// Whose data this is. Replaced as a whole, atomically.
+/// The node and cluster that own a store. It is always replaced atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// How the node stands to its cluster.
+    /// The node's membership status.
     pub standing: Standing,
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's instance, once the node is a member; also of a fresh one that began anew, which returns to
-    /// that instance and to no other.
+    /// The cluster instance, once the node is a member. A fresh node that was reset also has one,
+    /// and rejoins only that instance.
     pub instance: Option<InstanceId>,
     /// The node's name.
     pub name: String,
-    /// The node's incarnation, drawn together with the store.
+    /// The node ID, chosen at random when the store is created.
     pub node: NodeId,
-    /// How often the store was opened, this time included.
+    /// The boot counter: the number of times the store was opened, including this time.
     pub boot: u64,
 }
 
-/// Who wants to open a store. What the store holds is checked against it.
+/// The parameters for opening a store. The stored identity is checked against them.
+#[doc(alias = "OpenOptions")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Opening {
-    /// The cluster's name. A store of another cluster is refused.
+    /// The cluster name. A store of another cluster is rejected.
     pub cluster: String,
-    /// The node's name, if its user gave one. A store of another name is refused.
+    /// The node name, if configured. A store with another node name is rejected.
     pub name: Option<String>,
-    /// The name of a new store if the user gave none.
+    /// The node name for a new store if `name` is `None`.
     pub fresh_name: String,
-    /// The incarnation of a new store.
+    /// The node ID for a new store.
     pub fresh_node: NodeId,
-    /// What to do if something is damaged or missing that was durable once.
+    /// The policy for durable data that is corrupt or missing.
     pub on_lost_data: OnLostData,
-    /// Whether the store of a node that [is out](Standing::is_out) is set aside, and a new one begun. Any other is
-    /// opened as it is.
+    /// If `true`, the data of a [removed or diverged](Standing::is_out) node is quarantined and a
+    /// new store is created. Other stores are opened normally.
     pub rejoin: bool,
 }
 
-/// What a node does whose store has lost data.
+/// The policy of a node whose store has lost data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnLostData {
-    /// It abstains. What is missing within its log it gets back from the other members; where that cannot be,
-    /// it sets all it has aside, once the others have agreed to do without it, and begins anew as a new node.
+    /// The node neither votes nor acknowledges entries while it repairs its log from the other
+    /// members. If repair is impossible, it waits until the cluster has committed its replacement,
+    /// quarantines its data and rejoins as a new node.
+    #[doc(alias = "repair")]
     #[default]
     Mend,
-    /// It does not start, and its store is left as it is.
+    /// The node refuses to start and leaves its store unchanged.
     Refuse,
 }
 
 impl Opening {
-    /// The identity of a store that is new, opened for the first time.
+    /// Returns the identity of a new store that is opened for the first time.
     #[must_use]
     pub fn fresh(&self) -> Identity {
         Identity {
@@ -121,11 +126,11 @@ impl Opening {
         }
     }
 
-    /// The identity of a store that held `kept`, opened once more.
+    /// Returns the stored identity `kept` with its boot counter incremented.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Foreign`] if it is somebody else's.
+    /// [`StoreError::Foreign`] if the cluster or node name does not match.
     pub fn reopen(&self, kept: &Identity) -> Result<Identity, StoreError> {
         let foreign = |what, found: &str, wanted: &str| {
             Err(StoreError::Foreign { what, found: found.to_owned(), wanted: wanted.to_owned() })

@@ -26,18 +26,17 @@ use crate::{
     store::{Done, LogReader, LogStore, Persistence, Store, Written},
 };
 
-/// Keeps the data of one node for as long as this object lives.
+/// Stores one node's data in memory for the lifetime of this value.
 ///
-/// A node that is opened again on the same object, after the store before was dropped, has
-/// restarted: its data is there and its boot counter is raised. On a new object it is a new node.
-/// Nothing survives the process.
+/// Dropping the store and opening it again acts as a restart: the data is kept and the boot counter
+/// is incremented. A new `MemoryPersistence` yields a new node. Nothing outlives the process.
 #[derive(Default)]
 pub struct MemoryPersistence {
     node: Arc<Node>,
 }
 
 impl MemoryPersistence {
-    /// A place that holds nothing.
+    /// Creates an empty provider.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -140,8 +139,8 @@ struct Held(Arc<Node>);
 impl Held {
     fn of(node: &Arc<Node>) -> Result<Self, StoreError> {
         if node.is_open.swap(true, Ordering::AcqRel) {
-            let holder = "another node of this process".to_owned();
-            return Err(StoreError::Locked { path: PathBuf::from("this memory"), holder });
+            let holder = "another node in this process".to_owned();
+            return Err(StoreError::Locked { path: PathBuf::from("the in-memory store"), holder });
         }
         Ok(Self(Arc::clone(node)))
     }

@@ -6,53 +6,56 @@ use skiff_core::{Entry, HardState, Index, LogTime, Membership, Payload, Position
 
 use crate::error::StoreError;
 
-/// What a log store held when it was opened. No entries: they are read when needed.
+/// A summary of the log as found when the store was opened. Entries are read on demand.
 ///
-/// Whoever writes a store can build one by replaying: [`begin_after`](Self::begin_after),
-/// [`truncate_from`](Self::truncate_from) and [`append`](Self::append), in the order of the writes.
+/// A provider can build it by replaying its writes in order with
+/// [`begin_after`](Self::begin_after), [`truncate_from`](Self::truncate_from) and
+/// [`append`](Self::append).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// Term and vote.
     pub hard_state: HardState,
     /// The log begins after this position.
     pub base: Position,
-    /// Where the log ends; `base` if it is empty.
+    /// The position of the last entry; `base` if the log is empty.
     pub last: Position,
-    /// Each term that occurs after `base`, with the index of its first entry there, ascending.
+    /// The first index and the term of each run of entries after `base`, in ascending order.
     pub terms: Vec<(Index, Term)>,
     /// The membership entries after `base`, ascending.
     pub memberships: Vec<(Index, Membership)>,
     /// The time of the last entry; zero if the log is empty.
     pub last_time: LogTime,
-    /// Where damage has taken entries that were durable once, ascending. While there is one, the
-    /// node must neither vote nor campaign nor acknowledge anything.
+    /// The gaps where durable entries were lost to corruption, in ascending order. While there is a
+    /// gap, the node must not vote, campaign or acknowledge entries.
+    #[doc(alias = "gaps")]
     pub holes: Vec<Hole>,
-    /// What the operator should know: one sentence each, for example about a torn tail.
+    /// Warnings for the operator, one sentence each, for example about a torn write.
+    #[doc(alias = "warnings")]
     pub remarks: Vec<String>,
 }
 
-/// A stretch of the log that damage has taken. What belongs there is known by log matching
-/// (dissertation 3.5): whoever has an entry at the index and of the term of `last` has the same
-/// entries before it.
+/// A gap in the log: a range of entries lost to corruption. By the Log Matching Property
+/// (dissertation 3.5), any log that contains the position `last` has the same entries up to it.
 ///
-/// What stands before a hole is to be trusted only as far as it matches too: what was damaged may
-/// have replaced it.
+/// Entries before a gap are valid only if they match too, because a lost write may have replaced
+/// them.
+#[doc(alias = "gap")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hole {
-    /// The first entry that is missing.
+    /// The index of the first missing entry.
     pub first: Index,
-    /// The last one, of which no more than this is known.
+    /// The position of the last missing entry.
     pub last: Position,
-    /// The damaged file.
+    /// The corrupt file.
     pub path: PathBuf,
-    /// The byte of it at which something is wrong.
+    /// The byte offset of the corruption.
     pub offset: u64,
-    /// What is wrong, and how it is known that it was well once.
+    /// A description of the corruption, with the evidence that the data had been synced.
     pub reason: String,
 }
 
 impl Hole {
-    /// The hole as an error, for those who do not mend.
+    /// Converts the gap to [`StoreError::Corrupt`], for callers that do not repair it.
     #[must_use]
     pub fn to_error(&self) -> StoreError {
         StoreError::Corrupt {
@@ -65,7 +68,7 @@ impl Hole {
 }
 
 impl Recovered {
-    /// Forgets all entries: the log begins after `base`.
+    /// Discards all entries. The log then begins after `base`.
     pub fn begin_after(&mut self, base: Position) {
         self.base = base;
         self.last = base;
@@ -75,8 +78,9 @@ impl Recovered {
         self.last_time = LogTime::ZERO;
     }
 
-    /// Forgets the entries up to `base`, which a snapshot covers, and the holes among them. If the log
-    /// has another entry there, that was [replaced](Hole) in a hole, with all in front of it.
+    /// Discards the entries and gaps up to `base`, which a snapshot covers. If the log conflicts
+    /// with `base`, a write lost in a [gap](Hole) replaced those entries, so the entries up to that
+    /// gap are discarded too.
     pub fn compact_to(&mut self, base: Position) {
         if base.index >= self.last.index {
             return self.begin_after(base);
@@ -109,8 +113,8 @@ impl Recovered {
         self.base = base;
     }
 
-    /// The term of the entry at `index`, or of the position the log begins after. `None` where the
-    /// log holds nothing: outside, and in a hole but at its end.
+    /// Returns the term at `index`, which may be the index of `base`. Returns `None` outside the
+    /// log and inside a gap, except at the gap's last index.
     #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
@@ -124,8 +128,7 @@ impl Recovered {
         after.checked_sub(1).and_then(|at| self.terms.get(at)).map(|(_, term)| *term)
     }
 
-    /// Notes that damage has taken what follows, up to and with the last entry of the hole; what is
-    /// there from its first entry on is forgotten.
+    /// Truncates the log at `hole.first` and appends the gap. The log then ends at `hole.last`.
     pub fn open_hole(&mut self, mut hole: Hole) {
         self.truncate_from(hole.first);
         hole.first = hole.first.min(self.last.index.next());
@@ -134,8 +137,8 @@ impl Recovered {
         self.holes.push(hole);
     }
 
-    /// Forgets the entries from `from` on, and with them the holes that reach so far. If any entry is left, [`last_time`](Self::last_time) is
-    /// unknown afterwards: set it once the end of the log is reached.
+    /// Discards the entries from `from` on, and every gap that reaches that index. If entries
+    /// remain, [`last_time`](Self::last_time) is stale: set it when the replay is complete.
     pub fn truncate_from(&mut self, from: Index) {
         if from > self.last.index {
             return;
@@ -153,7 +156,7 @@ impl Recovered {
         }
     }
 
-    /// Takes in the entry that follows.
+    /// Records the next entry of the log.
     pub fn append(&mut self, entry: &Entry) {
         if self.terms.last().is_none_or(|(_, term)| *term != entry.term) {
             self.terms.push((entry.index, entry.term));

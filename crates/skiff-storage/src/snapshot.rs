@@ -15,81 +15,80 @@ use crate::{error::StoreError, identity::InstanceId};
 /// How much of a snapshot is read at once.
 const PIECE: usize = 256 << 10;
 
-/// What is known of a snapshot without reading it.
+/// The metadata of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// The instance of the cluster.
+    /// The cluster instance.
     pub instance: InstanceId,
-    /// The last entry it covers.
+    /// The position of the last entry that the snapshot covers.
     pub position: Position,
-    /// The log's time at that entry.
+    /// The log time at that entry.
     pub time: LogTime,
-    /// The members at that entry.
+    /// The membership at that entry.
     pub membership: Membership,
-    /// The terms of the log up to that entry, each with the index of its first entry, ascending, as
-    /// far as they are remembered.
+    /// The first index of each term up to that entry, in ascending order. Old terms may be omitted.
     pub terms: Vec<(Index, Term)>,
     /// The version of the state machine's data.
     pub machine_version: u32,
-    /// How the state machine's data is encoded.
+    /// The name of the codec that encoded the state machine's data.
     pub codec: String,
 }
 
-/// What a whole snapshot is.
+/// The metadata, size and checksum of a complete snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotInfo {
-    /// What it stands for.
+    /// The metadata.
     pub meta: SnapshotMeta,
-    /// How many bytes the state machine's data has.
+    /// The size of the state machine's data in bytes.
     pub size: u64,
     /// The CRC-32C of that data.
     pub checksum: u32,
 }
 
-/// The snapshots of one node. All of its methods can be used at the same time.
+/// Stores the snapshots of one node. All methods may be called concurrently.
 ///
-/// The newest two are kept, and the one at index 1, with which the cluster began.
+/// A store keeps the two newest snapshots and the cluster's initial snapshot at index 1.
 pub trait SnapshotStore: Send + Sync {
-    /// Begins to write a snapshot. Nothing of it is there for others before it is
-    /// [finished](SnapshotSink::finish). May block.
+    /// Starts writing a snapshot, which is invisible until it is [finished](SnapshotSink::finish).
+    /// May block.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Busy`] if one of the same position is being written; otherwise as the medium has
-    /// it.
+    /// [`StoreError::Busy`] if a snapshot at the same position is being written, or a storage
+    /// error.
     fn create(&self, meta: &SnapshotMeta) -> Result<Box<dyn SnapshotSink>, StoreError>;
 
-    /// The snapshot of this position. Its head is verified, its content is not. May block.
+    /// Opens the snapshot at `position`. Verifies its header but not its content. May block.
     ///
     /// # Errors
     ///
-    /// If there is none, or [`Corrupt`](StoreError::Corrupt).
+    /// If it does not exist, or [`Corrupt`](StoreError::Corrupt) if its header is corrupt.
     fn open(&self, position: Position) -> Result<Box<dyn SnapshotSource>, StoreError>;
 
-    /// The positions of all that are there, whole or damaged, in ascending order. May block.
+    /// Returns the positions of all snapshots, intact or corrupt, in ascending order. May block.
     ///
     /// # Errors
     ///
-    /// As the medium has it.
+    /// If the storage fails.
     fn positions(&self) -> Result<Vec<Position>, StoreError>;
 
-    /// Keeps a snapshot whose content is at hand, atomically. Durable on return; one of the same
-    /// position is replaced. May block.
+    /// Saves a snapshot from memory atomically, replacing any at the same position. Durable on
+    /// return. May block.
     ///
     /// # Errors
     ///
-    /// As the medium has it.
+    /// If the storage fails.
     fn save(&self, meta: &SnapshotMeta, content: &[u8]) -> Result<(), StoreError> {
         let mut sink = self.create(meta)?;
         sink.write(content)?;
         sink.finish(None).map(drop)
     }
 
-    /// The newest snapshot there is, verified, with its content. `None` if there is none. May block.
+    /// Reads and verifies the newest snapshot. Returns `None` if there is none. May block.
     ///
     /// # Errors
     ///
-    /// [`Corrupt`](StoreError::Corrupt) if the newest is damaged.
+    /// [`Corrupt`](StoreError::Corrupt) if the newest snapshot is corrupt.
     fn newest(&self) -> Result<Option<(SnapshotMeta, Bytes)>, StoreError> {
         let Some(position) = self.positions()?.last().copied() else { return Ok(None) };
         let source = self.open(position)?;
@@ -98,50 +97,50 @@ pub trait SnapshotStore: Send + Sync {
     }
 }
 
-/// A snapshot that is being written. Dropped before it is finished, it leaves nothing behind.
+/// A snapshot that is being written. Dropping it before it is finished discards it.
 pub trait SnapshotSink: Send {
     /// Appends to the content. May block.
     ///
     /// # Errors
     ///
-    /// As the medium has it.
+    /// If the storage fails.
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError>;
 
-    /// Makes the snapshot durable and puts it in its place, all at once; then it is one of those that
-    /// are there, and older ones are removed. If `expected` is given, size and checksum must be those.
-    /// May block.
+    /// Makes the snapshot durable, publishes it atomically and removes older snapshots. `expected`
+    /// is the size and checksum that the content must have, if known. May block.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Other`] if they are not, and nothing is left of it; otherwise as the medium has it.
+    /// [`StoreError::Other`] if the content does not match `expected`, in which case the snapshot
+    /// is discarded; or a storage error.
     fn finish(self: Box<Self>, expected: Option<(u64, u32)>) -> Result<SnapshotInfo, StoreError>;
 }
 
-/// A snapshot that is there.
+/// A stored snapshot, open for reading.
 pub trait SnapshotSource: Send + Sync {
-    /// What it is.
+    /// Returns the snapshot's metadata, size and checksum.
     fn info(&self) -> &SnapshotInfo;
 
-    /// Some of its content from `offset` on, at most `bytes_max` bytes; nothing only at its end. Not
-    /// verified. May block.
+    /// Reads up to `bytes_max` bytes of content at `offset`, without verifying them. An empty
+    /// result means the end of the content. May block.
     ///
     /// # Errors
     ///
-    /// As the medium has it.
+    /// If the storage fails.
     fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError>;
 
-    /// Compares its content with its checksum. May block.
+    /// Verifies the content against its checksum. May block.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Corrupt`] if they differ; otherwise as the medium has it.
+    /// [`StoreError::Corrupt`] on a mismatch, or a storage error.
     fn verify(&self) -> Result<(), StoreError>;
 
-    /// Its content as a whole, verified: for small ones.
+    /// Verifies the content and reads all of it into memory. Intended for small snapshots.
     ///
     /// # Errors
     ///
-    /// As [`verify`](Self::verify).
+    /// The same as for [`verify`](Self::verify).
     fn read_whole(&self) -> Result<Bytes, StoreError> {
         self.verify()?;
         let mut all = BytesMut::new();
@@ -155,11 +154,12 @@ pub trait SnapshotSource: Send + Sync {
     }
 }
 
-/// Size and checksum of what is read piece by piece, until nothing more comes.
+/// Computes the size and CRC-32C of a stream. Calls `read` with successive offsets until it returns
+/// an empty chunk.
 ///
 /// # Errors
 ///
-/// Those of `read`.
+/// The first error from `read`.
 pub fn measure<E>(mut read: impl FnMut(u64) -> Result<Bytes, E>) -> Result<(u64, u32), E> {
     let (mut size, mut checksum) = (0, 0);
     loop {
@@ -172,7 +172,7 @@ pub fn measure<E>(mut read: impl FnMut(u64) -> Result<Bytes, E>) -> Result<(u64,
     }
 }
 
-/// Reads a snapshot from its beginning to its end.
+/// Adapts a [`SnapshotSource`] to [`Read`].
 pub struct SnapshotStream<'a> {
     source: &'a dyn SnapshotSource,
     offset: u64,
@@ -186,7 +186,7 @@ impl fmt::Debug for SnapshotStream<'_> {
 }
 
 impl<'a> SnapshotStream<'a> {
-    /// A stream of all its content.
+    /// Creates a stream that starts at the beginning of the content.
     #[must_use]
     pub const fn new(source: &'a dyn SnapshotSource) -> Self {
         Self { source, offset: 0, piece: Bytes::new() }
@@ -206,7 +206,7 @@ impl Read for SnapshotStream<'_> {
     }
 }
 
-/// Writes into a snapshot, in large pieces.
+/// Adapts a [`SnapshotSink`] to [`Write`], buffering the content into large chunks.
 pub struct SnapshotContent<'a> {
     sink: &'a mut dyn SnapshotSink,
     waiting: Vec<u8>,
@@ -221,16 +221,16 @@ impl fmt::Debug for SnapshotContent<'_> {
 }
 
 impl<'a> SnapshotContent<'a> {
-    /// Writes into this one, for as long as it is wanted.
+    /// Creates a writer for `sink`. Writing a chunk fails once `is_wanted` returns `false`.
     pub fn new(sink: &'a mut dyn SnapshotSink, is_wanted: &'a dyn Fn() -> bool) -> Self {
         Self { sink, waiting: Vec::with_capacity(PIECE), failed: None, is_wanted }
     }
 
-    /// Ends: all that was written is with the sink.
+    /// Writes the remaining buffered bytes to the sink.
     ///
     /// # Errors
     ///
-    /// What the sink said when it failed, now or before.
+    /// The sink's error, from this write or an earlier one.
     pub fn end(mut self) -> Result<(), StoreError> {
         match self.failed.take() {
             Some(error) => Err(error),
@@ -238,7 +238,7 @@ impl<'a> SnapshotContent<'a> {
         }
     }
 
-    /// What the sink said when it failed.
+    /// Returns the sink's error if a write has failed.
     #[must_use]
     pub const fn failed(&self) -> Option<&StoreError> {
         self.failed.as_ref()
@@ -250,7 +250,7 @@ impl Write for SnapshotContent<'_> {
         self.waiting.extend_from_slice(bytes);
         if self.waiting.len() >= PIECE {
             if !(self.is_wanted)() {
-                return Err(io::Error::other("the snapshot is not wanted any more"));
+                return Err(io::Error::other("the snapshot was cancelled"));
             }
             let written = self.sink.write(&self.waiting);
             self.waiting.clear();

@@ -4,21 +4,23 @@ use skiff_core::{Index, Write};
 
 use crate::error::StoreError;
 
-/// From where to where a log reaches, by index.
+/// The range of indexes in a log.
+#[doc(alias = "index range")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
     /// The log begins after this index.
     pub base: Index,
-    /// The last entry; `base` if there is none.
+    /// The index of the last entry; `base` if the log is empty.
     pub last: Index,
 }
 
 impl Span {
-    /// The span after `write`.
+    /// Returns the range after applying `write`.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Misuse`] if the write does not follow what is there.
+    /// [`StoreError::Misuse`] if the write would leave a gap, or compacts or truncates outside the
+    /// permitted range.
     pub fn after(self, write: &Write) -> Result<Self, StoreError> {
         let mut span = match write.begin_after {
             Some(base) => Self { base: base.index, last: base.index },
@@ -27,7 +29,7 @@ impl Span {
         if let Some(base) = write.compact_to {
             if base.index < span.base || base.index > span.last {
                 let text = format!(
-                    "compaction to {} in a log from {} to {}",
+                    "cannot compact to index {}: the log begins after {} and ends at {}",
                     base.index, span.base, span.last
                 );
                 return Err(StoreError::Misuse(text));
@@ -36,15 +38,18 @@ impl Span {
         }
         if let Some(from) = write.truncate_from {
             if from <= span.base {
-                let text =
-                    format!("truncation from {from} in a log that begins after {}", span.base);
+                let text = format!(
+                    "cannot truncate from index {from}: the log begins after {}",
+                    span.base
+                );
                 return Err(StoreError::Misuse(text));
             }
             span.last = span.last.min(from.prev());
         }
         for entry in &write.entries {
             if entry.index != span.last.next() {
-                let text = format!("entry {} in a log that ends at {}", entry.index, span.last);
+                let text =
+                    format!("cannot append entry {}: the log ends at {}", entry.index, span.last);
                 return Err(StoreError::Misuse(text));
             }
             span.last = entry.index;
@@ -52,11 +57,11 @@ impl Span {
         Ok(span)
     }
 
-    /// Whether the entry at `index` can be read.
+    /// Checks that the log contains `index`.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Compacted`] or [`StoreError::Missing`] if not.
+    /// [`StoreError::Compacted`] if it precedes the log, [`StoreError::Missing`] if it follows it.
     pub fn check(self, index: Index) -> Result<(), StoreError> {
         if index <= self.base {
             Err(StoreError::Compacted { index })

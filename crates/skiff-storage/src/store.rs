@@ -11,22 +11,24 @@ use crate::{
     snapshot::SnapshotStore,
 };
 
-/// A place where nodes keep their data (the original's persistence provider).
+/// A storage provider, called a persistence provider in the 2014 API.
 pub trait Persistence: Send + Sync {
-    /// Opens the store of one node for as long as the returned [`Store`] lives. A second opening
-    /// meanwhile is refused.
+    /// Opens a node's store. Further calls fail until all parts of the returned [`Store`] are
+    /// dropped.
     ///
-    /// What was there before is checked against `opening`; a place that never held anything becomes
-    /// a new store with [`Opening::fresh`]. The boot counter is raised, durably, before this
+    /// An existing identity is checked against `opening`. An empty provider creates a store with
+    /// the identity [`Opening::fresh`]. The boot counter is incremented durably before this
     /// returns. May block.
     ///
-    /// Where that is to be [mended](crate::OnLostData::Mend), a store of a member that cannot be opened since it is
-    /// damaged or incomplete is held as it is: its identity is [lost](crate::Standing::Lost), its log holds
-    /// nothing but why as a remark, and can only [begin anew](LogStore::begin_anew).
+    /// With [`OnLostData::Mend`](crate::OnLostData::Mend), a member's store that is too corrupt or
+    /// incomplete to load is locked and returned unchanged, with the status
+    /// [`Lost`](crate::Standing::Lost). Its log is empty except for a remark that gives the reason,
+    /// and can only be [reset](LogStore::begin_anew).
     ///
     /// # Errors
     ///
-    /// If the store is in use, damaged, incomplete, of a newer format or somebody else's.
+    /// If the store is in use, corrupt or incomplete, has a newer format, or belongs to another
+    /// node or cluster.
     fn open(&self, opening: &Opening) -> Result<Store, StoreError>;
 }
 
@@ -36,9 +38,9 @@ impl<P: Persistence + ?Sized> Persistence for Arc<P> {
     }
 }
 
-/// An open store: all that one node keeps.
+/// An open store: all persistent state of one node.
 pub struct Store {
-    /// Whose it is, with the boot counter of this opening.
+    /// The owner's identity, with the current boot counter.
     pub identity: Identity,
     /// The log, with term and vote.
     pub log: Box<dyn LogStore>,
@@ -52,15 +54,15 @@ impl fmt::Debug for Store {
     }
 }
 
-/// The durable log of one node (the original's `saveMeta` and `loadMeta`): term, vote, entries.
+/// The durable term, vote and log entries of one node (`saveMeta` and `loadMeta` in the 2014 API).
 pub trait LogStore: Send {
-    /// What the log holds. Called before any other method, and again after [`mend`](Self::mend).
-    /// May block.
+    /// Returns a summary of the log. Called before any other method, and again after
+    /// [`mend`](Self::mend). May block.
     ///
     /// # Errors
     ///
-    /// If something acknowledged is damaged or missing, and not as [`holes`](Recovered::holes) that
-    /// can be mended: it is never silently left out.
+    /// If acknowledged data is corrupt or missing and cannot be reported as repairable
+    /// [`holes`](Recovered::holes). Such data must never be omitted silently.
     #[doc(alias = "loadMeta")]
     fn load(&mut self) -> Result<Recovered, StoreError>;
 
@@ -83,77 +85,83 @@ pub trait LogStore: Send {
     ///
     /// # Errors
     ///
-    /// [`StoreError::Misuse`] if the entries do not follow what is there; otherwise as the medium
-    /// has it. On an error `done` is not called.
+    /// [`StoreError::Misuse`] if the write does not continue the log contiguously, or a storage
+    /// error. `done` is not called if this method returns an error.
     #[doc(alias = "saveMeta")]
     fn write(&mut self, write: Write, done: Done) -> Result<Written, StoreError>;
 
-    /// A handle to read entries back, which works at the same time as writes.
+    /// Returns a handle that reads entries concurrently with writes.
     fn reader(&self) -> Arc<dyn LogReader>;
 
-    /// Fills the end of a hole: `entries` follow `prev`, and the last of them is what the hole ends
-    /// with. Durable on return; may block. Only before the first write; what the log holds then,
-    /// [`load`](Self::load) tells.
+    /// Repairs the end of a gap. `entries` must follow `prev` and end at the gap's last position.
+    /// Allowed only before the first write; call [`load`](Self::load) for the resulting state.
+    /// Durable on return. May block.
     ///
-    /// A store whose [`holes`](Recovered::holes) are always empty need not have this.
+    /// A store that never reports [`holes`](Recovered::holes) need not implement this.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Misuse`] if there was a write already or `entries` have gaps; otherwise as the
-    /// medium has it.
+    /// [`StoreError::Misuse`] after the first write or if `entries` are not contiguous, or a
+    /// storage error.
+    #[doc(alias = "repair")]
     fn mend(&mut self, prev: Position, entries: &[Entry]) -> Result<(), StoreError> {
         let _ = (prev, entries);
-        Err(StoreError::Misuse("this store has no holes to mend".to_owned()))
+        Err(StoreError::Misuse("this store does not support log repair".to_owned()))
     }
 
-    /// Ends the log with this entry: what stood at its index and behind it is dropped. For a hole
-    /// that ends with an entry which never was committed, where this one is. Durable on return; may
-    /// block. Only before the first write.
+    /// Truncates the log at the index of `entry` and appends `entry`. Used when a gap ends with an
+    /// uncommitted entry and the cluster committed `entry` instead. Allowed only before the first
+    /// write. Durable on return. May block.
     ///
     /// # Errors
     ///
-    /// As [`mend`](Self::mend).
+    /// The same as for [`mend`](Self::mend).
     fn end_with(&mut self, entry: &Entry) -> Result<(), StoreError> {
         let _ = entry;
-        Err(StoreError::Misuse("this store has no holes to mend".to_owned()))
+        Err(StoreError::Misuse("this store does not support log repair".to_owned()))
     }
 
-    /// Replaces the identity, atomically. Durable on return; may block.
+    /// Replaces the identity atomically. Durable on return. May block.
     ///
     /// # Errors
     ///
-    /// As the medium has it.
+    /// If the storage fails.
+    #[doc(alias = "set_identity")]
     fn identify(&mut self, identity: &Identity) -> Result<(), StoreError>;
 
-    /// Sets all that the store holds aside, and makes it a new one, whose node is `identity`. Nothing is
-    /// deleted. Returns what the new one holds: remarks. Durable on return: after a crash before that it is as
-    /// it was, or is the new node's and is made so by the next opening. May block. Only before the first write.
+    /// Quarantines the store's data without deleting it, and creates an empty store for `identity`.
+    /// Returns the summary of the empty log, with any remarks. Allowed only before the first write.
+    /// May block.
+    ///
+    /// Durable on return. After an earlier crash, the store is either unchanged or belongs to the
+    /// new node, in which case the next open completes the reset.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Misuse`] if there was a write already, or the store cannot do this; otherwise as the
-    /// medium has it.
+    /// [`StoreError::Misuse`] after the first write or if the store does not support this, or a
+    /// storage error.
+    #[doc(alias = "reset")]
     fn begin_anew(&mut self, identity: &Identity) -> Result<Recovered, StoreError> {
         let _ = identity;
-        Err(StoreError::Misuse("this store cannot set aside what it holds".to_owned()))
+        Err(StoreError::Misuse("this store does not support quarantining its data".to_owned()))
     }
 }
 
-/// Reads entries that are durable.
+/// Reads durable log entries.
 pub trait LogReader: Send + Sync {
-    /// The entries from `from` up to but not including `to`, in order, without a gap; fewer once
-    /// they come to more than `bytes_max` bytes as counted by [`Entry::size`], but at least one.
-    /// May block.
+    /// Reads consecutive entries in the range `from..to`. Stops before their total [`Entry::size`]
+    /// would exceed `bytes_max`, but returns at least one entry. May block.
     ///
     /// # Errors
     ///
-    /// [`Compacted`](StoreError::Compacted) if the log begins after `from`,
-    /// [`Missing`](StoreError::Missing) if it ends before it; otherwise as the medium has it. An
-    /// error is never answered by leaving entries out.
+    /// [`Compacted`](StoreError::Compacted) if `from` precedes the log,
+    /// [`Missing`](StoreError::Missing) if it follows the log, or a storage error. A reader must
+    /// never hide an error by skipping entries.
     fn read(&self, from: Index, to: Index, bytes_max: usize) -> Result<Vec<Entry>, StoreError>;
 
-    /// How much room the log has to grow; `None` if that is not known, or if there is no limit. May
-    /// block. It is asked now and then, at the same time as all the rest.
+    /// Returns the space available to the log; `None` if it is unknown or unlimited. May block.
+    /// Called periodically, concurrently with all other methods.
+    #[doc(alias = "free_space")]
     fn room(&self) -> Option<Room> {
         None
     }
@@ -170,42 +178,43 @@ pub trait LogReader: Send + Sync {
     }
 }
 
-/// How much room a log has to grow.
+/// The disk space used by a log and available to it.
+#[doc(alias = "free space")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Room {
-    /// Where, for people.
+    /// The log's location, for messages.
     pub path: PathBuf,
-    /// So many bytes can still be written, in what was set aside for the log before as well.
+    /// The bytes that can still be written, including space preallocated for the log.
     pub free: u64,
-    /// Of these, so many are set aside for the log already: nothing else can have them.
+    /// The part of `free` that is preallocated for the log and unavailable to other files.
     pub own: u64,
-    /// So many bytes there are, used and free.
+    /// The capacity of the disk in bytes.
     pub total: u64,
-    /// So many bytes are set aside at once when the log grows.
+    /// The bytes allocated at once when the log grows.
     pub step: u64,
-    /// So many bytes the log takes, with what is set aside for it.
+    /// The bytes that the log occupies, including preallocated space.
     pub log: u64,
 }
 
-/// Whether a write is durable already.
+/// Indicates whether a write completed synchronously.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// It is: `done` was dropped and will not be called.
+    /// The write is durable. The `done` callback was dropped and will not be called.
     Done,
-    /// It will be: `done` is called from another thread.
+    /// The write is in flight. Another thread will call `done` with its result.
     Later,
 }
 
-/// What to call once a write is durable or has failed.
+/// A callback that runs when a write is durable or has failed.
 pub struct Done(Box<dyn FnOnce(Result<(), StoreError>) + Send>);
 
 impl Done {
-    /// Calls `then` with the result of the write.
+    /// Creates a callback that passes the result of the write to `then`.
     pub fn new(then: impl FnOnce(Result<(), StoreError>) + Send + 'static) -> Self {
         Self(Box::new(then))
     }
 
-    /// Tells the result.
+    /// Reports the result of the write.
     pub fn call(self, result: Result<(), StoreError>) {
         (self.0)(result);
     }

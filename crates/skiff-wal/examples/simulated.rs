@@ -1,4 +1,4 @@
-//! How many appends and crashes a second a log on a simulated disk makes.
+//! Measures the cost of appends and crashes for a log on a simulated disk.
 //!
 //! `cargo run --release -p skiff-wal --example simulated`
 
@@ -69,7 +69,7 @@ fn main() -> Result<(), StoreError> {
     for segment_size in [4 << 10, 16 << 10, 64 << 10, 1 << 20] {
         let (appending, crashing) = measure(segment_size)?;
         println!(
-            "segments of {:4} KiB: {:.2} µs an append, {:.1} µs for ten appends and a crash",
+            "segments of {:4} KiB: {:.2} µs per append, {:.1} µs for ten appends and a crash",
             segment_size >> 10,
             appending.as_secs_f64() * 1e6 / APPENDS as f64,
             crashing.as_secs_f64() * 1e6 / f64::from(CRASHES),

@@ -58,5 +58,5 @@ fn name(number: u64, name: &str) -> String {
 }
 
 fn failed<D: Disk>(disk: &D, error: io::Error) -> StoreError {
-    StoreError::io("set aside", disk.path(""), error)
+    StoreError::io("quarantine the files in", disk.path(""), error)
 }

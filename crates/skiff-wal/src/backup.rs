@@ -1,7 +1,7 @@
-//! Backups: the copy of a snapshot in a file of its own, wherever its owner wants it; and a new folder made
-//! from one.
+//! Writes and reads backup files, and creates a data directory from a backup or from a surviving
+//! node's data.
 //!
-//! The file is that of a [snapshot](crate::Snapshots) with the cluster's name in its head.
+//! A backup is a [snapshot](crate::Snapshots) file whose header also contains the cluster name.
 
 mod recover;
 mod restore;
@@ -29,13 +29,14 @@ use crate::{
     },
 };
 
-/// What the name of a backup ends with that is not complete.
+/// The file name suffix of an incomplete backup.
 pub const UNFINISHED: &str = ".unfinished";
 /// How much is read at once to be verified.
 const PIECE: usize = 256 << 10;
 
-/// A backup that is being written. Nothing is under its name before it is [complete](Self::complete) and
-/// [has one](CompleteBackup::place); dropped before, it leaves nothing behind.
+/// A backup that is being written to a temporary file. It gets its final name only after
+/// [`complete`](Self::complete) and [`place`](CompleteBackup::place). Dropping it earlier removes
+/// the temporary file.
 #[derive(Debug)]
 pub struct BackupWriter<D: Disk = FileDisk> {
     disk: D,
@@ -49,11 +50,12 @@ pub struct BackupWriter<D: Disk = FileDisk> {
 }
 
 impl BackupWriter {
-    /// Begins to write a backup at `path`: that of the cluster of this name, as `info` tells.
+    /// Starts a backup at `path` of the snapshot described by `info`, for the cluster named
+    /// `cluster`.
     ///
     /// # Errors
     ///
-    /// As the system has it.
+    /// If `path` has no valid file name or the temporary file cannot be created.
     pub fn create(path: &Path, cluster: &str, info: &SnapshotInfo) -> Result<Self, StoreError> {
         let (disk, name) = place_of(path)?;
         // Another backup may be on its way to the same place.
@@ -64,11 +66,11 @@ impl BackupWriter {
 }
 
 impl<D: Disk> BackupWriter<D> {
-    /// Likewise, in a file of this name on a disk of whatever kind.
+    /// Like [`create`](BackupWriter::create), for the file `name` on any [`Disk`].
     ///
     /// # Errors
     ///
-    /// As the disk has it.
+    /// If the temporary file cannot be created.
     pub fn on(disk: D, name: &str, cluster: &str, info: &SnapshotInfo) -> Result<Self, StoreError> {
         Self::begin(disk, (name, format!("{name}{UNFINISHED}")), cluster, info)
     }
@@ -93,12 +95,12 @@ impl<D: Disk> BackupWriter<D> {
         })
     }
 
-    /// Where it is written until it is complete and has its name.
+    /// Returns the path of the temporary file.
     pub fn unfinished(&self) -> PathBuf {
         self.disk.path(&self.unfinished)
     }
 
-    /// How many bytes of the content were written.
+    /// Returns the number of content bytes written so far.
     pub const fn size(&self) -> u64 {
         self.content.size()
     }
@@ -107,7 +109,7 @@ impl<D: Disk> BackupWriter<D> {
     ///
     /// # Errors
     ///
-    /// As the disk has it.
+    /// If the disk fails or is full.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         let done = self.content.append(bytes);
         done.map_err(|(action, error)| self.failed(action, error))
@@ -120,11 +122,12 @@ impl<D: Disk> BackupWriter<D> {
         &self.info
     }
 
-    /// Makes it durable, and reads it back as a whole.
+    /// Syncs the backup, then reads it back and verifies it.
     ///
     /// # Errors
     ///
-    /// If what was written is not what was meant, or is read back as something else; or as the disk has it.
+    /// If the size or checksum differs from the expected one, as written or as read back, or if the
+    /// disk fails.
     pub fn complete(self) -> Result<CompleteBackup<D>, StoreError> {
         let (found, expected) = (self.content.found(), (self.info.size, self.info.checksum));
         if found != expected {
@@ -150,7 +153,7 @@ impl<D: Disk> Drop for BackupWriter<D> {
     }
 }
 
-/// A backup that is verified, and has no name yet. If it gets none, nothing is left of it.
+/// A verified backup that still has its temporary name. Dropping it removes the file.
 pub struct CompleteBackup<D: Disk = FileDisk> {
     writer: BackupWriter<D>,
 }
@@ -162,11 +165,12 @@ impl<D: Disk> fmt::Debug for CompleteBackup<D> {
 }
 
 impl<D: Disk> CompleteBackup<D> {
-    /// Gives it its name. A file of that name is replaced.
+    /// Durably renames the backup to its final name, replacing any existing file.
     ///
     /// # Errors
     ///
-    /// As the disk has it. Then nothing is under its name that was not there before.
+    /// If the disk fails. If no file had the final name before, none has it afterwards.
+    #[doc(alias = "publish")]
     pub fn place(mut self) -> Result<(), StoreError> {
         let BackupWriter { disk, name, .. } = &self.writer;
         let is_new = disk.open(name).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
@@ -182,7 +186,7 @@ impl<D: Disk> CompleteBackup<D> {
     }
 }
 
-/// A file that is a backup, or any snapshot's.
+/// A backup or snapshot file, open for reading.
 #[derive(Debug)]
 pub struct Backup<D: Disk = FileDisk> {
     path: PathBuf,
@@ -192,11 +196,11 @@ pub struct Backup<D: Disk = FileDisk> {
 }
 
 impl Backup {
-    /// Opens the file at `path` and verifies its head. Nothing is ever changed.
+    /// Opens the file at `path` and verifies its header. The file is never modified.
     ///
     /// # Errors
     ///
-    /// If it cannot be read, is damaged, or of a newer format.
+    /// If the file is unreadable or corrupt, or has a newer format.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let (disk, name) = place_of(path)?;
         Self::of(disk, &name)
@@ -204,11 +208,11 @@ impl Backup {
 }
 
 impl<D: Disk> Backup<D> {
-    /// Likewise, the file of this name on a disk of whatever kind.
+    /// Like [`open`](Backup::open), for the file `name` on any [`Disk`].
     ///
     /// # Errors
     ///
-    /// As [`open`](Backup::open).
+    /// The same as for [`open`](Backup::open).
     pub fn of(disk: D, name: &str) -> Result<Self, StoreError> {
         let path = disk.path(name);
         let unreadable = |error| StoreError::io("read", &path, error);
@@ -224,7 +228,7 @@ impl<D: Disk> Backup<D> {
         Ok(Self { path, file, head, end })
     }
 
-    /// The name of the cluster; a snapshot that is no backup does not tell it.
+    /// Returns the cluster name; `None` for a snapshot file that is not a backup.
     pub fn cluster(&self) -> Option<&str> {
         self.head.cluster.as_deref()
     }
@@ -252,7 +256,7 @@ impl<D: Disk> SnapshotSource for Backup<D> {
             Err(StoreError::Corrupt { path, offset, index, reason })
         };
         if there != info.size {
-            let reason = format!("it holds {there} bytes of a content of {}", info.size);
+            let reason = format!("its content has {there} bytes, expected {}", info.size);
             return corrupt(self.end.min(length + info.size), reason);
         }
         let found = measure(|offset| self.read_at(offset, PIECE))?;
@@ -266,8 +270,9 @@ impl<D: Disk> SnapshotSource for Backup<D> {
 /// The folder that a file is in, and its name there.
 fn place_of(path: &Path) -> Result<(FileDisk, String), StoreError> {
     let name = path.file_name().and_then(|name| name.to_str());
-    let name =
-        name.ok_or_else(|| StoreError::Misuse(format!("{} is no name of a file", path.display())))?;
+    let name = name.ok_or_else(|| {
+        StoreError::Misuse(format!("{} is not a valid file name", path.display()))
+    })?;
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     Ok((FileDisk::new(folder.unwrap_or_else(|| Path::new("."))), name.to_owned()))
 }

@@ -36,31 +36,31 @@ pub(crate) fn alignment(bytes: &[u8]) -> Alignment {
 /// The header of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// The log it belongs to.
+    /// The ID of the log.
     pub log: LogId,
-    /// Where it stands.
+    /// The location of the batch.
     pub place: Place,
-    /// Its number: above that of every batch before it, though not always by one.
+    /// The batch number. Numbers increase, but not always by one.
     pub number: u64,
-    /// The number of the batch before it, which was synced before this one was written.
+    /// The number of the previous batch, which was synced before this one was written.
     pub previous: u64,
-    /// Which opening of the log wrote it.
+    /// The boot counter when the batch was written.
     pub boot: u64,
     /// The oldest segment that the log still needs.
     pub first_segment: u64,
-    /// Term and vote with this batch.
+    /// The term and vote as of this batch.
     pub hard_state: HardState,
-    /// The log begins after this, before this batch.
+    /// The position after which the log began before this batch.
     pub base: Position,
-    /// The log ends here, before this batch. All of it is synced.
+    /// The last position of the log before this batch. All entries up to it are synced.
     pub synced: Position,
-    /// How many records it holds.
+    /// The number of records.
     pub records: u32,
-    /// How many bytes they take.
+    /// The total length of the records in bytes.
     pub length: u32,
-    /// The chain of checksums, after the batch before.
+    /// The checksum chain's value after the previous batch.
     pub chain_in: u32,
-    /// The chain of checksums, after this batch.
+    /// The checksum chain's value after this batch.
     pub chain_out: u32,
 }
 
@@ -120,10 +120,10 @@ impl BatchHeader {
 
     /// The header that stands at `place` of this log, if there is one.
     pub(crate) fn decode(bytes: &[u8], log: LogId, place: Place) -> Result<Self, &'static str> {
-        let bytes = bytes.get(..HEADER).ok_or("a batch is cut short")?;
+        let bytes = bytes.get(..HEADER).ok_or("a batch is truncated")?;
         let (magic, mut rest) = bytes.split_at(MAGIC.len());
         if magic != MAGIC {
-            return Err("there is no batch");
+            return Err("no batch header was found");
         }
         if rest.get_u32_le() != crc32c(&bytes[CHECKED_FROM..]) {
             return Err("a batch header's checksum is wrong");
@@ -131,10 +131,10 @@ impl BatchHeader {
         let header = Self::fields(rest);
         let is_in_place = header.place == place || planted(Mutant::PlaceNotChecked);
         if header.log != log || !is_in_place {
-            return Err("a batch is not where it was written");
+            return Err("a batch belongs to another log or location");
         }
         if header.first_segment > place.segment {
-            return Err("a batch says that its own segment is not needed");
+            return Err("a batch header says that the log starts in a later segment");
         }
         Ok(header)
     }
@@ -181,7 +181,7 @@ impl BatchHeader {
             records.push((at, record::take(&mut rest, seed, &mut chain).map_err(flaw)?));
         }
         if chain != self.chain_out || records.len() != self.records as usize {
-            return Err(Flaw { at: self.length, reason: "a batch has lost records" });
+            return Err(Flaw { at: self.length, reason: "a batch is missing records" });
         }
         Ok(records)
     }

@@ -1,7 +1,8 @@
-//! What the log needs of a disk: one folder of files.
+//! The file system interface of the log: a single directory of files.
 //!
-//! Everything Skiff keeps goes through this, so that it can be run on a disk that forgets, tears and
-//! fails ([`SimDisk`](sim::SimDisk)) as well as on real files ([`FileDisk`](files::FileDisk)).
+//! All storage I/O goes through these traits, so the same code runs on real files
+//! ([`FileDisk`](files::FileDisk)) and on a simulated disk with fault injection
+//! ([`SimDisk`](sim::SimDisk)).
 
 pub mod files;
 pub mod sim;
@@ -13,78 +14,80 @@ use thiserror::Error;
 
 use crate::platform;
 
-/// One folder; clones are the same one. Creations, renames and removals are only durable after [`sync_dir`](Self::sync_dir).
+/// A directory. Clones refer to the same directory. Creations, renames and removals are durable
+/// only after [`sync_dir`](Self::sync_dir).
 pub trait Disk: Clone + Send + Sync + 'static {
     /// An open file.
     type File: DiskFile;
-    /// The right to use the folder, given back when dropped.
+    /// An exclusive lock on the directory, released on drop.
     type Lock: Send + Sync;
 
-    /// The folder for another opening, which must not share what this one has open.
+    /// Returns a handle to the same directory that shares no open state with this one.
+    #[doc(alias = "reopen")]
     #[must_use]
     fn anew(&self) -> Self {
         self.clone()
     }
 
-    /// Takes the folder for this process and this opening; creates it if it is not there.
+    /// Locks the directory exclusively, creating it if necessary.
     ///
     /// # Errors
     ///
-    /// If somebody else has it, or as the system has it.
+    /// If the directory is already locked, or on an I/O error.
     fn lock(&self) -> Result<Self::Lock, LockError>;
 
-    /// The names of all there is in the folder, in no order.
+    /// Returns the names of all directory entries, in no particular order.
     ///
     /// # Errors
     ///
-    /// As the system has it.
+    /// If the directory cannot be read.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Opens a file that exists.
+    /// Opens an existing file.
     ///
     /// # Errors
     ///
-    /// As the system has it.
+    /// If the file does not exist or cannot be opened.
     fn open(&self, name: &str) -> io::Result<Self::File>;
 
-    /// Opens a file that is empty: a new one, or one that loses what it held.
+    /// Creates a file, or truncates an existing one, and opens it.
     ///
     /// # Errors
     ///
-    /// As the system has it.
+    /// If the file cannot be created.
     fn create(&self, name: &str) -> io::Result<Self::File>;
 
-    /// Renames a file, atomically; one of the new name is replaced.
+    /// Renames a file atomically, replacing any file named `to`.
     ///
     /// # Errors
     ///
-    /// As the system has it.
+    /// If the file cannot be renamed.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
     ///
-    /// As the system has it.
+    /// If the file cannot be removed.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Makes creations, renames and removals durable.
     ///
     /// # Errors
     ///
-    /// As the system has it. What was not durable before may never become so.
+    /// If the sync fails. The pending changes may then never become durable.
     fn sync_dir(&self) -> io::Result<()>;
 
-    /// How much room there is; `None` if that is not known, or if there is no limit.
+    /// Returns the free and total space; `None` if it is unknown or unlimited.
     ///
     /// # Errors
     ///
-    /// As the system has it.
+    /// If the file system cannot be queried.
     fn space(&self) -> io::Result<Option<Space>> {
         Ok(None)
     }
 
-    /// Whether the directory's path still leads to the directory that was locked.
+    /// Returns `true` if the directory's path still leads to the directory that was locked.
     ///
     /// # Errors
     ///
@@ -93,7 +96,8 @@ pub trait Disk: Clone + Send + Sync + 'static {
         Ok(true)
     }
 
-    /// Whether `name` still refers to the open `file`. By default, only checks that it exists.
+    /// Returns `true` if `name` still refers to the open `file`. By default, only checks that the
+    /// name exists.
     ///
     /// # Errors
     ///
@@ -103,68 +107,70 @@ pub trait Disk: Clone + Send + Sync + 'static {
         Ok(self.list()?.iter().any(|found| found == name))
     }
 
-    /// How a file is called in messages; the folder itself for an empty name.
+    /// Returns the path of a file for use in messages, or that of the directory if `name` is empty.
     fn path(&self, name: &str) -> PathBuf;
 }
 
-/// The room on a disk, in bytes.
+/// The free and total space of a disk, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// What this process may still use.
+    /// The space available to this process.
     pub free: u64,
-    /// All there is.
+    /// The capacity.
     pub total: u64,
 }
 
-/// An open file, for reading and writing at any place from any thread.
+/// An open file that supports positioned reads and writes from any thread.
 pub trait DiskFile: Send + Sync + 'static {
-    /// Its length in bytes.
+    /// Returns the file's length in bytes.
     ///
     /// # Errors
     ///
-    /// As the system has it.
+    /// If the length cannot be determined.
     fn size(&self) -> io::Result<u64>;
 
-    /// Reads from `at` on; less than asked for only where the file ends.
+    /// Reads at offset `at` and returns the number of bytes read. Fills `into` unless the file ends
+    /// first.
     ///
     /// # Errors
     ///
-    /// As the system has it.
+    /// If the read fails.
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<usize>;
 
-    /// Writes all of `bytes` at `at`.
+    /// Writes all of `bytes` at offset `at`.
     ///
     /// # Errors
     ///
-    /// As the system has it. Any part may have been written.
+    /// If the write fails. Any part of the bytes may have been written.
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
 
     /// Makes the content and the length durable.
     ///
     /// # Errors
     ///
-    /// As the system has it. What was not durable before may never become so, whatever a later call
-    /// says.
+    /// If the sync fails. The pending writes may then never become durable, even if a later sync
+    /// succeeds.
     fn sync(&self) -> io::Result<()>;
 
-    /// As [`sync`](Self::sync), of a part of something large that nobody waits for: a disk that others write
-    /// to as well is left to them afterwards, for as long as this took. Blocks for both.
+    /// Like [`sync`](Self::sync), for large background writes. On a shared disk, it then pauses for
+    /// as long as the sync took, so that other writers can use the disk. Blocks during both.
     ///
     /// # Errors
     ///
     /// As for [`sync`](Self::sync).
+    #[doc(alias = "sync_throttled")]
     fn sync_and_rest(&self) -> io::Result<()> {
         self.sync()
     }
 }
 
-/// Why a folder could not be taken.
+/// An error from [`Disk::lock`].
 #[derive(Debug, Error)]
 pub enum LockError {
-    /// Somebody has it: "process 123".
+    /// The lock is held. The string describes the holder, such as "process 123".
     #[error("in use by {0}")]
     Held(String),
-    /// The system refused.
+    /// An I/O operation failed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }

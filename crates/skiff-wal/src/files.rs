@@ -147,7 +147,7 @@ fn look_at<D: Disk>(disk: &D, name: String, number: u64) -> Result<Option<Found>
     let mut start = [0; 64];
     let header = match disk::read_at(&file, &mut start, 0) {
         Ok(read) => SegmentHeader::decode(&start[..read]),
-        Err(_) => Err(BadHeader::Damaged("its beginning cannot be read")),
+        Err(_) => Err(BadHeader::Damaged("the segment header cannot be read")),
     };
     let own = header.ok().filter(|(header, _)| header.number == number);
     let alignment = own.map_or(Alignment::Sector, |(_, alignment)| alignment);

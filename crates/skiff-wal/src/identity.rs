@@ -22,16 +22,19 @@ const CHECKED_FROM: usize = 12;
 /// Nobody's names are longer.
 const LENGTH_MAX: u64 = 1 << 20;
 
-/// What the file says.
+/// The contents of the `IDENTITY` file.
+#[doc(alias = "identity file")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// Whose folder it is. A boot counter of zero says that the folder was never completely made.
+    /// The directory's owner. A boot counter of zero means that its creation never completed.
     pub identity: Identity,
-    /// The log in it.
+    /// The ID of the directory's log.
     pub log: LogId,
     /// Batches up to this number were synced when the file was written.
     pub synced: u64,
-    /// If it is not zero, all else in the folder is another's and is to be set aside under this number.
+    /// If not zero, the other files belong to a previous node and must be quarantined under this
+    /// number.
+    #[doc(alias = "quarantine")]
     pub aside: u64,
 }
 
@@ -65,14 +68,14 @@ impl Kept {
     }
 
     fn decode(bytes: &[u8]) -> Result<(Self, u32), Unreadable> {
-        let damaged = || Unreadable::Damaged("it is not a whole identity");
+        let damaged = || Unreadable::Damaged("the identity is truncated or malformed");
         let mut from = bytes;
         let magic = bytes.get(..MAGIC.len()).ok_or_else(damaged)?;
         from.advance(MAGIC.len());
         let checksum = from.try_get_u32_le().map_err(|_| damaged())?;
         let format = from.try_get_u32_le().map_err(|_| damaged())?;
         if magic != MAGIC {
-            return Err(Unreadable::Damaged("it does not begin like an identity"));
+            return Err(Unreadable::Damaged("its magic number is wrong"));
         }
         // It covers the format's number too, in every format: a flipped bit makes no newer one.
         if checksum != crc32c(&bytes[CHECKED_FROM..]) {

@@ -1,5 +1,5 @@
-//! Looks at a folder without opening it: nothing is locked, nothing is changed, and it works on a
-//! folder that is damaged or in use.
+//! Read-only inspection of a data directory. It takes no lock, changes nothing, and works on a
+//! directory that is corrupt or in use.
 
 mod glass;
 mod loose;
@@ -26,7 +26,7 @@ use crate::{
     walk::{self, End, Step, Walk},
 };
 
-/// A folder that is looked at.
+/// A read-only view of a data directory.
 #[derive(Debug)]
 pub struct Inspection<D: Disk = FileDisk> {
     disk: Glass<D>,
@@ -37,76 +37,79 @@ pub struct Inspection<D: Disk = FileDisk> {
     shut: Option<StoreError>,
 }
 
-/// What opening the log would find.
+/// The state that opening the log would recover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Examined {
-    /// What it holds, with the holes that other members could fill.
+    /// The summary of the log, including gaps that other members could repair.
     pub recovered: Recovered,
-    /// How many pieces that other members gave are in use.
+    /// The number of repair files in use.
+    #[doc(alias = "repaired")]
     pub mended: usize,
-    /// How many are not needed any more, or damaged; the next start removes them.
+    /// The number of obsolete or corrupt repair files. A start removes them once the log has no
+    /// corrupt segment.
     pub left_over: usize,
 }
 
-/// What stands in the log, in the order in which it was written.
+/// An item found by [`Inspection::walk`], which reports them in write order.
 #[derive(Debug)]
 pub enum Finding<'a> {
-    /// A batch of which everything is well.
+    /// A valid batch.
     Batch {
         /// Its file.
         path: PathBuf,
         /// Its header.
         header: &'a BatchHeader,
-        /// Its records, each with the byte of the file at which it begins.
+        /// Its records, each with its byte offset in the file.
         records: &'a [(u64, Record<'a>)],
     },
-    /// Something that was synced is damaged; good batches follow behind it.
+    /// Synced data is corrupt, and valid batches follow it.
+    #[doc(alias = "corruption")]
     Damage {
         /// The file.
         path: PathBuf,
-        /// The byte of it.
+        /// The byte offset of the corruption.
         offset: u64,
-        /// What is wrong.
+        /// A description of the corruption.
         reason: &'static str,
     },
     /// The log ends here.
     End {
         /// The file.
         path: PathBuf,
-        /// The byte of it.
+        /// The byte offset.
         offset: u64,
-        /// If a batch begins here that is not whole: what is wrong with it. It was being written
-        /// when the log was looked at or when the power went.
+        /// If an incomplete batch starts here, its defect. The batch was being written during the
+        /// inspection or a crash.
         torn: Option<&'static str>,
     },
 }
 
-/// A segment that is looked at.
+/// An inspected segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentFile {
     /// Its file.
     pub path: PathBuf,
-    /// How long the file is.
+    /// The file's length in bytes.
     pub size: u64,
-    /// Its header, or what is wrong with it.
+    /// Its header, or the reason why the header is unusable.
     pub header: Result<SegmentHeader, String>,
 }
 
-/// Looks at the folder at `dir`.
+/// Inspects the directory at `dir`.
 ///
 /// # Errors
 ///
-/// If the files in it cannot be listed. That they are damaged is no error here.
+/// If the directory cannot be listed. Corrupt files are not an error here.
 pub fn inspect(dir: impl Into<PathBuf>) -> Result<Inspection, StoreError> {
     Inspection::of(FileDisk::new(dir))
 }
 
 impl<D: Disk> Inspection<D> {
-    /// Looks at the folder on this disk.
+    /// Inspects the directory on `disk`.
     ///
     /// # Errors
     ///
-    /// If the files in it cannot be listed. That they are damaged is no error here.
+    /// If the directory cannot be listed. Corrupt files are not an error here.
     pub fn of(disk: D) -> Result<Self, StoreError> {
         let disk = Glass::before(disk);
         // Before the log, which a running node may extend meanwhile.
@@ -125,11 +128,11 @@ impl<D: Disk> Inspection<D> {
         Ok(Self { disk, identity, watermark, files, shut })
     }
 
-    /// Whose folder it is; `None` if it is nobody's yet.
+    /// Returns the directory's owner; `None` if there is no `IDENTITY` file.
     ///
     /// # Errors
     ///
-    /// If the file that says so is damaged or of a newer format.
+    /// If `IDENTITY` is unreadable or corrupt, or has a newer format.
     pub fn identity(&self) -> Result<Option<&Identity>, StoreError> {
         match &self.identity {
             Ok(kept) => Ok(kept.as_ref().map(|kept| &kept.identity)),
@@ -137,7 +140,7 @@ impl<D: Disk> Inspection<D> {
         }
     }
 
-    /// The files of the log, the oldest first.
+    /// Returns the log's segment files, oldest first.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentFile> {
         let segment = |found: &Found| SegmentFile {
@@ -145,13 +148,15 @@ impl<D: Disk> Inspection<D> {
             size: found.size,
             header: found.header.map_err(|bad| match bad {
                 BadHeader::Damaged(reason) => reason.to_owned(),
-                BadHeader::Newer(format) => format!("its format {format} is newer"),
+                BadHeader::Newer(format) => {
+                    format!("its format {format} needs a newer skiff")
+                }
             }),
         };
         self.files.segments.values().map(segment).collect()
     }
 
-    /// The snapshots, the oldest first, each verified as a whole.
+    /// Verifies each snapshot in full and returns the results, oldest first.
     #[must_use]
     pub fn snapshots(&self) -> Vec<(PathBuf, Result<SnapshotMeta, StoreError>)> {
         let mut names = self.files.snapshots.clone();
@@ -171,7 +176,7 @@ impl<D: Disk> Inspection<D> {
             .collect()
     }
 
-    /// The files of the snapshots, the oldest first. Nothing in them is looked at.
+    /// Returns the paths of the snapshot files, oldest first, without reading them.
     #[must_use]
     pub fn snapshot_files(&self) -> Vec<PathBuf> {
         let mut names = self.files.snapshots.clone();
@@ -179,13 +184,14 @@ impl<D: Disk> Inspection<D> {
         names.into_iter().map(|name| self.disk.path(&name.file())).collect()
     }
 
-    /// Files that are not Skiff's.
+    /// Returns the names of the files that do not belong to Skiff.
+    #[doc(alias = "foreign_files")]
     #[must_use]
     pub fn strangers(&self) -> &[String] {
         &self.files.strangers
     }
 
-    /// What opening the log would find, if nothing that was synced is damaged.
+    /// Returns the state that opening the log would recover, treating any gap as an error.
     ///
     /// # Errors
     ///
@@ -195,7 +201,8 @@ impl<D: Disk> Inspection<D> {
         Ok(recovery.map(|recovery| recovery.recovered).unwrap_or_default())
     }
 
-    /// What opening the log would find, with the holes that other members could fill.
+    /// Returns the state that opening the log would recover, including gaps that other members
+    /// could repair.
     ///
     /// # Errors
     ///
@@ -204,7 +211,7 @@ impl<D: Disk> Inspection<D> {
         self.check().map(|examined| examined.recovered)
     }
 
-    /// Likewise, with what was mended.
+    /// Like [`examine`](Self::examine), and also counts the repair files.
     ///
     /// # Errors
     ///
@@ -217,7 +224,7 @@ impl<D: Disk> Inspection<D> {
         Ok(Examined { recovered: recovery.recovered, mended, left_over })
     }
 
-    /// All that can be read of the log, be it fit to be opened or not.
+    /// Collects everything readable in the log, even if the log cannot be opened.
     #[must_use]
     pub fn survey(&self) -> Survey<D> {
         let disk = self.disk.lenient();
@@ -248,7 +255,7 @@ impl<D: Disk> Inspection<D> {
                 return Ok(None);
             }
             Ok(None) => {
-                let reason = "IDENTITY is missing beside a log or a snapshot".to_owned();
+                let reason = "IDENTITY is missing, but log or snapshot files exist".to_owned();
                 return Err(StoreError::Lost { path: self.disk.path(""), reason });
             }
         };
@@ -260,7 +267,7 @@ impl<D: Disk> Inspection<D> {
         Ok(Some((kept, recovery)))
     }
 
-    /// Shows everything in the log, also what lies behind damage.
+    /// Calls `show` for each item in the log, including batches that follow corruption.
     ///
     /// # Errors
     ///
@@ -294,8 +301,8 @@ impl<D: Disk> Inspection<D> {
         }
     }
 
-    /// The newest term and vote that stand anywhere in the log, be it damaged or not: every batch
-    /// carries them.
+    /// Returns the header of the newest valid batch, even in a corrupt log. Every header contains
+    /// the term and vote.
     ///
     /// # Errors
     ///

@@ -24,18 +24,18 @@ use crate::{
     walk::Link,
 };
 
-/// How a log is kept.
+/// Options for a [`Log`].
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The length of a segment: rounded up to a multiple of 4 KiB, and at least 16 KiB. A batch that
-    /// does not fit gets a longer one.
+    /// The segment size in bytes, rounded up to a multiple of 4 KiB and to at least 16 KiB. A batch
+    /// that does not fit gets a larger segment.
     pub segment_size: u64,
-    /// Names the log if it is new: random bits that nobody else uses and that clients cannot guess.
+    /// The ID for a new log. It must be random, unique and unpredictable to clients.
     pub fresh_log: LogId,
 }
 
 impl Options {
-    /// The size of segments if nobody asks for another.
+    /// The default segment size, 16 MiB.
     pub const SEGMENT_SIZE: u64 = 16 << 20;
 
     pub(crate) fn segment_size(&self) -> u64 {
@@ -48,16 +48,16 @@ impl Options {
     }
 }
 
-/// How far [`Log::append`] came.
+/// The result of [`Log::append`].
 #[derive(Debug)]
 pub struct Appended {
-    /// So many of the writes, from the first on, are durable.
+    /// The number of writes, counted from the first, that are durable.
     pub durable: usize,
-    /// Why the next one is not, nor any after it.
+    /// The error that stopped the remaining writes, if any.
     pub error: Option<StoreError>,
 }
 
-/// A log on a disk.
+/// A write-ahead log on a [`Disk`].
 pub struct Log<D: Disk> {
     pub(crate) directory: Arc<Directory<D>>,
     pub(crate) options: Options,
@@ -101,7 +101,7 @@ impl<D: Disk> Log<D> {
         let covers = |base: Position| base.index >= self.missing_to && writes.len() == 1;
         let covers = writes.first().and_then(|write| write.compact_to).is_some_and(covers);
         let check = if self.has_holes && !begins_anew && !covers {
-            Err(StoreError::Misuse("the log has holes, which are to be mended first".to_owned()))
+            Err(StoreError::Misuse("the log has gaps; repair them before appending".to_owned()))
         } else {
             self.directory.check_writable()
         };
@@ -139,14 +139,14 @@ impl<D: Disk> Log<D> {
             return error;
         }
         if self.group.is_split && !planted(Mutant::HalfAWriteIsNone) {
-            let reason = format!("half of a write is there, and then: {error}");
+            let reason = format!("a write was only partly persisted: {error}");
             self.directory.poison(&reason);
             return StoreError::Poisoned { reason };
         }
         self.directory.failed(error)
     }
 
-    /// A handle to read entries back, which works at the same time as writes.
+    /// Returns a handle that reads entries concurrently with writes.
     #[must_use]
     pub fn reader(&self) -> Reader<D> {
         Reader::new(self.directory.disk().clone(), self.log, Arc::clone(&self.shared))
@@ -166,17 +166,18 @@ impl<D: Disk> Log<D> {
         self.directory.record_synced()
     }
 
-    /// Replaces the identity, durably.
+    /// Replaces the identity durably.
     ///
     /// # Errors
     ///
-    /// As the disk has it.
+    /// If the disk fails or is full.
+    #[doc(alias = "set_identity")]
     pub fn identify(&self, identity: &Identity) -> Result<(), StoreError> {
         self.directory.identify(identity)
     }
 
-    /// Ends the log with a mark that says that all of it was synced. A log that is dropped without
-    /// loses nothing; but damage to its last batch could not be told from a torn write.
+    /// Closes the log with a marker that shows that all of it was synced. Dropping the log instead
+    /// loses nothing, but corruption of its last batch may then be mistaken for a torn write.
     pub fn close(mut self) {
         if self.directory.check().is_err() {
             return;
@@ -194,7 +195,9 @@ impl<D: Disk> Log<D> {
         });
     }
 
-    /// The folder, if all that is in it is to be given up: nothing may be written to this log any more.
+    /// Returns a handle for quarantining the directory's data. This log must not be written
+    /// afterwards.
+    #[doc(alias = "abandon")]
     #[must_use]
     pub fn given_up(&self) -> Lost<D> {
         Lost::of(&self.directory)
@@ -505,5 +508,6 @@ fn unwritable(entry: &Entry) -> Option<&'static str> {
     }
     let Payload::Unknown { kind, body } = &entry.payload else { return None };
     let read = Payload::from_parts(*kind, body.clone());
-    (read.as_ref() != Ok(&entry.payload)).then_some("is of a kind that is known")
+    (read.as_ref() != Ok(&entry.payload))
+        .then_some("has an `Unknown` payload with the number of a known kind")
 }

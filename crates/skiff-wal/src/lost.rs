@@ -20,7 +20,7 @@ use crate::{
     tail::Extents,
 };
 
-/// A folder whose log cannot be opened.
+/// A locked directory whose log cannot be opened because data is corrupt or missing.
 pub struct Lost<D: Disk> {
     directory: Arc<Directory<D>>,
     identity: Identity,
@@ -42,12 +42,13 @@ impl<D: Disk> fmt::Debug for Lost<D> {
 }
 
 impl<D: Disk> Lost<D> {
-    /// Takes hold of a folder that could not be opened. Nothing in it is changed.
+    /// Locks a directory that failed to open with `error`. Its data is not changed.
     ///
     /// # Errors
     ///
-    /// The error that it could not be opened for, if that is no loss, if losses are to be refused, or if the
-    /// folder is not that of a member; otherwise if the folder is in use or somebody else's.
+    /// Returns `error` if it does not indicate data loss, if the policy is [`OnLostData::Refuse`],
+    /// or if the directory is not a member's. Also fails if the directory is in use or belongs to
+    /// another node or cluster.
     pub fn keep(disk: D, opening: &Opening, error: StoreError) -> Result<Self, StoreError> {
         if !error.is_damage() || opening.on_lost_data == OnLostData::Refuse {
             return Err(error);
@@ -85,25 +86,26 @@ impl<D: Disk> Lost<D> {
         &self.directory
     }
 
-    /// Whose it is, as far as that can be read: of nobody's number and an unknown instance if it cannot.
+    /// Returns the directory's owner. If `IDENTITY` is unreadable, the node ID is zero and the
+    /// instance is unknown.
     #[must_use]
     pub const fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// What is there of the log: nothing but why, as a remark.
+    /// Returns an empty log summary with the reason for the loss as a remark.
     #[must_use]
     pub fn recovered(&self) -> Recovered {
         Recovered { remarks: vec![self.reason.clone()], ..Recovered::default() }
     }
 
-    /// The snapshots in the folder, which may be whole.
+    /// Returns the directory's snapshots, which may be intact.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots<D> {
         Snapshots::new(Arc::clone(&self.directory))
     }
 
-    /// A reader that finds nothing.
+    /// Returns a reader for an empty log.
     #[must_use]
     pub fn reader(&self) -> Reader<D> {
         let disk = self.directory.disk().clone();
@@ -121,21 +123,24 @@ impl<D: Disk> Lost<D> {
         Reader::new(disk, LogId::default(), Arc::new(Shared::new(visible)))
     }
 
-    /// Replaces the identity, durably.
+    /// Replaces the identity durably.
     ///
     /// # Errors
     ///
-    /// As the disk has it.
+    /// If the disk fails or is full.
+    #[doc(alias = "set_identity")]
     pub fn identify(&self, identity: &Identity) -> Result<(), StoreError> {
         self.directory.identify(identity)
     }
 
-    /// Sets all that the folder holds aside, in the folder itself and never deleted, and makes a new log in
-    /// it, whose node is `identity`. Once that has begun the folder is the new node's, also after a crash.
+    /// Quarantines the node's files within the directory, without deleting them, and creates a new
+    /// log for `identity`. Once the new identity is written, the directory belongs to the new node,
+    /// even after a crash.
     ///
     /// # Errors
     ///
-    /// As the disk has it.
+    /// If the disk fails or is full.
+    #[doc(alias = "reset")]
     pub fn begin_anew(
         &self,
         identity: &Identity,

@@ -32,26 +32,26 @@ use crate::{
     walk::Link,
 };
 
-/// A log that was opened, with what it held.
+/// An open log with its recovered state.
 #[derive(Debug)]
 pub struct Opened<D: Disk> {
-    /// Whose it is.
+    /// The directory's owner.
     pub identity: Identity,
-    /// What it held.
+    /// The summary of the log at the time of opening.
     pub recovered: Recovered,
     /// The log.
     pub log: Log<D>,
-    /// The snapshots beside it.
+    /// The snapshots in the same directory.
     pub snapshots: Snapshots<D>,
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens the log in the folder, or makes a new one if the folder never held any.
+    /// Opens the log in the directory, or creates one if the directory never held a log.
     ///
     /// # Errors
     ///
-    /// If the folder is in use, somebody else's, of a newer format, or if anything is damaged or
-    /// missing that was synced once; then nothing was changed.
+    /// If the directory is in use, belongs to another node or cluster, has a newer format, or has
+    /// lost synced data. The data is unchanged in these cases.
     pub fn open(disk: D, opening: &Opening, options: Options) -> Result<Opened<D>, StoreError> {
         let supply = Box::new(OnDemand::new(disk.clone()));
         Self::open_with(disk, opening, options, supply)
@@ -90,7 +90,7 @@ impl<D: Disk> Log<D> {
             }
             None if planted(Mutant::LostIsNew) => create(new, opening.fresh(), &files),
             None if files.was_used() => {
-                let reason = "IDENTITY is missing beside a log or a snapshot".to_owned();
+                let reason = "IDENTITY is missing, but log or snapshot files exist".to_owned();
                 Err(StoreError::Lost { path: disk.path(""), reason })
             }
             Some(kept) if kept.identity.instance.is_some() => {
@@ -99,7 +99,7 @@ impl<D: Disk> Log<D> {
             _ => create(new, opening.fresh(), &files),
         }?;
         for name in &files.strangers {
-            let remark = format!("{name} is not a file of Skiff's and is ignored");
+            let remark = format!("{name} is not a Skiff file and is ignored");
             opened.recovered.remarks.push(remark);
         }
         Ok(opened)
@@ -137,7 +137,7 @@ fn set_aside<D: Disk>(
     let disk = new.directory.disk().clone();
     let prefix = aside::finish(&disk, number)?;
     let mut opened = create(new, identity, &Files::find(&disk)?)?;
-    let remark = format!("what was here is set aside, in files named {prefix}...");
+    let remark = format!("the previous data is quarantined in files named {prefix}...");
     opened.recovered.remarks.push(remark);
     Ok(opened)
 }
@@ -197,7 +197,8 @@ fn reopen<D: Disk>(
     let disk = new.directory.disk().clone();
     let mut identity = opening.reopen(&kept.identity)?;
     if identity.standing == Standing::Lost {
-        let reason = "others have seen more of it than there is now: it is an old copy".to_owned();
+        let reason =
+            "it is a stale copy, older than the state that other members have seen".to_owned();
         return Err(StoreError::Lost { path: disk.path(""), reason });
     }
     if planted(Mutant::BootNotCounted) {
@@ -339,30 +340,33 @@ fn missing_to(recovered: &Recovered) -> Index {
 }
 
 impl<D: Disk> Log<D> {
-    /// Fills the end of a hole: `entries` follow `prev`, and the last of them is what the hole ends
-    /// with. Durable on return. What the log holds then, [`reload`](Self::reload) tells.
+    /// Repairs the end of a gap. `entries` must follow `prev` and end at the gap's last position.
+    /// Durable on return; call [`reload`](Self::reload) for the resulting state.
     ///
     /// # Errors
     ///
-    /// If the entries have gaps; or as the disk has it.
+    /// If `entries` is empty or not contiguous, `prev` precedes the log, or the disk fails.
+    #[doc(alias = "repair")]
     pub fn mend(&mut self, prev: Position, entries: &[Entry]) -> Result<(), StoreError> {
         self.directory.check_writable()?;
         let follows = |(before, entry): (u64, &Entry)| Some(entry.index.0) == before.checked_add(1);
         let is_within = prev.index >= self.tail.base.index;
         if entries.is_empty() || !is_within || !(prev.index.0..).zip(entries).all(follows) {
-            return Err(StoreError::Misuse("the entries do not follow each other".to_owned()));
+            return Err(StoreError::Misuse(
+                "repair entries must be non-empty, contiguous and within the log".to_owned(),
+            ));
         }
         let number = self.next_mend;
         self.next_mend += 1;
         mend::write(self.directory.disk(), self.log, number, prev, entries)
     }
 
-    /// Ends the log with this entry: what stood at its index and behind it is dropped. Durable on
-    /// return. What the log holds then, [`reload`](Self::reload) tells.
+    /// Truncates the log at the index of `entry` and appends `entry`. Durable on return; call
+    /// [`reload`](Self::reload) for the resulting state.
     ///
     /// # Errors
     ///
-    /// If the log ends before it; or as the disk has it.
+    /// If this would leave a gap before `entry`, or if the disk fails.
     pub fn end_with(&mut self, entry: &Entry) -> Result<(), StoreError> {
         // In a later term than the node's own it has not voted.
         let HardState { term, .. } = self.hard_state;
@@ -374,8 +378,8 @@ impl<D: Disk> Log<D> {
         self.append_whole(hard_state, entry)
     }
 
-    /// What the log holds, read from the disk once more. Nothing else may have been appended since it was
-    /// opened.
+    /// Reads the log's state from the disk again. Only repairs may have been written since the log
+    /// was opened.
     ///
     /// # Errors
     ///

@@ -10,12 +10,13 @@ pub(crate) const SECTOR: u64 = 512;
 pub(crate) const PAGE: u64 = 4_096;
 pub(crate) static ZERO_PAGE: [u8; 4_096] = [0; 4_096];
 
-/// A byte in the log's files.
+/// A location in the log's files.
+#[doc(alias = "location")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     /// The number of the segment.
     pub segment: u64,
-    /// The byte in its file.
+    /// The byte offset in the segment.
     pub offset: u64,
 }
 
@@ -62,7 +63,8 @@ impl Alignment {
     }
 }
 
-/// Names one log: 128 random bits drawn with it. Its bytes are not taken for another's.
+/// Identifies a log: 128 random bits chosen at its creation, so that another log's data is never
+/// mistaken for its own.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct LogId(pub u128);
 

@@ -50,7 +50,7 @@ impl Shared {
     }
 }
 
-/// A handle to the log's entries. It outlives the log, and from then on sees what it last saw.
+/// A handle for reading log entries. It may outlive the log, and then sees the log's final state.
 pub struct Reader<D: Disk> {
     disk: D,
     log: LogId,
@@ -191,15 +191,15 @@ impl<D: Disk> Reader<D> {
                     break;
                 }
                 if raw.position.index != next {
-                    return Err(self.damaged(place, next, "another entry stands here"));
+                    return Err(self.damaged(place, next, "a different entry is stored here"));
                 }
                 next = next.next();
                 if raw.position.index < wanted.next {
                     continue;
                 }
-                let entry = raw
-                    .to_entry()
-                    .map_err(|_| self.damaged(place, raw.position.index, "a malformed entry"))?;
+                let entry = raw.to_entry().map_err(|_| {
+                    self.damaged(place, raw.position.index, "an entry is malformed")
+                })?;
                 if wanted.take(entry) == Progress::Full {
                     return Ok(Progress::Full);
                 }
@@ -211,9 +211,9 @@ impl<D: Disk> Reader<D> {
 
     fn gone(&self, extent: &Extent, index: Index) -> StoreError {
         if extent.segment != HOLE {
-            return self.damaged(extent.place(), index, "its segment is gone");
+            return self.damaged(extent.place(), index, "the entry's segment is missing");
         }
-        let reason = "damage has taken this entry".to_owned();
+        let reason = "the entry was lost to corruption".to_owned();
         StoreError::Corrupt { path: self.disk.path(""), offset: 0, index: Some(index), reason }
     }
 
@@ -268,7 +268,7 @@ fn batch_at<D: Disk>(
     let length = HEADER + header.length as usize;
     let bytes = window.get(place, size, length)?;
     if bytes.len() < length {
-        return Ok(Err("a batch is cut short"));
+        return Ok(Err("a batch is truncated"));
     }
     Ok(Ok((header, bytes)))
 }

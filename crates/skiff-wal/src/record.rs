@@ -29,36 +29,36 @@ mod kind {
     pub(super) const COMPACT_TO: u8 = 7;
 }
 
-/// One record, as it stands in its file.
+/// A record in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Record<'a> {
     /// An entry of the log.
     Entry(RawEntry<'a>),
-    /// The entries from this index on are dropped.
+    /// Discards the entries from this index on.
     TruncateFrom(Index),
-    /// All entries are dropped; the log begins after this position.
+    /// Discards all entries. The log then begins after this position.
     BeginAfter(Position),
-    /// The entries up to this position are given up: a snapshot covers them.
+    /// Compacts the entries up to this position, which a snapshot covers.
     CompactTo(Position),
-    /// The log goes on in this segment. Always the last record of its segment.
+    /// The log continues in the segment with this number. Always the last record of a segment.
     NextSegment(u64),
-    /// The log was opened. No batch before this one is numbered above `highest`; what is numbered
-    /// between the batch before and this one was never acknowledged and is dropped.
+    /// The log was opened. No earlier batch has a number above `highest`. Batches numbered between
+    /// the previous batch and this one were never acknowledged and are discarded.
     Opened {
         /// The highest batch number that was found.
         highest: u64,
     },
-    /// The log was closed; everything before was synced.
+    /// The log was closed, and all earlier batches were synced.
     Closed,
 }
 
-/// An entry whose payload is not looked at.
+/// An entry whose payload has not been decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RawEntry<'a> {
     /// Index and term.
     pub position: Position,
-    /// The log's time.
+    /// The log time.
     pub time: LogTime,
     /// The kind of the payload.
     pub kind: u32,
@@ -67,11 +67,11 @@ pub struct RawEntry<'a> {
 }
 
 impl RawEntry<'_> {
-    /// The entry itself, with a copy of the payload.
+    /// Decodes the entry, copying its payload.
     ///
     /// # Errors
     ///
-    /// If the payload is not of the form that its kind asks for.
+    /// If the payload is malformed for its kind.
     pub fn to_entry(&self) -> Result<Entry, Malformed> {
         let payload = Payload::from_parts(self.kind, Bytes::copy_from_slice(self.payload))?;
         let Position { term, index } = self.position;
@@ -174,7 +174,7 @@ pub(crate) fn take<'a>(
     seed: u32,
     chain: &mut u32,
 ) -> Result<Record<'a>, &'static str> {
-    let (head, after) = rest.split_at_checked(HEAD).ok_or("a record is cut short")?;
+    let (head, after) = rest.split_at_checked(HEAD).ok_or("a record is truncated")?;
     let (body, after) = after.split_at_checked(body_len(head)).ok_or("a record is too long")?;
     let is_entry = head[4] == kind::ENTRY;
     let checked = if is_entry { body.get(..ENTRY) } else { Some(body) };
@@ -187,7 +187,7 @@ pub(crate) fn take<'a>(
         return Err("an entry's checksum is wrong");
     }
     *rest = after;
-    parse(head[4], body).ok_or("a record is of an unknown form")
+    parse(head[4], body).ok_or("a record is malformed or has an unknown type")
 }
 
 fn parse(kind: u8, mut body: &[u8]) -> Option<Record<'_>> {

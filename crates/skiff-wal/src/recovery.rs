@@ -123,10 +123,10 @@ pub(crate) fn recover<D: Disk>(
             if !search.is_bare(&end) {
                 return Err(search.unreadable(failure));
             }
-            unread.push(format!("something behind the end of the log cannot be read: {failure}"));
+            unread.push(format!("data after the end of the log cannot be read: {failure}"));
         }
         if replay.last.is_none() {
-            let proof = "no batch is left at the start of the log";
+            let proof = "and no valid batch remains at the start of the log";
             return Err(search.corrupt(&end, Index::ZERO, proof));
         }
         // A torn batch that is newer than what is known to be synced tells all that was before it.
@@ -141,14 +141,14 @@ pub(crate) fn recover<D: Disk>(
     if let Some(torn) = torn
         && replay.end_before(&torn).is_none()
     {
-        return Err(search.corrupt(&end, torn.synced.index, "the log ended before it began"));
+        return Err(search.corrupt(&end, torn.synced.index, "and the log ends before its base"));
     }
     if let Some(Damage { path, offset, reason }) = replay.open_end() {
         let index = Some(replay.recovered.last.index.next());
         return Err(StoreError::Corrupt { path, offset, index, reason });
     }
     if replay.begins_in_the_middle() {
-        return Err(search.corrupt(&end, Index::ZERO, "the log begins in its middle"));
+        return Err(search.corrupt(&end, Index::ZERO, "and the first entries are missing"));
     }
     let pieces = behind.bytes_to.filter(|_| !search.is_recycled(end.place.segment));
     let mut remarks = search.remarks(&end, pieces);
@@ -185,7 +185,7 @@ pub(crate) fn check_snapshot<D: Disk>(
     let base = recovery.tail.base.index;
     let is_member = kept.identity.standing == Standing::Member;
     if is_member && base > Index::ZERO && !snapshot::covers(files, base) {
-        let reason = format!("the log begins after {base}, and no snapshot reaches that far");
+        let reason = format!("the log begins after index {base}, which no snapshot covers");
         return Err(StoreError::Lost { path: disk.path(""), reason });
     }
     Ok(())
@@ -207,11 +207,12 @@ impl<D: Disk> Search<'_, D> {
             return Ok(header.first_segment);
         }
         match self.segments.keys().next() {
-            None => Err(self.lost("the log is missing beside IDENTITY".to_owned())),
+            None => Err(self.lost("IDENTITY exists, but the log is missing".to_owned())),
             Some(number) => {
                 let place = files::first_batch(self.segments, *number);
-                let end = End { place, reason: Reason::NoBatch("no batch is left"), header: None };
-                Err(self.corrupt(&end, Index::ZERO, "nor in any other segment"))
+                let end =
+                    End { place, reason: Reason::NoBatch("no valid batch exists"), header: None };
+                Err(self.corrupt(&end, Index::ZERO, "here or in any other segment"))
             }
         }
     }
@@ -246,20 +247,20 @@ impl<D: Disk> Search<'_, D> {
         match end.reason {
             Reason::NoSegment => {
                 let (missing, from) = (self.name(end.place.segment), self.name(last.place.segment));
-                return Err(self.lost(format!("{missing} is missing, in which {from} goes on")));
+                return Err(self.lost(format!("{missing} is missing, but {from} continues in it")));
             }
             Reason::Header(_) => {
                 return Err(self.corrupt(
                     end,
                     index,
-                    "the segment before says that the log goes on",
+                    "but the previous segment says that the log continues here",
                 ));
             }
-            Reason::Unlinked => return Err(self.corrupt(end, index, "it was synced before")),
+            Reason::Unlinked => return Err(self.corrupt(end, index, "although it was synced")),
             Reason::NoBatch(_) | Reason::Damaged { .. } => {}
         }
         if planted(Mutant::TornIsDamaged) && end.header.is_some() {
-            return Err(self.corrupt(end, index, "it was begun"));
+            return Err(self.corrupt(end, index, "although its header was written"));
         }
         self.check_length(end.place.segment)?;
         if last.number < synced.batch && !planted(Mutant::WatermarkIgnored) {
@@ -278,7 +279,7 @@ impl<D: Disk> Search<'_, D> {
             path: self.disk.path(&self.name(end.place.segment)),
             offset: end.offset(),
             reason: format!(
-                "{}, but batch {} at byte {} of {} was written after it was synced",
+                "{}, but the later batch {} at byte {} of {} shows that this data was synced",
                 end.reason.text(),
                 later.number,
                 later.place.offset,
@@ -307,7 +308,7 @@ impl<D: Disk> Search<'_, D> {
             return Ok(());
         }
         let name = self.name(segment);
-        Err(self.lost(format!("{name} has {size} of the {made} bytes that it was made with")))
+        Err(self.lost(format!("{name} was truncated to {size} of its {made} bytes")))
     }
 
     /// Whether old bytes stand where nothing was written yet.
@@ -331,7 +332,7 @@ impl<D: Disk> Search<'_, D> {
             ));
         } else if pieces.is_some() {
             remarks.push(format!(
-                "pieces of a last write at byte {} of {name} are dropped: {cause}",
+                "fragments of the last write at byte {} of {name} are dropped: {cause}",
                 end.place.offset
             ));
         }
@@ -370,7 +371,9 @@ impl<D: Disk> Search<'_, D> {
             } else if header.is_none_or(|header| header.log == self.log) {
                 left_over.push(found.name.clone());
             } else {
-                recovered.remarks.push(format!("{} is of another log and is ignored", found.name));
+                recovered
+                    .remarks
+                    .push(format!("{} belongs to another log and is ignored", found.name));
             }
         }
         for (number, found) in self.mends {

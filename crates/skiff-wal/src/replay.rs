@@ -111,12 +111,12 @@ impl<'a> Replay<'a> {
             Err(Nonsense { place: Place { offset, ..header.place }, index, reason })
         };
         if self.go_on(&header).is_none() {
-            return nonsense(0, header.synced.index, "the log ended before it began");
+            return nonsense(0, header.synced.index, "a batch ends the log before its base");
         }
         let begins = matches!(batch.records.first(), Some((_, Record::BeginAfter(_))));
         if self.last.is_none() && self.damages.is_empty() && header.previous != 0 && !begins {
             if header.first_segment >= header.place.segment {
-                return nonsense(0, Index::ZERO, "the log begins in its middle");
+                return nonsense(0, Index::ZERO, "the first entries of the log are missing");
             }
             self.start_at(&header);
         }
@@ -139,13 +139,13 @@ impl<'a> Replay<'a> {
                 if self.end_with(position, cut).is_some() {
                     continue;
                 }
-                return nonsense(*at, index, "a record does not follow the one before");
+                return nonsense(*at, index, "a record is out of sequence");
             }
             if !self.follows(change) {
-                return nonsense(*at, index, "a record does not follow the one before");
+                return nonsense(*at, index, "a record is out of sequence");
             }
             if self.make(header.place, change, record).is_err() {
-                return nonsense(*at, index, "an entry's payload is not of its kind");
+                return nonsense(*at, index, "an entry's payload is malformed for its kind");
             }
         }
         if !batch.records.is_empty() || !planted(Mutant::BareVoteForgotten) {

@@ -33,14 +33,14 @@ pub(crate) const SIZE_MIN: u64 = 4 * PAGE;
 /// The header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// The log it belongs to.
+    /// The ID of the log.
     pub log: LogId,
-    /// Its number, which no other segment of the log ever had.
+    /// The segment number, which is never reused within a log.
     pub number: u64,
-    /// How long the file was made.
+    /// The file's length in bytes at creation.
     pub size: u64,
-    /// Whether the file was another segment before, so that old bytes stand where nothing was
-    /// written yet.
+    /// `true` if the file was reused from an earlier segment, so that its unwritten part holds
+    /// stale bytes.
     pub recycled: bool,
 }
 
@@ -68,10 +68,11 @@ impl SegmentHeader {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, Alignment), BadHeader> {
-        let bytes = bytes.get(..HEADER).ok_or(BadHeader::Damaged("the file is cut short"))?;
+        let bytes =
+            bytes.get(..HEADER).ok_or(BadHeader::Damaged("the segment header is truncated"))?;
         let (magic, mut rest) = bytes.split_at(MAGIC.len());
         if magic != MAGIC {
-            return Err(BadHeader::Damaged("this does not begin like a segment"));
+            return Err(BadHeader::Damaged("the segment's magic number is wrong"));
         }
         let (checksum, format) = (rest.get_u32_le(), rest.get_u32_le());
         if checksum != crc32c(&bytes[CHECKED_FROM..]) {
@@ -142,7 +143,7 @@ pub(crate) fn make<D: Disk>(disk: &D, order: &Order) -> Result<Segment<D::File>,
         // Best effort: it is not announced, so the next opening removes it as well.
         let _ = disk.remove(&name);
         shortage(&error, disk.path(""))
-            .unwrap_or_else(|| StoreError::io("make the segment", disk.path(&name), error))
+            .unwrap_or_else(|| StoreError::io("create the segment", disk.path(&name), error))
     })
 }
 

@@ -61,7 +61,7 @@ impl Name {
     }
 }
 
-/// The snapshots in a folder.
+/// The snapshot store of a data directory.
 #[derive(Debug)]
 pub struct Snapshots<D: Disk> {
     directory: Arc<Directory<D>>,
@@ -266,7 +266,7 @@ impl<D: Disk> Source<D> {
         })?;
         let Head { info, length, .. } = head;
         if Name::of(info.meta.position) != name {
-            return Err(corrupt(disk, name, head::FIXED as u64, "its head does not describe it"));
+            return Err(corrupt(disk, name, head::FIXED as u64, "its name and header differ"));
         }
         Ok(Self { disk: disk.clone(), name, file, info, head: length, end })
     }

@@ -24,7 +24,7 @@ use crate::{
     supply::Ahead,
 };
 
-/// Keeps a node's data in a folder.
+/// A storage provider that keeps a node's data in a directory.
 #[derive(Clone, Debug)]
 pub struct DiskPersistence<D: Disk = FileDisk> {
     disk: D,
@@ -32,21 +32,20 @@ pub struct DiskPersistence<D: Disk = FileDisk> {
 }
 
 impl DiskPersistence {
-    /// Keeps the data in the folder `dir`, which is created if it is not there. Nodes do not share
-    /// folders.
+    /// Stores the data in `dir`, which is created if necessary. Each node needs its own directory.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self::on(FileDisk::new(dir))
     }
 }
 
 impl<D: Disk> DiskPersistence<D> {
-    /// Keeps the data on a disk of whatever kind.
+    /// Stores the data on any [`Disk`].
     pub const fn on(disk: D) -> Self {
         Self { disk, segment_size: Options::SEGMENT_SIZE }
     }
 
-    /// Keeps the log in files of this size, made ahead. A log of its own format can be opened with
-    /// any size.
+    /// Sets the size of the preallocated segment files. An existing log can be opened with any
+    /// size.
     #[must_use]
     pub const fn segment_size(mut self, bytes: u64) -> Self {
         self.segment_size = bytes;
@@ -78,7 +77,7 @@ impl<D: Disk> Persistence for DiskPersistence<D> {
 fn options(segment_size: u64) -> Result<Options, StoreError> {
     let mut random = [0; 16];
     getrandom::fill(&mut random)
-        .map_err(|error| StoreError::Other(format!("no random numbers: {error}")))?;
+        .map_err(|error| StoreError::Other(format!("cannot generate a random log ID: {error}")))?;
     Ok(Options { segment_size, fresh_log: LogId(u128::from_le_bytes(random)) })
 }
 
@@ -128,7 +127,7 @@ impl<D: Disk> DiskLog<D> {
 
     /// The log, if nothing was written yet.
     fn still(&mut self, what: &str) -> Result<&mut Log<D>, StoreError> {
-        let written = || StoreError::Misuse(format!("a log that is written cannot be {what}"));
+        let written = || StoreError::Misuse(format!("a written or lost log cannot be {what}"));
         self.log.as_deref_mut().ok_or_else(written)
     }
 
@@ -137,7 +136,7 @@ impl<D: Disk> DiskLog<D> {
         if self.writer.is_some() {
             return Ok(());
         }
-        let lost = || StoreError::Misuse("nothing can be written to a log that is lost".to_owned());
+        let lost = || StoreError::Misuse("cannot write to a log that has lost data".to_owned());
         let log = self.log.take().ok_or_else(lost)?;
         let path = self.queue.directory.disk().path("");
         let writer = Writer { log: Some(*log), queue: Arc::clone(&self.queue) };
@@ -154,17 +153,17 @@ impl<D: Disk> LogStore for DiskLog<D> {
         if let Some(recovered) = self.recovered.take() {
             return Ok(recovered);
         }
-        let recovered = self.still("loaded")?.reload()?;
+        let recovered = self.still("reloaded")?.reload()?;
         self.queue.lock().span = Span { base: recovered.base.index, last: recovered.last.index };
         Ok(recovered)
     }
 
     fn mend(&mut self, prev: Position, entries: &[Entry]) -> Result<(), StoreError> {
-        self.still("mended")?.mend(prev, entries)
+        self.still("repaired")?.mend(prev, entries)
     }
 
     fn end_with(&mut self, entry: &Entry) -> Result<(), StoreError> {
-        self.still("mended")?.end_with(entry)
+        self.still("repaired")?.end_with(entry)
     }
 
     fn write(&mut self, write: Write, done: Done) -> Result<Written, StoreError> {
@@ -196,7 +195,7 @@ impl<D: Disk> LogStore for DiskLog<D> {
 
     fn begin_anew(&mut self, identity: &Identity) -> Result<Recovered, StoreError> {
         if self.writer.is_some() {
-            let reason = "a log that is written cannot be set aside".to_owned();
+            let reason = "the log cannot be quarantined after the first write".to_owned();
             return Err(StoreError::Misuse(reason));
         }
         (self.monitor, self.log) = (None, None);
@@ -299,7 +298,7 @@ impl<D: Disk> Drop for Writer<D> {
     fn drop(&mut self) {
         if thread::panicking() {
             // One of those who were told has panicked. The others must not wait for ever.
-            let reason = "the thread that writes the log has died".to_owned();
+            let reason = "the log writer thread panicked".to_owned();
             self.queue.directory.poison(&reason);
             for done in self.queue.revoke(Span::default()) {
                 done.call(Err(StoreError::Poisoned { reason: reason.clone() }));

@@ -44,7 +44,8 @@ impl<D: Disk> Supply<D> for OnDemand<D> {
 
     fn take(&mut self) -> Result<Segment<D::File>, StoreError> {
         let order = self.order.take();
-        let order = order.ok_or_else(|| StoreError::Misuse("no segment was ordered".to_owned()))?;
+        let order =
+            order.ok_or_else(|| StoreError::Misuse("no segment was requested".to_owned()))?;
         segment::make(&self.disk, &order)
     }
 
@@ -104,7 +105,7 @@ impl<D: Disk> Supply<D> for Ahead<D> {
     }
 
     fn take(&mut self) -> Result<Segment<D::File>, StoreError> {
-        let gone = |_| StoreError::Other("the thread that makes segments has died".to_owned());
+        let gone = |_| StoreError::Other("the segment preallocation thread has died".to_owned());
         self.made.recv().map_err(gone)?
     }
 

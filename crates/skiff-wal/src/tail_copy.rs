@@ -195,5 +195,5 @@ impl TailCopy {
 }
 
 fn failed<D: Disk>(disk: &D, place: Place, error: io::Error) -> StoreError {
-    StoreError::io("write again the end of", disk.path(&segment::name(place.segment)), error)
+    StoreError::io("rewrite the end of", disk.path(&segment::name(place.segment)), error)
 }

@@ -170,7 +170,7 @@ impl<'a, D: Disk> Walk<'a, D> {
         };
         match self.link {
             Some(link) if header.number <= link.number => {
-                return end(Reason::NoBatch("an older batch stands here"), None);
+                return end(Reason::NoBatch("a stale batch is stored here"), None);
             }
             Some(link) if Link::before(&header) != link => {
                 return end(Reason::Unlinked, Some(header));
@@ -181,7 +181,7 @@ impl<'a, D: Disk> Walk<'a, D> {
         let bytes = self.window.get(place, size, HEADER + length)?;
         let payload = bytes.get(HEADER..).unwrap_or_default();
         if payload.len() < length {
-            let reason = Reason::Damaged { offset: size, reason: "a batch is cut short" };
+            let reason = Reason::Damaged { offset: size, reason: "a batch is truncated" };
             return end(reason, Some(header));
         }
         match header.records(payload) {
@@ -208,8 +208,8 @@ impl<'a, D: Disk> Walk<'a, D> {
 
 fn bad_segment(found: &Found, log: LogId, number: u64) -> Option<&'static str> {
     match found.header {
-        Ok(header) if header.log != log => Some("the segment is of another log"),
-        Ok(header) if header.number != number => Some("the segment was another one before"),
+        Ok(header) if header.log != log => Some("the segment belongs to another log"),
+        Ok(header) if header.number != number => Some("the segment header has the wrong number"),
         Ok(_) => None,
         Err(BadHeader::Damaged(reason)) => Some(reason),
         Err(BadHeader::Newer(_)) => Some("a newer version wrote the segment"),

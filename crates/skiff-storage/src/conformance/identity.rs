@@ -8,42 +8,42 @@ use crate::{
     store::Persistence,
 };
 
-/// A place that never held anything becomes a new store, named as its user wants or else as
-/// proposed.
+/// Opening an empty provider creates an empty store with the identity [`Opening::fresh`].
 pub fn a_fresh_place_becomes_a_new_store(place: &dyn Persistence) {
     let (store, recovered) = open(place);
     assert_eq!(store.identity, opening().fresh(), "the identity of a new store");
     let found = Recovered { remarks: Vec::new(), ..recovered };
-    assert_eq!(found, Recovered::default(), "what a new store holds");
-    assert!(must("asking for a snapshot", store.snapshots.newest()).is_none());
+    assert_eq!(found, Recovered::default(), "the contents of a new store");
+    assert!(must("reading the newest snapshot", store.snapshots.newest()).is_none());
 }
 
-/// The boot counter says how often the store was opened; everything else stays as it was drawn.
+/// Each open increments the boot counter and leaves the rest of the identity unchanged.
 pub fn the_boot_counter_rises_with_each_opening(place: &dyn Persistence) {
     let first = open(place).0.identity;
     for boot in 2..5 {
         let again = Opening { name: None, fresh_node: skiff_core::NodeId(99), ..opening() };
-        let store = must("opening again", place.open(&again));
+        let store = must("reopening the store", place.open(&again));
         assert_eq!(store.identity, Identity { boot, ..first.clone() }, "identity at boot {boot}");
     }
 }
 
-/// One opening at a time; any part of the store keeps it open.
+/// A store cannot be opened twice. It stays open until both its log and its snapshot store are
+/// dropped.
 pub fn a_second_opening_is_refused_while_the_first_lives(place: &dyn Persistence) {
     let (store, _) = open(place);
     let is_locked = |what: &str| {
         let error = must_fail(what, place.open(&opening()));
         assert!(matches!(error, StoreError::Locked { .. }), "{what} failed with: {error}");
     };
-    is_locked("a second opening");
+    is_locked("opening the store a second time");
     drop(store.log);
-    is_locked("an opening while the snapshots are in use");
+    is_locked("opening the store while its snapshot store is in use");
     drop(store.snapshots);
     drop(open(place));
 }
 
-/// A store of another cluster or of a node of another name is refused, and both are named. The
-/// refusal changes nothing.
+/// Opening a store with another cluster or node name fails and changes nothing. The error gives
+/// both the stored and the requested name.
 pub fn somebody_elses_store_is_refused(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     put(&mut store, append(commands(1, 1, 4)));
@@ -53,9 +53,9 @@ pub fn somebody_elses_store_is_refused(place: &dyn Persistence) {
     for (foreign, expected) in
         [(cluster, ("cluster", "conformance", "another")), (name, ("node", "a", "b"))]
     {
-        let error = must_fail("opening a foreign store", place.open(&foreign));
+        let error = must_fail("opening the store under another name", place.open(&foreign));
         let StoreError::Foreign { what, found, wanted } = &error else {
-            panic!("opening a foreign store failed with: {error}");
+            panic!("opening the store under another name failed with: {error}");
         };
         assert_eq!((*what, found.as_str(), wanted.as_str()), expected);
     }
@@ -63,16 +63,16 @@ pub fn somebody_elses_store_is_refused(place: &dyn Persistence) {
     assert_eq!(read(&store, 1, 4), commands(1, 1, 4));
 }
 
-/// A new identity replaces the old one and is there at the next opening.
+/// A new identity replaces the old one and survives reopening.
 pub fn identity_is_replaced_and_kept(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     put(&mut store, super::steps::begin_after(1, 1));
     let snapshot = super::snapshots::genesis();
-    must("saving the genesis", store.snapshots.save(&snapshot, b"genesis"));
+    must("saving the initial snapshot", store.snapshots.save(&snapshot, b"genesis"));
     for standing in [Standing::Member, Standing::Removed, Standing::Member] {
         let instance = Some(InstanceId(0xfeed));
         let wanted = Identity { standing, instance, ..store.identity.clone() };
-        must("identifying", store.log.identify(&wanted));
+        must("replacing the identity", store.log.identify(&wanted));
         drop(store);
         store = open(place).0;
         assert_eq!(store.identity, Identity { boot: wanted.boot + 1, ..wanted });

@@ -14,7 +14,7 @@ use crate::{
     store::{Done, Persistence, Written},
 };
 
-/// Every kind of entry, empty and large ones, comes back as it was.
+/// Entries of every kind, including empty and large ones, are read back unchanged.
 pub fn entries_come_back_as_they_were_written(place: &dyn Persistence) {
     let large: Vec<u8> = (0..40_000_u32).map(|at| at.to_le_bytes()[0]).collect();
     let entries = vec![
@@ -34,14 +34,14 @@ pub fn entries_come_back_as_they_were_written(place: &dyn Persistence) {
     }
 }
 
-/// A reader sees what became durable after it was made, and after the store is gone it may fail but
-/// never gives anything wrong.
+/// A reader sees entries that became durable after it was created. Once the store is dropped, a
+/// read may fail but never returns wrong entries.
 pub fn a_reader_sees_later_writes(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     let reader = store.log.reader();
     for index in 1..20 {
         put(&mut store, append(vec![command(1, index)]));
-        let read = must("reading", reader.read(Index(1), Index(index + 1), usize::MAX));
+        let read = must("reading entries", reader.read(Index(1), Index(index + 1), usize::MAX));
         assert_eq!(read, commands(1, 1, index + 1));
     }
     drop(store);
@@ -50,8 +50,8 @@ pub fn a_reader_sees_later_writes(place: &dyn Persistence) {
     }
 }
 
-/// A read stops before its upper end and before too many bytes, but gives at least one entry; it
-/// also stops where the log ends.
+/// A read stops at its upper bound, its byte limit or the end of the log, but returns at least one
+/// entry.
 pub fn a_read_ends_before_its_limits(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     put(&mut store, append(commands(1, 1, 11)));
@@ -69,34 +69,38 @@ pub fn a_read_ends_before_its_limits(place: &dyn Persistence) {
         (11, 1, 1),
         (11, 0, 1),
     ] {
-        let read = must("reading", reader.read(Index(1), Index(to), bytes_max));
-        assert_eq!(read, commands(1, 1, count + 1), "up to {to} and {bytes_max} bytes");
+        let read = must("reading entries", reader.read(Index(1), Index(to), bytes_max));
+        assert_eq!(
+            read,
+            commands(1, 1, count + 1),
+            "reading up to index {to}, limit {bytes_max} bytes"
+        );
     }
 }
 
-/// Entries that are gone and entries that are not there yet are told apart.
+/// Reading before the start of the log fails with `Compacted`, and past its end with `Missing`.
 pub fn entries_outside_of_the_log_are_refused(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     let reader = store.log.reader();
     let read = |from: u64| reader.read(Index(from), Index(from + 1), usize::MAX);
     let is_missing = |index: u64| {
-        let error = must_fail("reading beyond the end", read(index));
+        let error = must_fail("reading past the end of the log", read(index));
         let expected = matches!(error, StoreError::Missing { index: found } if found.0 == index);
-        assert!(expected, "reading {index} failed with: {error}");
+        assert!(expected, "reading entry {index} failed with: {error}");
     };
     is_missing(1);
     put(&mut store, Write { entries: commands(2, 11, 14), ..begin_after(2, 10) });
     for index in [1, 10] {
-        let error = must_fail("reading what is compacted", read(index));
+        let error = must_fail("reading a compacted entry", read(index));
         let expected = matches!(error, StoreError::Compacted { index: found } if found.0 == index);
-        assert!(expected, "reading {index} failed with: {error}");
+        assert!(expected, "reading entry {index} failed with: {error}");
     }
     is_missing(14);
     is_missing(u64::MAX - 1);
-    assert_eq!(must("reading", read(13)), [command(2, 13)]);
+    assert_eq!(must("reading the last entry", read(13)), [command(2, 13)]);
 }
 
-/// Truncation drops the end and only the end; what is appended afterwards takes its place.
+/// Truncation removes exactly the given suffix, and later appends continue from there.
 pub fn truncation_drops_the_end(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     put(&mut store, append(commands(1, 1, 11)));
@@ -122,8 +126,8 @@ pub fn truncation_drops_the_end(place: &dyn Persistence) {
     assert!(recovered.terms.is_empty());
 }
 
-/// `begin_after` drops everything, also in the middle of the log or far behind its end, and a later
-/// write goes on from there.
+/// `begin_after` discards all entries, whether its position is inside the log or past its end.
+/// Later writes continue from that position.
 pub fn a_log_can_begin_anew(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     put(&mut store, begin_after(1, 1));
@@ -142,8 +146,8 @@ pub fn a_log_can_begin_anew(place: &dyn Persistence) {
     }
 }
 
-/// Entries that were compacted are gone, for good, and the others stay; with the last of them gone the log
-/// goes on after it.
+/// Compaction permanently removes a prefix and keeps the other entries. If it removes all entries,
+/// the log continues after the last of them.
 pub fn a_log_is_compacted(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     put(&mut store, append(commands(1, 1, 20)));
@@ -159,7 +163,7 @@ pub fn a_log_is_compacted(place: &dyn Persistence) {
         last += 1;
         for _ in 0..2 {
             let refused = must_fail(
-                "reading what is compacted",
+                "reading a compacted entry",
                 store.log.reader().read(Index(index), Index(index + 1), 1),
             );
             assert!(matches!(refused, StoreError::Compacted { .. }), "{refused}");
@@ -178,10 +182,13 @@ pub fn a_log_is_compacted(place: &dyn Persistence) {
         }
     }
     let beyond = try_put(&mut store, compact(3, last + 1));
-    assert!(matches!(beyond, Err(StoreError::Misuse(_))), "the log was compacted beyond its end");
+    assert!(
+        matches!(beyond, Err(StoreError::Misuse(_))),
+        "compaction past the last entry must fail"
+    );
 }
 
-/// Term and vote are replaced by each write, whatever else it holds.
+/// Every write replaces the term and vote, with or without entries.
 pub fn hard_state_is_replaced(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     let states = [
@@ -202,8 +209,8 @@ pub fn hard_state_is_replaced(place: &dyn Persistence) {
     }
 }
 
-/// Each accepted write calls `done` exactly once, or none at all if it was done at once, in order;
-/// and a reader sees the entries by then.
+/// Each write that returns `Later` calls `done` exactly once, in order, and its entries are
+/// readable by then. A write that returns `Done` never calls it.
 pub fn done_is_called_once_for_each_write_in_order(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     let (tell, told) = mpsc::channel();
@@ -215,16 +222,20 @@ pub fn done_is_called_once_for_each_write_in_order(place: &dyn Persistence) {
             tell.send((index, result.is_ok(), read.is_ok())).unwrap_or_default();
         });
         let write = append(vec![command(1, index)]);
-        if must("a write", store.log.write(write, done)) == Written::Later {
+        if must("writing to the log", store.log.write(write, done)) == Written::Later {
             expected.push((index, true, true));
         }
     }
     drop(tell);
-    assert_eq!(told.iter().collect::<Vec<_>>(), expected, "(write, its result, readable)");
+    assert_eq!(
+        told.iter().collect::<Vec<_>>(),
+        expected,
+        "callbacks as (index, succeeded, readable)"
+    );
     assert_eq!(read(&store, 1, 200), commands(1, 1, 200));
 }
 
-/// Dropping the store and opening it again changes nothing.
+/// Dropping and reopening the store changes nothing.
 pub fn reopening_gives_the_same(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     put(&mut store, append(commands(1, 1, 50)));
@@ -246,8 +257,7 @@ pub fn reopening_gives_the_same(place: &dyn Persistence) {
     }
 }
 
-/// A longer log, written in batches of many sizes, is there after reopening and can be read from
-/// anywhere.
+/// A long log, written in batches of many sizes, survives reopening and can be read from any index.
 pub fn many_entries_survive(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     let (mut next, mut size) = (1, 1);
@@ -265,11 +275,11 @@ pub fn many_entries_survive(place: &dyn Persistence) {
     }
     for from in (1..next).step_by(101) {
         let read = read(&store, from, from + 3);
-        assert!(all[clamp(from - 1)..].starts_with(&read) && !read.is_empty(), "from {from}");
+        assert!(all[clamp(from - 1)..].starts_with(&read) && !read.is_empty(), "read at {from}");
     }
 }
 
-/// Entries that do not follow what is there are refused, and the refusal changes nothing.
+/// A write that does not continue the log contiguously fails with `Misuse` and has no effect.
 pub fn a_write_that_leaves_a_gap_is_refused(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     put(&mut store, Write { entries: commands(2, 11, 14), ..begin_after(2, 10) });
@@ -289,7 +299,7 @@ pub fn a_write_that_leaves_a_gap_is_refused(place: &dyn Persistence) {
     assert_eq!(read(&store, 11, 15), commands(2, 11, 15));
 }
 
-/// Opening tells which terms occur where, and all membership entries.
+/// `load` returns the first index of each term and all membership entries.
 pub fn term_history_and_memberships_are_recovered(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     let mut entries = commands(3, 6, 10);
@@ -306,8 +316,8 @@ pub fn term_history_and_memberships_are_recovered(place: &dyn Persistence) {
     assert_eq!(recovered.last_time, LogTime(12_000));
 }
 
-/// Terms and memberships of entries that were cut off are not told any more, and the time of the
-/// last entry is that of the one that is last now.
+/// After truncation, `load` omits the terms and memberships of the removed entries and returns the
+/// time of the new last entry.
 pub fn truncation_rolls_back_terms_and_memberships(place: &dyn Persistence) {
     let (mut store, _) = open(place);
     let mut entries = commands(1, 1, 3);

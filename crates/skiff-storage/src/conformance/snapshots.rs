@@ -34,11 +34,11 @@ fn save(store: &Store, meta: &SnapshotMeta, content: &[u8]) {
 
 #[track_caller]
 fn assert_newest(store: &Store, meta: &SnapshotMeta, content: &[u8]) {
-    let newest = must("asking for the newest snapshot", store.snapshots.newest());
+    let newest = must("reading the newest snapshot", store.snapshots.newest());
     assert_eq!(newest, Some((meta.clone(), Bytes::copy_from_slice(content))));
 }
 
-/// All that is known of a snapshot and its content come back, also if it is empty or large.
+/// A snapshot's metadata and content are read back unchanged, even if it is empty or large.
 pub fn a_snapshot_comes_back_as_it_was_saved(place: &dyn Persistence) {
     let (store, _) = open(place);
     let large: Vec<u8> = (0..300_000_u32).map(|at| at.to_le_bytes()[0] ^ 0x55).collect();
@@ -48,7 +48,7 @@ pub fn a_snapshot_comes_back_as_it_was_saved(place: &dyn Persistence) {
     }
 }
 
-/// The newest snapshot is the one of the highest index, in whatever order they were saved.
+/// The newest snapshot is the one with the highest index, regardless of the order of saving.
 pub fn the_newest_snapshot_wins(place: &dyn Persistence) {
     let (store, _) = open(place);
     save(&store, &meta(2, 20), b"twenty");
@@ -58,7 +58,7 @@ pub fn the_newest_snapshot_wins(place: &dyn Persistence) {
     assert_newest(&store, &meta(2, 30), b"thirty");
 }
 
-/// A snapshot of the same position takes the place of the one before.
+/// Saving a snapshot replaces an existing one at the same position.
 pub fn a_snapshot_of_the_same_position_is_replaced(place: &dyn Persistence) {
     let (store, _) = open(place);
     save(&store, &genesis(), b"a long first version");
@@ -67,12 +67,12 @@ pub fn a_snapshot_of_the_same_position_is_replaced(place: &dyn Persistence) {
     assert_newest(&store, &second, b"second");
 }
 
-/// A snapshot that is written piece by piece is there when it is finished, not before, and not at all if it
-/// is not what was meant.
+/// A streamed snapshot becomes visible only when it is finished, and never if its size or checksum
+/// differs from the expected one.
 pub fn a_snapshot_is_there_once_it_is_finished(place: &dyn Persistence) {
     let (store, _) = open(place);
     save(&store, &meta(1, 10), b"ten");
-    let begin = || must("beginning a snapshot", store.snapshots.create(&meta(2, 20)));
+    let begin = || must("creating a snapshot", store.snapshots.create(&meta(2, 20)));
     let fill = |sink: &mut dyn SnapshotSink| {
         for part in [&b"twen"[..], b"", b"ty"] {
             must("writing a snapshot", sink.write(part));
@@ -84,30 +84,33 @@ pub fn a_snapshot_is_there_once_it_is_finished(place: &dyn Persistence) {
     drop(sink);
     let mut sink = begin();
     fill(&mut *sink);
-    must_fail("finishing a snapshot that is another", sink.finish(Some((6, 1))));
+    must_fail("finishing a snapshot with a wrong checksum", sink.finish(Some((6, 1))));
     assert_newest(&store, &meta(1, 10), b"ten");
     let mut sink = begin();
     fill(&mut *sink);
     let info = must("finishing a snapshot", sink.finish(None));
     assert_newest(&store, &meta(2, 20), b"twenty");
-    let mut sink = must("beginning a snapshot", store.snapshots.create(&meta(3, 30)));
+    let mut sink = must("creating a snapshot", store.snapshots.create(&meta(3, 30)));
     must("writing a snapshot", sink.write(b"twenty"));
     must("finishing a snapshot", sink.finish(Some((info.size, info.checksum))));
     assert_newest(&store, &meta(3, 30), b"twenty");
 }
 
-/// Of one position only one snapshot can be written at a time.
+/// Only one snapshot per position can be written at a time.
 pub fn a_snapshot_is_written_once_at_a_time(place: &dyn Persistence) {
     let (store, _) = open(place);
-    let first = must("beginning a snapshot", store.snapshots.create(&meta(1, 10)));
+    let first = must("creating a snapshot", store.snapshots.create(&meta(1, 10)));
     let second = store.snapshots.create(&meta(1, 10));
-    assert!(matches!(second.err(), Some(StoreError::Busy(_))), "two were begun");
-    must("beginning another", store.snapshots.create(&meta(1, 11)));
+    assert!(matches!(second.err(), Some(StoreError::Busy(_))), "a second writer must get `Busy`");
+    must("creating a snapshot at another position", store.snapshots.create(&meta(1, 11)));
     drop(first);
-    must("beginning it again", store.snapshots.create(&meta(1, 10)));
+    must(
+        "creating a snapshot after its first writer was dropped",
+        store.snapshots.create(&meta(1, 10)),
+    );
 }
 
-/// A snapshot is read from wherever it is wanted, also while newer ones take its place.
+/// A snapshot can be read in chunks from any offset, and is opened only by its exact position.
 pub fn a_snapshot_is_read_piece_by_piece(place: &dyn Persistence) {
     let (store, _) = open(place);
     let content: Vec<u8> = (0..100_000_u32).map(|at| at.to_le_bytes()[0]).collect();
@@ -120,13 +123,16 @@ pub fn a_snapshot_is_read_piece_by_piece(place: &dyn Persistence) {
         let read = must("reading a snapshot", source.read_at(from as u64, count));
         let end = content.len().min(from + count);
         let wanted = content.get(from.min(end)..end).unwrap_or_default();
-        assert!(wanted.starts_with(&read) && read.is_empty() == wanted.is_empty(), "{from}");
+        assert!(
+            wanted.starts_with(&read) && read.is_empty() == wanted.is_empty(),
+            "read at {from}"
+        );
     }
     let missing = store.snapshots.open(Position::new(2, 10));
-    assert!(missing.is_err(), "a snapshot of another term is there");
+    assert!(missing.is_err(), "opening a snapshot with the wrong term must fail");
 }
 
-/// The newest two snapshots are kept, and that of index 1.
+/// Only the two newest snapshots and the initial one at index 1 are kept.
 pub fn old_snapshots_are_given_up(place: &dyn Persistence) {
     let (store, _) = open(place);
     for index in [1, 10, 20, 30, 40] {

@@ -36,22 +36,22 @@ pub(super) fn must<T>(what: &str, result: Result<T, StoreError>) -> T {
 #[track_caller]
 pub(super) fn must_fail<T: Debug>(what: &str, result: Result<T, StoreError>) -> StoreError {
     match result {
-        Ok(value) => panic!("{what} did not fail but gave {value:?}"),
+        Ok(value) => panic!("{what} should have failed, but returned {value:?}"),
         Err(error) => error,
     }
 }
 
 #[track_caller]
 pub(super) fn open(place: &dyn Persistence) -> (Store, Recovered) {
-    let mut store = must("opening", place.open(&opening()));
-    let recovered = must("loading", store.log.load());
+    let mut store = must("opening the store", place.open(&opening()));
+    let recovered = must("loading the log", store.log.load());
     (store, recovered)
 }
 
 /// Writes and waits until it is durable.
 #[track_caller]
 pub(super) fn put(store: &mut Store, write: Write) {
-    must("a write", try_put(store, write));
+    must("writing to the log", try_put(store, write));
 }
 
 pub(super) fn try_put(store: &mut Store, write: Write) -> Result<(), StoreError> {
@@ -59,19 +59,19 @@ pub(super) fn try_put(store: &mut Store, write: Write) -> Result<(), StoreError>
     let done = Done::new(move |result| tell.send(result).unwrap_or_default());
     match store.log.write(write, done)? {
         Written::Done => {
-            assert!(told.try_recv().is_err(), "a write that was done at once also called `done`");
+            assert!(told.try_recv().is_err(), "a write returned `Written::Done` and called `done`");
             Ok(())
         }
         Written::Later => match told.recv() {
             Ok(result) => result,
-            Err(_) => panic!("`done` of a write that was to finish later was dropped uncalled"),
+            Err(_) => panic!("a write returned `Written::Later` but dropped `done` uncalled"),
         },
     }
 }
 
 #[track_caller]
 pub(super) fn read(store: &Store, from: u64, to: u64) -> Vec<Entry> {
-    must("reading", store.log.reader().read(Index(from), Index(to), usize::MAX))
+    must("reading entries", store.log.reader().read(Index(from), Index(to), usize::MAX))
 }
 
 pub(super) fn entry(term: u64, index: u64, payload: Payload) -> Entry {

@@ -51,7 +51,7 @@ impl SnapshotStore for MemorySnapshots {
     fn create(&self, meta: &SnapshotMeta) -> Result<Box<dyn SnapshotSink>, StoreError> {
         let place = (meta.position.index, meta.position.term);
         if !lock(&self.0.0.snapshots).writing.insert(place) {
-            return Err(StoreError::Busy(format!("the snapshot of {}", meta.position)));
+            return Err(StoreError::Busy(format!("the snapshot at {}", meta.position)));
         }
         let (meta, held) = (meta.clone(), Arc::clone(&self.0));
         Ok(Box::new(Sink { held, place, meta, content: Vec::new(), checksum: 0 }))
@@ -62,7 +62,7 @@ impl SnapshotStore for MemorySnapshots {
         let kept = lock(&self.0.0.snapshots).kept.get(&place).cloned();
         match kept {
             Some(kept) => Ok(Box::new(Source(kept))),
-            None => Err(StoreError::Other(format!("there is no snapshot of {position}"))),
+            None => Err(StoreError::Other(format!("there is no snapshot at {position}"))),
         }
     }
 
@@ -130,7 +130,7 @@ impl SnapshotSource for Source {
             return Ok(());
         }
         let reason = "the checksum of its content is wrong".to_owned();
-        let (path, index) = (PathBuf::from("this memory"), Some(meta.position.index));
+        let (path, index) = (PathBuf::from("the in-memory store"), Some(meta.position.index));
         Err(StoreError::Corrupt { path, offset: 0, index, reason })
     }
 }

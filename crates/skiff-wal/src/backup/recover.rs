@@ -25,7 +25,7 @@ const REPORT: &str = "RECOVERY";
 /// The log is copied in writes of about this size.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// A data directory that no node can open meanwhile.
+/// A locked data directory, which no node can open while this value exists.
 pub struct LockedDirectory<D: Disk = FileDisk>(Directory<D>);
 
 impl<D: Disk> fmt::Debug for LockedDirectory<D> {
@@ -146,7 +146,7 @@ impl<D: Disk> LockedDirectory<D> {
     }
 }
 
-/// Whether a recovery began to replace the directory's files and did not finish.
+/// Returns `true` if a recovery began to replace the directory's files and did not finish.
 pub fn is_recovery_interrupted<D: Disk>(disk: &D) -> bool {
     match (identity::read(disk), identity::read(&Staging(disk.clone()))) {
         (Ok(Some(current)), Ok(Some(staged))) => current.log == staged.log,

@@ -13,8 +13,8 @@ use crate::{
     open::Opened,
 };
 
-/// Whether a directory that holds this name still counts as empty: the lock file, and the entries
-/// that file systems put in the root of a new volume.
+/// Returns `true` if a directory that contains `name` still counts as empty. This holds for the
+/// lock file and for the entries that file systems put in the root of a new volume.
 #[must_use]
 pub fn is_in_empty_directory(name: &str) -> bool {
     const NAMES: [&str; 11] = [
@@ -33,49 +33,49 @@ pub fn is_in_empty_directory(name: &str) -> bool {
     NAMES.contains(&name)
 }
 
-/// Whose folder is to be made.
+/// The identity and options of the member that a restore creates.
 #[derive(Clone, Debug)]
 pub struct Restore {
     /// The cluster's name.
     pub cluster: String,
     /// The member's name.
     pub name: String,
-    /// Where it can be dialled; empty if it cannot.
+    /// The member's advertised address; empty if it has none.
     pub address: String,
-    /// Its incarnation, drawn anew.
+    /// A new random node ID.
     pub node: NodeId,
-    /// The instance of the cluster, drawn anew.
+    /// A new random cluster instance ID.
     pub instance: InstanceId,
-    /// How its log is made, with a name drawn anew.
+    /// The options for the new log, with a new random log ID.
     pub options: Options,
 }
 
-/// Why no folder was made from a backup.
+/// An error from [`restore`].
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// There is something in the folder.
-    #[error("{} is not empty: it holds `{found}`; name a folder that is not there", path.display())]
+    /// The target directory is not empty.
+    #[error("{} is not empty: it contains `{found}`; use a new directory", path.display())]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         path: std::path::PathBuf,
         /// One of the files in it.
         found: String,
     },
-    /// Backup or folder failed.
+    /// The backup could not be read or the directory could not be written.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Makes the folder on `disk`, which must be empty, that of a member of a cluster of one: of a new instance
-/// that begins with the state in the backup, the sessions of clients included, at the index it was taken at.
+/// Creates, in the empty directory `disk`, the only member of a new cluster instance. Its state,
+/// including client sessions, is that of the backup, at the backup's index.
 ///
-/// The folder counts for nothing before all of it is durable. Whatever happens on the way, it is then that of
-/// a fresh node, or of one that is refused since it has no snapshot, or all there.
+/// A partly restored state is never used. After a crash, the directory is either that of a fresh
+/// node, or rejected for lack of a snapshot, or complete.
 ///
 /// # Errors
 ///
-/// If there is anything in the folder, if the backup is damaged, or as the disks have it.
+/// If the directory is not empty, the backup is corrupt, or either disk fails.
 pub fn restore<D: Disk>(
     disk: D,
     backup: &Backup<impl Disk>,

@@ -1,4 +1,4 @@
-//! Real files.
+//! A [`Disk`] backed by the file system.
 
 use std::{
     fs::{self, File},
@@ -17,10 +17,11 @@ const LOCK: &str = "LOCK";
 /// The longest rest after a sync of something that nobody waits for: a disk that stalls is no reason to wait more.
 const REST_MAX: Duration = Duration::from_millis(100);
 
-/// A folder in the file system. Folder and files are made for their owner's eyes only.
+/// A directory in the file system. On Unix, the directory and its files are created accessible to
+/// their owner only.
 ///
-/// Once it is locked it is this very folder, whatever its path comes to stand for: another may be mounted or
-/// moved there, with the data of another node.
+/// Once locked, it keeps using the same directory, even if another node's directory is mounted or
+/// moved to its path.
 #[derive(Clone, Debug)]
 pub struct FileDisk {
     path: PathBuf,
@@ -38,7 +39,7 @@ struct Folder {
 }
 
 impl FileDisk {
-    /// The folder at `path`, which is created when it is locked.
+    /// Creates a handle for `path`. The directory is created when it is locked.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into(), locked: Arc::default() }
     }
@@ -74,7 +75,7 @@ impl Folder {
     fn sync(&self) -> io::Result<()> {
         let mut is_sound = self.is_sound.lock().unwrap_or_else(PoisonError::into_inner);
         if !*is_sound {
-            return Err(io::Error::other("an earlier sync of the folder has failed"));
+            return Err(io::Error::other("an earlier sync of the directory failed"));
         }
         self.directory.sync().map_err(|error| {
             *is_sound = false;
@@ -202,7 +203,7 @@ fn holder(directory: &Directory) -> String {
     }
 }
 
-/// An OS lock: it ends with the process, whatever happens to it.
+/// An operating system lock on a directory, released on drop or when the process exits.
 #[derive(Debug)]
 pub struct FileLock {
     _lock: platform::Lock,

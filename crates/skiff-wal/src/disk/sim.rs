@@ -1,9 +1,9 @@
-//! A disk in memory that forgets, tears and fails as it is told.
+//! An in-memory disk with deterministic fault injection.
 //!
-//! It keeps two images: what a running process sees, and what would be there after a power cut. A
-//! write changes the first; a sync carries it over to the second. [`SimDisk::crash`] asks, for each
-//! operation that no sync has covered, whether it reached the medium, and in which sectors. Nothing
-//! here is random or timed: whoever uses it chooses everything.
+//! The disk keeps two images: the *visible* one, which a running process reads, and the *durable*
+//! one, which survives a power failure. A write changes the visible image, and a sync copies the
+//! change to the durable one. [`SimDisk::crash`] lets the caller choose which unsynced operations
+//! and sectors survive. Nothing depends on randomness or time.
 
 mod content;
 mod damage;
@@ -28,21 +28,21 @@ pub use self::{
 };
 use super::{Disk, LockError, Space};
 
-/// A folder in memory. Clones are the same folder.
+/// A simulated directory. Clones refer to the same directory.
 #[derive(Clone, Default)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
 
 impl SimDisk {
-    /// An empty folder.
+    /// Creates an empty directory.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A folder of its own that is now as this one is, with the same operations unsynced and the
-    /// same sectors broken. No faults are planned in it and nobody holds it.
+    /// Returns an independent copy with the same unsynced operations and unreadable sectors. The
+    /// copy is unlocked and has no scheduled faults.
     #[must_use]
     pub fn fork(&self) -> Self {
         let mut state = self.state().clone();
@@ -50,9 +50,9 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Cuts the power: whatever was synced stays, and `fate` decides on the rest, which lands in the
-    /// order in which it was done. Files that are open fail from now on, the lock is given back,
-    /// planned faults are forgotten.
+    /// Simulates a power failure. Synced data survives, and `fate` decides the outcome of each
+    /// unsynced operation, in order. Open files become invalid, the lock is released and scheduled
+    /// faults are cleared.
     pub fn crash(&self, fate: impl FnMut(&Unsynced) -> Fate) {
         self.crash_destroying_pages(fate, |_, _| None);
     }
@@ -78,8 +78,9 @@ impl SimDisk {
         state.lose_memory();
     }
 
-    /// Like [`crash`](Self::crash), but in another order: `order` is shown all unsynced operations and
-    /// gives the places of what comes first, second and so on. What it does not name is dropped.
+    /// Like [`crash`](Self::crash), with reordering. `order` receives all unsynced operations and
+    /// returns their indexes in the order in which they reach the disk. Omitted operations are
+    /// lost.
     pub fn crash_in_order(
         &self,
         order: impl FnOnce(&[Unsynced]) -> Vec<usize>,
@@ -96,24 +97,24 @@ impl SimDisk {
         state.lose_memory();
     }
 
-    /// Ends the process without a power cut: everything written is still seen afterwards.
+    /// Simulates killing the process without a power failure. All writes remain visible.
     pub fn kill(&self) {
         self.state().end_process();
     }
 
-    /// The operations that no sync has covered, in order.
+    /// Returns the unsynced operations, in order.
     #[must_use]
     pub fn unsynced(&self) -> Vec<Unsynced> {
         self.state().pending().iter().map(Pending::describe).collect()
     }
 
-    /// How many operations no sync has covered. This costs the same however many there are.
+    /// Counts the unsynced operations in constant time.
     #[must_use]
     pub fn unsynced_count(&self) -> UnsyncedCount {
         self.state().unsynced_count()
     }
 
-    /// How often each thing was done so far.
+    /// Returns the operation counters.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.state().counts
@@ -139,7 +140,7 @@ impl Disk for SimDisk {
     fn lock(&self) -> Result<SimLock, LockError> {
         let mut state = self.state();
         if state.holder.is_some() {
-            return Err(LockError::Held("another node of this simulation".to_owned()));
+            return Err(LockError::Held("another simulated node".to_owned()));
         }
         state.is_gone = false;
         state.holders += 1;
@@ -213,7 +214,7 @@ impl Disk for SimDisk {
     }
 }
 
-/// A [`SimDisk`] that is taken.
+/// The lock on a [`SimDisk`], released on drop.
 #[derive(Debug)]
 pub struct SimLock {
     disk: SimDisk,

@@ -128,7 +128,7 @@ impl<F: DiskFile> DiskFile for Shown<F> {
 }
 
 fn only_looked_at() -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, "it is only looked at")
+    io::Error::new(io::ErrorKind::PermissionDenied, "the directory is open read-only")
 }
 
 #[cfg(test)]

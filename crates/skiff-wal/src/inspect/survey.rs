@@ -26,7 +26,7 @@ use crate::{
 /// How much is read at once.
 const PIECE: usize = 1 << 20;
 
-/// What can be read of a log.
+/// The readable contents of a possibly corrupt log.
 pub struct Survey<D: Disk> {
     disk: Glass<D>,
     log: LogId,
@@ -39,44 +39,44 @@ pub struct Survey<D: Disk> {
     lost_end: Option<String>,
 }
 
-/// The last write, which is not whole, and which the next start drops: nothing shows that it was
+/// An incomplete last write. The next start discards it, because there is no evidence that it was
 /// synced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Torn {
     /// The file.
     pub path: PathBuf,
-    /// Where in it the batch begins.
+    /// The byte offset of the batch.
     pub offset: u64,
     /// The number of the batch.
     pub batch: u64,
-    /// How many records it was to have: entries for the most part.
+    /// The number of records that its header declares. Most records are entries.
     pub records: u32,
-    /// What the log ended with before.
+    /// The last position of the log before the batch.
     pub after: Position,
-    /// What is wrong with it.
+    /// The batch's defect.
     pub reason: &'static str,
 }
 
-/// A part of what a log holds or held.
+/// A readable entry or a range of unreadable entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     /// An entry.
     Entry {
         /// The entry.
         entry: Entry,
-        /// Whether it is known to be in the log. If not, it was in it once, and what is damaged or
-        /// missing may have replaced it.
+        /// `true` if the entry is known to be in the log. Otherwise it was written, but a corrupt
+        /// or missing write may have replaced it.
         is_certain: bool,
     },
     /// Entries that cannot be read.
     Missing {
-        /// The first of them.
+        /// The first missing index.
         first: Index,
-        /// The last of them; `None` if that is not known.
+        /// The last missing index, if known.
         last: Option<Index>,
-        /// The term of the last one, if that is known.
+        /// The term of the last missing entry, if known.
         last_term: Option<Term>,
-        /// Why.
+        /// The reason why the entries are unreadable.
         reason: String,
     },
 }
@@ -125,31 +125,32 @@ impl<D: Disk> Survey<D> {
         }
     }
 
-    /// The log begins after this.
+    /// Returns the position after which the log begins.
     #[must_use]
     pub const fn base(&self) -> Position {
         self.recovered.base
     }
 
-    /// The last entry that is known.
+    /// Returns the position of the last known entry.
     #[must_use]
     pub const fn last(&self) -> Position {
         self.recovered.last
     }
 
-    /// Where entries are missing, and those behind them are not.
+    /// Returns the gaps in the log.
+    #[doc(alias = "gaps")]
     #[must_use]
     pub fn holes(&self) -> &[Hole] {
         &self.recovered.holes
     }
 
-    /// The last write, if it was torn.
+    /// Returns the last write if it was torn.
     #[must_use]
     pub const fn torn(&self) -> Option<&Torn> {
         self.torn.as_ref()
     }
 
-    /// Shows all entries there are, each once and by index, and where there are none.
+    /// Calls `show` once for each readable entry and each missing range, in index order.
     pub fn parts(&self, mut show: impl FnMut(Part)) {
         let mut show = Merged { missing: None, show: &mut show };
         let mut next = self.recovered.base.index.next();
@@ -197,7 +198,7 @@ impl<D: Disk> Survey<D> {
                     }
                     continue;
                 }
-                Ok(_) => "it is not where it was a moment ago".to_owned(),
+                Ok(_) => "the entry disappeared while the log was being read".to_owned(),
                 Err(error) => error.to_string(),
             };
             let last_term = self.recovered.term_at(next);
@@ -320,7 +321,7 @@ impl<D: Disk> Going<'_, D> {
         // In front of a segment that is not the first of its log, what is missing was given up.
         let is_first = header.first_segment >= header.place.segment;
         if is_untouched && header.previous != 0 && !begins && is_first {
-            self.mishap(header.place, "what stood before it is missing");
+            self.mishap(header.place, "the preceding batches are missing");
         }
         if let Err(nonsense) = self.replay.take(batch) {
             self.mishap(nonsense.place, nonsense.reason);
@@ -338,7 +339,7 @@ impl<D: Disk> Going<'_, D> {
             path: self.disk.path(&segment::name(end.place.segment)),
             offset: end.offset(),
             reason: format!(
-                "{}, but batch {} at byte {} of {proof} was written after it was synced",
+                "{}, but the later batch {} at byte {} of {proof} shows that this data was synced",
                 end.reason.text(),
                 later.number,
                 later.place.offset,

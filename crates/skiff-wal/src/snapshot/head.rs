@@ -47,12 +47,12 @@ impl Head {
         let corrupt = |offset: usize, reason| Err(BadHead::Damaged(offset as u64, reason));
         let fixed = read(0, FIXED)?;
         let Some(mut parts) = fixed.get(MAGIC.len()..FIXED) else {
-            return corrupt(fixed.len(), "it is cut short");
+            return corrupt(fixed.len(), "its header is truncated");
         };
         if !fixed.starts_with(MAGIC) {
             return corrupt(
                 0,
-                "it does not begin like a snapshot, so it never was one or its first bytes are lost",
+                "its magic number is wrong, so it is not a snapshot or its first bytes are corrupt",
             );
         }
         let (checksum, format) = (parts.get_u32_le(), parts.get_u32_le());
@@ -60,10 +60,10 @@ impl Head {
         let rest = parts.get_u32_le() as usize;
         let head = [fixed, read(FIXED, rest)?].concat();
         if head.len() < FIXED + rest {
-            return corrupt(head.len(), "it is cut short");
+            return corrupt(head.len(), "its header is truncated");
         }
         if crc32c(&head[CHECKED_FROM..]) != checksum {
-            return corrupt(0, "the checksum of its head is wrong");
+            return corrupt(0, "the checksum of its header is wrong");
         }
         // Only now: a version number may be damaged like anything else.
         if format > FORMAT {
@@ -72,7 +72,7 @@ impl Head {
             return Err(BadHead::Failed(newer));
         }
         let Some((meta, cluster)) = parts_of(&head[FIXED..]) else {
-            return corrupt(FIXED, "its head does not describe it");
+            return corrupt(FIXED, "its header is malformed");
         };
         let info = SnapshotInfo { meta, size, checksum: content_checksum };
         Ok(Self { info, cluster, length: head.len() as u64 })

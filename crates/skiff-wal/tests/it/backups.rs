@@ -150,7 +150,7 @@ fn what_did_not_come_whole_gets_no_name() {
         let mut writer = BackupWriter::on(disk.clone(), NAME, "orders", &info()).unwrap();
         writer.write(piece).unwrap();
         let error = writer.complete().unwrap_err();
-        assert!(error.to_string().contains("were meant"), "{what}: {error}");
+        assert!(error.to_string().contains(", expected "), "{what}: {error}");
         assert!(disk.list().unwrap().is_empty(), "{what}");
     }
     let disk = SimDisk::new();

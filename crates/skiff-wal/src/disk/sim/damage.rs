@@ -5,21 +5,21 @@ use std::{ops::Range, sync::Arc};
 use super::{SimDisk, content::Content, unsynced::SECTOR};
 
 impl SimDisk {
-    /// Flips a bit, 0 to 7, of a synced byte. A process sees it too, unless it has written there
-    /// since. False if there is no such byte.
+    /// Flips bit `bit` (0 to 7) of the durable byte at offset `at`. The change is visible unless an
+    /// unsynced write covers the byte. Returns `false` if the byte does not exist.
     pub fn flip_bit(&self, name: &str, at: u64, bit: u8) -> bool {
         self.damage(name, at..at.saturating_add(1), |byte| byte ^ 1 << (bit % 8))
     }
 
-    /// Fills the synced bytes of the sector around byte `at` with zeros. A process sees them too,
-    /// but for what it has written there since. False if there is no such sector.
+    /// Zeroes the durable sector that contains offset `at`. The change is visible except where
+    /// unsynced writes cover it. Returns `false` if the sector does not exist.
     pub fn zero_sector(&self, name: &str, at: u64) -> bool {
         let start = at / SECTOR as u64 * SECTOR as u64;
         self.damage(name, start..start.saturating_add(SECTOR as u64), |_| 0)
     }
 
-    /// Lets all reads fail that touch the sector around byte `at`, until that is written again: also
-    /// after a crash. False if no file has this name.
+    /// Makes the sector that contains offset `at` unreadable until it is written again, even across
+    /// crashes. Returns `false` if the file does not exist.
     pub fn break_sector(&self, name: &str, at: u64) -> bool {
         let mut state = self.state();
         let Some(file) = state.names.get(name).copied() else { return false };
@@ -32,7 +32,8 @@ impl SimDisk {
         self.state().durable(name).is_some_and(|content| content.damage(range, change))
     }
 
-    /// Puts a file there, durably, past all operations: for tests that damage something.
+    /// Sets a file's visible and durable content, bypassing faults and counters. For corrupting
+    /// files in tests.
     pub fn put(&self, name: &str, content: Vec<u8>) {
         let mut state = self.state();
         let file = match state.names.get(name) {
@@ -48,15 +49,17 @@ impl SimDisk {
         file.synced_name = Some(name);
     }
 
-    /// Takes a file away, durably, past all operations.
+    /// Removes a file durably, bypassing faults and counters.
+    #[doc(alias = "remove")]
     pub fn take_away(&self, name: &str) {
         let mut state = self.state();
         state.names.remove(name);
         state.durable_names.remove(name);
     }
 
-    /// Removes the folder and all in it, durably. Files that are open can still be used, but nothing
-    /// can be found, created or renamed until somebody takes the lock: that makes a new folder.
+    /// Removes the directory and its files durably. Open files remain usable, but no file can be
+    /// opened, created or renamed until the next lock recreates the directory.
+    #[doc(alias = "remove_directory")]
     pub fn remove_folder(&self) {
         let mut state = self.state();
         state.names.clear();
@@ -67,7 +70,7 @@ impl SimDisk {
         state.forget_unnamed();
     }
 
-    /// The names of the files on the medium, and how long each is there: what can be damaged.
+    /// Returns the name and length of each durable file.
     #[must_use]
     pub fn synced_files(&self) -> Vec<(Arc<str>, u64)> {
         let state = self.state();
@@ -75,13 +78,13 @@ impl SimDisk {
         state.durable_files().map(|(name, file)| (Arc::clone(name), length(file))).collect()
     }
 
-    /// The content of a file on the medium.
+    /// Returns a file's durable content.
     #[must_use]
     pub fn synced_content(&self, name: &str) -> Option<Vec<u8>> {
         self.state().durable(name).map(|content| content.synced.to_vec())
     }
 
-    /// The content of a file as a process sees it.
+    /// Returns a file's visible content.
     #[must_use]
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
         self.state().seen(name).map(|content| content.seen.to_vec())

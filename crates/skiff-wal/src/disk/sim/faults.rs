@@ -33,44 +33,43 @@ struct Stale {
 }
 
 impl SimDisk {
-    /// Lets the `nth` sync from now on fail, of a file or of the folder, 1 being the next. As on
-    /// Linux, what it should have made durable is seen by the process but never reaches the medium,
-    /// whatever later syncs say.
+    /// Fails the `nth` file or directory sync from now, where 1 is the next. As on Linux, the
+    /// affected changes stay visible but never become durable, even if later syncs succeed.
     pub fn fail_sync(&self, nth: u64) {
         self.state().faults.fail_sync = Some(nth);
     }
 
-    /// Lets the next `count` syncs, of files or of the folder, say that all went well, while what
-    /// they cover never reaches the medium.
+    /// Makes the next `count` file or directory syncs report success, although the affected changes
+    /// never become durable.
     pub fn lie_syncs(&self, count: u64) {
         self.state().faults.lie_syncs = count;
     }
 
-    /// Lets the `nth` write from now on fail, 1 being the next. Its first half is written.
+    /// Fails the `nth` write from now, where 1 is the next, after writing its first half.
     pub fn fail_write(&self, nth: u64) {
         self.state().faults.fail_write = Some(nth);
     }
 
-    /// Lets the `nth` write from now on, 1 being the next, go astray: the process sees it where it
-    /// belongs, until the power is cut, but on the medium it goes to the byte `at` of the file
-    /// `name`; nowhere if there is none.
+    /// Misdirects the `nth` write from now, where 1 is the next. Until a power failure it is
+    /// visible at the intended location, but the durable image receives it at offset `at` of the
+    /// file `name`. If that file does not exist, the write is lost.
     pub fn misdirect_write(&self, nth: u64, name: &str, at: u64) {
         self.state().faults.misdirect = Some(Misdirect { nth: Some(nth), name: name.into(), at });
     }
 
-    /// Lets the next `count` reads fail, of whatever file.
+    /// Fails the next `count` reads of any file.
     pub fn fail_reads(&self, count: u64) {
         self.state().faults.fail_reads = count;
     }
 
-    /// Lets the `nth` read from now on fail, 1 being the next, of whatever file.
+    /// Fails the `nth` read of any file from now, where 1 is the next.
     pub fn fail_read(&self, nth: u64) {
         self.state().faults.fail_read = Some(nth);
     }
 
-    /// Lets reads that touch these bytes of a file find there what they were in an older image; zeros
-    /// where the file was shorter. Of all such reads from now on these are, 0 being the next. False
-    /// if there is no such file now or there was none then.
+    /// Makes reads of the bytes `range` of a file return their content in the older `image`, or
+    /// zeros where the file was shorter. `reads` selects which of the overlapping reads are
+    /// affected, where 0 is the next. Returns `false` if the file is absent now or in the image.
     pub fn stale_reads(
         &self,
         name: &str,
@@ -85,18 +84,18 @@ impl SimDisk {
         true
     }
 
-    /// Lets everything fail after `count` more changes, as if the process were dead.
+    /// Fails every modifying operation after the next `count`, as if the process had died.
     pub fn halt_after(&self, count: u64) {
         self.state().faults.halt_after = Some(count);
     }
 
-    /// Forgets all faults that were planned; the limit too. What has happened stays as it is.
+    /// Clears all scheduled faults and the space limit. Faults that have occurred are not undone.
     pub fn forget_faults(&self) {
         self.state().faults = Faults::default();
     }
 
-    /// Allows all files together no more than `bytes`; `None` takes the limit away. A write for
-    /// which there is not enough room fails after the bytes that had room.
+    /// Limits the total size of all files to `bytes`; `None` removes the limit. A write that
+    /// exceeds the limit writes the bytes that fit and then fails.
     pub fn limit(&self, bytes: Option<u64>) {
         self.state().faults.room = bytes;
     }

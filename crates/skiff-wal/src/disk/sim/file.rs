@@ -30,7 +30,7 @@ impl SimFile {
         if state.life == self.life {
             Ok(state)
         } else {
-            Err(io::Error::other("opened before the crash"))
+            Err(io::Error::other("the file was opened before the crash"))
         }
     }
 }

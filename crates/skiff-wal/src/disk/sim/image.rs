@@ -8,7 +8,7 @@ use super::{
     state::{Names, State},
 };
 
-/// All that was on the medium of a [`SimDisk`] when it was taken. It costs little to keep.
+/// A copy-on-write snapshot of the durable state of a [`SimDisk`].
 #[derive(Clone)]
 pub struct Image {
     names: Names,
@@ -16,7 +16,7 @@ pub struct Image {
 }
 
 impl SimDisk {
-    /// What would be there if the power went now and took all that was not synced.
+    /// Returns the state that would remain if a power failure lost all unsynced operations now.
     #[must_use]
     pub fn image(&self) -> Image {
         let state = self.state();
@@ -27,9 +27,9 @@ impl SimDisk {
         Image { names: state.durable_names.clone(), files: files.collect() }
     }
 
-    /// Puts the folder back to what it was, on this or another disk, as when a virtual machine is
-    /// rolled back: whatever happened since is gone, also what was not synced. Files that are open
-    /// fail from now on, the lock is given back, planned faults are forgotten.
+    /// Replaces this disk's state with `image`, which may come from another disk, like the rollback
+    /// of a virtual machine. All later changes are lost, synced or not. Open files become invalid,
+    /// the lock is released and scheduled faults are cleared.
     pub fn restore_image(&self, image: &Image) {
         let mut state = self.state();
         let files = image.files.iter();

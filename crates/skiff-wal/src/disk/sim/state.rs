@@ -15,20 +15,20 @@ use super::{
 /// Names, and the numbers of the files they stand for.
 pub(super) type Names = BTreeMap<Arc<str>, u64>;
 
-/// How often each thing was done.
+/// The operation counters of a simulated disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Reads of files.
+    /// File reads.
     pub reads: u64,
-    /// Writes into files.
+    /// File writes.
     pub writes: u64,
-    /// The bytes of those writes.
+    /// Bytes written.
     pub bytes: u64,
-    /// Syncs of files.
+    /// File syncs.
     pub syncs: u64,
-    /// Syncs of the folder.
+    /// Directory syncs.
     pub dir_syncs: u64,
-    /// All that changes something: writes, syncs, creations, renames, removals.
+    /// All modifying operations: writes, syncs, creations, renames and removals.
     pub changes: u64,
 }
 

@@ -7,31 +7,31 @@ pub const SECTOR: usize = 512;
 /// The unit in which kernels and many disks write.
 pub const PAGE: usize = 4_096;
 
-/// An operation that no sync has covered yet.
+/// An operation that has not been synced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unsynced {
-    /// Bytes were written into a file.
+    /// A write to a file.
     Write {
-        /// The file, as it was called when opened.
+        /// The file's name when it was opened.
         name: Arc<str>,
-        /// Where.
+        /// The byte offset.
         at: u64,
-        /// How many bytes.
+        /// The length in bytes.
         len: usize,
     },
-    /// A name was given to a new, empty file.
+    /// The creation of an empty file.
     Create {
         /// The name.
         name: Arc<str>,
     },
-    /// A file was renamed.
+    /// A rename.
     Rename {
         /// Its old name.
         from: Arc<str>,
         /// Its new name.
         to: Arc<str>,
     },
-    /// A name was removed.
+    /// The removal of a file.
     Remove {
         /// The name.
         name: Arc<str>,
@@ -39,7 +39,7 @@ pub enum Unsynced {
 }
 
 impl Unsynced {
-    /// In how many pieces this can be torn.
+    /// Returns the number of sectors that a write touches, or 1 for any other operation.
     #[must_use]
     pub fn sectors(&self) -> usize {
         match self {
@@ -48,9 +48,9 @@ impl Unsynced {
         }
     }
 
-    /// Tears this at multiples of `unit` bytes of its file, [`SECTOR`] or [`PAGE`]: `keeps` says of
-    /// each piece, counted from the first, whether it reached the medium. What is no write is one
-    /// piece.
+    /// Tears the operation at file offsets that are multiples of `unit`, [`SECTOR`] or [`PAGE`].
+    /// `keeps` receives the index of each part and returns `true` if that part becomes durable. An
+    /// operation other than a write has one part.
     #[must_use]
     pub fn tear(&self, unit: usize, mut keeps: impl FnMut(usize) -> bool) -> Fate {
         let per_piece = (unit / SECTOR).max(1);
@@ -65,24 +65,25 @@ impl Unsynced {
     }
 }
 
-/// How many operations no sync has covered.
+/// The number of unsynced operations, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnsyncedCount {
-    /// Writes into files.
+    /// File writes.
     pub writes: usize,
     /// Creations, renames and removals.
     pub names: usize,
 }
 
-/// What becomes of an unsynced operation in a crash.
+/// The outcome of an unsynced operation in a crash.
+#[doc(alias = "crash outcome")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It reached the medium.
+    /// The operation becomes durable.
     Keep,
-    /// It did not.
+    /// The operation is lost.
     Drop,
-    /// Of a write, these of its sectors did, counted from its first; anything else is kept if the
-    /// first is there.
+    /// For each sector of a write, `true` if it becomes durable. Any other operation becomes
+    /// durable if the first element is `true`.
     Tear(Vec<bool>),
 }
 
