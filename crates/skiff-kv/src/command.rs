@@ -17,35 +17,35 @@ const COMPARE_AND_SET: u8 = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Command {
-    /// Gives a key a value.
+    /// Sets the value of a key.
     Put {
         /// The key.
         key: String,
-        /// Its value from now on.
+        /// The new value.
         value: Bytes,
     },
-    /// Takes a key away.
+    /// Deletes a key.
     Delete {
         /// The key.
         key: String,
     },
-    /// Gives a key a value, or takes it away, if it holds what is expected.
+    /// Sets or deletes a key if its current value equals `expected`.
     CompareAndSet {
         /// The key.
         key: String,
-        /// What it must hold; `None` if it must not be there.
+        /// The expected value; `None` if the key must be absent.
         expected: Option<Bytes>,
-        /// Its value from now on; `None` to take it away.
+        /// The new value; `None` deletes the key.
         value: Option<Bytes>,
     },
 }
 
 impl Command {
-    /// Whether keys and values are as they may be.
+    /// Checks the key and the new value against the size limits.
     ///
     /// # Errors
     ///
-    /// What is wrong.
+    /// If the key is empty or too long, or the value is too large.
     pub fn within_limits(&self) -> Result<(), Refusal> {
         match self {
             Self::Put { key, value } => check_key(key).and_then(|()| check_value(value)),
@@ -57,12 +57,12 @@ impl Command {
         }
     }
 
-    /// A [`Put`](Self::Put).
+    /// Creates a [`Put`](Self::Put) command.
     pub fn put(key: impl Into<String>, value: impl Into<Bytes>) -> Self {
         Self::Put { key: key.into(), value: value.into() }
     }
 
-    /// A [`Delete`](Self::Delete).
+    /// Creates a [`Delete`](Self::Delete) command.
     pub fn delete(key: impl Into<String>) -> Self {
         Self::Delete { key: key.into() }
     }
@@ -114,11 +114,11 @@ impl Encoded for Command {
                 expected: take_optional(&mut from)?,
                 value: take_optional(&mut from)?,
             },
-            kind => return Err(Malformed::new(format!("no command has kind {kind}"))),
+            kind => return Err(Malformed::new(format!("unknown command kind {kind}"))),
         };
         match from.len() {
             0 => Ok(command),
-            left => Err(Malformed::new(format!("{left} bytes are left over after the command"))),
+            left => Err(Malformed::new(format!("{left} trailing bytes after the command"))),
         }
     }
 }
@@ -146,7 +146,7 @@ fn put_optional(out: &mut BytesMut, bytes: Option<&Bytes>) {
 }
 
 fn take_u8(from: &mut &[u8]) -> Result<u8, Malformed> {
-    from.try_get_u8().map_err(|_| Malformed::new("the command ends too early"))
+    from.try_get_u8().map_err(|_| Malformed::new("the command is truncated"))
 }
 
 fn take_length(from: &mut &[u8]) -> Result<usize, Malformed> {
@@ -167,7 +167,7 @@ fn take_bytes<'a>(from: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
     let whole = *from;
     let Some((taken, rest)) = whole.split_at_checked(length) else {
         return Err(Malformed::new(format!(
-            "the command ends too early: {length} bytes were announced, {} are there",
+            "the command is truncated: expected {length} bytes, found {}",
             whole.len()
         )));
     };
@@ -177,7 +177,8 @@ fn take_bytes<'a>(from: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
 
 fn take_text(from: &mut &[u8]) -> Result<String, Malformed> {
     let text = std::str::from_utf8(take_bytes(from)?);
-    text.map(str::to_owned).map_err(|error| Malformed::new(format!("the key is no text: {error}")))
+    text.map(str::to_owned)
+        .map_err(|error| Malformed::new(format!("the key is not UTF-8: {error}")))
 }
 
 /// Copied, not shared: a small value must not keep the frame it came in.
@@ -189,7 +190,7 @@ fn take_optional(from: &mut &[u8]) -> Result<Option<Bytes>, Malformed> {
     match take_u8(from)? {
         0 => Ok(None),
         1 => take_value(from).map(Some),
-        flag => Err(Malformed::new(format!("{flag} does not say whether a value is there"))),
+        flag => Err(Malformed::new(format!("invalid presence flag {flag}, expected 0 or 1"))),
     }
 }
 

@@ -1,9 +1,8 @@
-//! The state of a store as the bytes of a snapshot, one pair after the other, for stores that are not in
-//! memory: nobody need hold all of it.
+//! Streaming encoder and decoder for snapshots, for stores that do not fit in memory.
 //!
-//! The bytes are those of a [`Kv`](crate::Kv) with the same pairs, so that nodes which keep their pairs in
-//! different ways take each other's snapshots: a map with the one field `pairs`, which is a map of texts to
-//! bytes, in the order of the keys, as `MessagePack`.
+//! The encoding is that of a [`Kv`](crate::Kv) with the same pairs, so nodes with different storage
+//! engines can exchange snapshots. It is a `MessagePack` map with the single field `pairs`, which
+//! maps strings to bytes in key order.
 
 use std::{
     cell::RefCell,
@@ -26,11 +25,11 @@ const BUFFER: usize = 64 << 10;
 /// Whoever is told of the pairs, one by one. An error ends it.
 type Tell<'a> = dyn FnMut(&str, &[u8]) -> io::Result<()> + 'a;
 
-/// Writes a state of `count` pairs. `each` tells them, in the order of their keys.
+/// Writes a snapshot of `count` pairs. `each` must pass them to its callback in key order.
 ///
 /// # Errors
 ///
-/// If `each` fails or tells another number of them, or as `to` has it.
+/// If `each` fails or yields a different number of pairs, or if writing to `to` fails.
 pub fn write(
     mut to: &mut dyn Write,
     count: usize,
@@ -40,11 +39,12 @@ pub fn write(
     rmp_serde::encode::write_named(&mut to, &state).map_err(io::Error::other)
 }
 
-/// Reads a state, and tells the pairs one by one. No length is believed before the bytes are there.
+/// Reads a snapshot and calls `each` for every pair. Memory is allocated for the bytes actually
+/// read, never for a declared length.
 ///
 /// # Errors
 ///
-/// If these are not the bytes of a state, or there are more; as `from` has it; or if `each` fails.
+/// If the snapshot is malformed or has trailing bytes, or if `from` or `each` fails.
 pub fn read(
     from: &mut dyn Read,
     mut each: impl FnMut(&str, &[u8]) -> Result<(), MachineError>,
@@ -53,11 +53,11 @@ pub fn read(
     let mut reader = Reading { each: &mut each, found: false };
     reader.deserialize(&mut rmp_serde::Deserializer::new(&mut from)).map_err(MachineError::new)?;
     if !reader.found {
-        return Err(MachineError::new("the state has no pairs, not even none"));
+        return Err(MachineError::new("the snapshot has no `pairs` field"));
     }
     match from.read(&mut [0])? {
         0 => Ok(()),
-        _ => Err(MachineError::new("something is left over behind the last pair")),
+        _ => Err(MachineError::new("trailing bytes after the last pair")),
     }
 }
 
@@ -81,7 +81,8 @@ struct Pairs<'a, F>(&'a State<F>);
 impl<F: FnOnce(&mut Tell<'_>) -> io::Result<()>> Serialize for Pairs<'_, F> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let Self(State { count, each }) = self;
-        let each = each.take().ok_or_else(|| S::Error::custom("it was written already"))?;
+        let each =
+            each.take().ok_or_else(|| S::Error::custom("the snapshot was already written"))?;
         let mut pairs = to.serialize_map(Some(*count))?;
         let mut told = 0;
         each(&mut |key, value| {
@@ -91,7 +92,7 @@ impl<F: FnOnce(&mut Tell<'_>) -> io::Result<()>> Serialize for Pairs<'_, F> {
         })
         .map_err(S::Error::custom)?;
         if told != *count {
-            return Err(S::Error::custom(format!("{count} pairs were to come, {told} came")));
+            return Err(S::Error::custom(format!("expected {count} pairs, got {told}")));
         }
         pairs.end()
     }
@@ -129,7 +130,7 @@ where
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the state of a store")
+        f.write_str("a key-value snapshot")
     }
 
     /// Fields that are not known are skipped, as everywhere.
@@ -166,7 +167,7 @@ where
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("keys and their values")
+        f.write_str("a map of keys to values")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
@@ -200,7 +201,7 @@ where
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the bytes of a value")
+        f.write_str("a byte string")
     }
 
     fn visit_bytes<E: serde::de::Error>(self, value: &[u8]) -> Result<(), E> {

@@ -17,8 +17,10 @@ use crate::{
 /// A page ends once its pairs have so many bytes.
 const PAGE_BYTES: usize = 4 << 20;
 
-/// Keys and their values, in memory, ordered by key. A clone shares them until one of the two changes, so it
-/// costs nothing: a snapshot is taken of a store of any size without holding up who writes.
+/// An in-memory key-value store, ordered by key.
+///
+/// Clones share their data and copy on write, so taking a snapshot does not delay writes, whatever
+/// the size of the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Pairs")]
 pub struct Kv {
@@ -43,31 +45,31 @@ impl From<Pairs> for Kv {
 }
 
 impl Kv {
-    /// A store that holds nothing.
+    /// Creates an empty store.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What a key holds.
+    /// Returns the value of a key.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&Bytes> {
         self.pairs.get(key)
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
         self.pairs.len()
     }
 
-    /// Whether there is none.
+    /// Returns `true` if the store has no keys.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
     }
 
-    /// The pairs whose key begins with `prefix` and comes after `after`, in order.
+    /// Iterates in key order over the pairs whose key starts with `prefix` and sorts after `after`.
     pub fn iter_from<'a>(
         &'a self,
         prefix: &'a str,
@@ -107,9 +109,9 @@ impl Kv {
     }
 }
 
-/// The checksum of a pair. The digest of a store is the sum of those of its pairs.
+/// Returns the checksum of a pair. A store's digest is the wrapping sum of these checksums.
 ///
-/// The same in every version of this crate, since nodes compare what becomes of it.
+/// The function is the same in every version of this crate, because nodes compare digests.
 #[must_use]
 pub fn checksum(key: &str, value: &[u8]) -> u64 {
     checksum_under(key)(value)

@@ -4,22 +4,22 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The longest key, in bytes.
+/// The maximum key length in bytes.
 pub const MAX_KEY_BYTES: usize = 1024;
-/// The largest value, in bytes.
+/// The maximum value size in bytes.
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
 
-/// Why a command was refused for what it holds. It changed nothing, on any node.
+/// The reason why a command was rejected as invalid. The command had no effect on any node.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// There is no key.
+    /// The key is empty.
     #[error("the key is empty")]
     EmptyKey,
     /// The key is too long.
     #[error("the key has {bytes} bytes, at most {limit} are allowed")]
     KeyTooLong {
-        /// Its length.
+        /// The length of the key in bytes.
         bytes: usize,
         /// The limit.
         limit: usize,
@@ -27,7 +27,7 @@ pub enum Refusal {
     /// The value is too large.
     #[error("the value has {bytes} bytes, at most {limit} are allowed")]
     ValueTooLarge {
-        /// Its size.
+        /// The size of the value in bytes.
         bytes: usize,
         /// The limit.
         limit: usize,

@@ -3,30 +3,31 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The most pairs in one answer to [`Query::List`]. An answer also ends once it holds a few MiB.
+/// The maximum number of pairs in an answer to [`Query::List`]. A page also ends once it reaches 4
+/// MiB.
 pub const MAX_PAGE: usize = 10_000;
 
-/// A question to a [`Kv`](crate::Kv).
+/// A read-only query to a [`Kv`](crate::Kv).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Query {
-    /// What a key holds.
+    /// Gets the value of a key.
     Get {
         /// The key.
         key: String,
     },
-    /// The pairs whose key begins with `prefix`, in the order of their keys.
+    /// Lists the pairs whose key starts with `prefix`, in key order.
     List {
-        /// How the keys begin; empty for all.
+        /// The key prefix; empty to match all keys.
         prefix: String,
-        /// Only keys after this one: the last of the page before.
+        /// Lists only keys after this one, usually the last key of the previous page.
         after: Option<String>,
-        /// How many at most; [`MAX_PAGE`] if more.
+        /// The maximum number of pairs, capped at [`MAX_PAGE`].
         limit: usize,
     },
-    /// How many keys there are.
+    /// Counts the keys.
     Len,
-    /// A number that is equal where the contents are.
+    /// Gets the digest, which is equal for stores with equal contents.
     Digest,
 }
 
@@ -34,17 +35,17 @@ pub enum Query {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Answer {
-    /// To [`Query::Get`]; `None` if the key is not there.
+    /// Answers [`Query::Get`]; `None` if the key is absent.
     Value(Option<Bytes>),
-    /// To [`Query::List`].
+    /// Answers [`Query::List`].
     Page {
         /// The pairs.
         pairs: Vec<(String, Bytes)>,
-        /// Whether there are more after the last one.
+        /// `true` if more matching pairs follow this page.
         more: bool,
     },
-    /// To [`Query::Len`].
+    /// Answers [`Query::Len`].
     Len(u64),
-    /// To [`Query::Digest`].
+    /// Answers [`Query::Digest`].
     Digest(u64),
 }

@@ -5,26 +5,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::Refusal;
 
-/// What a [`Command`](crate::Command) answers.
+/// The result of a [`Command`](crate::Command).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Response {
-    /// It took effect.
+    /// The command took effect.
     Done {
-        /// What the key held before; `None` if it was not there.
+        /// The previous value; `None` if the key was absent.
         previous: Option<Bytes>,
     },
-    /// The key did not hold what was expected. Nothing changed.
+    /// A compare-and-set did not find the expected value. Nothing changed.
+    #[doc(alias = "mismatch")]
     Differs {
-        /// What it holds.
+        /// The current value; `None` if the key is absent.
         found: Option<Bytes>,
     },
-    /// The command is not acceptable. Nothing changed.
+    /// The command is invalid. Nothing changed.
     Refused(Refusal),
 }
 
 impl Response {
-    /// Whether the command took effect.
+    /// Returns `true` if the command took effect.
     #[must_use]
     pub const fn is_done(&self) -> bool {
         matches!(self, Self::Done { .. })

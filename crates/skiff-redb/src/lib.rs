@@ -31,7 +31,7 @@ use crate::{
 /// How much memory the database may use for its cache, if nothing else is said.
 const CACHE_BYTES: usize = 64 << 20;
 
-/// Keys and their values, in a file.
+/// A key-value state machine that stores its data in a redb database file.
 pub struct RedbKv {
     database: Database,
     opened: Opened,
@@ -53,16 +53,16 @@ impl RedbKv {
     ///
     /// # Errors
     ///
-    /// If that cannot be done, another process has it open, or it is corrupt or not a database.
+    /// If the file cannot be opened, is open in another process, is corrupt or is not a database.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, MachineError> {
         Self::open_with_cache(path, CACHE_BYTES)
     }
 
-    /// As [`open`](Self::open), with so much memory for the database's cache.
+    /// Like [`open`](Self::open), with a database cache of `bytes` bytes.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// The same as for [`open`](Self::open).
     pub fn open_with_cache(path: impl AsRef<Path>, bytes: usize) -> Result<Self, MachineError> {
         open::open(path.as_ref(), bytes)
     }
@@ -137,7 +137,7 @@ impl StateMachine for RedbKv {
     const VERIFY_RESPONSES: bool = Kv::VERIFY_RESPONSES;
 
     fn apply(&mut self, _: Command, _: At) -> Response {
-        unreachable!("commands come in batches, each of which is one transaction")
+        unreachable!("`RedbKv` applies commands only through `apply_batch`")
     }
 
     fn frees_space(command: &Command) -> bool {
@@ -150,14 +150,14 @@ impl StateMachine for RedbKv {
 }
 
 impl Snapshots for RedbKv {
-    /// That of the store in memory: nodes of both kinds can be in one cluster.
+    /// The codec of [`Kv`], so that both state machines can run in one cluster.
     const CODEC: &'static str = Kv::CODEC;
 
     fn apply_batch(&mut self, batch: Batch<'_, Self>) -> Result<(), MachineError> {
         self.health.guard(|| self.apply_all(batch))
     }
 
-    /// A transaction that reads: it costs nothing, and sees the state as it is now for as long as it lives.
+    /// Begins a read transaction, which sees the current state without copying it.
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
         let transaction = self.health.guard(|| self.database.begin_read())?;
         let health = Arc::clone(&self.health);
@@ -196,7 +196,7 @@ impl Queries for RedbKv {
     fn query(&self, query: Query) -> Answer {
         match self.health.guard(|| self.ask(query)) {
             Ok(Some(answer)) => answer,
-            Ok(None) => panic!("this question is not known here: upgrade this node"),
+            Ok(None) => panic!("unsupported query; upgrade this node"),
             Err(error) if self.health.check().is_err() => resume_unwind(Box::new(error)),
             Err(error) => panic!("the database cannot be read: {error}"),
         }

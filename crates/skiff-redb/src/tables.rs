@@ -69,7 +69,7 @@ impl<'t> Pairs<'t> {
             Command::CompareAndSet { key, expected, value } => {
                 self.compare_and_set(&key, expected, value.as_ref())
             }
-            command => return Err(MachineError::new(format!("{command:?} is not known here"))),
+            command => return Err(MachineError::new(format!("unsupported command {command:?}"))),
         };
         told.map_err(MachineError::new)
     }

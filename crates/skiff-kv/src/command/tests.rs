@@ -56,15 +56,15 @@ fn the_bytes_of_a_command_are_few_and_stay_the_same() {
 fn what_is_no_command_is_refused_in_words() {
     let reason =
         |bytes: &'static [u8]| Command::decode(&Bytes::from_static(bytes)).unwrap_err().to_string();
-    assert_eq!(reason(b""), "the command ends too early");
-    assert_eq!(reason(b"\x09"), "no command has kind 9");
-    assert!(reason(b"\x02\x01\xff").starts_with("the key is no text"));
-    assert_eq!(reason(b"\x02\x01ab"), "1 bytes are left over after the command");
+    assert_eq!(reason(b""), "the command is truncated");
+    assert_eq!(reason(b"\x09"), "unknown command kind 9");
+    assert!(reason(b"\x02\x01\xff").starts_with("the key is not UTF-8"));
+    assert_eq!(reason(b"\x02\x01ab"), "1 trailing bytes after the command");
     let huge = reason(b"\x02\xff\xff\xff\xff\x0fa");
-    assert!(huge.contains("bytes were announced, 1 are there"), "{huge}");
+    assert!(huge.contains("bytes, found 1"), "{huge}");
     assert_eq!(
         reason(b"\x02\xff\xff\xff\xff\xff\x0fa"),
         "a length in the command has too many bytes"
     );
-    assert_eq!(reason(b"\x03\x01k\x02"), "2 does not say whether a value is there");
+    assert_eq!(reason(b"\x03\x01k\x02"), "invalid presence flag 2, expected 0 or 1");
 }

@@ -60,10 +60,10 @@ fn what_is_no_state_is_an_error() {
     assert!(read_back(&rmp_serde::to_vec_named(&1).unwrap()).is_err());
     let other = std::collections::BTreeMap::from([("other", 1)]);
     let error = read_back(&rmp_serde::to_vec_named(&other).unwrap()).unwrap_err();
-    assert!(error.reason.contains("no pairs"), "{}", error.reason);
+    assert!(error.reason.contains("no `pairs` field"), "{}", error.reason);
     for count in [39, 41] {
         let error = streamed(&kv, count).unwrap_err().to_string();
-        assert!(error.contains("40 came"), "{error}");
+        assert!(error.contains("got 40"), "{error}");
     }
 }
 
