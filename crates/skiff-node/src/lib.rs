@@ -1,11 +1,11 @@
-//! What the Node.js package `skiff-raft` runs of Skiff. Its JavaScript is in `bindings/node`.
+//! The native addon of the Node.js package `skiff-raft`, whose JavaScript is in `bindings/node`.
 
 mod native;
 mod original;
 
 use napi_derive::napi;
 
-/// An id that no other node has.
+/// Generates a unique ID.
 #[napi]
 #[must_use]
 pub fn create_id() -> String {

@@ -45,62 +45,63 @@ fn runtime() -> Result<&'static Runtime> {
             .enable_all()
             .build()
     });
-    runtime
-        .as_ref()
-        .map_err(|error| Error::from_reason(format!("the threads of skiff cannot start: {error}")))
+    runtime.as_ref().map_err(|error| {
+        Error::from_reason(format!("cannot start Skiff's background threads: {error}"))
+    })
 }
 
-/// What can be set. Spans are in milliseconds.
+/// The options of a [`Native`] node. Durations are in milliseconds.
 #[napi(object)]
 #[derive(Debug)]
 pub struct NativeOptions {
-    /// The id of the node, if its user gave it one.
+    /// The node's configured ID, if any.
     pub id: Option<String>,
-    /// The id that it gets if it has none yet.
+    /// The ID to use if none is configured or stored.
     pub fresh_id: String,
     /// The name of the cluster.
     pub cluster: Option<String>,
-    /// Where to listen.
+    /// The listen address.
     pub listen: Option<String>,
-    /// Where others reach the node, if not where it listens.
+    /// The address at which peers reach the node, if it differs from `listen`.
     pub advertise: Option<String>,
-    /// Whether others than this machine may connect, unencrypted.
+    /// Whether to allow unencrypted connections on a non-loopback address.
     pub insecure: bool,
-    /// Where the data is kept.
+    /// The data directory.
     pub data_dir: Option<String>,
-    /// Whom to form a cluster with.
+    /// The addresses of the nodes to bootstrap with or join.
     pub peers: Option<Vec<String>>,
-    /// Whether to found a cluster of one.
+    /// Whether to create a single-node cluster.
     pub bootstrap: bool,
     /// Whether the node must never create a cluster.
     pub forbid_bootstrap: bool,
-    /// Whether a removed or diverged node sets its data aside and starts as a new one.
+    /// Whether a removed or diverged node quarantines its data and rejoins as a new node.
     pub rejoin: bool,
     /// Whether new members need an invitation. Default: as the cluster was created.
     pub by_invitation: Option<bool>,
-    /// Whether commands are passed on to the leader.
+    /// Whether a follower forwards commands to the leader.
     pub forward_commands: bool,
-    /// How often a leader gives a sign of life.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_interval: f64,
-    /// The shortest time without a leader after which a node campaigns.
+    /// The minimum election timeout.
     pub min_election_timeout: f64,
-    /// The longest such time.
+    /// The maximum election timeout.
     pub max_election_timeout: f64,
-    /// How long a read may take.
+    /// The default timeout of requests, such as reads.
     pub command_timeout: f64,
-    /// Whether there is a function that applies commands.
+    /// Whether `options.apply` is set.
     pub applies: bool,
-    /// Whether there are functions that give and take the state.
+    /// Whether `options.snapshot` and `options.restore` are set.
     pub keeps: bool,
-    /// Whether the user gave a function that hashes the state.
+    /// Whether `options.digest` is set.
     pub digests: bool,
     /// Whether the `v8` encoding is enabled.
     pub structured: bool,
-    /// After how many entries the state is asked for.
+    /// The number of entries between snapshots.
     pub snapshot_after: Option<i64>,
 }
 
-/// A node. What it has to say waits until it is taken; `wake` is called when there is something.
+/// A node with Skiff's own transport and log. It queues jobs for JavaScript and calls `wake` when
+/// there are jobs to take.
 #[napi]
 #[derive(Debug)]
 pub struct Native {
@@ -114,7 +115,7 @@ impl Native {
     ///
     /// # Errors
     ///
-    /// If an option cannot be. What else goes wrong is told later.
+    /// Fails if an option is invalid. Other startup errors are reported as jobs.
     #[napi(constructor)]
     pub fn new(options: NativeOptions, wake: Wake) -> Result<Self> {
         let link = Arc::new(Link::new(wake));
@@ -124,38 +125,38 @@ impl Native {
         Ok(Self { link, requests })
     }
 
-    /// All that is to be done now, as JSON.
+    /// Returns the next batch of jobs as JSON, or `None` if the queue is empty.
     #[napi]
     #[must_use]
     pub fn take(&self) -> Option<String> {
         self.link.take()
     }
 
-    /// The answer to what the machine was asked.
+    /// Delivers the result of the pending state machine job.
     #[napi]
     pub fn answer(&self, text: String) {
         self.link.answer(text);
     }
 
-    /// Names a peer.
+    /// Adds a peer's address.
     #[napi]
     pub fn join(&self, peer: String) {
         self.send(None, Request::Join(peer));
     }
 
-    /// A command, as JSON.
+    /// Proposes a JSON-encoded command.
     #[napi]
     pub fn command(&self, token: u32, command: String, timeout: f64) {
         self.send(Some(token), Request::Command(Json(command.into()), span(timeout)));
     }
 
-    /// Waits until this node has applied all that was acknowledged anywhere.
+    /// Waits until this node has applied every command acknowledged before the call.
     #[napi]
     pub fn read(&self, token: u32) {
         self.send(Some(token), Request::Read);
     }
 
-    /// How the node stands.
+    /// Requests the node's status.
     #[napi]
     pub fn status(&self, token: u32) {
         self.send(Some(token), Request::Status);
@@ -173,19 +174,19 @@ impl Native {
         self.send(Some(token), Request::Backup(file.into()));
     }
 
-    /// Has the node removed from the cluster.
+    /// Removes this node from the cluster.
     #[napi]
     pub fn leave(&self, token: u32) {
         self.send(Some(token), Request::Leave);
     }
 
-    /// Ends the node in good order. `Ended` is the last that is told.
+    /// Shuts the node down gracefully. The last job is `Ended`.
     #[napi]
     pub fn stop(&self) {
         self.send(None, Request::Stop);
     }
 
-    /// Lets go of JavaScript.
+    /// Drops the `wake` callback, so that the process can exit.
     #[napi]
     pub fn close(&self) {
         self.link.close();

@@ -11,26 +11,26 @@ use napi_derive::napi;
 use skiff_core::Instant;
 use skiff_original::{Answer, Entry, Input, Log, Node, Question, Saved, Settings};
 
-/// What can be set. Spans are in milliseconds.
+/// The options of an [`Original`] node. Durations are in milliseconds.
 #[napi(object)]
 #[derive(Debug)]
 pub struct OriginalOptions {
-    /// The id of the node.
+    /// The node's ID.
     pub id: String,
-    /// How often a leader gives a sign of life.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_interval: f64,
-    /// The shortest time without a leader after which a node campaigns.
+    /// The minimum election timeout.
     pub min_election_timeout: f64,
-    /// The longest such time.
+    /// The maximum election timeout.
     pub max_election_timeout: f64,
-    /// How many calls may be unanswered on one connection.
+    /// The maximum number of outstanding calls per connection.
     pub calls_at_once: u32,
-    /// What jitter is drawn from.
+    /// The seed for randomised timeouts.
     pub seed: f64,
 }
 
-/// A node. Each method takes in one thing that happened and returns the JSON of what is to be done then, if
-/// there is anything.
+/// A node that uses the 2014 protocol. Each input method returns the resulting jobs as JSON, or
+/// `None` if there are none.
 #[napi]
 #[derive(Debug)]
 pub struct Original {
@@ -43,7 +43,7 @@ pub struct Original {
 
 #[napi]
 impl Original {
-    /// A node that has yet to be told what it had saved.
+    /// Creates a node. Load its saved state with `recover` and `start`.
     #[napi(constructor)]
     #[must_use]
     pub fn new(options: OriginalOptions) -> Self {
@@ -58,24 +58,24 @@ impl Original {
         Self { node: None, settings, log: Log::default(), origin: Clock::now() }
     }
 
-    /// A piece of the log that was saved, as a JSON array. The pieces come in their order.
+    /// Loads the next chunk of the saved log from a JSON array.
     ///
     /// # Errors
     ///
-    /// If it holds anything but entries.
+    /// Fails if `entries` is not an array of entries.
     #[napi]
     pub fn recover(&mut self, entries: String) -> Result<()> {
         let entries: Vec<Entry> = serde_json::from_str(&entries)
-            .map_err(|error| Error::from_reason(format!("the saved log is unreadable: {error}")))?;
+            .map_err(|error| Error::from_reason(format!("invalid saved log: {error}")))?;
         self.log.extend(entries);
         Ok(())
     }
 
-    /// Begins, with the rest of what was saved.
+    /// Starts the node with its saved term, vote and applied index.
     ///
     /// # Errors
     ///
-    /// If that cannot be the state of a node.
+    /// Fails if the saved state is inconsistent.
     #[napi]
     pub fn start(
         &mut self,
@@ -91,29 +91,29 @@ impl Original {
         Ok(self.jobs())
     }
 
-    /// There is one peer more.
+    /// Adds a peer.
     #[napi]
     pub fn joined(&mut self, name: String) -> Option<String> {
         self.step(Input::Joined { name })
     }
 
-    /// A command, as JSON.
+    /// Proposes a JSON-encoded command.
     #[napi]
     pub fn command(&mut self, token: f64, command: String) -> Option<String> {
         self.step(Input::Command { token: whole(token), command: command.into() })
     }
 
-    /// Nobody waits for this command any more.
+    /// Reports that the caller stopped waiting for a command.
     #[napi]
     pub fn cancelled(&mut self, token: f64) -> Option<String> {
         self.step(Input::Cancelled { token: whole(token) })
     }
 
-    /// A peer calls, with arguments in JSON.
+    /// Delivers a peer's call, with JSON arguments.
     ///
     /// # Errors
     ///
-    /// If it is no call of the original's.
+    /// Fails if the call type is unknown or the arguments are invalid.
     #[napi]
     pub fn called(
         &mut self,
@@ -128,7 +128,7 @@ impl Original {
         Ok(self.step(Input::Called { peer, call: whole(call), question }))
     }
 
-    /// A peer answered.
+    /// Delivers a peer's reply.
     #[napi]
     pub fn answered(
         &mut self,
@@ -142,32 +142,32 @@ impl Original {
         self.step(Input::Answered { peer, call: whole(call), answer })
     }
 
-    /// A call failed.
+    /// Reports that an outgoing call failed.
     #[napi]
     pub fn failed(&mut self, peer: u32, call: f64) -> Option<String> {
         let peer = peer.try_into().unwrap_or(usize::MAX);
         self.step(Input::Answered { peer, call: whole(call), answer: None })
     }
 
-    /// What was to be saved is, or could not be.
+    /// Reports that a save completed. `done` is `true` if it succeeded.
     #[napi]
     pub fn saved(&mut self, save: f64, done: bool) -> Option<String> {
         self.step(Input::Saved { save: whole(save), done })
     }
 
-    /// Everything up to this entry is applied.
+    /// Reports that all entries up to `index` are applied.
     #[napi]
     pub fn applied(&mut self, index: f64) -> Option<String> {
         self.step(Input::Applied { index: whole(index) })
     }
 
-    /// The time given by `wait` is over.
+    /// Reports that the delay returned by `wait` has elapsed.
     #[napi]
     pub fn timeout(&mut self) -> Option<String> {
         self.step(Input::Timeout)
     }
 
-    /// After how many milliseconds `timeout` is to be called; less than zero if there is nothing to wait for.
+    /// Returns the milliseconds until `timeout` is due, or a negative number if no timer is set.
     #[napi]
     #[must_use]
     pub fn wait(&self) -> f64 {
@@ -176,7 +176,7 @@ impl Original {
         deadline.map_or(-1.0, |at| at.since(self.now()) as f64 / 1e6)
     }
 
-    /// The current term.
+    /// Returns the current term.
     #[napi]
     #[must_use]
     pub fn term(&self) -> f64 {
@@ -184,7 +184,7 @@ impl Original {
         self.node.as_ref().map_or(0.0, |node| node.raft().term().0 as f64)
     }
 
-    /// The id of who leads, if known.
+    /// Returns the leader's ID, if known.
     #[napi]
     #[must_use]
     pub fn leader(&self) -> Option<String> {

@@ -5,38 +5,38 @@ use skiff_core::{Entry as CoreEntry, Index, LogTime, Payload, Term};
 
 use crate::message::{Answer, Entry, Question};
 
-/// What can be set. All spans are in nanoseconds.
+/// A node's configuration. All durations are in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The id of the node.
+    /// The node's ID.
     pub id: String,
-    /// How often a leader gives a sign of life.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_interval: u64,
-    /// The shortest time without a leader after which a node campaigns.
+    /// The minimum election timeout.
     pub min_election_timeout: u64,
-    /// The longest such time. If it is below the shortest the two change places.
+    /// The maximum election timeout. If it is below the minimum, the two are swapped.
     pub max_election_timeout: u64,
-    /// How many calls may be unanswered on one connection. The original has one, and transports
-    /// without names for their calls rely on that.
+    /// The maximum number of outstanding calls per connection. Transports without request IDs need
+    /// 1, as in the 2014 library.
     pub calls_at_once: usize,
-    /// What jitter is drawn from: another number at each start.
+    /// The seed for randomised timeouts. Use a different value at each start.
     pub seed: u64,
 }
 
-/// What a node had saved when it ended.
+/// The persistent state from which a node starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Saved {
     /// `currentTerm`.
     pub term: u64,
     /// `votedFor`.
     pub voted_for: Option<String>,
-    /// The whole log, from its first entry on.
+    /// The whole log.
     pub log: Log,
     /// `lastAppliedCommitIndex`.
     pub applied: u64,
 }
 
-/// A log as it was saved. It can be put together piece by piece: a node begins at once, however long it is.
+/// A saved log. Build it incrementally with [`Extend`] to load a long log without blocking.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Log {
     pub(crate) entries: Vec<CoreEntry>,
@@ -71,57 +71,58 @@ pub(crate) fn core_entry(index: Index, entry: Entry, term: Term) -> CoreEntry {
     CoreEntry { term, index, time: LogTime::ZERO, payload: Payload::Command(entry.command) }
 }
 
-/// One thing that happened, for [`Node::step`](crate::Node::step).
+/// An input to [`Node::step`](crate::Node::step).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The node has one peer more. Peers are numbered from 0 in the order in which they came.
+    /// A peer was added. Peers are numbered from 0 in the order of joining.
     Joined {
-        /// What it is called. It is taken for its id, until it says another.
+        /// The peer's name, used as its ID for calls that do not carry one.
         name: String,
     },
-    /// A caller wants this replicated. Answered by [`Apply`](crate::Output::Apply) or
+    /// Proposes a command. The result is [`Apply`](crate::Output::Apply) or
     /// [`Refused`](crate::Output::Refused).
     Command {
-        /// Names the request.
+        /// The request ID, chosen by the driver.
         token: u64,
         /// The command as JSON text.
         command: Bytes,
     },
-    /// The caller is gone. What is in the log stays there.
+    /// The caller stopped waiting for a command. An appended entry stays in the log.
     Cancelled {
-        /// The request.
+        /// The request ID.
         token: u64,
     },
-    /// A peer calls. Answered by [`Reply`](crate::Output::Reply), always.
+    /// A call arrived from a peer. It always gets a [`Reply`](crate::Output::Reply).
     Called {
-        /// Which peer.
+        /// The peer's number.
         peer: usize,
-        /// Names the call.
+        /// The call ID, chosen by the driver.
         call: u64,
-        /// What it says.
+        /// The call's type and arguments.
         question: Question,
     },
-    /// A peer answered a [`Call`](crate::Output::Call), however late, or the call failed.
+    /// A [`Call`](crate::Output::Call) got a reply or failed. Late replies are accepted.
     Answered {
-        /// Which peer.
+        /// The peer's number.
         peer: usize,
-        /// Which call.
+        /// The call ID.
         call: u64,
-        /// The answer.
+        /// The reply, or `None` if the call failed.
         answer: Option<Answer>,
     },
-    /// What was to be saved is, or could not be.
+    /// A save completed.
     Saved {
-        /// Which [`Save`](crate::Save).
+        /// The ID of the [`Save`](crate::Save).
         save: u64,
-        /// Whether it is.
+        /// `true` if the change is durable, `false` if the save failed.
         done: bool,
     },
-    /// Everything up to this entry is applied.
+    /// The state machine has applied all entries up to `index`.
     Applied {
-        /// The index of the entry.
+        /// The index of the last entry applied.
         index: u64,
     },
-    /// The moment given by [`Node::deadline`](crate::Node::deadline) has come. Too early is harmless.
+    /// The time returned by [`Node::deadline`](crate::Node::deadline) has passed. An early timeout
+    /// is harmless.
     Timeout,
 }

@@ -11,13 +11,14 @@ use thiserror::Error;
 /// The largest whole number that JavaScript tells from its neighbours.
 const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
-/// A call to another node.
+/// A remote procedure call of the 2014 protocol. Missing and `null` fields are read as `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
+#[doc(alias = "RPC")]
 pub enum Question {
-    /// Vote for me.
+    /// A candidate requests a vote.
     RequestVote(RequestVote),
-    /// I lead, and this belongs into your log.
+    /// A leader replicates entries or sends a heartbeat.
     AppendEntries(AppendEntries),
 }
 
@@ -25,13 +26,13 @@ pub enum Question {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RequestVote {
-    /// The term that the votes are for.
+    /// The candidate's term.
     #[serde(deserialize_with = "number", skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// Who asks.
+    /// The candidate's ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub candidate_id: Option<String>,
-    /// Where its log ends; 0 if it is empty.
+    /// The index of the candidate's last entry, or 0 if its log is empty.
     #[serde(deserialize_with = "number", skip_serializing_if = "Option::is_none")]
     pub last_log_index: Option<u64>,
     /// The term of the last entry.
@@ -43,30 +44,30 @@ pub struct RequestVote {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AppendEntries {
-    /// The term that the sender leads.
+    /// The leader's term.
     #[serde(deserialize_with = "number", skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// The sender.
+    /// The leader's ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_id: Option<String>,
-    /// The entries follow this one; 0 if there is none before them.
+    /// The index of the entry that precedes `entries`, or 0 if there is none.
     #[serde(deserialize_with = "number", skip_serializing_if = "Option::is_none")]
     pub prev_log_index: Option<u64>,
-    /// Its term. The original never sent it, and so never mended a log.
+    /// The term of that entry. The 2014 library omits it, and so cannot repair a diverged log.
     #[serde(deserialize_with = "number", skip_serializing_if = "Option::is_none")]
     pub prev_log_term: Option<u64>,
-    /// The entries.
+    /// The entries to append.
     #[serde(deserialize_with = "list")]
     pub entries: Vec<Entry>,
-    /// How far the sender knows the log to be committed.
+    /// The leader's commit index.
     #[serde(deserialize_with = "number", skip_serializing_if = "Option::is_none")]
     pub leader_commit: Option<u64>,
 }
 
-/// An entry of the log, as it travels and as it is saved.
+/// A log entry, as sent and as saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The term of the leader that made it; 0 if that is not said.
+    /// The term in which the entry was created, or 0 if the field is missing.
     #[serde(default, deserialize_with = "number_or_zero")]
     pub term: u64,
     /// The command as JSON text; empty if there is none.
@@ -75,33 +76,33 @@ pub struct Entry {
     pub command: Bytes,
 }
 
-/// What a call is answered with. The original has two names for the same word.
+/// The reply to either call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The term of who answers, if it says so.
+    /// The responder's term, if the reply includes it.
     pub term: Option<u64>,
     /// `voteGranted` or `success`.
     pub agrees: bool,
 }
 
-/// Something that is none of the original's messages.
+/// An error from parsing a call.
 #[derive(Debug, Error)]
 pub enum Unreadable {
-    /// No call is called so.
+    /// The call type is unknown.
     #[error("unknown peer call type: {0}")]
     Kind(String),
-    /// The arguments are not what this call has.
-    #[error("unreadable arguments of {kind}: {source}")]
+    /// The arguments are invalid for the call type.
+    #[error("invalid arguments for {kind}: {source}")]
     Arguments {
-        /// The call.
+        /// The call type.
         kind: String,
-        /// What is wrong.
+        /// The parse error.
         source: serde_json::Error,
     },
 }
 
 impl Question {
-    /// The name that the call has in the original.
+    /// Returns the call type: `RequestVote` or `AppendEntries`.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -110,11 +111,11 @@ impl Question {
         }
     }
 
-    /// Reads the call `kind` with these arguments, which are JSON.
+    /// Parses a call of type `kind` from its JSON arguments.
     ///
     /// # Errors
     ///
-    /// If no call is called so, or it does not have such arguments.
+    /// Fails if the type is unknown or the arguments are invalid.
     pub fn read(kind: &str, arguments: &str) -> Result<Self, Unreadable> {
         let read = match kind {
             "RequestVote" => serde_json::from_str(arguments).map(Self::RequestVote),
@@ -136,7 +137,7 @@ fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
             reason = "it is whole and within the range"
         )]
         Some(number) if number.fract() == 0.0 && number <= NUMBER_MAX => Ok(Some(number as u64)),
-        Some(number) => Err(D::Error::custom(format!("{number} is no term and no index"))),
+        Some(number) => Err(D::Error::custom(format!("invalid term or index {number}"))),
     }
 }
 

@@ -24,9 +24,8 @@ use crate::{
 const PIECE_BYTES: usize = 256 << 10;
 const COMMAND_BYTES: usize = 256 << 20;
 
-/// One node, without I/O: [step](Self::step) in what happened, then [poll](Self::poll) what is to be
-/// done until there is nothing more, then wait for something to happen or for the
-/// [deadline](Self::deadline).
+/// A Raft node without I/O. Call [`step`](Self::step) with an input, call [`poll`](Self::poll)
+/// until it returns `None`, then wait for the next input or the [`deadline`](Self::deadline).
 #[derive(Clone, Debug)]
 pub struct Node {
     settings: Settings,
@@ -56,11 +55,11 @@ fn id_of(name: &str) -> NodeId {
 }
 
 impl Node {
-    /// A node that begins with what it had saved, as follower, without peers.
+    /// Creates a follower with no peers from its saved state.
     ///
     /// # Errors
     ///
-    /// If what was saved cannot be the state of a node.
+    /// Fails if the saved state is inconsistent.
     pub fn new(now: Instant, settings: Settings, saved: Saved) -> Result<Self, StartError> {
         let Saved { term, voted_for, log, applied } = saved;
         let me = id_of(&settings.id);
@@ -94,7 +93,7 @@ impl Node {
         })
     }
 
-    /// Takes in one thing that happened. Time never goes back.
+    /// Processes one input. If `now` is earlier than in a previous call, the later time is used.
     pub fn step(&mut self, now: Instant, input: Input) {
         self.now = self.now.max(now);
         match input {
@@ -137,7 +136,7 @@ impl Node {
         }
     }
 
-    /// The next thing to do; `None` if there is nothing more for now.
+    /// Returns the next action for the driver, or `None` if there is none.
     pub fn poll(&mut self) -> Option<Output> {
         loop {
             if let Some(output) = self.out.pop_front() {
@@ -156,20 +155,20 @@ impl Node {
         }
     }
 
-    /// When [`Input::Timeout`] is due next.
+    /// Returns the time at which [`Input::Timeout`] is next due.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let lines = self.lines.iter().filter_map(Line::deadline).min();
         [self.raft.deadline(), lines, self.asked.deadline()].into_iter().flatten().min()
     }
 
-    /// The core that decides all this, to look at.
+    /// Returns the Raft core, for inspection.
     #[must_use]
     pub const fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// The id of who leads the current term, if known.
+    /// Returns the ID of the current term's leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<&str> {
         let leader = self.raft.leader()?;

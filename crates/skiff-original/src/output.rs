@@ -5,159 +5,160 @@ use thiserror::Error;
 
 use crate::message::{Answer, Entry, Question};
 
-/// One thing to do, from [`Node::poll`](crate::Node::poll).
+/// An action for the driver, returned by [`Node::poll`](crate::Node::poll).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Make this durable, then say [`Saved`](crate::Input::Saved). One is outstanding at a time.
+    /// Persist this change, then report [`Saved`](crate::Input::Saved). At most one save is
+    /// outstanding.
     Save(Save),
-    /// Apply these entries in order, then say [`Applied`](crate::Input::Applied).
+    /// Apply these entries in order, then report [`Applied`](crate::Input::Applied).
     Apply {
-        /// The index of the first.
+        /// The index of the first entry.
         first: u64,
-        /// The entries.
+        /// The committed entries.
         entries: Vec<Entry>,
-        /// The requests that they answer, each with the index of its entry, ascending.
+        /// The requests that these entries complete, as `(index, token)` in ascending order.
         tokens: Vec<(u64, u64)>,
     },
-    /// This request will get no other answer.
+    /// Fail a command. The request gets no further output.
     Refused {
-        /// The request.
+        /// The request ID.
         token: u64,
-        /// Why.
+        /// The error.
         reason: Refused,
     },
-    /// Call a peer, and tell what it [answered](crate::Input::Answered).
+    /// Call a peer, then report [`Answered`](crate::Input::Answered).
     Call {
-        /// Which peer.
+        /// The peer's number.
         peer: usize,
-        /// Names the call.
+        /// The call ID.
         call: u64,
-        /// What to say.
+        /// The call's type and arguments.
         question: Question,
     },
-    /// A peer did not answer in time: close the connection to it and make a new one, so that the late
-    /// answer cannot be taken for that to another call.
+    /// A call timed out. Replace the connection, so that a late reply cannot be mistaken for the
+    /// reply to another call.
     Reconnect {
-        /// Which peer.
+        /// The peer's number.
         peer: usize,
     },
-    /// Answer the call of a peer.
+    /// Reply to a peer's call.
     Reply {
-        /// Which call.
+        /// The ID from [`Called`](crate::Input::Called).
         call: u64,
-        /// The answer, or why there is none.
+        /// The reply or the error.
         answer: Result<Answer, Unanswered>,
     },
-    /// Something worth telling happened.
+    /// Emit an event.
     Event(Event),
-    /// The node must not go on.
+    /// Stop the node after a fatal error.
     Stop(Fatal),
 }
 
-/// The body of [`Output::Save`]: what has changed.
+/// The body of [`Output::Save`]: a change to the persistent state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Save {
-    /// Names it.
+    /// The save ID.
     pub save: u64,
-    /// `currentTerm` from now on.
+    /// The new `currentTerm`.
     pub term: u64,
-    /// `votedFor` from now on.
+    /// The new `votedFor`.
     pub voted_for: Option<String>,
-    /// So many entries of the log stay. What is behind them is cut off.
+    /// The number of log entries to keep. Later entries are truncated.
     pub keep: u64,
-    /// Then these are appended.
+    /// The entries to append after truncating.
     pub entries: Vec<Entry>,
 }
 
-/// Something worth telling.
+/// An event for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The node enters this state, also if it was in it before.
+    /// The node entered or re-entered a state.
     State {
-        /// The state.
+        /// The new state.
         state: StateName,
-        /// The term that it is in from now on.
+        /// The node's term in that state.
         term: u64,
     },
-    /// Another leader is followed now, or none.
+    /// The known leader changed.
     Leader {
-        /// Its id, if one is known.
+        /// The leader's ID, or `None` if it is unknown.
         leader: Option<String>,
         /// The term.
         term: u64,
     },
-    /// No leader was heard for an election timeout.
+    /// The election timer expired.
     ElectionTimeout,
-    /// A save takes longer than an election timeout. Until it is done the node promises nothing.
+    /// A save has taken longer than an election timeout. Replies that depend on it are delayed.
     SlowSave,
-    /// The election timer begins anew.
+    /// The election timer was reset.
     TimerReset,
-    /// A leader gives a sign of life.
+    /// The leader's heartbeat timer fired.
     Heartbeat,
-    /// The node voted for this candidate.
+    /// The node granted its vote.
     VoteGranted {
-        /// Its id.
+        /// The candidate's ID.
         candidate: String,
     },
-    /// The leader of another history wants entries replaced that are committed here. It is refused.
+    /// The node rejected a leader whose log conflicts with entries committed on this node.
     Conflict {
-        /// Its id.
+        /// The leader's ID.
         leader: String,
-        /// The first such entry.
+        /// The index of the first conflicting entry.
         index: u64,
     },
 }
 
-/// Why a request got no result.
+/// The reason that a command failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refused {
-    /// This node does not lead. The command has no effect.
+    /// This node is not the leader. The command was not applied.
     #[error("not the leader")]
     NotLeader {
-        /// The id of who does, if known.
+        /// The leader's ID, if known.
         leader: Option<String>,
     },
-    /// This node leads no longer. The command may yet take effect.
-    #[error("not the leader any more: the command may yet be agreed on")]
+    /// This node lost leadership. The command may still be committed.
+    #[error("leadership was lost; the command may still be committed")]
     LeadershipLost {
-        /// The id of who leads now, if known.
+        /// The new leader's ID, if known.
         leader: Option<String>,
     },
-    /// Too much waits to be agreed on. The command has no effect.
+    /// The command is too large, or too much data is uncommitted. The command was not applied.
     #[error("{0}")]
     Busy(String),
-    /// The node must not go on.
+    /// The node stopped after a fatal error.
     #[error("the node has stopped")]
     Stopped {
-        /// Whether the command may yet take effect.
+        /// `true` if the command was appended and may still be committed.
         appended: bool,
     },
 }
 
 impl Refused {
-    /// Whether the command may yet take effect.
+    /// Returns `true` if the command may still be committed.
     #[must_use]
     pub const fn may_take_effect(&self) -> bool {
         matches!(self, Self::LeadershipLost { .. } | Self::Stopped { appended: true })
     }
 }
 
-/// Why a peer's call is not answered.
+/// The error returned for a peer's call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Unanswered {
-    /// What the answer promises could not be saved.
-    #[error("the state could not be saved")]
+    /// The state that the reply depends on could not be saved.
+    #[error("cannot save the Raft state")]
     NotSaved,
-    /// It took too long.
-    #[error("no answer in time")]
+    /// The call timed out, or too many calls were pending.
+    #[error("call timed out")]
     Late,
-    /// The caller says that it is this very node.
-    #[error("the caller has the id of the node that it calls")]
+    /// The caller has this node's ID.
+    #[error("the caller has the same ID as this node; give each node a unique ID")]
     SameId,
-    /// Something else is committed at one of these places.
-    #[error("something else is committed there")]
+    /// The caller's log conflicts with a committed entry.
+    #[error("the leader's log conflicts with a committed entry")]
     Conflict,
-    /// The entries are in an order that no leader's log has.
-    #[error("no log can have these entries")]
+    /// The entries' terms decrease, or exceed the leader's term.
+    #[error("invalid entries: their terms decrease or exceed the leader's term")]
     Disordered,
 }

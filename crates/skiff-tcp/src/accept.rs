@@ -85,7 +85,7 @@ impl Acceptor {
                 Err(error) => {
                     if self.shared.complaints.may("the listener") {
                         let node = self.shared.node();
-                        tracing::warn!(node, reason = %error, "cannot accept connections now");
+                        tracing::warn!(node, reason = %error, "accept failed; retrying");
                     }
                     sleep(NO_SOCKETS).await;
                 }
@@ -114,7 +114,7 @@ impl Acceptor {
 
     fn complain(&self, from: IpAddr, reason: &str) {
         if self.shared.complaints.may(&from.to_string()) {
-            tracing::warn!(node = self.shared.node(), peer = %from, reason, "refused");
+            tracing::warn!(node = self.shared.node(), peer = %from, reason, "connection refused");
         }
     }
 
@@ -134,7 +134,7 @@ impl Acceptor {
             }
             Err(_) => {
                 count(&tally.handshake_timeouts);
-                self.complain(from, "it did not introduce itself in time");
+                self.complain(from, "handshake timed out");
             }
         }
     }

@@ -115,7 +115,7 @@ impl State {
         count(counter);
         if self.shared.complaints.may(&self.peer) {
             let node = self.shared.node();
-            tracing::warn!(node, peer = %self.peer, reason = %ended, "connection ended");
+            tracing::warn!(node, peer = %self.peer, reason = %ended, "connection closed");
         }
     }
 }
@@ -136,7 +136,7 @@ impl Receiver for Open {
         }
         // It turns to another node.
         count(&self.state.shared.tally.refused_over_limit);
-        self.inbox.tell(Signal::Down("there are as many clients as may be".to_owned()));
+        self.inbox.tell(Signal::Down("too many client connections".to_owned()));
         self.state.stop.cancel();
     }
 
@@ -145,7 +145,7 @@ impl Receiver for Open {
         shared.tally.unknown_envelopes.fetch_add(1, Ordering::Relaxed);
         if shared.complaints.may(peer) {
             let node = shared.node();
-            tracing::warn!(node, %peer, reason = %error, "dropped what a later version may have sent");
+            tracing::warn!(node, %peer, reason = %error, "dropped an unknown message; the peer may run a newer version");
         }
     }
 }
@@ -160,7 +160,7 @@ impl Connection for TcpConnection {
         if sent == Err(NotSent::TooLarge) && self.0.shared.complaints.may(&self.0.peer) {
             let limit = self.0.shared.settings.max_frame;
             let node = self.0.shared.node();
-            tracing::error!(node, peer = %self.0.peer, limit, "an envelope is above the frame limit");
+            tracing::error!(node, peer = %self.0.peer, limit, "dropped an outgoing message that exceeds `max_frame`");
         }
         sent
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// What a [`TcpTransport`](crate::TcpTransport) has counted since it was built.
+        /// Cumulative counters of a [`TcpTransport`](crate::TcpTransport).
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct TcpCounters {
@@ -33,27 +33,27 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Connections that others dialled and that came up.
+    /// Incoming connections established.
     accepted,
-    /// Connections that were dialled here and came up.
+    /// Outgoing connections established.
     dialled,
-    /// Sockets refused because there were as many as there may be.
+    /// Sockets refused because a connection limit was reached.
     refused_over_limit,
-    /// Sockets whose first bytes were not Skiff's, or damaged.
+    /// Sockets refused because the handshake was corrupt or not Skiff's.
     refused_garbage,
-    /// Connections refused for want of a common protocol version, by either side.
+    /// Connections refused, by either side, for lack of a common protocol version.
     refused_version,
-    /// Connects that were given up because nobody answered in time.
+    /// Connection attempts that timed out.
     connect_timeouts,
-    /// Sockets dropped because the other side did not introduce itself in time.
+    /// Sockets closed because the handshake timed out.
     handshake_timeouts,
-    /// Connections ended by a damaged or oversized frame, or one that is no envelope.
+    /// Connections closed because of a corrupt, oversized or undecodable frame.
     bad_frames,
-    /// Envelopes dropped because they were of a kind that this version does not know.
+    /// Envelopes dropped because this version does not know their type.
     unknown_envelopes,
-    /// Connections ended because nothing was heard for the idle timeout.
+    /// Connections closed because nothing was received within the idle timeout.
     silent,
-    /// Connections ended because the other side took nothing for the idle timeout.
+    /// Connections closed because the peer read no pending data within the idle timeout.
     stalled,
 }
 

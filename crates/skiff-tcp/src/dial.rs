@@ -34,18 +34,18 @@ pub(crate) fn check_address(address: &str) -> Result<(), TransportError> {
         Err(TransportError::Address { address, reason })
     };
     let Some((host, port)) = address.rsplit_once(':') else {
-        return wrong("a host and a port are needed, as in `localhost:7000`");
+        return wrong("expected HOST:PORT, as in `localhost:7000`");
     };
     if host.is_empty() {
-        return wrong("there is no host before the port");
+        return wrong("the host is missing");
     }
     if host.contains(':') && !(host.starts_with('[') && host.ends_with(']')) {
         return wrong("an IPv6 address needs brackets, as in `[::1]:7000`");
     }
     match port.parse::<u16>() {
-        Ok(0) => wrong("nobody can be dialled at port 0"),
+        Ok(0) => wrong("cannot connect to port 0"),
         Ok(_) => Ok(()),
-        Err(_) => wrong("the port is not a number up to 65535"),
+        Err(_) => wrong("the port must be a number from 1 to 65535"),
     }
 }
 
@@ -83,7 +83,7 @@ async fn dial_until_dropped(state: &Arc<State>, inbox: oneshot::Receiver<Inbox>)
                 }
                 if state.shared.complaints.may(&state.peer) {
                     let node = state.shared.node();
-                    tracing::info!(node, peer = %state.peer, reason = %error, "not connected");
+                    tracing::info!(node, peer = %state.peer, reason = %error, "cannot connect; retrying");
                 }
             }
         }
@@ -96,9 +96,9 @@ async fn dial_until_dropped(state: &Arc<State>, inbox: oneshot::Receiver<Inbox>)
 async fn dial(shared: &Shared, peer: &str) -> io::Result<Arc<Link>> {
     let addresses = match timeout(RESOLVE, tokio::net::lookup_host(peer)).await {
         Ok(addresses) => addresses?,
-        Err(_) => return Err(io::Error::new(io::ErrorKind::TimedOut, "the name was not resolved")),
+        Err(_) => return Err(io::Error::new(io::ErrorKind::TimedOut, "host lookup timed out")),
     };
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name stands for no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no addresses");
     for address in addresses {
         match dial_one(shared, address).await {
             Ok(link) => return Ok(link),
@@ -117,7 +117,7 @@ async fn dial_one(shared: &Shared, address: SocketAddr) -> io::Result<Arc<Link>>
         Ok(greeted) => greeted.map(|()| Link::new(sockets)),
         Err(_) => {
             count(&shared.tally.handshake_timeouts);
-            Err(io::Error::other("no answer to the handshake"))
+            Err(io::Error::other("handshake timed out"))
         }
     }
 }

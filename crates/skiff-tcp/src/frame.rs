@@ -19,11 +19,11 @@ const KEPT: usize = 1 << 20;
 /// Why what arrives are no frames. The connection cannot go on.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum FrameError {
-    #[error("a damaged frame header")]
+    #[error("frame header checksum mismatch")]
     Header,
-    #[error("a frame of {length} bytes, above the limit of {limit}")]
+    #[error("frame of {length} bytes exceeds the limit of {limit}")]
     TooLong { length: usize, limit: usize },
-    #[error("a damaged frame")]
+    #[error("frame payload checksum mismatch")]
     Checksum,
 }
 

@@ -60,11 +60,11 @@ impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io(error) => write!(f, "{error}"),
-            Self::Frame(error) => write!(f, "it sent {error}"),
-            Self::Envelope(error) => write!(f, "it sent what cannot be read: {error}"),
-            Self::Silent => f.write_str("nothing was heard of it for too long"),
-            Self::Stalled => f.write_str("it took nothing of what waited for it for too long"),
-            Self::Broken => f.write_str("a task of the connection panicked"),
+            Self::Frame(error) => write!(f, "invalid data from the peer: {error}"),
+            Self::Envelope(error) => write!(f, "invalid message from the peer: {error}"),
+            Self::Silent => f.write_str("no data received within the idle timeout"),
+            Self::Stalled => f.write_str("the peer read no data within the idle timeout"),
+            Self::Broken => f.write_str("a connection task panicked"),
         }
     }
 }

@@ -82,15 +82,15 @@ pub(crate) struct Welcome {
 /// Why the first bytes are not what they must be.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum PreambleError {
-    #[error("what is there does not speak Skiff's protocol")]
+    #[error("the peer does not use the Skiff protocol")]
     Magic,
-    #[error("damaged first bytes")]
+    #[error("handshake checksum mismatch")]
     Checksum,
-    #[error("it went on before it was welcome")]
+    #[error("the peer sent data before the handshake completed")]
     Early,
-    #[error("an unknown lane: number {0}")]
+    #[error("unknown socket lane {0} in the handshake")]
     Lane(u8),
-    #[error("no common protocol version: it speaks {}, this build {}", Versions(theirs), Versions(&VERSIONS))]
+    #[error("no common protocol version: the peer supports {}, this build {}", Versions(theirs), Versions(&VERSIONS))]
     Version { theirs: RangeInclusive<u16> },
 }
 
@@ -227,10 +227,11 @@ mod tests {
     #[test]
     fn unknown_version_names_both() {
         let error = Preamble::decode(&preamble(7..=9).encode()).unwrap_err();
-        let text = "no common protocol version: it speaks versions 7 to 9, this build version 1";
+        let text =
+            "no common protocol version: the peer supports versions 7 to 9, this build version 1";
         assert_eq!(error.to_string(), text);
         let refused = Welcome { versions: 2..=2, version: None }.encode();
-        let text = "no common protocol version: it speaks version 2, this build version 1";
+        let text = "no common protocol version: the peer supports version 2, this build version 1";
         assert_eq!(Welcome::decode(&refused).unwrap_err().to_string(), text);
     }
 

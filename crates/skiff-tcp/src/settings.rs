@@ -40,7 +40,7 @@ impl Default for Settings {
     }
 }
 
-/// Sets up a [`TcpTransport`].
+/// A builder for [`TcpTransport`].
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct TcpBuilder {
@@ -49,110 +49,114 @@ pub struct TcpBuilder {
 }
 
 impl TcpBuilder {
-    /// The longest frame, in bytes, sent or accepted. Default: 32 MiB.
+    /// Sets the maximum payload of a sent or received frame, in bytes. Default: 32 MiB.
     pub const fn max_frame(mut self, bytes: usize) -> Self {
         self.settings.max_frame = bytes;
         self
     }
 
-    /// How many bytes may wait on each of the three sockets of a connection. One envelope is always
-    /// taken. Default: 16 MiB.
+    /// Sets the send queue limit, in bytes, for each of a connection's three sockets. An empty
+    /// queue accepts any envelope that fits in a frame. Default: 16 MiB.
     pub const fn queue(mut self, bytes: usize) -> Self {
         self.settings.queue = bytes;
         self
     }
 
-    /// How many connections are accepted at a time, in all. Default: 4,096. Each takes three files of those that the
-    /// process may have open (`ulimit -n`); of these at most three quarters are given to them. Clients get three
-    /// quarters of the connections at most, so that members always find room.
+    /// Sets the maximum number of incoming connections. Default: 4,096.
+    ///
+    /// Each uses three file descriptors, and together they get at most three quarters of the
+    /// process limit (`ulimit -n`). Clients get at most three quarters of the connections, so that
+    /// members can always connect.
     pub const fn connections(mut self, count: usize) -> Self {
         self.settings.connections = count;
         self
     }
 
-    /// How many connections are accepted at a time from one IP address. Default: 1,024.
+    /// Sets the maximum number of incoming connections from one IP address. Default: 1,024.
     pub const fn connections_per_address(mut self, count: usize) -> Self {
         self.settings.connections_per_address = count;
         self
     }
 
-    /// How long the other side may take to introduce itself. Default: 3 seconds.
+    /// Sets the time that a peer has to complete the handshake. Default: 3 seconds.
     pub const fn handshake_timeout(mut self, limit: Duration) -> Self {
         self.settings.handshake_timeout = limit;
         self
     }
 
-    /// How long a connect may take before it is tried anew. Default: 700 ms; give more where a
-    /// round trip takes longer.
+    /// Sets the timeout of each connection attempt. Default: 700 ms. Raise it if a round trip takes
+    /// longer.
     pub const fn connect_timeout(mut self, limit: Duration) -> Self {
         self.settings.connect_timeout = limit;
         self
     }
 
-    /// How long the other side may be silent, or take nothing that waits for it, before the
-    /// connection is given up. Signs of life are sent four times as often. Default: 2 seconds.
+    /// Sets how long a peer may send nothing, or read no pending data, before the connection is
+    /// closed. Keepalives are sent at a quarter of this interval. Default: 2 seconds.
     pub const fn idle_timeout(mut self, limit: Duration) -> Self {
         self.settings.idle_timeout = limit;
         self
     }
 
-    /// How long to wait before a failed connect is tried again: at first, and at most. Default:
-    /// 20 ms and 250 ms.
+    /// Sets the initial and the maximum delay before reconnecting. Default: 20 ms and 250 ms.
     pub const fn backoff(mut self, first: Duration, most: Duration) -> Self {
         self.settings.backoff = (first, most);
         self
     }
 
-    /// How connections are protected.
+    /// Sets how connections are secured. Default: [`Security::Plain`].
     pub const fn security(mut self, security: Security) -> Self {
         self.settings.security = security;
         self
     }
 
-    /// Allows to listen beyond this machine although nothing is encrypted and nobody has to prove
-    /// who they are.
+    /// Allows listening on a non-loopback address, although connections are neither encrypted nor
+    /// authenticated.
     pub const fn insecure(mut self, allowed: bool) -> Self {
         self.settings.insecure = allowed;
         self
     }
 
-    /// The address that others shall dial, where it is not the one listened at.
+    /// Sets the address at which peers reach this node, if it differs from the listen address.
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.settings.advertise = Some(address.into());
         self
     }
 
-    /// The runtime to run in. Default: the one that [`build`](Self::build) is called in.
+    /// Sets the tokio runtime. Default: the runtime in which [`build`](Self::build) is called.
     pub fn runtime(mut self, runtime: Handle) -> Self {
         self.runtime = Some(runtime);
         self
     }
 
-    /// The transport.
+    /// Builds the transport.
     ///
     /// # Errors
     ///
-    /// If there is no runtime, or a limit is zero or beyond what a frame can say.
+    /// Fails if there is no runtime, a size or connection limit is zero, `max_frame` is 4 GiB or
+    /// more, the initial backoff is zero or above the maximum, or `idle_timeout` is below 4 ms.
     pub fn build(self) -> Result<TcpTransport, TransportError> {
         let settings = self.settings;
         let zero = [settings.max_frame, settings.queue, settings.connections];
         if zero.contains(&0) || settings.connections_per_address == 0 {
-            return Err(TransportError::Other("tcp: a limit of zero lets nothing through".into()));
+            let reason = "tcp: `max_frame`, `queue`, `connections` and `connections_per_address` \
+                          must be greater than zero";
+            return Err(TransportError::Other(reason.into()));
         }
         if u32::try_from(settings.max_frame).is_err() {
-            return Err(TransportError::Other("tcp: a frame cannot be longer than 4 GiB".into()));
+            return Err(TransportError::Other("tcp: `max_frame` must be below 4 GiB".into()));
         }
         let (first, most) = settings.backoff;
         if first.is_zero() || first > most || settings.idle_timeout < Duration::from_millis(4) {
-            let reason = "tcp: the back-off must begin above zero and below its most, and the idle \
-                          timeout be at least 4 ms";
+            let reason = "tcp: the initial `backoff` must be above zero and at most the maximum, \
+                          and `idle_timeout` must be at least 4 ms";
             return Err(TransportError::Other(reason.into()));
         }
         let runtime = match self.runtime {
             Some(runtime) => runtime,
             None => Handle::try_current().map_err(|_| {
-                let reason = "tcp: no tokio runtime here: build the transport within one, or name \
-                              one with `runtime`";
+                let reason = "tcp: no tokio runtime is running; build the transport inside one, or \
+                              pass a handle to `runtime`";
                 TransportError::Other(reason.into())
             })?,
         };

@@ -11,11 +11,11 @@ use tokio::{
 
 use crate::{admission::Permit, platform, preamble::PreambleError};
 
-/// How connections are protected.
+/// How connections are secured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Security {
-    /// Not at all: anyone on the way can read and change what is said.
+    /// No encryption or authentication. Anyone on the network path can read and modify messages.
     #[default]
     Plain,
 }
@@ -46,7 +46,7 @@ impl Socket {
     ) -> io::Result<Self> {
         match timeout(limit, TcpStream::connect(address)).await {
             Ok(stream) => Self::new(stream?, security, None),
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer to the connect")),
+            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")),
         }
     }
 
@@ -67,7 +67,7 @@ impl Socket {
     /// Reads what is there, at least one byte; never waits. An end is an error.
     pub(crate) fn try_read(&self, into: &mut BytesMut) -> io::Result<usize> {
         match self.stream.try_read_buf(into)? {
-            0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the other side")),
+            0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")),
             bytes => Ok(bytes),
         }
     }

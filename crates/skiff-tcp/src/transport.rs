@@ -41,23 +41,23 @@ impl Shared {
     }
 }
 
-/// A network over TCP. Runs in a tokio runtime; its methods may be called from anywhere.
+/// A [`Transport`] over TCP. It runs on a tokio runtime, but any thread may call its methods.
 pub struct TcpTransport {
     shared: Arc<Shared>,
     listener: Mutex<Option<Arc<Listener>>>,
 }
 
 impl TcpTransport {
-    /// With the default limits, in the runtime that this is called in.
+    /// Creates a transport with default settings on the current tokio runtime.
     ///
     /// # Errors
     ///
-    /// If there is no runtime.
+    /// Fails if called outside a runtime.
     pub fn new() -> Result<Self, TransportError> {
         Self::builder().build()
     }
 
-    /// To set limits.
+    /// Returns a builder for a transport with custom settings.
     pub fn builder() -> TcpBuilder {
         TcpBuilder::default()
     }
@@ -75,7 +75,7 @@ impl TcpTransport {
         Self { shared: Arc::new(shared), listener: Mutex::default() }
     }
 
-    /// What was counted so far.
+    /// Returns the current counter values.
     #[must_use]
     pub fn counters(&self) -> TcpCounters {
         self.shared.tally.read()
@@ -83,9 +83,9 @@ impl TcpTransport {
 
     fn bind(&self, address: &str) -> Result<(TcpListener, SocketAddr), String> {
         let resolved = address.to_socket_addrs().map_err(|error| {
-            format!("it is no address to listen at: {error}; give a host and a port, as in `127.0.0.1:7000`")
+            format!("invalid address: {error}; expected HOST:PORT, as in `127.0.0.1:7000`")
         })?;
-        let mut last = "the name stands for no address".to_owned();
+        let mut last = "the host name has no addresses".to_owned();
         for at in resolved {
             self.check_exposure(at)?;
             self.check_reach(at)?;
@@ -109,9 +109,9 @@ impl TcpTransport {
         if at.ip().is_loopback() || self.shared.settings.insecure {
             return Ok(());
         }
-        Err("others than this machine can reach it, and nothing is encrypted yet and nobody has to \
-             prove who they are: listen on 127.0.0.1, or accept the risk with `--insecure` on the \
-             command line, `.insecure(true)` in code"
+        Err("the address is not a loopback address, and connections are neither encrypted nor \
+             authenticated; listen on 127.0.0.1, or accept the risk with `--insecure` on the \
+             command line or `.insecure(true)` in code"
             .to_owned())
     }
 
@@ -119,22 +119,22 @@ impl TcpTransport {
         if !at.ip().is_unspecified() || self.shared.settings.advertise.is_some() {
             return Ok(());
         }
-        Err("others cannot dial this address: listen at one that they can, or name it with \
-             `--advertise` on the command line, `.advertise(..)` in code"
+        Err("peers cannot connect to a wildcard address; listen on a specific address, or set one \
+             with `--advertise` on the command line or `.advertise(..)` in code"
             .to_owned())
     }
 }
 
 fn why_not(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::AddrInUse => "the port is in use: stop what listens there, perhaps another \
-                                     node with the same address, or choose another port"
+        io::ErrorKind::AddrInUse => "the port is in use; stop the process that listens on it, \
+             which may be another node, or choose another port"
             .to_owned(),
         io::ErrorKind::PermissionDenied => {
-            "not permitted: choose a port above 1023, or run with the right to use it".to_owned()
+            "permission denied; use a port above 1023, or grant the right to bind it".to_owned()
         }
         io::ErrorKind::AddrNotAvailable => {
-            "this machine does not have the address: choose one of its own".to_owned()
+            "the address is not assigned to this host; use a local address".to_owned()
         }
         _ => error.to_string(),
     }
@@ -159,7 +159,7 @@ impl Transport for TcpTransport {
     fn connect(&self, address: &str) -> Result<Arc<dyn Connection>, TransportError> {
         dial::check_address(address)?;
         if self.shared.stop.is_cancelled() {
-            return Err(TransportError::Closed("it is shut down"));
+            return Err(TransportError::Closed("the transport is shut down"));
         }
         let (state, inbox) = State::new(self.shared.clone(), address.to_owned());
         self.shared.runtime.spawn(dial::keep_dialling(state.clone(), inbox));

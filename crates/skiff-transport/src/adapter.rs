@@ -35,26 +35,28 @@ use crate::{
     transport::{Accepted, Connection, Inbox, Local, NotSent, Transport, TransportError},
 };
 
-/// A network in the original's shape: it connects, and calls arrive on the connections made here.
+/// A request/response transport, modelled on the 2014 `skiff` library. It accepts no connections:
+/// incoming calls arrive on those made by [`connect`](Self::connect).
 pub trait CallTransport: Send + Sync {
-    /// Called once at start with who the node is. Returns the address that others know it by.
+    /// Called once at startup with the local node's identity. Returns the address at which peers
+    /// reach the node.
     ///
     /// # Errors
     ///
-    /// If nothing can be had from this network; the text says what to do.
+    /// Fails if the network is unusable. The message should state the remedy.
     fn open(&self, local: &Local) -> Result<Option<String>, TransportError> {
         let _ = local;
         Ok(None)
     }
 
-    /// A connection to `address`. The other side need not be there yet.
+    /// Creates a connection to `address`. The peer need not be running yet.
     ///
     /// # Errors
     ///
-    /// If `address` can never be one.
+    /// Fails if `address` is invalid.
     fn connect(&self, address: &str) -> Result<Arc<dyn CallConnection>, TransportError>;
 
-    /// Called once at the end, when all connections are closed.
+    /// Called once at shutdown, after all connections are closed.
     fn shutdown(&self) {}
 }
 
@@ -66,7 +68,9 @@ struct Settings {
     queue: usize,
 }
 
-/// Makes a [`Transport`] of a [`CallTransport`].
+/// Adapts a [`CallTransport`] to the [`Transport`] trait.
+///
+/// The adapter has no thread or timer. It times out calls and reconnects in [`Transport::tick`].
 pub struct CallAdapter {
     provider: Box<dyn CallTransport>,
     settings: Settings,
@@ -75,7 +79,7 @@ pub struct CallAdapter {
 }
 
 impl CallAdapter {
-    /// An adapter of `provider`. Calls time out after 500 ms, and 256 may be outstanding on a
+    /// Wraps `provider`, with a call timeout of 500 ms and up to 256 outstanding calls per
     /// connection.
     #[must_use]
     pub fn new(provider: impl CallTransport + 'static) -> Self {
@@ -84,22 +88,22 @@ impl CallAdapter {
         Self { provider: Box::new(provider), settings, peers: Mutex::new(Some(Vec::new())) }
     }
 
-    /// How long a call may take before the other side counts as gone.
+    /// Sets the call timeout. The connection goes down when a call exceeds it.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
         self
     }
 
-    /// How many calls may be outstanding on a connection; others wait. Providers without names for
-    /// their calls need 1.
+    /// Sets the maximum number of outstanding calls per connection; further calls are queued. Use 1
+    /// if the provider has no request IDs to match replies to calls.
     #[must_use]
     pub const fn outstanding(mut self, calls: usize) -> Self {
         self.settings.outstanding = if calls == 0 { 1 } else { calls };
         self
     }
 
-    /// How many envelopes may wait for a call to end before they are refused.
+    /// Sets how many envelopes may be queued before sending fails with [`NotSent::Full`].
     #[must_use]
     pub const fn queue(mut self, envelopes: usize) -> Self {
         self.settings.queue = envelopes;
@@ -114,14 +118,14 @@ impl Transport for CallAdapter {
 
     fn connect(&self, address: &str) -> Result<Arc<dyn Connection>, TransportError> {
         if lock(&self.peers).is_none() {
-            return Err(TransportError::Closed("it is shut down"));
+            return Err(TransportError::Closed("the transport is shut down"));
         }
         let peer = Peer::new(self.provider.connect(address)?, self.settings);
         let mut peers = lock(&self.peers);
         let Some(known) = &mut *peers else {
             drop(peers);
             peer.close();
-            return Err(TransportError::Closed("it is shut down"));
+            return Err(TransportError::Closed("the transport is shut down"));
         };
         known.push(Arc::downgrade(&peer));
         Ok(Arc::new(CallPeer(peer)))

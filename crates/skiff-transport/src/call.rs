@@ -4,38 +4,39 @@ use std::{fmt, sync::Arc};
 
 use crate::{envelope::Envelope, transport::TransportError};
 
-/// A connection in the shape of 2014: `invoke` calls the other side, which answers.
+/// A request/response connection, as in the 2014 `skiff` library. Each call gets one reply.
 pub trait CallConnection: Send + Sync {
-    /// Calls the other side and hands its answer to `reply`, once. Never blocks.
+    /// Sends `call` to the peer and passes the result to `reply`, once. Must not block.
     fn invoke(&self, call: Call, reply: Reply);
 
-    /// From now on hands the other side's calls to `to`. Called once.
+    /// Registers `to` as the handler for the peer's calls. Called once.
     fn listen(&self, to: Calls);
 
-    /// Closes it for good. Idempotent.
+    /// Closes the connection permanently. Idempotent.
     fn close(&self);
 }
 
-/// One call: what is said.
+/// A request on a [`CallConnection`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// What is said.
+    /// The message to deliver.
     pub envelope: Envelope,
 }
 
-/// The answer to a [`Call`]: what the other side says in return, or why it says nothing.
+/// The result of a [`Call`]: the peer's response, `None` for a bare acknowledgement, or an error.
 pub type CallReply = Result<Option<Envelope>, TransportError>;
 
-/// Takes the answer to one call.
+/// A callback that receives the result of one call.
 pub struct Reply(Box<dyn FnOnce(CallReply) + Send>);
 
 impl Reply {
-    /// Calls `take` with the answer.
+    /// Creates a callback that passes the result to `take`.
     pub fn new(take: impl FnOnce(CallReply) + Send + 'static) -> Self {
         Self(Box::new(take))
     }
 
-    /// Tells the answer.
+    /// Delivers the result.
+    #[doc(alias = "send")]
     pub fn tell(self, reply: CallReply) {
         (self.0)(reply);
     }
@@ -47,17 +48,18 @@ impl fmt::Debug for Reply {
     }
 }
 
-/// Takes the calls of the other side, each with the way to answer it. Cheap to clone.
+/// A handler for incoming calls. Cheap to clone.
 #[derive(Clone)]
 pub struct Calls(Arc<dyn Fn(Call, Reply) + Send + Sync>);
 
 impl Calls {
-    /// Calls `take` for each call. It must not block.
+    /// Creates a handler that runs `take` for each call. `take` must not block.
     pub fn new(take: impl Fn(Call, Reply) + Send + Sync + 'static) -> Self {
         Self(Arc::new(take))
     }
 
-    /// Hands over one call.
+    /// Delivers an incoming call, with the callback for its result.
+    #[doc(alias = "deliver")]
     pub fn tell(&self, call: Call, reply: Reply) {
         (self.0)(call, reply);
     }

@@ -1,4 +1,4 @@
-//! What every transport must do, as tests that a provider runs against its own.
+//! A test suite that every [`Transport`] implementation must pass.
 //!
 //! ```no_run
 //! use std::sync::Arc;
@@ -22,35 +22,38 @@ use std::sync::Arc;
 use self::node::{Link, Listens, Node, all_numbers, envelope, numbers};
 use crate::transport::{NotSent, Signal, Transport};
 
-/// What the suite asks of the transport under test.
+/// The test fixture: creates the transports under test and describes their capabilities.
+#[doc(alias = "fixture")]
 pub trait Medium {
-    /// A transport for one more node, on the same network as all others from here.
+    /// Creates a transport for a new node. All transports of one fixture must share a network.
     fn transport(&self) -> Arc<dyn Transport>;
 
-    /// Where a node of this name listens.
+    /// Returns the listen address for the node called `name`.
     fn listen(&self, name: &str) -> Option<String> {
         Some(name.to_owned())
     }
 
-    /// Whether what others open is accepted. If not (the original's shape), calls arrive on the
-    /// connections that a node makes, and what concerns accepted connections is left out.
+    /// Returns `true` if the transport accepts incoming connections. Return `false` if messages
+    /// arrive only on outgoing ones, as with a [`CallAdapter`](crate::CallAdapter); the suite then
+    /// skips the checks on accepted connections.
     fn accepts(&self) -> bool {
         true
     }
 
-    /// How many bytes a command has that must get through.
+    /// Returns the size in bytes of a large command that the transport must deliver.
     fn large(&self) -> usize {
         1 << 20
     }
 
-    /// How many bytes a command has that must not be taken; `None` if there is no limit.
+    /// Returns the size in bytes of a command that must be rejected, or `None` if there is no
+    /// limit.
     fn too_large(&self) -> Option<usize> {
         None
     }
 }
 
-/// Makes a test of each rule. The argument makes a [`Medium`](crate::conformance::Medium), anew
-/// for each.
+/// Defines a `#[test]` function for each conformance case. The argument is evaluated once per test
+/// and must yield a [`Medium`](crate::conformance::Medium).
 #[macro_export]
 macro_rules! transport_conformance {
     ($medium:expr) => {
@@ -102,21 +105,21 @@ fn send_all(from: &Node, link: &Link, all: std::ops::Range<u64>) {
 /// Waits until all these numbers have arrived, in their order.
 fn expect_all(at: &Node, all: std::ops::Range<u64>) {
     let count = all.clone().count();
-    let arrived = at.wait("all that was sent", |told| {
+    let arrived = at.wait("all sent envelopes", |told| {
         let arrived = all_numbers(told);
         (arrived.len() >= count).then_some(arrived)
     });
-    assert!(arrived.iter().copied().eq(all), "out of order: {arrived:?}");
+    assert!(arrived.iter().copied().eq(all), "envelopes arrived out of order: {arrived:?}");
 }
 
 /// Sends until something arrives: what is sent in the first moments of a connection may be lost.
 fn expect_some(from: &Node, link: &Link, at: &Node) {
-    let before = at.wait("nothing", |told| Some(all_numbers(told).len()));
+    let before = at.wait("the current envelope count", |told| Some(all_numbers(told).len()));
     let say = || {
         from.tick();
         let _ = link.connection.send(envelope(9, 10));
     };
-    at.wait_doing("anything to arrive", say, |told| {
+    at.wait_doing("an envelope to arrive", say, |told| {
         (all_numbers(told).len() > before).then_some(())
     });
 }
@@ -126,21 +129,26 @@ fn check_turns(signals: &[Signal]) {
     let mut up = false;
     for signal in signals {
         match signal {
-            Signal::Up => assert!(!std::mem::replace(&mut up, true), "up twice: {signals:?}"),
-            Signal::Down(_) => assert!(std::mem::take(&mut up), "down twice: {signals:?}"),
-            Signal::Received(_) => assert!(up, "received while down: {signals:?}"),
+            Signal::Up => assert!(
+                !std::mem::replace(&mut up, true),
+                "Up signalled while already up: {signals:?}"
+            ),
+            Signal::Down(_) => {
+                assert!(std::mem::take(&mut up), "Down signalled while already down: {signals:?}")
+            }
+            Signal::Received(_) => assert!(up, "envelope received while down: {signals:?}"),
         }
     }
 }
 
-/// What is sent on one connection arrives in its order.
+/// Checks that envelopes sent on one connection arrive in order.
 pub fn arrives_in_order(medium: &dyn Medium) {
     let Pair { a, b, a_to_b, b_to_a: _kept } = pair(medium);
     send_all(&a, &a_to_b, 0..2000);
     expect_all(&b, 0..2000);
 }
 
-/// Two nodes send to each other at once, each on the connection that it made.
+/// Checks that two nodes can send to each other concurrently, each on its outgoing connection.
 pub fn both_directions_at_once(medium: &dyn Medium) {
     let Pair { a, b, a_to_b, b_to_a } = pair(medium);
     std::thread::scope(|scope| {
@@ -151,7 +159,7 @@ pub fn both_directions_at_once(medium: &dyn Medium) {
     expect_all(&b, 0..1000);
 }
 
-/// The side that accepted a connection sends on it, too.
+/// Checks that a node can send on a connection that it accepted.
 pub fn answers_on_an_accepted_connection(medium: &dyn Medium) {
     if !medium.accepts() {
         return;
@@ -168,7 +176,7 @@ pub fn answers_on_an_accepted_connection(medium: &dyn Medium) {
     check_turns(&b.told(accepted.number));
 }
 
-/// A connection to a node that is not there yet comes up once it is.
+/// Checks that a connection made before the peer starts comes up once the peer listens.
 pub fn connects_before_the_other_side_opens(medium: &dyn Medium) {
     let a = Node::start(medium, "a");
     // Where the other will be.
@@ -185,7 +193,7 @@ pub fn connects_before_the_other_side_opens(medium: &dyn Medium) {
     check_turns(&a.told(a_to_b.number));
 }
 
-/// The end of the other side is told, and its return.
+/// Checks that a connection reports `Down` when the peer stops and `Up` when it restarts.
 pub fn goes_down_and_comes_up_again(medium: &dyn Medium) {
     let Pair { a, b, a_to_b, b_to_a: _kept } = pair(medium);
     expect_some(&a, &a_to_b, &b);
@@ -202,10 +210,10 @@ pub fn goes_down_and_comes_up_again(medium: &dyn Medium) {
     let signals = a.told(a_to_b.number);
     check_turns(&signals);
     let ups = signals.iter().filter(|signal| **signal == Signal::Up).count();
-    assert!(ups >= 2, "it never came up again: {signals:?}");
+    assert!(ups >= 2, "no reconnection after the peer restarted: {signals:?}");
 }
 
-/// A connection that the accepting side closes is dialled again.
+/// Checks that a connection reconnects after the accepting side closes it.
 pub fn comes_up_again_after_the_other_side_closed(medium: &dyn Medium) {
     if !medium.accepts() {
         return;
@@ -222,7 +230,7 @@ pub fn comes_up_again_after_the_other_side_closed(medium: &dyn Medium) {
     assert_eq!(first.connection.send(envelope(1, 10)), Err(NotSent::Down));
 }
 
-/// A closed connection sends nothing and tells nothing; closing it again changes nothing.
+/// Checks that a closed connection neither sends nor signals, and that closing is idempotent.
 pub fn close_is_final(medium: &dyn Medium) {
     let Pair { a, b, a_to_b, b_to_a } = pair(medium);
     expect_some(&a, &a_to_b, &b);
@@ -234,7 +242,7 @@ pub fn close_is_final(medium: &dyn Medium) {
     let told = a.told(a_to_b.number).len();
     if medium.accepts() {
         let accepted = b.accepted(1).remove(0);
-        b.wait_for(&accepted, "the end of it", |signal| matches!(signal, Signal::Down(_)));
+        b.wait_for(&accepted, "the peer's close", |signal| matches!(signal, Signal::Down(_)));
         assert_eq!(accepted.connection.send(envelope(2, 10)), Err(NotSent::Down));
     }
     // What was closed stays so while others come and go.
@@ -242,10 +250,10 @@ pub fn close_is_final(medium: &dyn Medium) {
     if medium.accepts() {
         expect_some(&b, &b_to_a, &a);
     }
-    assert_eq!(a.told(a_to_b.number).len(), told, "told after close");
+    assert_eq!(a.told(a_to_b.number).len(), told, "signal delivered after close");
 }
 
-/// To a side that takes nothing a bounded amount is sent, and the sender does not wait.
+/// Checks that sending to a peer that does not read fails with [`NotSent::Full`] without blocking.
 pub fn full_queue_refuses_and_does_not_wait(medium: &dyn Medium) {
     if !medium.accepts() {
         return;
@@ -260,13 +268,13 @@ pub fn full_queue_refuses_and_does_not_wait(medium: &dyn Medium) {
             Ok(()) => sent += 1,
             Err(refused) => break refused,
         }
-        assert!(sent < 100_000, "a gigabyte was taken");
+        assert!(sent < 100_000, "the send queue is unbounded: it accepted over 1 GiB");
     };
     assert_eq!(refused, NotSent::Full);
-    assert!(sent > 0, "nothing was taken");
+    assert!(sent > 0, "an empty send queue rejected the first envelope");
 }
 
-/// Two connections between the same nodes live and end on their own.
+/// Checks that closing one of two connections between the same nodes leaves the other working.
 pub fn two_connections_are_independent(medium: &dyn Medium) {
     if !medium.accepts() {
         return;
@@ -282,10 +290,14 @@ pub fn two_connections_are_independent(medium: &dyn Medium) {
     expect_all(&b, 0..20);
     let accepted = b.accepted(2);
     let by_second = accepted.iter().map(|link| numbers(&b.told(link.number)));
-    assert!(by_second.clone().any(|numbers| numbers.iter().copied().eq(10..20)), "mixed up");
+    assert!(
+        by_second.clone().any(|numbers| numbers.iter().copied().eq(10..20)),
+        "the second connection did not deliver exactly its own envelopes"
+    );
 }
 
-/// An envelope near the limit arrives as it was; one beyond it is refused as such.
+/// Checks that a large envelope arrives intact and an oversized one fails with
+/// [`NotSent::TooLarge`].
 pub fn large_envelope_arrives(medium: &dyn Medium) {
     let Pair { a, b, a_to_b, b_to_a: _kept } = pair(medium);
     let large = envelope(3, medium.large());
@@ -296,7 +308,7 @@ pub fn large_envelope_arrives(medium: &dyn Medium) {
             Signal::Up | Signal::Down(_) => None,
         })
     });
-    assert!(arrived == large, "it arrived changed");
+    assert!(arrived == large, "the received envelope differs from the one sent");
     if let Some(length) = medium.too_large() {
         let refused = a_to_b.connection.send(envelope(4, length));
         assert_eq!(refused, Err(NotSent::TooLarge));
@@ -304,7 +316,7 @@ pub fn large_envelope_arrives(medium: &dyn Medium) {
     }
 }
 
-/// An inbox sends and closes on the very connection that tells it something.
+/// Checks that an inbox callback can send on and close its own connection.
 pub fn inbox_may_send_and_close(medium: &dyn Medium) {
     let (a, b) = (Node::start(medium, "a"), Node::start(medium, "b"));
     let b_to_a = b.dial(&a.address);
@@ -322,22 +334,22 @@ pub fn inbox_may_send_and_close(medium: &dyn Medium) {
     if medium.accepts() {
         let accepted = b.accepted(1).remove(0);
         assert_eq!(accepted.connection.send(envelope(1, 10)), Ok(()));
-        b.wait_for(&accepted, "the close", |signal| matches!(signal, Signal::Down(_)));
+        b.wait_for(&accepted, "the peer's close", |signal| matches!(signal, Signal::Down(_)));
         assert_eq!(greeting.connection.send(envelope(1, 10)), Err(NotSent::Down));
     }
 }
 
-/// After a shutdown nothing is sent, and the other side is told.
+/// Checks that after a shutdown, sending and connecting fail and the peer receives `Down`.
 pub fn shutdown_ends_everything(medium: &dyn Medium) {
     let Pair { a, b, a_to_b, b_to_a } = pair(medium);
     expect_some(&a, &a_to_b, &b);
     a.transport.shutdown();
     let say = || _ = b_to_a.connection.send(envelope(7, 10));
-    b.wait_doing("the end of the other side", say, |told| {
+    b.wait_doing("Down after the peer's shutdown", say, |told| {
         told.iter()
             .any(|told| told.0 == b_to_a.number && matches!(told.1, Signal::Down(_)))
             .then_some(())
     });
     assert_eq!(a_to_b.connection.send(envelope(1, 10)), Err(NotSent::Down));
-    assert!(a.transport.connect(&b.address).is_err(), "it connects after its shutdown");
+    assert!(a.transport.connect(&b.address).is_err(), "connect succeeded after shutdown");
 }

@@ -6,31 +6,31 @@ use skiff_core::{Entry, Index, LogTime, Membership, Message, NodeId, Position, T
 /// A request or an answer of so many bytes delays nothing.
 const LIGHT: usize = 16 << 10;
 
-/// One thing said on a connection.
+/// A message between two nodes, or between a client and a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Envelope {
-    /// The Raft group. One per node today; carried so that many can share a connection later.
+    /// The Raft group, currently always 0. Reserved so that groups can share a connection.
     pub group: u64,
-    /// Who says it; zero for a client.
+    /// The sender's node ID, or zero for a client.
     pub from: NodeId,
-    /// To whom; zero while the other side is not known yet.
+    /// The receiver's node ID, or zero if the sender does not know it yet.
     pub to: NodeId,
-    /// The boot counter of the sender.
+    /// The sender's boot counter: how many times its data directory has been opened.
     pub boot: u64,
-    /// What is said.
+    /// The content of the message.
     pub body: Body,
 }
 
 impl Envelope {
-    /// Whether it carries a snapshot, or some of one: that can be a gigabyte, and must delay neither signs of
-    /// life nor entries where a transport can help it.
+    /// Returns `true` for a snapshot offer or chunk. Snapshots can be very large, so a transport
+    /// should not let them delay heartbeats or log entries.
     #[must_use]
     pub const fn is_snapshot(&self) -> bool {
         matches!(self.body, Body::Offer(_) | Body::Piece(_))
     }
 
-    /// Whether it carries a snapshot or entries of the log, or a request or an answer that is not small: bulk, which
-    /// must not delay signs of life where a transport can help it.
+    /// Returns `true` for snapshots, log entries, and requests or answers with more than 16 KiB of
+    /// content. A transport should not let these delay heartbeats.
     #[must_use]
     pub fn is_bulk(&self) -> bool {
         match &self.body {
@@ -42,7 +42,7 @@ impl Envelope {
         }
     }
 
-    /// How many bytes a request or an answer carries of commands, questions and responses.
+    /// Returns the size in bytes of the command, query or response, or 0 for any other body.
     #[must_use]
     pub fn content_len(&self) -> usize {
         match &self.body {
@@ -61,49 +61,52 @@ impl Envelope {
     }
 }
 
-/// What an [`Envelope`] holds.
+/// The content of an [`Envelope`]. A *fresh* node is one that does not belong to a cluster yet.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Body {
-    /// Who I am. The first thing each side says on every connection, said again when it changes.
+    /// The sender's identity and state. Sent first in each direction, and again when it changes.
+    #[doc(alias = "handshake")]
     Hello(Box<Hello>),
-    /// The state a cluster begins with, for a node that belongs to it and does not know yet.
+    /// The cluster's initial snapshot, for a founding member that does not have it yet.
     Genesis(Box<Genesis>),
-    /// A message of the Raft core with its sender's term.
+    /// A Raft protocol message.
     Raft {
         /// The sender's term.
         term: Term,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// A client, or a node on behalf of one, asks for something.
+    /// A request from a client, or from a node that forwards it.
     Request(Box<Request>),
-    /// What became of a request.
+    /// The result of a request.
     Answer(Box<Answer>),
-    /// A member asks another for entries that damage took from its log.
+    /// Requests entries from another member to repair a corrupt log.
     Fetch(Box<Fetch>),
-    /// What the other has of them.
+    /// The reply to [`Fetch`](Self::Fetch).
     Fetched(Box<Fetched>),
-    /// A snapshot is offered, for the first time or once more.
+    /// Starts or resumes a snapshot transfer.
     Offer(Box<Offer>),
-    /// A piece of a snapshot that was offered.
+    /// A chunk of an offered snapshot.
+    #[doc(alias = "chunk")]
     Piece(Box<SnapshotPiece>),
-    /// How far the receiver of a snapshot is.
+    /// The receiver's progress in a snapshot transfer.
     Got(Box<Got>),
-    /// A member tells a fresh node that it belongs to the cluster from now on.
+    /// Tells a fresh node that it is now a member.
     Admission(Box<Admission>),
-    /// A member tells the leader of a fresh node that wants to belong to the cluster.
+    /// Forwards a fresh node's join request to the leader.
     Newcomer(Box<Newcomer>),
-    /// A member tells a fresh node why it does not belong to the cluster yet.
+    /// Tells a fresh node why it has not been admitted.
     NotYet {
-        /// Why, in words.
+        /// A human-readable reason.
         reason: String,
-        /// It was a member once, and can be one again only as a new node.
+        /// `true` if the receiver was removed from the cluster and can rejoin only as a new node.
         removed: bool,
     },
-    /// A member tells another that it has seen more of its data than there is now.
+    /// Tells a member that its data directory is stale: it has less data than it had before.
+    #[doc(alias = "stale data directory")]
     OldCopy {
-        /// How that is known, in words.
+        /// A human-readable description of the evidence.
         reason: String,
     },
 }
@@ -111,159 +114,165 @@ pub enum Body {
 /// The body of [`Body::Admission`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admission {
-    /// The members, the receiver among them. That is committed.
+    /// A committed membership that includes the receiver.
     pub membership: Membership,
-    /// What the log begins with.
+    /// The cluster's initial snapshot.
     pub genesis: Genesis,
 }
 
 /// The body of [`Body::Newcomer`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "join request")]
 pub struct Newcomer {
-    /// The fresh node.
+    /// The ID of the joining node.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it can be dialled.
+    /// The address at which peers reach the node.
     pub address: String,
-    /// What it wants to be.
+    /// The role that the node requests.
     pub joins: Joins,
-    /// Whether its user gave it its name.
+    /// `true` if the name was configured rather than generated.
     pub named: bool,
-    /// The highest feature level it can use.
+    /// The highest feature level that the node supports.
     pub feature_level: u32,
-    /// The member that it was before its data was lost; nobody's number if it does not know, or was none.
+    /// The ID that the node had before it lost its data; zero if unknown or if it had none.
     pub former: NodeId,
 }
 
-/// What a fresh node wants to be in a cluster that exists.
+/// The role that a fresh node requests in an existing cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Joins {
-    /// Nothing: it was told of no peers, and waits to be invited.
+    /// No role: the node has no configured peers and waits for an invitation.
     #[default]
     Not,
     /// A voter.
     AsVoter,
-    /// One that receives the log without counting.
+    /// A learner, which receives the log but does not vote.
     AsLearner,
 }
 
-/// The body of [`Body::Fetch`]: entries are wanted, the last of which stands at a known position.
-/// Whoever has an entry there has the right ones before it (log matching, dissertation 3.5).
+/// The body of [`Body::Fetch`]: a request for the entries that end at a known position. By the Log
+/// Matching Property (dissertation 3.5), any log with that entry has the right ones before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fetch {
-    /// Names the request among those of its sender.
+    /// The request ID, unique per sender.
     pub id: u64,
-    /// No entry before this one is wanted.
+    /// The lowest index requested.
     pub from: Index,
-    /// The last one wanted.
+    /// The position of the last entry requested.
     pub last: Position,
 }
 
 /// The body of [`Body::Fetched`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fetched {
-    /// The request's id.
+    /// The ID of the [`Fetch`] request.
     pub id: u64,
-    /// What the entries are, or why there are none.
+    /// The result of the lookup.
     pub found: Found,
-    /// The entry before the first of them.
+    /// The position of the entry that precedes `entries`.
     pub prev: Position,
-    /// The entries, without a gap.
+    /// Consecutive entries.
     pub entries: Vec<Entry>,
 }
 
-/// What was found of the entries that were wanted.
+/// The result of a [`Fetch`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Found {
-    /// As many of them as fit into one answer, the last one included.
+    /// The reply holds as many of the requested entries as fit, including the last one.
     Entries,
-    /// An entry, alone, that is committed where the last one wanted would be, or before that and in a
-    /// later term. So what was wanted never was committed, nor will it be.
+    /// The reply holds one committed entry that conflicts with [`Fetch::last`]: it has the same
+    /// index, or a lower index and a later term. The requested entry can never be committed.
     Committed,
-    /// Nothing: the log has no such entry, which says no more.
+    /// The log has no such entry. This says nothing about whether the entry was committed.
     #[default]
     Differs,
-    /// Nothing: the log is damaged there too.
+    /// The responder's log is also corrupt in that range.
+    #[doc(alias = "corrupt")]
     Damaged,
-    /// Nothing: the log begins after it.
+    /// The entries have been compacted.
     Compacted,
 }
 
-/// The body of [`Body::Offer`]: what a snapshot is.
+/// The body of [`Body::Offer`]: a snapshot's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "InstallSnapshot")]
 pub struct Offer {
-    /// Names the transfer among those of its sender.
+    /// The transfer ID, unique per sender.
     pub transfer: u64,
-    /// The last entry it covers.
+    /// The position of the last entry that the snapshot includes.
     pub position: Position,
-    /// The log's time at that entry.
+    /// The log time of that entry.
     pub time: LogTime,
-    /// The members at that entry.
+    /// The membership as of that entry.
     pub membership: Membership,
     /// The terms of the log up to that entry, each with the index of its first entry.
     pub terms: Vec<(Index, Term)>,
-    /// The version of the state machine's data.
+    /// The data version of the state machine.
     pub machine_version: u32,
-    /// How the state machine's data is encoded.
+    /// The name of the snapshot's encoding.
     pub codec: String,
-    /// How many bytes that data has.
+    /// The size of the snapshot data in bytes.
     pub size: u64,
-    /// The CRC-32C of that data.
+    /// The CRC-32C of the snapshot data.
     pub checksum: u32,
-    /// The members by now, with the receiver among them, if it belongs to no cluster yet.
+    /// The current membership, including the receiver. Set only if the receiver is a fresh node.
     pub admits: Option<Membership>,
 }
 
 /// The body of [`Body::Piece`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "chunk")]
 pub struct SnapshotPiece {
-    /// The transfer it belongs to.
+    /// The ID of the transfer, from [`Offer::transfer`].
     pub transfer: u64,
-    /// Where in the content it begins.
+    /// The chunk's byte offset in the snapshot data.
     pub offset: u64,
-    /// The piece.
+    /// The chunk's data.
     pub bytes: Bytes,
 }
 
 /// The body of [`Body::Got`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "snapshot acknowledgement")]
 pub struct Got {
-    /// The transfer.
+    /// The ID of the transfer, from [`Offer::transfer`].
     pub transfer: u64,
-    /// So many bytes, from the beginning on, are with the receiver.
+    /// The number of contiguous bytes received, from offset 0.
     pub kept: u64,
-    /// How it stands.
+    /// The state of the transfer.
     pub progress: Progress,
 }
 
-/// How the transfer of a snapshot stands.
+/// The state of a snapshot transfer, as reported by the receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Progress {
-    /// More is to come.
+    /// The transfer is in progress.
     Going,
-    /// Something is missing: what comes next must begin at what is kept.
+    /// A chunk is missing. The sender must resume at [`Got::kept`].
     Gap,
-    /// All of it is durable and verified.
+    /// The whole snapshot is durable and verified.
     Done,
-    /// It is of no use here.
+    /// The receiver cannot use the snapshot.
     Refused,
-    /// It could not be kept, or is not what was offered.
+    /// The snapshot could not be stored, or does not match the offer.
     #[default]
     Failed,
 }
 
-/// How a node stands to its cluster, as it tells others.
+/// The sender's relationship to its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[doc(alias = "membership status")]
 pub enum Standing {
-    /// It has never belonged to one.
+    /// The node has never belonged to a cluster.
     #[default]
     Fresh,
-    /// It belongs to one.
+    /// The node is a member.
     Member,
-    /// It was removed from one.
+    /// The node was removed from its cluster.
     Removed,
-    /// It is no node at all, but a client.
+    /// The sender is a client, not a node.
     Client,
 }
 
@@ -272,96 +281,96 @@ pub enum Standing {
 pub struct Hello {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's instance; `None` while the sender belongs to none. With a fresh sender: the one that it
-    /// belonged to before its data was lost.
+    /// The cluster's instance ID, or `None` if the sender belongs to no cluster. A fresh node that
+    /// lost its data sends the instance that it belonged to.
     pub instance: Option<u128>,
     /// The sender's name.
     pub name: String,
-    /// Where the sender can be dialled; empty if it cannot.
+    /// The address at which peers reach the sender; empty if it does not listen.
     pub address: String,
-    /// How it stands to its cluster.
+    /// The sender's relationship to its cluster.
     pub standing: Standing,
-    /// A random number of this run of the sender: tells two runs of one boot counter apart.
+    /// A random number chosen at startup. Distinguishes two runs with the same boot counter.
     pub nonce: u64,
     /// The sender's term.
     pub term: Term,
-    /// The last index that is durable at the sender.
+    /// The sender's last durable index.
     pub durable: Index,
-    /// The last index that is durable at the sender and known to it as committed: no later run of it has less.
+    /// The highest index that the sender has stored durably and knows to be committed. It never
+    /// decreases across restarts.
     pub committed: Index,
-    /// The highest feature level the sender can use.
+    /// The highest feature level that the sender supports.
     pub feature_level: u32,
-    /// While the sender is fresh: whether its list of peers is closed, that is, will not grow.
+    /// Fresh nodes only: `true` if the list of bootstrap peers is final.
     pub list_closed: bool,
-    /// While the sender is fresh: all it was told to form a cluster with, itself included, as far
-    /// as they have answered.
+    /// Fresh nodes only: the bootstrap peers that have responded, and the sender itself.
     pub list: Vec<Listed>,
-    /// While the sender is fresh: addresses of its list that nobody has answered at yet.
+    /// Fresh nodes only: the addresses of bootstrap peers that have not responded.
     pub unresolved: Vec<String>,
-    /// The sender is about to stop: nothing should be asked of it any more.
+    /// `true` if the sender is shutting down and should receive no new requests.
     pub leaving: bool,
-    /// The receiver is about to stop, and the sender waits for no answer of it.
+    /// `true` if the receiver is shutting down and the sender awaits no more answers from it.
     pub farewell: bool,
-    /// The sender has no room for new entries.
+    /// `true` if the sender has no disk space for new entries.
     pub full: bool,
-    /// While the sender is fresh: what it wants to be in a cluster that exists.
+    /// Fresh nodes only: the role requested in an existing cluster.
     pub joins: Joins,
-    /// Whether the sender's user gave it its name.
+    /// `true` if the sender's name was configured rather than generated.
     pub named: bool,
-    /// The feature level that the sender's cluster uses: who knows less cannot belong to it.
+    /// The feature level that the sender's cluster uses. Every member must support it.
     pub level_in_use: u32,
-    /// The version of the sender's state machine's data.
+    /// The data version of the sender's state machine.
     pub machine_version: u32,
-    /// What the sender's state machine held when it was last to be compared.
+    /// The latest digest of the sender's state machine, used to detect divergence.
     pub digest: Option<Digest>,
-    /// The member that the sender was before its data was lost; nobody's number if it does not know, or was
-    /// none.
+    /// The ID that the sender had before it lost its data; zero if unknown or if it had none.
     pub former: NodeId,
-    /// Members that the sender is connected to, and that may not be where the log says.
+    /// Connected members whose address may differ from the one in the log.
     pub moved: Vec<Moved>,
 }
 
-/// Where a member says that it is, for those who cannot reach it where it was.
+/// A member's new address, passed on for peers that know only the old one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Moved {
-    /// The member.
+    /// The member's ID.
     pub node: NodeId,
-    /// Where it can be dialled now.
+    /// The address that the member announced.
     pub address: String,
 }
 
-/// What a state machine held after an entry, as a number.
+/// A hash of the state machine at a log index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
-    /// The entry.
+    /// The index of the last entry applied.
     pub index: Index,
-    /// The number.
+    /// The hash.
     pub value: u64,
 }
 
-/// A node on the list of a fresh node.
+/// A peer in a fresh node's bootstrap list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Listed {
-    /// Its name.
+    /// The peer's name.
     pub name: String,
-    /// Its incarnation.
+    /// The peer's ID.
     pub node: NodeId,
 }
 
-/// The body of [`Body::Genesis`]: a snapshot, small enough for one envelope.
+/// The body of [`Body::Genesis`]: a cluster's initial snapshot, small enough for one envelope.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "initial snapshot")]
 pub struct Genesis {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's instance.
+    /// The cluster's instance ID.
     pub instance: u128,
-    /// The position it stands for: index 1 of term 1.
+    /// The snapshot's position: index 1, term 1.
     pub position: Position,
-    /// The members.
+    /// The initial membership.
     pub membership: Membership,
-    /// The version of the state machine's data.
+    /// The data version of the state machine.
     pub machine_version: u32,
-    /// How the state machine's data is encoded.
+    /// The name of the encoding of `content`.
     pub codec: String,
     /// The state machine's data.
     pub content: Bytes,
@@ -370,61 +379,64 @@ pub struct Genesis {
 /// The body of [`Body::Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Names the request among those of one sender on one connection; the answer carries it.
+    /// The request ID, unique per sender and connection. The answer repeats it.
     pub id: u64,
     /// How long the sender will wait, in milliseconds.
     pub timeout_ms: u64,
-    /// How many nodes have passed it on.
+    /// The number of nodes that have forwarded the request.
     pub hops: u32,
-    /// What is asked for.
+    /// The requested operation.
     pub ask: Ask,
 }
 
-/// What a [`Request`] asks for.
+/// The operation of a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "operation")]
 pub enum Ask {
-    /// Replicate this command and tell the state machine's response.
+    /// Replicates a command and returns the state machine's response.
     Command(Bytes),
-    /// Put this question to the state machine.
+    /// Runs a read-only query on the state machine.
     Query {
-        /// The question, encoded as the machine says.
+        /// The query, in the state machine's encoding.
         query: Bytes,
-        /// What the answer may be.
+        /// The required consistency.
         consistency: Consistency,
     },
-    /// Tell how you are, as JSON.
+    /// Returns the node's status as JSON.
     Status,
-    /// Let another member lead.
+    /// Transfers leadership.
     Transfer {
-        /// Its name; whoever is best up to date if there is none.
+        /// The name of the new leader, or `None` for the most up-to-date voter.
         to: Option<String>,
     },
-    /// Tell what became of an entry, in a word.
+    /// Returns an entry's commit status as one word, such as `applied` or `never`.
+    #[doc(alias = "commit status")]
     Fate {
-        /// The instance of the cluster.
+        /// The cluster's instance ID.
         instance: u128,
-        /// Where the entry was appended.
+        /// The position at which the entry was appended.
         position: Position,
     },
-    /// Take a snapshot, unless the newest holds all that was applied.
+    /// Takes a snapshot, unless the latest one already includes every applied entry.
     Snapshot,
-    /// Compare what the state machines of all members hold.
+    /// Compares the state machines of all members.
     Compare,
-    /// Give a copy of a snapshot, piece by piece.
+    /// Reads a snapshot in chunks.
     Backup {
-        /// Which one; `None`: take one that holds all that was acknowledged, and tell what it is.
+        /// The snapshot to read. With `None`, the node takes a snapshot that includes every
+        /// acknowledged command and returns its metadata.
         position: Option<Position>,
-        /// Where in its content.
+        /// The byte offset in the snapshot data.
         offset: u64,
-        /// At most so many bytes.
+        /// The maximum number of bytes to return.
         bytes_max: u32,
     },
-    /// Something of a session: begin one, a command in it, end it.
+    /// Opens a client session, runs a command in it, or closes it.
     Session(SessionAsk),
-    /// Tell the log's time, as the leader counts it: in nanoseconds, eight bytes, little-endian.
+    /// Returns the leader's log time in nanoseconds, as a little-endian `u64`.
     Time,
-    /// Change who the members are.
+    /// Changes the membership.
     Change(MemberChange),
 }
 
@@ -434,116 +446,114 @@ impl Ask {
     pub const LOCAL_BACKUP: u64 = u64::MAX;
 }
 
-/// What is asked for about a session (dissertation 6.3).
+/// A client session operation (dissertation 6.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionAsk {
-    /// Begin one, which lives for so long without being used, in milliseconds of the log's time. The
-    /// answer is its number, in eight bytes, little-endian.
+    /// Opens a session. The response is the session ID, as a little-endian `u64`.
     Begin {
-        /// How long it lives.
+        /// The session's idle timeout, in milliseconds of log time.
         timeout_ms: u64,
     },
-    /// Replicate this command, unless that was done already, and tell the state machine's response.
+    /// Runs a command at most once and returns the state machine's response.
     Command {
-        /// The session.
+        /// The session ID.
         session: u64,
-        /// The number of the command in it, from 1 on. A higher one acknowledges all below it.
+        /// The sequence number, from 1. It acknowledges the responses to all lower numbers.
         number: u64,
         /// The command.
         command: Bytes,
     },
-    /// Forget the session.
+    /// Closes a session.
     End {
-        /// The session.
+        /// The session ID.
         session: u64,
     },
-    /// As a command, but one that is a session by itself: nothing begins it, and it is forgotten after its
-    /// time.
+    /// Runs one command at most once without opening a session. The cluster remembers the command
+    /// until its deadline.
     Single {
-        /// What the client has drawn for it, the same at each try; not zero.
+        /// A non-zero random key chosen by the client. Retries must use the same key.
         key: u64,
-        /// It is never executed later than this, in the log's time.
+        /// The deadline in log time. The command is never executed after it.
         until: u64,
         /// The command.
         command: Bytes,
     },
 }
 
-/// A change of the members, by the names and addresses that people know.
+/// A membership change that identifies nodes by name or address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MemberChange {
-    /// The fresh node at this address is to receive the log without counting.
+    /// Adds a fresh node as a learner, which receives the log but does not vote.
     AddLearner {
-        /// Where it is.
+        /// The new node's address.
         address: String,
     },
-    /// The fresh node at this address is to become a voter.
+    /// Adds a fresh node as a voter.
     AddVoter {
-        /// Where it is.
+        /// The new node's address.
         address: String,
     },
-    /// The member of this name is to be one no longer.
+    /// Removes a member.
     Remove {
-        /// Its name.
+        /// The member's name.
         name: String,
     },
-    /// The fresh node at this address is to take the place of the member of this name.
+    /// Replaces a member with a fresh node.
     Replace {
-        /// Who goes.
+        /// The name of the member to replace.
         name: String,
-        /// Where who comes is.
+        /// The new node's address.
         address: String,
     },
 }
 
-/// What a read may return.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Consistency {
-    /// The newest state: everything that was acknowledged to anyone before the read was asked
-    /// (ReadIndex, dissertation 6.4).
+    /// The read sees every command acknowledged before it began (ReadIndex, dissertation 6.4).
     #[default]
     Linearizable,
-    /// What this node has applied, at once: it may be old, also far older than the newest.
+    /// The read sees this node's applied state without waiting. It may be arbitrarily stale.
     Local,
-    /// As linearizable, by the leader's lease, without asking others. Not available yet.
+    /// A linearizable read that relies on the leader's lease instead of a quorum. Not implemented.
     Lease,
-    /// At most so old, in milliseconds. Not available yet.
+    /// The read is stale by at most this many milliseconds. Not implemented.
     BoundedStale(u64),
 }
 
 /// The body of [`Body::Answer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The request's id.
+    /// The ID of the [`Request`].
     pub id: u64,
-    /// What came of it: the encoded response, or why there is none.
+    /// The encoded response, or the error.
     pub result: Result<Bytes, Refusal>,
 }
 
-/// Why a request got no response.
+/// The error returned for a failed request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusal {
-    /// A short word for programs, such as `ENOTLEADER`.
+    /// A machine-readable code, such as `ENOTLEADER`.
     pub code: String,
-    /// A sentence for people.
+    /// A human-readable message.
     pub message: String,
     /// Name and address of the leader, if known.
     pub leader: Option<(String, String)>,
-    /// What is known of the request's effect.
+    /// Whether the request took effect.
     pub outcome: Outcome,
-    /// Where the entry of the request stands, if it was appended: instance and position.
+    /// The cluster instance and log position of the request's entry, if it was appended.
     pub position: Option<(u128, Position)>,
 }
 
-/// What is known of the effect of a request that got no response.
+/// Whether a failed request took effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// It had none and will have none: it may be tried again.
+    /// The request did not take effect and never will. It is safe to retry.
     #[default]
     NotApplied,
-    /// It may have taken effect, or do so later.
+    /// The request may have taken effect, or may do so later.
     Unknown,
-    /// It took effect; only the response is lost.
+    /// The request took effect, but its response was lost.
     AppliedResponseLost,
 }

@@ -27,10 +27,10 @@ const LIMIT: usize = 16_384;
 /// The network of those who name none.
 static DEFAULT: LazyLock<MemoryNetwork> = LazyLock::new(MemoryNetwork::new);
 
-/// A network within this process: nodes on the same one reach each other by address, any string.
+/// An in-process network. Any string is a valid address.
 ///
-/// It can be made to fail, for tests: [`cut`](Self::cut) and [`lose`](Self::lose). A node is named
-/// there by the address it listens at.
+/// Tests can inject partitions with [`cut`](Self::cut) and message loss with [`lose`](Self::lose).
+/// Both identify a node by its listen address.
 #[derive(Clone)]
 pub struct MemoryNetwork {
     topology: Arc<Mutex<Topology>>,
@@ -44,37 +44,38 @@ impl Default for MemoryNetwork {
 }
 
 impl MemoryNetwork {
-    /// A network with nobody on it.
+    /// Creates an empty network.
     #[must_use]
     pub fn new() -> Self {
         Self::with_limit(LIMIT)
     }
 
-    /// A network where at most `limit` envelopes wait at one end of a connection.
+    /// Creates a network that queues at most `limit` envelopes at each end of a connection.
     #[must_use]
     pub fn with_limit(limit: usize) -> Self {
         Self { topology: Arc::default(), limit }
     }
 
-    /// A transport on this network, for one node.
+    /// Creates a transport for one node on this network.
     #[must_use]
     pub fn transport(&self) -> MemoryTransport {
         let owner = self.change(Topology::new_owner);
         MemoryTransport { network: self.clone(), owner }
     }
 
-    /// Ends every connection between the nodes `a` and `b`, and lets no new one come up.
+    /// Closes all connections between nodes `a` and `b`, and prevents new ones.
+    #[doc(alias = "partition")]
     pub fn cut(&self, a: &str, b: &str) {
         self.tell(self.change(|topology| topology.cut(a, b)));
     }
 
-    /// Undoes [`cut`](Self::cut): what is dialled comes up at once.
+    /// Undoes [`cut`](Self::cut). Outgoing connections reconnect immediately.
     pub fn heal(&self, a: &str, b: &str) {
         self.tell(self.change(|topology| topology.heal(a, b)));
     }
 
-    /// Loses what `from` sends to `to`, silently, as far as `rule` says so. Replaces an earlier
-    /// rule for the two.
+    /// Silently drops each envelope from `from` to `to` for which `rule` returns `true`. Replaces
+    /// any earlier rule for that direction.
     pub fn lose(
         &self,
         from: &str,
@@ -111,9 +112,8 @@ impl fmt::Debug for MemoryNetwork {
 
 /// One node's access to a [`MemoryNetwork`].
 ///
-/// A connection comes up as soon as both sides are there. One that the other side has closed is
-/// dialled again at the next [`tick`](Transport::tick). Without an address to listen at, a node
-/// listens at its name.
+/// A connection comes up as soon as the peer listens. If the peer closes it, it reconnects at the
+/// next [`tick`](Transport::tick). The listen address defaults to the node's name.
 #[derive(Debug)]
 pub struct MemoryTransport {
     network: MemoryNetwork,
@@ -121,7 +121,7 @@ pub struct MemoryTransport {
 }
 
 impl Default for MemoryTransport {
-    /// On the network that all of this process share who name none.
+    /// Creates a transport on the process-wide default network.
     fn default() -> Self {
         DEFAULT.transport()
     }
@@ -135,8 +135,8 @@ impl Transport for MemoryTransport {
             free.then(|| topology.establish())
         });
         let Some(told) = told else {
-            let reason = "another node of this process listens there: give each its own name, or a \
-                          `MemoryNetwork` to each cluster";
+            let reason = "another node in this process uses this address; give each node a unique \
+                          name, or each cluster its own `MemoryNetwork`";
             return Err(TransportError::Listen { address, reason: reason.to_owned() });
         };
         self.network.tell(told);
@@ -149,7 +149,7 @@ impl Transport for MemoryTransport {
             let lives = topology.dial(self.owner, address, end.clone());
             lives.then(|| topology.establish())
         });
-        self.network.tell(told.ok_or(TransportError::Closed("it is shut down"))?);
+        self.network.tell(told.ok_or(TransportError::Closed("the transport is shut down"))?);
         Ok(Arc::new(MemoryConnection { network: self.network.clone(), end }))
     }
 

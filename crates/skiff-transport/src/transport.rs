@@ -7,83 +7,82 @@ use thiserror::Error;
 
 use crate::envelope::Envelope;
 
-/// Who a transport is opened for.
+/// The identity of the node that opens a transport.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Local {
     /// The cluster's name.
     pub cluster: String,
     /// The node's name.
     pub name: String,
-    /// The node's incarnation.
+    /// The node's ID.
     pub node: NodeId,
-    /// Where to listen, in the transport's own notation; `None` if the node is not to be reached.
+    /// The listen address, in the transport's own format, or `None` to accept no connections.
     pub listen: Option<String>,
 }
 
-/// A network between nodes (the original's transport provider).
+/// A network between nodes. Implementations use callbacks; no method is async.
 pub trait Transport: Send + Sync {
-    /// Called once at start. A transport that can be reached begins to listen here, hands every
-    /// connection that others open to `accepted`, and returns the address others can dial.
+    /// Called once at startup. Starts listening, passes each incoming connection to `accepted`, and
+    /// returns the address at which peers reach the node.
     ///
-    /// Leaving it out gives the original's shape: calls arrive on the connections made by
-    /// [`connect`](Self::connect).
+    /// The default implementation does not listen. As in the 2014 `skiff` library, messages then
+    /// arrive only on connections made by [`connect`](Self::connect).
     ///
     /// # Errors
     ///
-    /// If it cannot listen; the text names the address.
+    /// Fails if the transport cannot listen. The message should name the address.
     fn open(&self, local: Local, accepted: Accepted) -> Result<Option<String>, TransportError> {
         let _ = (local, accepted);
         Ok(None)
     }
 
-    /// A connection to `address`. Returns at once: the connection establishes itself in the
-    /// background, again and again until it is closed, and tells so by [`Signal::Up`] and
-    /// [`Signal::Down`].
+    /// Creates a connection to `address` without blocking. It connects in the background,
+    /// reconnects until it is closed, and reports [`Signal::Up`] and [`Signal::Down`].
     ///
     /// # Errors
     ///
-    /// If `address` can never be one.
+    /// Fails if `address` is invalid.
     fn connect(&self, address: &str) -> Result<Arc<dyn Connection>, TransportError>;
 
-    /// Stops listening and closes every connection. Called once at the end; does not block.
+    /// Stops listening and closes every connection. Called once at shutdown. Must not block.
     fn shutdown(&self) {}
 
-    /// How many bytes the largest envelope has that is taken. Two mebibytes of it are for what goes around a command, and a
-    /// node does not start if its largest command does not fit: it would stand in the way of all that come after it.
+    /// Returns the maximum envelope size in bytes, of which 2 MiB are reserved for overhead. A node
+    /// refuses to start if its largest command does not fit, because such a command would block
+    /// replication of all later entries.
     fn envelope_max(&self) -> usize {
         usize::MAX
     }
 
-    /// What it has counted since it was made, each with a word for it: connections that came up, those that
-    /// were refused, and the like. The words stay the same.
+    /// Returns cumulative counters, such as connections accepted or refused, under stable names.
     fn counts(&self) -> Vec<(&'static str, u64)> {
         Vec::new()
     }
 
-    /// Tells the time, at least once a heartbeat interval, to transports without a clock of their
-    /// own. It does not go back.
+    /// Supplies the current monotonic time, at least once per heartbeat interval. A transport
+    /// without a clock can use it to time out calls and reconnect without a thread.
     fn tick(&self, now: Instant) {
         let _ = now;
     }
 }
 
-/// One connection to another node: one way, no answers, in order as long as it holds.
+/// A connection to a peer. Messages are one-way, and arrive in order while the connection is up.
 pub trait Connection: Send + Sync {
-    /// Sends `envelope`, or queues it within the connection's own limit. Never blocks. What was
-    /// accepted may still be lost.
+    /// Sends `envelope` or adds it to a bounded queue. Must not block. Success does not guarantee
+    /// delivery.
     ///
     /// # Errors
     ///
-    /// [`NotSent::Full`] if the queue is at its limit, [`NotSent::Down`] if there is no connection
-    /// now, [`NotSent::TooLarge`] if it will never be taken. The envelope is dropped.
+    /// Drops the envelope and returns [`NotSent::Full`] if the queue is full, [`NotSent::Down`] if
+    /// the connection is down, or [`NotSent::TooLarge`] if the envelope exceeds the size limit.
     fn send(&self, envelope: Envelope) -> Result<(), NotSent>;
 
-    /// From now on tells `to` what arrives and how the connection fares. Called once. If the
-    /// connection is up already, [`Signal::Up`] is told at once.
+    /// Registers `to` to receive envelopes and state changes. Called once. If the connection is
+    /// already up, `to` receives [`Signal::Up`] immediately.
     fn listen(&self, to: Inbox);
 
-    /// Closes it for good. Idempotent; nothing is told afterwards, but what another thread is
-    /// telling at this moment. Dropping the last handle closes it too.
+    /// Closes the connection permanently, as does dropping the last handle. Idempotent. No signal
+    /// follows, except one that another thread is already delivering.
     fn close(&self);
 
     /// The bytes of memory that accepted envelopes still occupy. A node counts them against the
@@ -99,30 +98,31 @@ pub trait Connection: Send + Sync {
     }
 }
 
-/// What a connection tells. [`Up`](Self::Up) and [`Down`](Self::Down) take turns, and everything
-/// received lies between them.
+/// An event on a connection. [`Up`](Self::Up) and [`Down`](Self::Down) alternate, and envelopes
+/// arrive only while the connection is up.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Signal {
-    /// The connection is there, for the first time or again. Nothing sent before is on its way.
+    /// The connection was established or re-established. No earlier envelope is still in flight.
     Up,
-    /// The other side sent this.
+    /// An envelope arrived from the peer.
     Received(Envelope),
-    /// The connection is gone, with the reason. One made by [`Transport::connect`] tries again by
-    /// itself; an accepted one is over.
+    /// The connection was lost, for the given reason. A connection made by [`Transport::connect`]
+    /// reconnects automatically; an accepted one does not.
     Down(String),
 }
 
-/// Where a connection tells its [`Signal`]s. Cheap to clone.
+/// A handler for a connection's [`Signal`]s. Cheap to clone.
 #[derive(Clone)]
 pub struct Inbox(Arc<dyn Fn(Signal) + Send + Sync>);
 
 impl Inbox {
-    /// An inbox that calls `take` for each signal. It must not block.
+    /// Creates an inbox that runs `take` for each signal. `take` must not block.
     pub fn new(take: impl Fn(Signal) + Send + Sync + 'static) -> Self {
         Self(Arc::new(take))
     }
 
-    /// Tells one signal.
+    /// Delivers a signal.
+    #[doc(alias = "deliver")]
     pub fn tell(&self, signal: Signal) {
         (self.0)(signal);
     }
@@ -134,17 +134,17 @@ impl fmt::Debug for Inbox {
     }
 }
 
-/// Where a transport hands over the connections that others opened. Cheap to clone.
+/// A handler for incoming connections. Cheap to clone.
 #[derive(Clone)]
 pub struct Accepted(Arc<dyn Fn(Arc<dyn Connection>) + Send + Sync>);
 
 impl Accepted {
-    /// Calls `take` for each connection. It must not block.
+    /// Creates a handler that runs `take` for each connection. `take` must not block.
     pub fn new(take: impl Fn(Arc<dyn Connection>) + Send + Sync + 'static) -> Self {
         Self(Arc::new(take))
     }
 
-    /// Hands one over.
+    /// Delivers an incoming connection.
     pub fn accept(&self, connection: Arc<dyn Connection>) {
         (self.0)(connection);
     }
@@ -156,44 +156,45 @@ impl fmt::Debug for Accepted {
     }
 }
 
-/// Why an envelope was not taken.
+/// The error returned by [`Connection::send`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NotSent {
-    /// The queue is at its limit: the other side takes nothing.
+    /// The send queue is full. Skiff treats this as message loss and keeps the connection: the
+    /// leader detects missing entries from the follower's replies and resends them.
     #[error("the send queue is full")]
     Full,
-    /// There is no connection now.
+    /// The connection is down.
     #[error("not connected")]
     Down,
-    /// It is above the transport's limit for one envelope, and will be each time.
-    #[error("too large for one envelope of this transport")]
+    /// The envelope exceeds the transport's size limit. A retry cannot succeed.
+    #[error("the message exceeds the transport's size limit")]
     TooLarge,
 }
 
-/// What can go wrong with a transport as a whole.
+/// An error from a transport, as opposed to a single send.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum TransportError {
-    /// It cannot listen.
+    /// The transport cannot listen.
     #[error("cannot listen on {address}: {reason}")]
     Listen {
-        /// Where.
+        /// The listen address.
         address: String,
-        /// Why, and what to do.
+        /// The cause and the remedy.
         reason: String,
     },
-    /// This is not an address.
-    #[error("`{address}` is not an address: {reason}")]
+    /// An address is invalid.
+    #[error("invalid address `{address}`: {reason}")]
     Address {
-        /// What was given.
+        /// The address as given.
         address: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: String,
     },
-    /// There is no transport, or it is closed.
-    #[error("no transport: {0}")]
+    /// The transport or connection is missing or closed.
+    #[error("transport unavailable: {0}")]
     Closed(&'static str),
-    /// A provider's own failure.
+    /// An error specific to the implementation.
     #[error("{0}")]
     Other(String),
 }

@@ -1,9 +1,8 @@
-//! The bytes of an [`Envelope`](crate::Envelope): a protobuf message, written and read without a
-//! copy of what entries and commands hold.
+//! Protobuf encoding of [`Envelope`](crate::Envelope).
 //!
-//! `proto/skiff.proto` is the schema and `docs/wire-format.md` tells the meaning. What is said often
-//! is written and read by hand here, the rest by code generated from the schema; the bytes are those
-//! of the schema either way.
+//! `proto/skiff.proto` is the schema, and `docs/wire-format.md` describes it. The envelope and log
+//! entries have specialised code that avoids copying payloads; the rest is generated from the
+//! schema. Both produce the same bytes.
 
 mod decode;
 mod encode;
@@ -29,8 +28,8 @@ pub use decode::decode;
 pub use encode::encode;
 pub use error::WireError;
 
-/// The most entries one Append may carry on the wire.
+/// The maximum number of entries in one `Append` message.
 pub const MAX_ENTRIES: usize = 1 << 18;
 
-/// The most bytes a Hello may take on the wire.
+/// The maximum encoded size of a `Hello` message, in bytes.
 pub const MAX_HELLO: usize = 1 << 18;

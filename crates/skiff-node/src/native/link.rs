@@ -84,7 +84,7 @@ impl Link {
         state.answer = state.wake.is_some().then_some(sender);
         drop(state);
         self.put(job);
-        answer.recv().map_err(|_| MachineError::new("JavaScript has ended"))
+        answer.recv().map_err(|_| MachineError::new("the JavaScript state machine is closed"))
     }
 
     /// What was asked last is answered.

@@ -79,7 +79,9 @@ impl<const V: u32> Machine<V> {
         let text = self.link.ask(Job::Apply { commands, indices: numbers })?;
         let answers: Vec<Box<RawValue>> = read(&text)?;
         if answers.len() != indices.len() {
-            return Err(MachineError::new("JavaScript has answered another number of commands"));
+            return Err(MachineError::new(
+                "the number of results from JavaScript differs from the number of commands",
+            ));
         }
         let answers =
             answers.into_iter().map(|answer| Json(Box::<str>::from(answer).into_string().into()));
@@ -104,7 +106,9 @@ fn read<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, MachineError> {
     }
     serde_json::from_str(text).map_err(|error| {
         let begin: String = text.chars().take(200).collect();
-        MachineError::new(format!("the functions in JavaScript answered `{begin}`: {error}"))
+        MachineError::new(format!(
+            "invalid result `{begin}` from the JavaScript state machine: {error}"
+        ))
     })
 }
 
@@ -155,7 +159,7 @@ impl<const V: u32> Snapshots for Machine<V> {
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
         if self.applies && self.has_applied && !self.keeps {
             return Err(MachineError::new(
-                "options.snapshot, which gives the state, is missing: without it there are no snapshots and backups",
+                "options.snapshot is missing; set it to enable snapshots and backups",
             ));
         }
         let text = if self.keeps { self.link.ask(Job::Snapshot)? } else { String::new() };
@@ -171,7 +175,7 @@ impl<const V: u32> Snapshots for Machine<V> {
         }
         if !self.keeps {
             return Err(MachineError::new(
-                "there is a snapshot, but options.restore to take it is missing",
+                "options.restore is missing; set it so that the node can load the snapshot",
             ));
         }
         let state = serde_json::from_str(&text).map_err(MachineError::new)?;

@@ -29,8 +29,8 @@ fn port_in_use_says_so() {
     assert_eq!(
         refused(TcpTransport::builder(), &address),
         format!(
-            "cannot listen on {address}: the port is in use: stop what listens there, perhaps \
-             another node with the same address, or choose another port"
+            "cannot listen on {address}: the port is in use; stop the process that listens on it, \
+             which may be another node, or choose another port"
         )
     );
 }
@@ -38,7 +38,10 @@ fn port_in_use_says_so() {
 #[test]
 fn listening_beyond_this_machine_needs_consent() {
     let said = refused(TcpTransport::builder(), "0.0.0.0:0");
-    assert!(said.starts_with("cannot listen on 0.0.0.0:0: others than this machine"), "{said}");
+    assert!(
+        said.starts_with("cannot listen on 0.0.0.0:0: the address is not a loopback"),
+        "{said}"
+    );
     assert!(said.contains("`--insecure`") && said.contains("`.insecure(true)`"), "{said}");
 }
 
@@ -54,7 +57,7 @@ fn address_that_nobody_can_dial_needs_another_to_give() {
 fn what_is_no_address_is_not_listened_at() {
     for listen in ["", "7000", "127.0.0.1", "127.0.0.1:70000"] {
         let said = refused(TcpTransport::builder(), listen);
-        assert!(said.contains("give a host and a port"), "{listen}: {said}");
+        assert!(said.contains("expected HOST:PORT"), "{listen}: {said}");
     }
 }
 
@@ -63,16 +66,16 @@ fn what_is_no_address_is_not_dialled() {
     let runtime = runtime();
     let transport = TcpTransport::builder().runtime(runtime.handle().clone()).build().unwrap();
     for (address, reason) in [
-        ("", "a host and a port are needed, as in `localhost:7000`"),
-        ("somewhere", "a host and a port are needed, as in `localhost:7000`"),
-        (":7000", "there is no host before the port"),
-        ("host:0", "nobody can be dialled at port 0"),
-        ("host:70000", "the port is not a number up to 65535"),
-        ("host:http", "the port is not a number up to 65535"),
+        ("", "expected HOST:PORT, as in `localhost:7000`"),
+        ("somewhere", "expected HOST:PORT, as in `localhost:7000`"),
+        (":7000", "the host is missing"),
+        ("host:0", "cannot connect to port 0"),
+        ("host:70000", "the port must be a number from 1 to 65535"),
+        ("host:http", "the port must be a number from 1 to 65535"),
         ("::1:7000", "an IPv6 address needs brackets, as in `[::1]:7000`"),
     ] {
         let error = transport.connect(address).err().expect("it is refused");
-        assert_eq!(error.to_string(), format!("`{address}` is not an address: {reason}"));
+        assert_eq!(error.to_string(), format!("invalid address `{address}`: {reason}"));
     }
     for address in ["host:7000", "127.0.0.1:7000", "[::1]:7000"] {
         assert!(transport.connect(address).is_ok(), "{address}");
@@ -82,7 +85,10 @@ fn what_is_no_address_is_not_dialled() {
 #[test]
 fn without_a_runtime_it_says_what_to_do() {
     let error = TcpTransport::new().expect_err("there is none").to_string();
-    assert!(error.contains("no tokio runtime here") && error.contains("`runtime`"), "{error}");
+    assert!(
+        error.contains("no tokio runtime is running") && error.contains("`runtime`"),
+        "{error}"
+    );
 }
 
 #[test]

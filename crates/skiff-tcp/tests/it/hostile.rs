@@ -174,7 +174,10 @@ fn frame_of_four_gib_is_refused() {
     node.wait_up();
     peer.control.write_all(&header(u32::MAX, 0)).unwrap();
     let reason = node.wait_down();
-    assert_eq!(reason, "it sent a frame of 4294967295 bytes, above the limit of 33554432");
+    assert_eq!(
+        reason,
+        "invalid data from the peer: frame of 4294967295 bytes exceeds the limit of 33554432"
+    );
     peer.is_closed();
     assert_eq!(node.transport.counters().bad_frames, 1);
     node.check_goes_on();
@@ -182,7 +185,10 @@ fn frame_of_four_gib_is_refused() {
 
 #[test]
 fn flipped_byte_closes_only_that_connection() {
-    for (at, reason) in [(2, "it sent a damaged frame header"), (20, "it sent a damaged frame")] {
+    for (at, reason) in [
+        (2, "invalid data from the peer: frame header checksum mismatch"),
+        (20, "invalid data from the peer: frame payload checksum mismatch"),
+    ] {
         let node = node();
         let mut peer = RawPeer::dial(&node.address, 1);
         let mut sound = RawPeer::dial(&node.address, 2);
@@ -206,7 +212,7 @@ fn frame_that_is_no_envelope_closes_the_connection() {
     let node = node();
     let mut peer = RawPeer::dial(&node.address, 1);
     peer.bulk.write_all(&frame(b"\xff\xff\xff")).unwrap();
-    assert!(node.wait_down().starts_with("it sent what cannot be read"));
+    assert!(node.wait_down().starts_with("invalid message from the peer"));
     peer.is_closed();
     assert_eq!(node.transport.counters().bad_frames, 1);
     node.check_goes_on();
@@ -286,7 +292,7 @@ fn any_lane_takes_the_others_with_it() {
             _ => &mut peer.snapshots,
         };
         dying.shutdown(Shutdown::Both).unwrap();
-        assert_eq!(node.wait_down(), "closed by the other side");
+        assert_eq!(node.wait_down(), "closed by the peer");
         peer.is_closed();
         assert_eq!(node.told().len(), 2, "told once: {:?}", node.told());
     }

@@ -20,7 +20,7 @@ const SHORT: Duration = Duration::from_millis(80);
 fn silent_connection_is_noticed() {
     let node = Node::start(TcpTransport::builder().idle_timeout(SHORT));
     let mut peer = RawPeer::dial(&node.address, 1);
-    assert_eq!(node.wait_down(), "nothing was heard of it for too long");
+    assert_eq!(node.wait_down(), "no data received within the idle timeout");
     peer.is_closed();
     assert_eq!(node.transport.counters().silent, 1);
     node.check_goes_on();
@@ -33,7 +33,7 @@ fn half_a_connection_that_is_silent_is_noticed() {
     let mut peer = RawPeer::dial(&node.address, 1);
     let mut control = peer.control.try_clone().unwrap();
     let pinging = std::thread::spawn(move || while control.write_all(&frame(b"")).is_ok() {});
-    assert_eq!(node.wait_down(), "nothing was heard of it for too long");
+    assert_eq!(node.wait_down(), "no data received within the idle timeout");
     peer.is_closed();
     pinging.join().unwrap();
 }
@@ -45,7 +45,7 @@ fn dead_link_is_dialled_again() {
     let connection = node.dial(&listener.local_addr().unwrap().to_string());
     // Neither closed nor heard again, as if the network swallowed everything.
     let _first = RawPeer::accept(&listener);
-    assert_eq!(node.wait_down(), "nothing was heard of it for too long");
+    assert_eq!(node.wait_down(), "no data received within the idle timeout");
     let mut second = RawPeer::accept(&listener);
     second.control.write_all(&framed(&heartbeat(1))).unwrap();
     node.wait_received(&heartbeat(1));
@@ -92,7 +92,7 @@ fn slow_reader_fills_a_bounded_queue_and_is_dropped() {
     assert_eq!(refused, NotSent::Full);
     // The other lane has room.
     assert_eq!(connection.send(heartbeat(1)), Ok(()));
-    assert_eq!(node.wait_down(), "it took nothing of what waited for it for too long");
+    assert_eq!(node.wait_down(), "the peer read no data within the idle timeout");
     assert_eq!(node.transport.counters().stalled, 1);
     pinging.into_iter().for_each(|thread| thread.join().unwrap());
     peer.is_closed();
@@ -143,7 +143,7 @@ fn clients_leave_room_for_members() {
     node.wait("three clients", |told| (heard(told) == 3).then_some(()));
     let surplus = dial(4);
     assert_eq!(surplus.send(hello.clone()), Ok(()));
-    assert_eq!(node.wait_down(), "there are as many clients as may be");
+    assert_eq!(node.wait_down(), "too many client connections");
     surplus.close();
     let member = dial(5);
     assert_eq!(member.send(heartbeat(1)), Ok(()));

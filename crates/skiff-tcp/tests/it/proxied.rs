@@ -270,7 +270,7 @@ fn dead_link_noticed_fast() {
     b.wait_up();
     let shut = |shut| proxy.there.iter().chain(&proxy.back).for_each(|gate| gate.set(shut));
     shut(true);
-    assert_eq!(a.wait_down(), "nothing was heard of it for too long");
+    assert_eq!(a.wait_down(), "no data received within the idle timeout");
     b.wait_down();
     assert_eq!(connection.send(heartbeat(1)), Err(NotSent::Down), "it is not kept for later");
     // The calls that hang are given up, one after the other.

@@ -90,7 +90,7 @@ impl Peer {
         let weak = Arc::downgrade(self);
         self.connection.listen(Calls::new(move |call, reply| match weak.upgrade() {
             Some(peer) => peer.called(call.envelope, reply),
-            None => reply.tell(Err(TransportError::Closed("the node is gone"))),
+            None => reply.tell(Err(TransportError::Closed("the node has stopped"))),
         }));
         let mut state = self.state();
         state.pending.listen(to);
@@ -199,7 +199,7 @@ impl Peer {
             over += usize::from(timer.is_over(now, timeout));
         }
         if over > 0 {
-            replies.extend(state.go_down("no answer in time"));
+            replies.extend(state.go_down("call timed out"));
         } else if !state.up && state.again.is_over(now, timeout / 4) {
             state.come_up();
         }
@@ -276,6 +276,6 @@ impl State {
         let run = Some((envelope.boot, hello.nonce));
         let restarted = self.run.is_some() && self.run != run;
         self.run = run;
-        if restarted { self.go_down("the other side has restarted") } else { Replies::new() }
+        if restarted { self.go_down("the peer restarted") } else { Replies::new() }
     }
 }

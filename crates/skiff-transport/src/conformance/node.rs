@@ -101,13 +101,16 @@ impl Node {
                     let address = address.unwrap_or_else(|| name.to_owned());
                     return Self { transport, address, notes, began };
                 }
-                Err(error) => assert!(began.elapsed() < DEADLINE, "cannot open {name}: {error}"),
+                Err(error) => {
+                    assert!(began.elapsed() < DEADLINE, "cannot open transport {name}: {error}")
+                }
             }
         }
     }
 
     pub(super) fn dial(&self, address: &str) -> Link {
-        let connection = self.transport.connect(address).expect("the other's own address");
+        let connection =
+            self.transport.connect(address).expect("connect rejected the peer's address");
         let number = next_number();
         let notes = self.notes.clone();
         connection.listen(Inbox::new(move |signal| notes.note(number, signal)));
@@ -120,7 +123,8 @@ impl Node {
         address: &str,
         then: impl Fn(&Arc<dyn Connection>, &Signal) + Send + Sync + 'static,
     ) -> Link {
-        let connection = self.transport.connect(address).expect("the other's own address");
+        let connection =
+            self.transport.connect(address).expect("connect rejected the peer's address");
         let number = next_number();
         let (notes, own) = (self.notes.clone(), Arc::downgrade(&connection));
         connection.listen(Inbox::new(move |signal| {
@@ -157,7 +161,11 @@ impl Node {
             if let Some(found) = found(&told.signals) {
                 return found;
             }
-            assert!(began.elapsed() < DEADLINE, "waited in vain for {what}: {:?}", last(&told));
+            assert!(
+                began.elapsed() < DEADLINE,
+                "timed out waiting for {what}; latest signals: {:?}",
+                last(&told)
+            );
             drop(self.notes.changed.wait_timeout(told, TICK));
         }
     }
@@ -196,7 +204,7 @@ impl Node {
                 });
                 return links.collect();
             }
-            assert!(began.elapsed() < DEADLINE, "waited in vain for {count} connections");
+            assert!(began.elapsed() < DEADLINE, "timed out waiting to accept {count} connections");
             drop(self.notes.changed.wait_timeout(told, TICK));
         }
     }
@@ -205,10 +213,10 @@ impl Node {
     pub(super) fn send(&self, link: &Link, envelope: &Envelope) {
         let sent = std::cell::Cell::new(Err(NotSent::Full));
         let send = || sent.set(link.connection.send(envelope.clone()));
-        self.wait_doing("room to send", send, |_| match sent.get() {
+        self.wait_doing("space in the send queue", send, |_| match sent.get() {
             Ok(()) => Some(()),
             Err(NotSent::Full) => None,
-            Err(error) => panic!("not sent: {error}"),
+            Err(error) => panic!("send failed: {error}"),
         });
     }
 }

@@ -95,7 +95,7 @@ impl Topology {
         self.dials.retain(|dial| !Arc::ptr_eq(&dial.end, end));
         let closed = end.close();
         let mut told = match closed.wire {
-            Some(wire) => self.break_wire(wire, "closed by the other side"),
+            Some(wire) => self.break_wire(wire, "closed by the peer"),
             None => Told::default(),
         };
         told.closed.push(closed);
@@ -154,7 +154,7 @@ impl Topology {
         self.cuts.insert(pair(a, b));
         let cut = pair(a, b);
         let ids = self.ids(|ends| pair(&ends.names.0, &ends.names.1) == cut);
-        self.break_all(&ids, "the network is cut")
+        self.break_all(&ids, "network partitioned")
     }
 
     pub(super) fn heal(&mut self, a: &str, b: &str) -> Told {
@@ -177,7 +177,7 @@ impl Topology {
                 closed.push(ends.accepting.close());
             }
         }
-        let ends = self.break_all(&ids, "the other side has shut down").ends;
+        let ends = self.break_all(&ids, "the peer shut down").ends;
         Told { ends, closed, _listener: listener, ..Told::default() }
     }
 

@@ -20,13 +20,13 @@ use crate::envelope::{
     Request, SessionAsk, SnapshotPiece, Standing,
 };
 
-/// The envelope that `bytes` are, all of them. What entries and commands hold is not copied: it
-/// keeps `bytes` alive.
+/// Decodes all of `bytes` as one envelope. Entry payloads and large commands are not copied, so
+/// they keep the buffer alive.
 ///
 /// # Errors
 ///
-/// If they are not one envelope of this version; [`WireError::is_unknown`] tells apart what a later
-/// version may have sent.
+/// Fails if `bytes` is not a valid envelope. [`WireError::is_unknown`] identifies messages that a
+/// newer version may have sent.
 pub fn decode(mut bytes: Bytes) -> Result<Envelope, WireError> {
     let (mut group, mut from, mut to, mut boot, mut term) = (0, None, None, 0, 0);
     let mut said = None;
@@ -60,7 +60,7 @@ pub fn decode(mut bytes: Bytes) -> Result<Envelope, WireError> {
 pub(super) fn take_part(bytes: &mut Bytes) -> Result<Bytes, WireError> {
     match usize::try_from(decode_varint(bytes)?) {
         Ok(length) if length <= bytes.len() => Ok(bytes.split_to(length)),
-        _ => Err(WireError::Malformed("message: it ends early")),
+        _ => Err(WireError::Malformed("message: truncated field")),
     }
 }
 
@@ -143,14 +143,14 @@ fn append_reply(part: Bytes) -> Result<AppendReply, WireError> {
         Some(pb::append_reply::Outcome::Mismatch(it)) => {
             AppendOutcome::Mismatch { prev: Index(it.prev), hint: core_position(it.hint) }
         }
-        None => return Err(no_alternative("answer to an append", part)),
+        None => return Err(no_alternative("append reply", part)),
     };
     Ok(AppendReply { seq: it.seq, round: Round(it.round), last: Index(it.last), outcome })
 }
 
 fn hello(part: Bytes) -> Result<Hello, WireError> {
     if part.len() > MAX_HELLO {
-        return Err(WireError::TooLarge { what: "hello", limit: MAX_HELLO });
+        return Err(WireError::TooLarge { what: "hello size in bytes", limit: MAX_HELLO });
     }
     let it = pb::Hello::decode(part)?;
     let standing = match it.standing {
@@ -158,7 +158,7 @@ fn hello(part: Bytes) -> Result<Hello, WireError> {
         1 => Standing::Member,
         2 => Standing::Removed,
         3 => Standing::Client,
-        number => return Err(WireError::Unknown { what: "standing", number }),
+        number => return Err(WireError::Unknown { what: "membership status", number }),
     };
     let listed = |it: pb::Listed| Listed { name: it.name, node: node_id(it.node) };
     let moved = |it: pb::Moved| Moved { node: node_id(it.node), address: it.address };
@@ -201,7 +201,7 @@ const fn joins(number: u32) -> Joins {
 fn admission(part: Bytes) -> Result<Admission, WireError> {
     let it = pb::Admission::decode(part)?;
     let membership = Membership::decode(&it.membership)
-        .map_err(|_| WireError::Malformed("admission: its membership"))?;
+        .map_err(|_| WireError::Malformed("admission: invalid membership"))?;
     let begins = it.genesis.ok_or(WireError::Malformed("admission: no genesis"))?;
     Ok(Admission { membership, genesis: genesis_of(begins)? })
 }
@@ -225,7 +225,7 @@ fn genesis(part: Bytes) -> Result<Genesis, WireError> {
 
 fn genesis_of(it: pb::Genesis) -> Result<Genesis, WireError> {
     let membership = Membership::decode(&it.membership)
-        .map_err(|_| WireError::Malformed("genesis: its membership"))?;
+        .map_err(|_| WireError::Malformed("genesis: invalid membership"))?;
     Ok(Genesis {
         cluster: it.cluster,
         instance: it.instance.map(number).ok_or(WireError::Malformed("genesis: no instance"))?,
@@ -240,10 +240,11 @@ fn genesis_of(it: pb::Genesis) -> Result<Genesis, WireError> {
 fn offer(part: Bytes) -> Result<Offer, WireError> {
     let it = pb::Offer::decode(part)?;
     let membership = Membership::decode(&it.membership)
-        .map_err(|_| WireError::Malformed("offer: its membership"))?;
+        .map_err(|_| WireError::Malformed("snapshot offer: invalid membership"))?;
     let admits = Some(&it.admits).filter(|bytes| !bytes.is_empty());
     let admits = admits.map(|bytes| Membership::decode(bytes)).transpose();
-    let admits = admits.map_err(|_| WireError::Malformed("offer: the members by now"))?;
+    let admits =
+        admits.map_err(|_| WireError::Malformed("snapshot offer: invalid current membership"))?;
     let run = |run: pb::Position| (Index(run.index), Term(run.term));
     Ok(Offer {
         transfer: it.transfer,
@@ -331,7 +332,7 @@ fn change(it: pb::Change) -> Result<MemberChange, WireError> {
         1 => MemberChange::AddVoter { address },
         2 => MemberChange::Remove { name },
         3 => MemberChange::Replace { name, address },
-        number => return Err(WireError::Unknown { what: "change", number }),
+        number => return Err(WireError::Unknown { what: "membership change", number }),
     })
 }
 
@@ -362,7 +363,7 @@ fn refusal(it: pb::Refusal) -> Result<Refusal, WireError> {
     let position = match (it.instance, it.position) {
         (Some(instance), Some(at)) => Some((number(instance), core_position(Some(at)))),
         (None, None) => None,
-        _ => return Err(WireError::Malformed("refusal: half a position")),
+        _ => return Err(WireError::Malformed("refusal: needs both instance and position")),
     };
     let outcome = match it.outcome {
         0 => Outcome::NotApplied,

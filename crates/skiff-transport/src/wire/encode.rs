@@ -14,7 +14,7 @@ use crate::envelope::{
     SessionAsk, SnapshotPiece, Standing,
 };
 
-/// Appends the bytes of `envelope` to `out`.
+/// Encodes `envelope` and appends it to `out`.
 pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
     put_number(1, envelope.group, out);
     if let Some(from) = node(envelope.from) {

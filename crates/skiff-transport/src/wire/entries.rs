@@ -118,21 +118,21 @@ pub(super) fn decode(mut part: Bytes) -> Result<Append, WireError> {
 /// that bytes which are no entries make no long list.
 fn take_entry(part: &mut Bytes, entries: &mut Vec<Entry>) -> Result<(), WireError> {
     if entries.len() >= MAX_ENTRIES {
-        return Err(WireError::TooLarge { what: "append: entries", limit: MAX_ENTRIES });
+        return Err(WireError::TooLarge { what: "append entry count", limit: MAX_ENTRIES });
     }
     let before = part.len();
     let entry = read_entry(part)?;
     match entries.last() {
         Some(last) if last.index.0.checked_add(1) == Some(entry.index.0) => {}
-        Some(_) => return Err(WireError::Malformed("append: a gap between entries")),
+        Some(_) => return Err(WireError::Malformed("append: indices are not consecutive")),
         None if entry.index > Index::ZERO => {
             let alike = part.len() / (before - part.len());
             entries.reserve(1 + alike.min(ROOM));
         }
-        None => return Err(WireError::Malformed("append: an entry of index 0")),
+        None => return Err(WireError::Malformed("append: entry has index 0")),
     }
     if entry.term == Term::ZERO {
-        return Err(WireError::Malformed("append: an entry of term 0"));
+        return Err(WireError::Malformed("append: entry has term 0"));
     }
     entries.push(entry);
     Ok(())
@@ -141,7 +141,7 @@ fn take_entry(part: &mut Bytes, entries: &mut Vec<Entry>) -> Result<(), WireErro
 fn read_entry(part: &mut Bytes) -> Result<Entry, WireError> {
     let length = usize::try_from(decode_varint(part)?).ok();
     let end = length.and_then(|length| part.len().checked_sub(length));
-    let end = end.ok_or(WireError::Malformed("append: it ends early"))?;
+    let end = end.ok_or(WireError::Malformed("append: truncated entry"))?;
     let (mut term, mut index, mut time, mut kind_of) = (0, 0, 0, 0);
     let mut body = Bytes::new();
     while part.len() > end {
@@ -160,20 +160,20 @@ fn read_entry(part: &mut Bytes) -> Result<Entry, WireError> {
         }
     }
     if part.len() != end {
-        return Err(WireError::Malformed("append: an entry longer than it says"));
+        return Err(WireError::Malformed("append: entry exceeds its declared length"));
     }
     // Cut off, a large number would pass for another kind.
-    let kind_of =
-        u32::try_from(kind_of).map_err(|_| WireError::Malformed("append: the kind of an entry"))?;
+    let kind_of = u32::try_from(kind_of)
+        .map_err(|_| WireError::Malformed("append: entry kind is out of range"))?;
     let payload = Payload::from_parts(kind_of, body)
-        .map_err(|_| WireError::Malformed("append: the payload of an entry"))?;
+        .map_err(|_| WireError::Malformed("append: invalid entry payload"))?;
     Ok(Entry { term: Term(term), index: Index(index), time: LogTime(time), payload })
 }
 
 fn check_follows(prev: Position, entries: &[Entry]) -> Result<(), WireError> {
     match entries.first() {
         Some(first) if prev.index.0.checked_add(1) != Some(first.index.0) => {
-            Err(WireError::Malformed("append: entries that do not follow"))
+            Err(WireError::Malformed("append: first entry does not follow prev"))
         }
         _ => Ok(()),
     }

@@ -2,36 +2,37 @@
 
 use thiserror::Error;
 
-/// Why bytes are no [`Envelope`](crate::Envelope).
+/// An error from decoding an [`Envelope`](crate::Envelope).
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum WireError {
-    /// They are no protobuf message, or end in the middle of one.
-    #[error("not a message: {0}")]
+    /// The input is invalid or truncated protobuf.
+    #[error("invalid protobuf: {0}")]
     Protobuf(#[from] prost::DecodeError),
-    /// They are a message that says what cannot be.
+    /// The input violates a rule of the wire format.
     #[error("malformed {0}")]
     Malformed(&'static str),
-    /// They are of a kind that this version does not know; a later one may.
-    #[error("unknown kind of {what}: number {number}")]
+    /// The message has a type that this version does not know. A newer version may have sent it.
+    #[error("unknown {what} type {number}")]
     Unknown {
-        /// What there are kinds of.
+        /// The field whose value is unknown.
         what: &'static str,
-        /// The number of the kind.
+        /// The unknown value.
         number: u32,
     },
-    /// They hold more of something than is allowed.
-    #[error("too large {what}: more than {limit}")]
+    /// The message exceeds a limit.
+    #[error("{what} exceeds the limit of {limit}")]
     TooLarge {
-        /// What there is too much of.
+        /// The quantity that is limited.
         what: &'static str,
-        /// How much is allowed.
+        /// The limit.
         limit: usize,
     },
 }
 
 impl WireError {
-    /// Whether the bytes are sound, but of a kind that this version does not know.
+    /// Returns `true` for an unknown message type, which the receiver can drop without
+    /// disconnecting.
     #[must_use]
     pub const fn is_unknown(&self) -> bool {
         matches!(self, Self::Unknown { .. })

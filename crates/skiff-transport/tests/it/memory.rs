@@ -74,7 +74,7 @@ fn cut_takes_connections_down_and_heal_brings_them_back() {
     assert_eq!((told_a.try_recv(), told_b.try_recv()), (Ok(Signal::Up), Ok(Signal::Up)));
     network.cut("b", "a");
     for told in [&told_a, &told_b] {
-        assert_eq!(told.try_recv(), Ok(Signal::Down("the network is cut".into())));
+        assert_eq!(told.try_recv(), Ok(Signal::Down("network partitioned".into())));
     }
     assert_eq!(a_to_b.send(envelope(1)), Err(NotSent::Down));
     // Others are not touched, and no new one comes up.
@@ -149,7 +149,7 @@ fn inbox_may_own_its_connection() {
     let (connection, told) = dial(&a, "b");
     assert_eq!(told.try_recv(), Ok(Signal::Up));
     b.shutdown();
-    assert_eq!(told.try_recv(), Ok(Signal::Down("the other side has shut down".into())));
+    assert_eq!(told.try_recv(), Ok(Signal::Down("the peer shut down".into())));
     drop(connection);
 }
 
@@ -214,7 +214,7 @@ fn old_wire_leads_nowhere() {
     assert_eq!(a_to_b.send(envelope(1)), Err(NotSent::Down));
     assert_eq!(a_to_b.send(envelope(2)), Ok(()));
     let told: Vec<Signal> = at_b.try_iter().map(|(_, signal)| signal).collect();
-    let down = Signal::Down("the network is cut".into());
+    let down = Signal::Down("network partitioned".into());
     assert_eq!(told, [Signal::Up, down, Signal::Up, Signal::Received(envelope(2))]);
 }
 

@@ -60,7 +60,7 @@ fn unknown_body_is_refused_by_its_number() {
     let error = decode(with_body(77, b"whatever")).unwrap_err();
     assert_eq!(error, WireError::Unknown { what: "body", number: 77 });
     assert!(error.is_unknown());
-    assert_eq!(error.to_string(), "unknown kind of body: number 77");
+    assert_eq!(error.to_string(), "unknown body type 77");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn kind_beyond_32_bits_does_not_pass_for_another() {
     let mut append = BytesMut::new();
     prost::encoding::bytes::encode(5, &part.to_vec(), &mut append);
     let error = decode(with_body(36, &append)).unwrap_err();
-    assert_eq!(error, WireError::Malformed("append: the kind of an entry"));
+    assert_eq!(error, WireError::Malformed("append: entry kind is out of range"));
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn undecodable_payload_is_malformed() {
     let noop = pb::Entry { kind: 0, body: Bytes::from_static(b"x"), ..entry(1) };
     for broken in [membership, noop] {
         let error = append(0, vec![broken]).unwrap_err();
-        assert_eq!(error, WireError::Malformed("append: the payload of an entry"));
+        assert_eq!(error, WireError::Malformed("append: invalid entry payload"));
     }
 }
 
@@ -143,7 +143,7 @@ fn half_a_position_is_malformed() {
     let answer =
         pb::Answer { id: 1, result: Some(pb::answer::Result::Refusal(refusal)) }.encode_to_vec();
     let error = decode(with_body(19, &answer)).unwrap_err();
-    assert_eq!(error, WireError::Malformed("refusal: half a position"));
+    assert_eq!(error, WireError::Malformed("refusal: needs both instance and position"));
 }
 
 /// Counts and lengths from the wire are believed only as far as there are bytes.
@@ -170,28 +170,28 @@ fn membership_that_claims_billions_is_refused() {
     let genesis =
         pb::Genesis { instance: Some(pb::Id::default()), membership: body, ..Default::default() };
     let error = decode(with_body(17, &genesis.encode_to_vec())).unwrap_err();
-    assert_eq!(error, WireError::Malformed("genesis: its membership"));
+    assert_eq!(error, WireError::Malformed("genesis: invalid membership"));
 }
 
 #[test]
 fn empty_entries_are_refused_at_the_first() {
     let part = [0x2a, 0].repeat(1 << 20);
     let error = decode(with_body(36, &part)).unwrap_err();
-    assert_eq!(error, WireError::Malformed("append: an entry of index 0"));
+    assert_eq!(error, WireError::Malformed("append: entry has index 0"));
 }
 
 #[test]
 fn entries_and_hellos_are_limited() {
     let entries = (1..=MAX_ENTRIES as u64 + 1).map(entry).collect();
     let error = append(0, entries).unwrap_err();
-    assert_eq!(error, WireError::TooLarge { what: "append: entries", limit: MAX_ENTRIES });
+    assert_eq!(error, WireError::TooLarge { what: "append entry count", limit: MAX_ENTRIES });
     let entries = (1..=MAX_ENTRIES as u64).map(entry).collect();
     assert!(append(0, entries).is_ok());
 
     let list = vec![pb::Listed::default(); MAX_HELLO / 2 + 1];
     let hello = pb::Hello { list, ..Default::default() };
     let error = decode(with_body(16, &hello.encode_to_vec())).unwrap_err();
-    assert_eq!(error, WireError::TooLarge { what: "hello", limit: MAX_HELLO });
+    assert_eq!(error, WireError::TooLarge { what: "hello size in bytes", limit: MAX_HELLO });
 }
 
 #[test]
