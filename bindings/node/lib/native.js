@@ -277,7 +277,7 @@ class Native {
     this.emit(event, ...values);
     // Whoever listens to nothing must not wonder why nothing happens.
     const unheard = event === 'waiting' && !this.stopped && this.node.listenerCount(event) === 0;
-    if (unheard && values.length > 0) this.node.warn(`waits: ${values.join('; ')}`, 'EWAITING');
+    if (unheard && values.length > 0) this.node.warn(`waiting: ${values.join('; ')}`, 'EWAITING');
   }
 
   failed({ code, message, cause }) {

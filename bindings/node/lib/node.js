@@ -19,7 +19,7 @@ function Node(options) {
   EventEmitter.call(this);
   this.setMaxListeners(Infinity);
   this.options = readOptions(options);
-  const uuid = () => check('what options.uuid returns', 'string', this.options.uuid());
+  const uuid = () => check('the result of options.uuid', 'string', this.options.uuid());
   this.id = this.options.id ?? uuid();
   // Nodes that turn away those of other clusters need a name that is the same for all.
   const native = Boolean(this.options.listen || this.options.dataDir);
@@ -33,7 +33,7 @@ function Node(options) {
   Object.defineProperty(this, 'engine', { value: engine });
   if (!native) for (const peer of this.options.peers ?? []) if (peer !== this.id) this.join(peer);
   if (!native && this.options.minElectionTimeout <= this.options.heartbeatInterval) {
-    this.warn('minElectionTimeout is not above heartbeatInterval: leaders will not last', 'EOPTIONS');
+    this.warn('minElectionTimeout is not above heartbeatInterval, so leadership will be unstable: raise it', 'EOPTIONS');
   }
   // Warnings, because existing programs may use these names for options of their own.
   const { encoding, digest } = this.options;
@@ -59,9 +59,9 @@ Node.prototype.join = function join(peer) {
   if (!this.options.transport && !(this.engine instanceof Native)) throw new Error('No transport defined');
   if (this.engine.stopped) throw failure('the node has stopped', 'ESTOPPED');
   // Counted twice, a node would be a majority with itself.
-  if (peer === this.id) return this.warn(`${peer} joins itself, which is ignored`, 'EJOINED');
+  if (peer === this.id) return this.warn(`ignored join(${peer}): a node cannot join itself`, 'EJOINED');
   if (this.engine.hasJoined(peer)) {
-    return this.warn(`${peer} is joined twice, which is ignored`, 'EJOINED');
+    return this.warn(`ignored join(${peer}): the peer was already added`, 'EJOINED');
   }
   this.engine.join(peer);
 };
@@ -100,7 +100,7 @@ Node.prototype.command = function command(value, options, done) {
 };
 
 const givenUp = ({ reason }, outcome) =>
-  failure('the command was given up', 'ABORT_ERR', { name: 'AbortError', cause: reason, outcome });
+  failure('the wait for the command was aborted', 'ABORT_ERR', { name: 'AbortError', cause: reason, outcome });
 
 // What only a node with Skiff's own transport can do.
 const ask = (node, method, ...args) =>

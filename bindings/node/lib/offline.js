@@ -49,7 +49,7 @@ const restore = async (file, given) => {
   const options = readOptions(given);
   const member = {
     dataDir: check('options.dataDir', 'string', options.dataDir),
-    id: options.id ?? check('what options.uuid returns', 'string', options.uuid()),
+    id: options.id ?? check('the result of options.uuid', 'string', options.uuid()),
     address: addressOf(options),
     cluster: options.cluster ?? undefined,
   };
@@ -69,7 +69,7 @@ const recover = async (dataDir, given) => {
   if (unknown) throw new TypeError(`options.${unknown} is unknown: use dryRun, skip, id or cluster`);
   const options = {
     dryRun: check('options.dryRun', 'boolean', dryRun ?? false),
-    skip: [skip ?? []].flat().map((index) => check('each of options.skip', 'whole number above zero', index)),
+    skip: [skip ?? []].flat().map((index) => check('each index in options.skip', 'whole number above zero', index)),
     id: id ? check('options.id', 'string', id) : undefined,
     cluster: cluster ? check('options.cluster', 'string', cluster) : undefined,
   };

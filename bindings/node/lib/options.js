@@ -68,11 +68,11 @@ module.exports = (given = {}) => {
   }
   for (const own of ['listen', 'dataDir']) {
     for (const other of ['transport', 'persistence']) {
-      if (options[own] && options[other]) throw new TypeError(`options.${own} and options.${other} cannot both be given`);
+      if (options[own] && options[other]) throw new TypeError(`options.${own} and options.${other} cannot be used together`);
     }
   }
   if (Boolean(options.snapshot) !== Boolean(options.restore)) {
-    throw new TypeError('options.snapshot and options.restore need each other');
+    throw new TypeError('options.snapshot and options.restore must be set together');
   }
   if (options.forbidBootstrap && !options.listen && !options.dataDir) {
     throw new TypeError('options.forbidBootstrap needs options.listen or options.dataDir');
@@ -81,7 +81,7 @@ module.exports = (given = {}) => {
     throw new TypeError('options.snapshotAfter needs options.snapshot');
   }
   if (options.persistence && options.apply) {
-    throw new TypeError('options.apply cannot be given with options.persistence, which applies the log itself');
+    throw new TypeError('options.apply cannot be used with options.persistence: apply commands in persistence.applyLog');
   }
   return options;
 };

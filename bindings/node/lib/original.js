@@ -69,7 +69,7 @@ class Original {
       }
       this.jobs.add(this.core.start(currentTerm, votedFor, applied || 0));
     } catch (error) {
-      return this.breakOff(failure(`what was saved cannot be loaded: ${error.message}`, 'ELOAD', { cause: error }));
+      return this.breakOff(failure(`cannot load the saved state: ${error.message}`, 'ELOAD', { cause: error }));
     }
     this.begin();
   }
@@ -124,7 +124,7 @@ class Original {
     };
     const late = () => {
       cancel();
-      done(failure(`not agreed on within ${timeout} ms`, 'ETIMEOUT', { outcome: 'unknown' }));
+      done(failure(`the command timed out after ${timeout} ms and may still be applied`, 'ETIMEOUT', { outcome: 'unknown' }));
     };
     this.commands.set(token, { done, timer: setTimeout(late, timeout) });
     this.jobs.run(this.core.command(token, text));
@@ -314,7 +314,7 @@ class Original {
   }
 
   conflict({ leader, index }) {
-    const message = `${leader} wants entry ${index} replaced, but something else was agreed on there`;
+    const message = `rejected leader ${leader}: its log conflicts with committed entry ${index}`;
     this.node.report(failure(message, 'ECONFLICT', { leader }));
   }
 

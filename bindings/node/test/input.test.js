@@ -20,7 +20,7 @@ test('options of the wrong type are refused by name', () => {
   }
   for (const options of [7, 'x', true]) assert.throws(() => Node(options), TypeError);
   for (const id of [7, undefined, Object.create(null)]) {
-    assert.throws(() => Node({ uuid: () => id }), { name: 'TypeError', message: /^what options\.uuid returns must be a string/ });
+    assert.throws(() => Node({ uuid: () => id }), { name: 'TypeError', message: /^the result of options\.uuid must be a string/ });
   }
   assert.throws(() => Node({ listen: '127.0.0.1:0', transport: new Scripted() }), TypeError);
   assert.throws(() => Node({ persistence: {}, apply: () => {} }), TypeError);
@@ -87,8 +87,8 @@ test('who joins itself or somebody twice is warned, and counts once', async (t) 
   assert.deepStrictEqual(node.peers.map(({ id }) => id), ['b']);
   await new Promise(setImmediate);
   assert.deepStrictEqual(warnings, [
-    ['EJOINED', 'node a: a joins itself, which is ignored'],
-    ['EJOINED', 'node a: b is joined twice, which is ignored'],
+    ['EJOINED', 'node a: ignored join(a): a node cannot join itself'],
+    ['EJOINED', 'node a: ignored join(b): the peer was already added'],
   ]);
 });
 
@@ -104,7 +104,7 @@ test('an election timeout below the heartbeat is warned of, and works as it may'
   const node = start(t, { id: 'a', heartbeatInterval: 50, minElectionTimeout: 10, maxElectionTimeout: 20 });
   const [{ code, message }] = await warned;
   assert.strictEqual(code, 'EOPTIONS');
-  assert.strictEqual(message, 'node a: minElectionTimeout is not above heartbeatInterval: leaders will not last');
+  assert.strictEqual(message, 'node a: minElectionTimeout is not above heartbeatInterval, so leadership will be unstable: raise it');
   await node.ready();
   await node.command('x');
 });

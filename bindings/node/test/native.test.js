@@ -66,7 +66,7 @@ test('a node that knows of nobody but itself says what it waits for', async (t) 
   start(t, { id: 'alone', listen, peers: [listen], dataDir: folder(), apply: () => {} });
   const { code, message } = await warning;
   assert.strictEqual(code, 'EWAITING');
-  assert.match(message, /^node alone: waits: .*a cluster of its own$/);
+  assert.match(message, /^node alone: waiting: .*a cluster of its own$/);
 });
 
 test('followers pass commands on if they are told to', async (t) => {

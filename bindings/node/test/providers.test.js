@@ -85,7 +85,7 @@ for (const [how, fail] of [
     persistence.saveMeta = fail;
     const told = heard(node, 'error');
     const vote = () => transport.ask('A', 'RequestVote', { term: 7, candidateId: 'A', lastLogIndex: 0 });
-    await assert.rejects(vote(), { message: 'the state could not be saved' });
+    await assert.rejects(vote(), { message: 'cannot save the Raft state' });
     assert.strictEqual((await told)[0].message, 'no disk');
     node.on('error', () => {});
     persistence.saveMeta = saveMeta;
@@ -145,7 +145,7 @@ test('a save that is never called back: commands end by their time, and nothing 
   await assert.rejects(node.command('x'), { code: 'ETIMEOUT', outcome: 'unknown' });
   await heard(node, 'slow save');
   const asked = transport.ask('A', 'RequestVote', { term: 9, candidateId: 'A', lastLogIndex: 5, lastLogTerm: 8 });
-  await assert.rejects(asked, { message: 'no answer in time' });
+  await assert.rejects(asked, { message: 'call timed out' });
 });
 
 test('an applyLog that is never called back: commands end by their time', async (t) => {
