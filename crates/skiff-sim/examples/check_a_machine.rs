@@ -1,5 +1,4 @@
-//! Puts four state machines through everything that a cluster may do to them: a sound one, and three
-//! that are not.
+//! Checks four state machines with the simulator: one correct and three faulty.
 //!
 //!     cargo run --release -p skiff-sim --example check_a_machine
 
@@ -12,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use skiff_replica::{At, StateMachine};
 use skiff_sim::{Check, Dice};
 
-/// A sound one: how often each word was said.
+/// Correct: counts the occurrences of each word.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Words {
     said: std::collections::BTreeMap<String, u64>,
@@ -29,7 +28,7 @@ impl StateMachine for Words {
     }
 }
 
-/// Answers with all words, in the order of a hash map: another in each process.
+/// Faulty: returns all words in hash map order, which differs between instances.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Listing {
     said: HashMap<String, u64>,
@@ -45,7 +44,7 @@ impl StateMachine for Listing {
     }
 }
 
-/// Keeps when a word was said, by its own clock.
+/// Faulty: records the time of the last command from the system clock.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Diary {
     last: u128,
@@ -62,7 +61,7 @@ impl StateMachine for Diary {
     }
 }
 
-/// Counts, and leaves the count out of its snapshots.
+/// Faulty: omits the length of the longest word from its snapshots.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Forgetful {
     said: u64,
@@ -88,7 +87,7 @@ fn word(dice: &mut Dice) -> String {
 
 fn main() {
     match Check::new(Words::default, word).seeds(50).run() {
-        Ok(passed) => println!("Words: sound, through {} clusters", passed.seeds),
+        Ok(passed) => println!("Words: passed in {} simulated clusters", passed.seeds),
         Err(finding) => println!("Words: {finding}"),
     }
     let others = [
@@ -99,7 +98,7 @@ fn main() {
     for (name, finding) in others {
         match finding {
             Some(finding) => println!("{name}: {finding}"),
-            None => println!("{name}: nothing was found"),
+            None => println!("{name}: no problem found"),
         }
     }
 }

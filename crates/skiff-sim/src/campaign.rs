@@ -26,20 +26,21 @@ const TWICE_IN: u64 = 100;
 /// One seed in so many fails, if the alarm is tested.
 const CANARY_IN: u64 = 100;
 
-/// Which seeds to run, and how.
+/// A range of seeds to run, and the settings for their plans.
 #[derive(Clone, Copy, Debug)]
 pub struct Campaign {
     /// The first seed.
     pub first: u64,
-    /// How many; `None`: until told to stop.
+    /// The number of seeds; `None` runs until the caller stops the campaign.
     pub count: Option<u64>,
-    /// How bad it may get; `None` mixes: of ten seeds seven, two and one.
+    /// The fault mode; `None` mixes 70% crash, 20% recoverable and 10% unlimited.
     pub mode: Option<Mode>,
-    /// How many nodes; `None` samples.
+    /// The cluster size; `None` samples it for each seed.
     pub nodes: Option<usize>,
-    /// For how long there are faults in each, in nanoseconds.
+    /// The duration of the fault phase of each run, in nanoseconds.
     pub nanos: u64,
-    /// Tests the alarm: in one seed in a hundred all disks lie about what is durable.
+    /// Tests the checkers: in one seed in a hundred, disks report writes as durable without
+    /// performing them. Those seeds must fail.
     pub canary: bool,
 }
 
@@ -48,33 +49,33 @@ pub struct Campaign {
 pub struct Failed {
     /// The seed.
     pub seed: u64,
-    /// Its mode.
+    /// The seed's fault mode.
     pub mode: Mode,
-    /// What was seen.
+    /// The failure that a checker reported.
     pub failure: Failure,
-    /// Whether it was to fail.
+    /// Whether the seed was a canary, and so was expected to fail.
     pub canary: bool,
 }
 
-/// What came of all seeds so far.
+/// The accumulated results of a campaign.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Totals {
-    /// How many were run.
+    /// The number of seeds run.
     pub seeds: u64,
-    /// How many of them were to fail.
+    /// The number of canary seeds, which are expected to fail.
     pub canaries: u64,
-    /// How many things happened.
+    /// The number of simulated events.
     pub events: u64,
-    /// How much time passed in the simulations, in nanoseconds.
+    /// The total simulated time, in nanoseconds.
     pub simulated: u64,
-    /// Those that failed.
+    /// The seeds that failed.
     pub failed: Vec<Failed>,
-    /// What was met.
+    /// How often each notable state was reached.
     pub reached: Reached,
 }
 
 impl Campaign {
-    /// The plan of a seed.
+    /// Generates the plan for `seed`.
     #[must_use]
     pub fn plan(&self, seed: u64) -> Plan {
         let canary = self.canary && mix(seed ^ 1).is_multiple_of(CANARY_IN);
@@ -91,8 +92,8 @@ impl Campaign {
         plan
     }
 
-    /// Runs them on so many threads. `go_on` is told of the totals after each seed, and stops all by
-    /// answering no.
+    /// Runs the seeds on `threads` threads. `go_on` receives the totals after each seed and stops
+    /// the campaign by returning `false`.
     pub fn run<W: Workload + Sync>(
         &self,
         workload: &W,
@@ -145,7 +146,10 @@ fn run_and_again<W: Workload>(plan: &Plan, workload: &W) -> (Report, Coverage) {
     if plan.seed.is_multiple_of(TWICE_IN) && report.failure.is_none() {
         let again = run(plan, workload);
         if again.hash != report.hash || again.reached != report.reached {
-            let text = format!("two runs of a seed differ: {} and {}", report.hash, again.hash);
+            let text = format!(
+                "two runs of the same seed differ: hashes {} and {}",
+                report.hash, again.hash
+            );
             let (judge, at) = ("determinism".to_owned(), report.simulated);
             report.failure = Some(Failure { judge, text, at });
         }
@@ -166,7 +170,7 @@ impl Totals {
         }
     }
 
-    /// The failures that were not wanted, and how many of the wanted ones were missed.
+    /// Returns the failures of non-canary seeds, and the number of canaries that went undetected.
     #[must_use]
     pub fn unexpected(&self) -> (Vec<&Failed>, u64) {
         let seen = self.failed.iter().filter(|failed| failed.canary).count() as u64;

@@ -1,4 +1,4 @@
-//! For users: puts *their* state machine through everything, in one call.
+//! Tests a user's state machine in one call.
 //!
 //! ```
 //! use serde::{Deserialize, Serialize};
@@ -37,18 +37,16 @@ use crate::{
     workload::Workload,
 };
 
-/// Puts a state machine through what a cluster may do to it. It finds, each by its name
-/// ([`Finding`]):
+/// Tests a state machine, first alone and then in simulated clusters. It reports as a [`Finding`]:
 ///
-/// - a machine that does not answer the same commands alike, because it iterates a hash map, or looks
-///   at a clock or anything else that is not in its commands;
-/// - a machine whose snapshot forgets something;
-/// - a machine whose snapshot shares mutable state with it, as a shallow clone does;
-/// - a machine that panics, or fails;
-/// - whatever goes wrong only in a cluster, among crashes, restarts and partitions.
+/// - nondeterminism, such as iterating a hash map or reading a clock;
+/// - a snapshot that omits part of the state;
+/// - a snapshot that shares mutable state with the state machine, as a shallow clone does;
+/// - a panic or an error;
+/// - any failure that appears only in a cluster, under crashes, restarts and partitions.
 ///
-/// Each machine starts as `machine()` gives it; commands are made by `command`, from what its dice
-/// show.
+/// `machine` creates a state machine in its initial state. `command` generates a command from the
+/// seeded random number generator that it is given.
 #[derive(Clone, Debug)]
 pub struct Check<M, C> {
     machine: M,
@@ -64,38 +62,38 @@ where
     M: Fn() -> S + Sync,
     C: Fn(&mut Dice) -> S::Command + Sync,
 {
-    /// A check of this machine, with these commands.
+    /// Creates a check from a state machine constructor and a command generator.
     pub fn new(machine: M, command: C) -> Self {
         Self { machine, command, seeds: 200, nanos: 5 * SECOND, threads: 1 }
     }
 
-    /// How many clusters to simulate. Default: 200.
+    /// Sets the number of clusters to simulate. Default: 200.
     #[must_use]
     pub const fn seeds(mut self, seeds: u64) -> Self {
         self.seeds = seeds;
         self
     }
 
-    /// For how much simulated time each has faults, in nanoseconds. Default: five seconds.
+    /// Sets the simulated duration of each cluster's fault phase, in nanoseconds. Default: 5 s.
     #[must_use]
     pub const fn nanos(mut self, nanos: u64) -> Self {
         self.nanos = nanos;
         self
     }
 
-    /// On how many threads to run. Default: one.
+    /// Sets the number of threads. Default: 1.
     #[must_use]
     pub const fn threads(mut self, threads: usize) -> Self {
         self.threads = threads;
         self
     }
 
-    /// Runs it: the machine by itself first, then in clusters. Returns what the clusters went
-    /// through. Blocks; takes some ten milliseconds a seed.
+    /// Tests the state machine alone and then in clusters, and returns the totals of the cluster
+    /// runs. Blocks for roughly 10 ms per seed.
     ///
     /// # Errors
     ///
-    /// The first thing found.
+    /// Returns the first problem found.
     pub fn run(&self) -> Result<Totals, Finding> {
         laboratory::examine(&self.machine, &|seed| generate(&self.command, seed))?;
         let campaign = Campaign {
@@ -115,7 +113,7 @@ where
         }
     }
 
-    /// Tells the story of one cluster, line by line: of the seed that a [`Finding`] names.
+    /// Reruns `seed`, usually one named by a [`Finding`], and passes each trace line to `tell`.
     pub fn trace(&self, seed: u64, mut tell: impl FnMut(&str)) {
         let limits = crate::plan::Limits { mode: Mode::Crash, nodes: None, nanos: self.nanos };
         let plan = crate::plan::Plan::of_seed(seed, limits);

@@ -203,7 +203,7 @@ impl Judges {
         self.ledgers[node].written(write);
         self.no_storm.got_on(write.entries.len());
         let found = must(unsynced == 0 || self.lenient, || {
-            format!("a write is told durable, but no sync covers {unsynced} operations of it")
+            format!("a write was reported durable with {unsynced} unsynced operations")
         });
         self.named("durable_before_told", found)
     }

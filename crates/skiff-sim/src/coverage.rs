@@ -8,8 +8,8 @@ use serde::Serialize;
 pub struct Coverage {
     /// Runs with all safety checks enabled throughout.
     pub strict_seeds: u64,
-    /// Runs in which a disk lied or was rolled back, or all disks were wiped. That disables most
-    /// safety checks, so passing them is no evidence of safety.
+    /// Runs in which a disk lied or was rolled back, or all disks were wiped. These faults disable
+    /// most safety checks, so passing such a run is no evidence of safety.
     pub relaxed_seeds: u64,
     /// Pages destroyed by power cuts.
     pub pages_destroyed: u64,
@@ -19,7 +19,7 @@ pub struct Coverage {
     pub repeated_corruptions: u64,
     /// Corruptions skipped because they would have removed all evidence of the last batch.
     pub undetectable_corruptions_skipped: u64,
-    /// Meetings of a member with a wiped node that was bootstrapped again.
+    /// Connections between a member and a wiped node that was bootstrapped again.
     pub bootstraps_after_wipe: u64,
 }
 

@@ -1,12 +1,11 @@
-//! A power cut at every place of a few scripted runs, with everything that it may leave on the disk.
+//! Exhaustive crash testing: cuts the power at every point of short scripted runs.
 //!
-//! A script forms a cluster, elects, replicates, and so on, always in the same way; or it drives a log
-//! alone. [`CrashPoints::run`] first runs each without a power cut and counts what every node does: the
-//! jobs that its replica puts out, and the operations of its disk. Then it runs it again for each of
-//! these places, with the power failing there, and again for each choice of what had reached the medium
-//! of all that no sync had covered. The node comes back, the run goes on to its end, and all judges look
-//! on: nothing durable may be lost, what is recovered may not change when it is recovered again, and the
-//! cluster must make progress.
+//! A script is a fixed scenario, such as bootstrapping a cluster, electing a leader or writing to a
+//! log alone. [`CrashPoints::run`] first runs each script without a power cut and counts every
+//! node's replica jobs and disk operations. It then repeats the run with a power cut at each of
+//! these points, once for each choice of which unsynced operations survive. The node restarts and
+//! the run continues under all checkers: no durable data may be lost, a second recovery must give
+//! the same result, and the cluster must make progress.
 
 mod case;
 mod choice;
@@ -30,25 +29,26 @@ pub use self::{
 use self::{crew::Crew, script::Script};
 use crate::failure::Failure;
 
-/// How many of the places and choices to try.
+/// Selects how many crash points and outcomes to try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashPoints {
-    /// One place in so many.
+    /// Tries one crash point in this many.
     pub every: usize,
-    /// So many choices for each at most, out of all.
+    /// The maximum number of [`Choice`]s per crash point.
     pub choices_max: usize,
-    /// How long a node stays away: of the two lengths there are, so many are tried.
+    /// How many of the two downtimes, short and long, to try.
     pub downs_max: usize,
 }
 
 impl CrashPoints {
-    /// All.
+    /// Tries every case.
     pub const FULL: Self = Self { every: 1, choices_max: usize::MAX, downs_max: usize::MAX };
-    /// A few of each script.
+    /// Tries a few cases of each script.
     pub const SMOKE: Self = Self { every: 16, choices_max: 5, downs_max: 1 };
 
-    /// Tries them, on so many threads. `go_on` is told how far it has come, and stops all by answering
-    /// no. The same reports come out however many threads there are.
+    /// Runs all scripts on `threads` threads. The reports do not depend on the number of threads.
+    ///
+    /// `go_on` receives the progress and stops the run by returning `false`.
     pub fn run(
         &self,
         threads: usize,
@@ -57,7 +57,7 @@ impl CrashPoints {
         self.run_scripts(&Script::all(), threads, go_on)
     }
 
-    /// As [`run`](Self::run), for one script alone. There is none if no script has this name.
+    /// Like [`run`](Self::run), for one script. Returns `None` if no script has this name.
     pub fn run_one(
         &self,
         script: &str,
@@ -83,11 +83,11 @@ pub const fn scripts() -> &'static [&'static str] {
     Script::NAMES
 }
 
-/// Runs one case again, and tells its story line by line.
+/// Reruns one case, passes each trace line to `tell`, and returns the failure, if any.
 ///
 /// # Errors
 ///
-/// If there is no such script.
+/// Returns [`UnknownCase`] if the script does not exist.
 pub fn replay(case: &Case, tell: &mut dyn FnMut(&str)) -> Result<Option<Failure>, UnknownCase> {
     let script = Script::named(&case.script).ok_or_else(|| UnknownCase(case.to_string()))?;
     Ok(script.play(Some(&case.cut), Some(tell)).failure)

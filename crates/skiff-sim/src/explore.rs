@@ -1,13 +1,12 @@
-//! Every order of events in a small cluster, not only those that chance would pick.
+//! Bounded model checking: explores every order of events in a small cluster.
 //!
-//! Three nodes with the real core take turns: a message arrives, a timer fires, a write is done, a node
-//! crashes. [`explore`] tries everything that can happen next, in every state, until nothing new is
-//! found within the [`Bounds`], and judges each state. Because it goes level by level, the first path it
-//! finds to a broken rule is a shortest one.
+//! Three nodes run the real core. Each step is one event, such as a message delivery, a timeout, a
+//! completed write or a crash. [`explore`] tries every possible step in every state within the
+//! [`Bounds`], and checks each state. The search is breadth-first, so the first path to a violation
+//! is a shortest one.
 //!
-//! Time is nobody's but the search's: any timer may fire whenever it is armed, whatever the clock of
-//! another node says, so all relative speeds are covered. Each node's own clock only moves when one of
-//! its timers does.
+//! Any armed timer may fire regardless of the other nodes' clocks, which covers all relative
+//! speeds. A node's clock advances only when one of its timers fires.
 
 mod bounds;
 mod crew;
@@ -34,18 +33,18 @@ use serde::Serialize;
 pub use self::bounds::{Bounds, Budget, UNLIMITED};
 use self::{member::Setup, search::Search};
 
-/// What a search found.
+/// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// States that differ by more than the names of nodes and what does not matter.
+    /// The number of distinct states, ignoring node names and irrelevant details.
     pub distinct: u64,
-    /// Steps that led from one to another, or to itself.
+    /// The number of transitions, including those from a state to itself.
     pub transitions: u64,
-    /// How many states are so many steps away from the first, and no fewer.
+    /// The number of states at each minimum distance from the initial state.
     pub by_depth: Vec<u64>,
-    /// Why it ended, or that it is under way.
+    /// Why the search ended, or that it is still running.
     pub end: End,
-    /// What broke, if anything did.
+    /// The violation, if one was found.
     pub violation: Option<Violation>,
 }
 
@@ -53,48 +52,54 @@ pub struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
-    /// It has not.
+    /// The search is still running.
+    #[doc(alias = "running")]
     UnderWay,
-    /// There is nothing more within the bounds.
+    /// Every state within the bounds was explored.
     Exhausted,
-    /// A rule was broken.
+    /// An invariant was violated.
     Violation,
-    /// It found as many states as it may.
+    /// The search reached [`Bounds::max_states`].
     TooMany,
-    /// It was told to.
+    /// The caller stopped the search.
+    #[doc(alias = "stopped")]
     Told,
 }
 
 impl fmt::Display for End {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::UnderWay => "under way",
+            Self::UnderWay => "running",
             Self::Exhausted => "exhausted",
-            Self::Violation => "a rule is broken",
-            Self::TooMany => "too many",
+            Self::Violation => "invariant violated",
+            Self::TooMany => "state limit reached",
             Self::Told => "stopped",
         })
     }
 }
 
-/// A broken rule, and a shortest way to it.
+/// A violated invariant and a shortest path to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Violation {
-    /// What should hold.
+    /// The invariant that should have held.
     pub rule: String,
-    /// Which of the possible steps was taken, one after the other, for [`replay`].
+    /// The index of the step taken in each state, for [`replay`].
     pub path: Vec<u16>,
-    /// The same in words.
+    /// A description of each step.
     pub trace: Vec<String>,
 }
 
-/// Searches with so many threads, until nothing is left or `go_on` says no to how it stands, which it is
-/// asked every few thousand states. What is found does not depend on the number of threads.
+/// Explores all states within `bounds` on `threads` threads. The result does not depend on the
+/// number of threads.
+///
+/// `go_on` receives the progress every few thousand states and stops the search by returning
+/// `false`.
 pub fn explore(bounds: &Bounds, threads: usize, go_on: &mut dyn FnMut(&Report) -> bool) -> Report {
     Search::new(bounds).run(threads, go_on)
 }
 
-/// Goes a path again: what happens on it, in words, and which rule is broken at its end, if any is.
+/// Replays `path`. Returns a description of each step, and the invariant violated at the end, if
+/// any.
 #[must_use]
 pub fn replay(bounds: &Bounds, path: &[u16]) -> (Vec<String>, Option<String>) {
     trace::retell(&Setup::new(*bounds), path)

@@ -3,15 +3,16 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Something that must never be.
+/// A violated property, as reported by a checker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[error("{judge}: {text} (at {at} ns)")]
 pub struct Failure {
-    /// Which judge saw it.
+    /// The name of the checker.
+    #[doc(alias = "checker")]
     pub judge: String,
-    /// What it saw.
+    /// A description of the violation.
     pub text: String,
-    /// When, in nanoseconds of simulated time.
+    /// The simulated time of the violation, in nanoseconds.
     pub at: u64,
 }
 

@@ -1,73 +1,73 @@
-//! Judges whether what clients saw could have been the work of one object that does one thing at a
-//! time: whether their history is *linearizable*.
+//! Checks whether a client history is *linearizable*: whether a single object that executes one
+//! operation at a time could have produced it.
 //!
-//! Give [`check`] a [`Model`] of the object and everything that was asked of it ([`Observed`]). For
-//! registers there is [`Register`].
+//! Pass [`check`] a [`Model`] of the object and the [`Observed`] operations. [`Register`] is a
+//! ready-made model of registers.
 //!
-//! # What is decided
+//! # Definition
 //!
-//! A history is linearizable if its operations can be put in one order such that
+//! A history is linearizable if its operations can be put in one order such that:
 //!
-//! - each operation that was answered is in it, and its answer is what the model gives at its place;
-//! - each operation whose outcome is unknown is in it once, or left out: nobody knows;
-//! - an operation that was answered before another was asked for comes before it.
+//! - every completed operation appears, with the response that the model gives at that position;
+//! - every operation with an unknown outcome appears at most once;
+//! - an operation that returned before another was invoked precedes it.
 //!
-//! At the same instant nothing comes before anything: an answer at 7 and a question at 7 may be put
-//! in either order, since the clock cannot tell them apart. An operation known to have had no effect
-//! does not belong in a history: leave it out. Keys have nothing to do with each other, and a history
-//! is linearizable exactly if the part of each key is, so each is judged alone.
+//! Events with equal timestamps are concurrent: a response at time 7 and an invocation at time 7
+//! may be ordered either way. Omit operations that are known to have had no effect. Keys are
+//! independent, and a history is linearizable exactly if each key's subhistory is, so each key is
+//! checked separately.
 //!
-//! # How
+//! # Algorithm
 //!
-//! The search is that of Wing and Gong (1993). An operation can be next if no other that is still to
-//! be placed was answered before it was asked for. Try one that can be next and whose answer fits the
-//! state; go on from there; if that leads nowhere take it back and try another. Lowe (2017) added the
-//! memo: with the same operations placed and the same state, what follows is the same, so each pair
-//! is examined once. Deciding is NP-complete (Gibbons and Korach, 1997), so there are histories that
-//! this cannot finish; it counts the pairs and says [`Verdict::TooHard`] when there are too many,
-//! which is not a pass.
+//! The search follows Wing and Gong (1993). An operation is a *candidate* if no unplaced operation
+//! returned before it was invoked. The search places a candidate whose response matches the state,
+//! continues from there, and backtracks at a dead end. Following Lowe (2017), it memoises each pair
+//! of placed operations and state, since equal pairs have equal continuations. The problem is
+//! NP-complete (Gibbons and Korach, 1997), so the search counts the pairs and returns
+//! [`Verdict::TooHard`] at a limit. That verdict is not a pass.
 //!
-//! What makes it quick in practice is not trying what cannot help. Call an order *frugal* if no order
-//! that fits uses fewer operations of unknown outcome, nor the same number of earlier ones. If any
-//! order fits, a frugal one does, and it is enough not to lose those:
+//! Pruning makes the search fast in practice. Call an operation *unknown* if its outcome is, and
+//! call a valid order *minimal* if no valid order uses fewer unknown operations, or the same number
+//! of earlier ones. If a valid order exists, so does a minimal one, so pruning need only preserve
+//! minimal orders:
 //!
-//! 1. **What nobody will notice goes where it disturbs nobody.** If nothing still to be placed could
-//!    tell whether an answered operation stands before it, and everything that can be next does the
-//!    same after it as without it, no alternative is tried: taken out of any order that fits and put
-//!    at its front, it leaves an order that fits. That is every read, and many a write.
-//! 2. **An unknown operation is used only for what directly follows it.** If what follows would do
-//!    the same without it, or if nothing follows, it could be left out, and the order is not frugal.
-//!    So an unknown write is tried only if something that can be next sees its value, and not at all
-//!    if nobody ever saw it, be it by an answer that would otherwise not fit. An unknown operation
-//!    that changes nothing is not used at all.
-//! 3. **Of equal unknown operations the earliest asked for goes first.** They can be swapped.
-//! 4. **Of neighbours of unknown outcome the earlier asked for goes first,** if both ways lead to the
-//!    same state.
-//! 5. **A state that an answer still to be placed needs must be in reach.** If it is not the state
-//!    now, nothing left leaves it, and what could become of other states does not get there, then
-//!    that answer never fits: turn back. This ends the search soon if a value was overwritten before
-//!    its read.
-//! 6. **Fewer used is as good.** A pair is not examined if another was that differs only in having
-//!    used fewer of the unknown operations: more remain to it.
+//! 1. **Place unobservable operations immediately.** If no unplaced operation can observe whether a
+//!    completed operation precedes it, and every candidate behaves the same with and without it, no
+//!    alternative is tried: moving it to the front of a valid order keeps the order valid. This
+//!    covers every read and many writes.
+//! 2. **Use an unknown operation only if the next operation depends on it.** Otherwise it could be
+//!    omitted, and the order is not minimal. An unknown write is therefore tried only if a
+//!    candidate observes its value, and never if no operation observed it, even indirectly through
+//!    a response that would otherwise be invalid. An unknown operation that changes nothing is
+//!    never used.
+//! 3. **Use equal unknown operations in invocation order.** They are interchangeable.
+//! 4. **Place adjacent unknown operations in invocation order** if both orders give the same state.
+//! 5. **Backtrack when a required state is unreachable.** A response can never match if the state
+//!    that it requires is not the current state, is not produced by a remaining operation, and
+//!    cannot be derived from another state. This ends the search early when a value was overwritten
+//!    before it was read.
+//! 6. **Skip dominated pairs.** A pair is skipped if an examined pair differs only in having used
+//!    fewer unknown operations, since that pair has more options left.
 //!
-//! Rules 1, 2 and 5 ask the model what operations need and leave ([`Model::needs`],
-//! [`Model::leaves`], [`Model::leads`]). With a model that promises nothing they do little, and the
-//! verdicts are the same.
+//! Rules 1, 2 and 5 rely on the hints [`Model::needs`], [`Model::leaves`] and [`Model::leads`].
+//! With the default hints they prune little, and the verdicts are the same.
 //!
-//! These rules and the memo go together. Say a frugal order passes through a pair that is not
-//! examined, or not this way on, since the search came to that pair by another path. That path and
-//! the rest of the frugal order are an order that fits too, with the same unknown operations used. If
-//! rule 2 cut it short, one of them could be left out; if rule 6 did, fewer are used: either way the
-//! order was not frugal. Rule 4 takes away some ways to a pair, never all: of the unknown operations
-//! that could be the last on the way to it, the one asked for last is never in the wrong place there.
+//! The rules are compatible with memoisation. Suppose that a minimal order passes through a pair
+//! that the search skips, or does not continue in the same way, because it reached that pair by
+//! another path. That path followed by the rest of the minimal order is also valid and uses the
+//! same unknown operations. If rule 2 pruned it, one of them could be omitted; if rule 6 did, fewer
+//! are used. Either way the order was not minimal. Rule 4 removes some paths to a pair but never
+//! all: among the unknown operations that could come last on such a path, the one invoked last is
+//! never out of order.
 //!
-//! Most histories need no long chains of unknown operations, so orders without them are searched
-//! first, with a part of the states. Only a search in which none was left out for its length says
-//! that there is no order.
+//! Most histories need no long chains of unknown operations, so the search first tries orders
+//! without them, using part of the state budget. A violation is reported only by a search that
+//! skipped no chain because of its length.
 //!
-//! When no order fits, the history is cut at each answer to find the first that cannot be explained:
-//! what was answered later is then unknown, what was asked for later has not been asked for. This
-//! gives a [`Violation`] with an order of everything until then.
+//! If no valid order exists, the checker truncates the history at each response to find the first
+//! that cannot be explained. In a truncated history, operations that returned later are unknown and
+//! operations invoked later are absent. The resulting [`Violation`] includes a valid order up to
+//! that response.
 //!
 //! # References
 //!
@@ -99,25 +99,26 @@ pub use witness::is_witness;
 use puzzle::{Item, Puzzle};
 use search::Outcome;
 
-/// How many pairs of operations placed and state [`check`] examines for a key before it gives up.
+/// The number of pairs of placed operations and state that [`check`] examines per key before it
+/// gives up.
 pub const STATES_MAX: u64 = 250_000;
 
-/// Judges a history, in any order.
+/// Checks a history, whose operations may be given in any order.
 ///
 /// # Panics
 ///
-/// If an operation was answered before it was asked for.
+/// Panics if an operation returned before it was invoked.
 pub fn check<M: Model>(model: &M, history: &[Observed<M::Op, M::Ret>]) -> Verdict<M::Key> {
     check_within(model, history, STATES_MAX)
 }
 
-/// Judges a history, and gives up on a key after this many states.
+/// Like [`check`], but gives up on a key after `states_max` states.
 ///
-/// A violation of one key is told even if another is too hard.
+/// A violation on one key is reported even if another key exceeds the limit.
 ///
 /// # Panics
 ///
-/// If an operation was answered before it was asked for.
+/// Panics if an operation returned before it was invoked.
 pub fn check_within<M: Model>(
     model: &M,
     history: &[Observed<M::Op, M::Ret>],

@@ -1,6 +1,7 @@
-//! What is to happen in a run: the cluster, its settings, the faults and the calls, all of it plain
-//! data. A plan made from a seed can be kept, changed and run again; what it leaves open (each delay,
-//! each sector of a torn write) is drawn from the streams of its seed.
+//! The plan of a run: cluster size, settings, faults and requests, as plain data.
+//!
+//! A plan generated from a seed can be saved, edited and run again. Details that it leaves open,
+//! such as each delay and each sector of a torn write, are drawn from the seed's random streams.
 
 mod ailment;
 mod faults;
@@ -20,89 +21,91 @@ pub const MS: u64 = 1_000_000;
 /// A second, in nanoseconds.
 pub const SECOND: u64 = 1_000 * MS;
 
-/// How bad it may get.
+/// Which storage faults a run may contain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// Crashes, lost and late messages, slow, full and failing disks. Nothing that was synced is
-    /// damaged, so everything must survive, and go on.
+    /// Crashes, lost and delayed messages, and slow, full or failing disks. Synced data is never
+    /// corrupted, so the cluster must lose nothing and resume progress.
     #[default]
     Crash,
-    /// Beside that, disks of members are damaged, but of each entry an intact copy is left, except on
-    /// a minority. Nothing wrong may ever be done; and those whose logs are damaged must be mended.
+    /// Also corrupts the disks of members, but only a minority may lose an entry of which no intact
+    /// copy remains. Safety must hold, and corrupt logs must be repaired.
     Recoverable,
-    /// Any number of disks is damaged, rolled back or wiped. A node may stop; it must not take damage
-    /// for data.
+    /// Corrupts, rolls back or wipes any number of disks. A node may stop, but must never accept
+    /// corrupt data as valid.
     Unlimited,
 }
 
-/// One run.
+/// The complete description of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// What everything left open is drawn from.
+    /// The seed for all random choices that the plan leaves open.
     pub seed: u64,
-    /// How bad it may get.
+    /// The fault mode.
     pub mode: Mode,
-    /// How many nodes there are.
+    /// The number of nodes.
     pub nodes: usize,
-    /// For how long there are faults and calls, in nanoseconds. Afterwards a majority is left alone
-    /// and must make progress.
+    /// The duration of the fault phase, in nanoseconds. After it, a majority runs undisturbed and
+    /// must make progress.
     pub nanos: u64,
     /// The settings of nodes, network and disks.
     pub knobs: Knobs,
-    /// The faults, by the time they begin.
+    /// The faults, each with its start time.
     pub faults: Vec<(u64, Fault)>,
-    /// The calls.
+    /// The client requests.
     pub calls: Vec<PlannedCall>,
     /// The clients with sessions.
     #[serde(default)]
     pub sessions: Vec<PlannedSession>,
-    /// What stays wrong when the faults have ended.
+    /// The fault that persists after the fault phase.
     #[serde(default)]
     pub ailment: Ailment,
-    /// Whether disks say that all is durable and write nothing: to see that the judges see it.
+    /// If `true`, disks report writes as durable without performing them. This tests the checkers.
     #[serde(default)]
     pub canary: bool,
 }
 
-/// Something a client will ask for.
+/// A planned client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedCall {
-    /// When, in nanoseconds from the start.
+    /// The time of the request, in nanoseconds from the start.
     pub at: u64,
-    /// What: the workload makes a command or a read of this number.
+    /// The seed from which the workload generates the command or read.
     pub seed: u64,
-    /// Whether it is a read.
+    /// `true` for a read, `false` for a command.
     pub read: bool,
-    /// How long the caller waits, in nanoseconds.
+    /// The request's timeout, in nanoseconds.
+    #[doc(alias = "timeout")]
     pub patience: u64,
 }
 
-/// A client with a session: it gives one command after the other.
+/// A client that submits commands sequentially in a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedSession {
-    /// When it begins, in nanoseconds from the start.
+    /// The client's start time, in nanoseconds from the start of the run.
     pub at: u64,
-    /// How long its session lives without being used, in nanoseconds.
+    /// The idle time after which the session expires, in nanoseconds.
     pub timeout: u64,
-    /// Whether each of its commands is a session by itself, which may be executed for so long.
+    /// If `true`, each command is a single-command session that may be executed within `timeout`.
     #[serde(default)]
     pub single: bool,
-    /// Its commands.
+    /// The client's commands.
     pub calls: Vec<SessionCall>,
 }
 
 /// A command of a client with a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionCall {
-    /// The command, as in [`PlannedCall`].
+    /// The seed of the command, as in [`PlannedCall`].
     pub seed: u64,
-    /// How long each try waits, in nanoseconds.
+    /// The timeout of each attempt, in nanoseconds.
+    #[doc(alias = "timeout")]
     pub patience: u64,
-    /// How long it rests before the next.
+    /// The pause before the next command, in nanoseconds.
     pub gap: u64,
-    /// Whether each try goes to two nodes at once.
+    /// Whether each attempt is sent to two nodes at once.
     pub twice: bool,
-    /// Whether it is tried only once, whatever comes of it.
+    /// Whether the client makes only one attempt, whatever its outcome.
     pub gives_up: bool,
 }

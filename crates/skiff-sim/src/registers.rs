@@ -15,7 +15,7 @@ use crate::{
 /// How many registers there are.
 const KEYS: u64 = 6;
 
-/// The registers: numbers by key.
+/// The state machine of [`Registers`]: a map from keys to numbers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Cells {
     cells: BTreeMap<u64, u64>,
@@ -23,7 +23,8 @@ pub struct Cells {
     count: u64,
 }
 
-/// Registers that are written, added to, compared and read, and whose history is judged.
+/// A workload of register writes, additions, compare-and-sets and reads, whose history is checked
+/// for linearizability.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Registers;
 
@@ -69,7 +70,7 @@ impl StateMachine for Cells {
     type Command = Raw;
     type Response = Raw;
 
-    /// The response tells also where and when this is: all nodes must tell a machine the same.
+    /// The response includes the fields of `at`, which must be the same on every node.
     fn apply(&mut self, command: Raw, at: At) -> Raw {
         self.count += 1;
         let Some(seed) = command.0.first_chunk::<8>() else { return Raw::from("not a command") };
@@ -128,8 +129,8 @@ fn observed(operation: &Operation) -> Result<Observed<(u64, Act), Told>, String>
     };
     let returned = match (&operation.answer, operation.returned) {
         (Some(answer), Some(at)) => {
-            let told =
-                told(answer).ok_or_else(|| format!("{op:?} got no answer but {answer:?}"))?;
+            let told = told(answer)
+                .ok_or_else(|| format!("{op:?} returned an invalid response: {answer:?}"))?;
             Some((at, told))
         }
         _ => None,
@@ -179,7 +180,7 @@ impl Workload for Registers {
             Verdict::Linearizable => Ok(()),
             Verdict::Violation(violation) => Err(violation.to_string()),
             Verdict::TooHard { key, states } => {
-                Err(format!("the history of key {key} is not judged after {states} states"))
+                Err(format!("the check of key {key} is inconclusive after {states} states"))
             }
         }
     }

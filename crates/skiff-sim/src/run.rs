@@ -14,18 +14,18 @@ use crate::{
     world::{Tracer, Watch, World},
 };
 
-/// What came of a run.
+/// The result of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// What is wrong, if anything is.
+    /// The failure, if the run failed.
     pub failure: Option<Failure>,
-    /// How many things happened.
+    /// The number of simulated events.
     pub events: u64,
-    /// How much time passed in the simulation, in nanoseconds.
+    /// The simulated time, in nanoseconds.
     pub simulated: u64,
-    /// A hash of everything that happened.
+    /// A hash of all events. Runs of the same plan have the same hash.
     pub hash: u64,
-    /// What was met.
+    /// How often each notable state was reached.
     pub reached: Reached,
 }
 
@@ -34,7 +34,7 @@ pub fn run<W: Workload>(plan: &Plan, workload: &W) -> Report {
     run_watched(plan, workload, None, None).0
 }
 
-/// Runs a plan on a workload, and tells its story line by line.
+/// Runs a plan on a workload and passes each trace line to `tracer`.
 pub fn run_with_trace<W: Workload>(
     plan: &Plan,
     workload: &W,
@@ -81,5 +81,5 @@ fn run_world(world: &mut World<'_, '_>) -> Report {
 pub(crate) fn words_of(panic: &(dyn std::any::Any + Send)) -> String {
     let words = panic.downcast_ref::<&str>().map(ToString::to_string);
     let words = words.or_else(|| panic.downcast_ref::<String>().cloned());
-    words.unwrap_or_else(|| "a panic without words".to_owned())
+    words.unwrap_or_else(|| "panic without a message".to_owned())
 }

@@ -8,21 +8,23 @@ use crate::{
     workload::Workload,
 };
 
-/// What became of a plan.
+/// The result of [`shrink`].
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The smallest plan found that fails.
+    /// The smallest failing plan found.
     pub plan: Plan,
-    /// How it fails.
+    /// That plan's failure.
     pub failure: Failure,
-    /// How many things happen in it.
+    /// The number of events in that plan's run.
     pub events: u64,
-    /// How many plans were tried.
+    /// The number of plans tried.
     pub tried: u64,
 }
 
-/// Shrinks a plan that fails; `None` if it does not. `go_on` is asked before each try, with the
-/// smallest found so far, and ends the search by answering no.
+/// Minimises a failing plan while the same checker keeps failing. Returns `None` if `plan` passes.
+///
+/// `go_on` receives the best result so far before each attempt, and stops the search by returning
+/// `false`.
 pub fn shrink<W: Workload>(
     plan: &Plan,
     workload: &W,

@@ -5,62 +5,65 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use skiff_replica::Snapshots;
 
-/// A state machine under test, and its clients.
+/// A state machine under test, with its clients' commands and reads.
 ///
-/// The library's own is [`Registers`](crate::Registers).
+/// Skiff's own tests use [`Registers`](crate::Registers).
 pub trait Workload {
-    /// The machine.
+    /// The state machine.
     type Machine: Snapshots;
 
-    /// A machine in its first state, as each node starts with.
+    /// Creates a state machine in the initial state that every node starts from.
     fn machine(&self) -> Self::Machine;
 
-    /// The command of this number, encoded. The same number gives the same command; different ones
-    /// should differ, so that it shows when one is executed twice.
+    /// Returns the encoded command for `seed`. The same seed must give the same command. Different
+    /// seeds should give different commands, so that a duplicate execution can be detected.
     fn command(&self, seed: u64) -> Bytes;
 
-    /// Answers the read of this number from the machine as it stands.
+    /// Evaluates the read for `seed` against the current state of `machine`.
     fn read(&self, seed: u64, machine: &Self::Machine) -> Bytes;
 
-    /// Judges what the clients saw, once everything has ended. The default has no opinion: that all
-    /// nodes answer alike and nothing is lost or done twice is judged for every machine.
+    /// Validates the client history at the end of a run. The default accepts every history.
+    ///
+    /// The built-in checkers verify for every workload that all nodes return the same responses and
+    /// that no command is lost or executed twice.
     ///
     /// # Errors
     ///
-    /// What is wrong, in words.
+    /// Returns a description of the violation.
+    #[doc(alias = "check_history")]
     fn judge(&self, history: &[Operation]) -> Result<(), String> {
         let _ = history;
         Ok(())
     }
 
-    /// Whether machines in the same state give the same bytes as their snapshot: then those of all nodes are
-    /// compared.
+    /// Returns `true` if equal states always produce byte-identical snapshots. The simulator then
+    /// compares the snapshots of all nodes.
     fn is_canonical(&self) -> bool {
         false
     }
 
-    /// A command or response in words, for traces.
+    /// Formats a command or response for traces.
     fn describe(&self, bytes: &Bytes) -> String {
         format!("{} bytes", bytes.len())
     }
 }
 
-/// What a client asked for, and what came of it.
+/// A client operation and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// The number of the command or read.
+    /// The seed of the command or read.
     pub seed: u64,
-    /// Whether it was a read.
+    /// `true` for a read, `false` for a command.
     pub read: bool,
-    /// When it was asked for, in nanoseconds.
+    /// The time of the request, in nanoseconds.
     pub invoked: u64,
-    /// When it was answered; `None` if what became of it is unknown: then it may take effect at any
-    /// time, or never.
+    /// The time of the response. `None` if the outcome is unknown: the operation may take effect at
+    /// any later time, or never.
     pub returned: Option<u64>,
-    /// The answer, encoded.
+    /// The encoded response.
     pub answer: Option<Bytes>,
-    /// Where the simulation saw it take effect, if it did: twice the index of a command; for a read
-    /// one more than that of the last command before it. A history in this order is a proposal, to be
-    /// checked.
+    /// The linearization point that the simulator observed, if any: twice the log index for a
+    /// command, and one more than the preceding command's value for a read. This order is only a
+    /// candidate and must be verified.
     pub place: Option<u64>,
 }

@@ -154,7 +154,10 @@ impl<'w, 't> World<'w, 't> {
         self.schedule();
         while !self.finished {
             let Some(item) = self.queue.pop() else {
-                return Err(self.failure("liveness", "nothing is ever to happen again".to_owned()));
+                return Err(self.failure(
+                    "liveness",
+                    "no events remain, but the run has not finished".to_owned(),
+                ));
             };
             self.now = self.now.max(item.at);
             self.events += 1;
@@ -312,9 +315,8 @@ impl<'w, 't> World<'w, 't> {
             return Ok(());
         }
         self.hash.bytes(&bytes);
-        let envelope = wire::decode(bytes).map_err(|error| {
-            self.failure("wire", format!("an envelope cannot be read: {error}"))
-        })?;
+        let envelope = wire::decode(bytes)
+            .map_err(|error| self.failure("wire", format!("cannot decode an envelope: {error}")))?;
         self.note_arrival(node, from.node, &envelope);
         self.note_received_offer(node, &envelope);
         self.step(node, Input::Signal { link, signal: Signal::Received(envelope) });

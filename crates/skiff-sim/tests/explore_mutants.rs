@@ -28,34 +28,42 @@ fn breaks(bug: Mutant, search: &str, rule: &str) {
 #[test]
 fn bugs_in_elections() {
     breaks(Mutant::VotesTwice, "elections", "a vote is given once a term");
-    breaks(Mutant::VotesForShorterLog, "elections", "a leader has all that was committed");
-    breaks(Mutant::VoteReplyUngated, "elections", "a vote is on disk before it is given");
-    breaks(Mutant::TermUngated, "elections", "a term is on disk before anything is said in it");
-    breaks(Mutant::PromisesOutliveTheTerm, "elections", "a vote is on disk before it is given");
+    breaks(Mutant::VotesForShorterLog, "elections", "a leader has every committed entry");
+    breaks(Mutant::VoteReplyUngated, "elections", "a vote is durable before it is granted");
+    breaks(Mutant::TermUngated, "elections", "a term is durable before a message is sent in it");
+    breaks(Mutant::PromisesOutliveTheTerm, "elections", "a vote is durable before it is granted");
 }
 
 #[test]
 fn bugs_in_what_is_acknowledged() {
-    breaks(Mutant::AcksWholeLog, "reads", "what is committed is on most disks");
-    breaks(Mutant::AcksUnverified, "reads", "what is committed is on most disks");
-    breaks(Mutant::AcksUndurable, "elections", "entries are on disk before they are acknowledged");
-    breaks(Mutant::ConflictIgnored, "elections", "what is committed is on most disks");
+    breaks(Mutant::AcksWholeLog, "reads", "committed entries are durable on a majority");
+    breaks(Mutant::AcksUnverified, "reads", "committed entries are durable on a majority");
+    breaks(Mutant::AcksUndurable, "elections", "entries are durable before they are acknowledged");
+    breaks(Mutant::ConflictIgnored, "elections", "committed entries are durable on a majority");
     breaks(Mutant::TruncatesOnOverlap, "late messages", "what the leader verified is in the log");
 }
 
 #[test]
 fn bugs_in_what_is_committed() {
-    breaks(Mutant::CommitsUnverified, "reads", "what is committed is the same everywhere");
-    breaks(Mutant::LeaderCountsUndurable, "elections", "what is committed is on most disks");
-    breaks(Mutant::CommitsOldTerms, "elections", "a leader commits by an entry of its own term");
+    breaks(Mutant::CommitsUnverified, "reads", "committed entries are the same on all nodes");
+    breaks(
+        Mutant::LeaderCountsUndurable,
+        "elections",
+        "committed entries are durable on a majority",
+    );
+    breaks(
+        Mutant::CommitsOldTerms,
+        "elections",
+        "a leader advances its commit index only to an entry of its own term",
+    );
     breaks(Mutant::CutStaysDurable, "elections", "what is durable was handed to the store");
     breaks(Mutant::PersistedAba, "elections", "what is durable was handed to the store");
-    breaks(Mutant::AppliesUndurable, "elections", "only what is on disk is applied");
+    breaks(Mutant::AppliesUndurable, "elections", "only durable entries are applied");
 }
 
 #[test]
 fn bugs_in_reads() {
-    let rule = "a read sees all that was committed when it was asked for";
+    let rule = "a read sees every entry committed before it was requested";
     breaks(Mutant::ReadsWithoutRound, "reads", rule);
     breaks(Mutant::ReadJoinsOldRound, "reads", rule);
     breaks(Mutant::AnyAnswerProves, "reads", rule);

@@ -2,28 +2,29 @@
 
 use fastrand::Rng;
 
-/// Dice that fall the same way each time for a seed.
+/// A seeded random number generator: the same seed yields the same values.
+#[doc(alias = "rng")]
 #[derive(Clone, Debug)]
 pub struct Dice(pub(super) Rng);
 
 impl Dice {
-    /// A number from zero up to but not including `end`; zero if that is zero.
+    /// Returns a number in `0..end`, or zero if `end` is zero.
     pub fn below(&mut self, end: u64) -> u64 {
         if end == 0 { 0 } else { self.0.u64(0..end) }
     }
 
-    /// Yes or no.
+    /// Returns a random `bool`.
     pub fn flip(&mut self) -> bool {
         self.0.bool()
     }
 
-    /// One of these.
+    /// Returns a random element of `from`.
     ///
     /// # Panics
     ///
-    /// If there are none.
+    /// Panics if `from` is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        assert!(!from.is_empty(), "there is nothing to pick from");
+        assert!(!from.is_empty(), "cannot pick from an empty slice");
         &from[self.0.usize(0..from.len())]
     }
 }

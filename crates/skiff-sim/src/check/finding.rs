@@ -4,67 +4,74 @@ use thiserror::Error;
 
 use crate::failure::Failure;
 
-/// Something is wrong with a state machine.
+/// A problem that [`Check`](crate::Check) found in a state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Finding {
-    /// Two machines that were given the same commands do not answer alike.
+    /// Two instances returned different responses to the same sequence of commands.
     #[error(
-        "the machine is not deterministic: two of it answer command {number} differently ({first} and {second}); {cause}"
+        "the state machine is not deterministic: two instances returned different responses to \
+         command {number} ({first} and {second}); {cause}"
     )]
     NotDeterministic {
-        /// Which command, counted from one.
+        /// The number of the command, starting at 1.
         number: u64,
-        /// The first answer, as bytes.
+        /// The first instance's encoded response.
         first: String,
-        /// The second.
+        /// The second instance's encoded response.
         second: String,
-        /// What that looks like.
+        /// The likely cause.
         cause: Cause,
     },
-    /// Two machines that were given the same commands do not hold the same.
+    /// Two instances have different states after the same sequence of commands.
     #[error(
-        "the machine is not deterministic: two of it answer alike and hold different states after command {number}; {cause}"
+        "the state machine is not deterministic: two instances returned the same responses but \
+         have different states after command {number}; {cause}"
     )]
     StatesDiffer {
-        /// After which command, counted from one.
+        /// The number of the last command applied, starting at 1.
         number: u64,
-        /// What that looks like.
+        /// The likely cause.
         cause: Cause,
     },
-    /// A machine that was restored from a snapshot is another.
+    /// An instance restored from a snapshot behaves differently from the original.
     #[error(
-        "the snapshot forgets something: restored after command {restored}, the machine answers command {number} with {second}, the one that was never restored with {first}; look for a field that is not in the snapshot"
+        "the snapshot is incomplete: an instance restored after command {restored} returned \
+         {second} for command {number}, but the original returned {first}; look for a field that \
+         the snapshot omits"
     )]
     SnapshotForgets {
-        /// After which command it was taken and restored, counted from one.
+        /// The number of the last command in the snapshot, starting at 1.
         restored: u64,
-        /// The first command that is answered differently.
+        /// The first command whose responses differ.
         number: u64,
-        /// The answer of the machine that was never restored.
+        /// The original instance's response.
         first: String,
-        /// That of the restored one.
+        /// The restored instance's response.
         second: String,
     },
-    /// The machine failed by itself.
-    #[error("the machine fails at command {number}: {reason}")]
+    /// The state machine panicked or returned an error.
+    #[error("the state machine failed at command {number}: {reason}")]
     Fails {
-        /// Which command, counted from one.
+        /// The number of the command, starting at 1.
         number: u64,
-        /// What it said.
+        /// The error or panic message.
         reason: String,
     },
-    /// Something went wrong in a cluster.
+    /// A checker failed in a simulated cluster.
     #[error("seed {seed}: {failure}")]
     InCluster {
-        /// The seed: run it again with [`Check::trace`](crate::Check::trace).
+        /// The seed; pass it to [`Check::trace`](crate::Check::trace) to reproduce the run.
         seed: u64,
-        /// What was seen.
+        /// The failure that the checker reported.
         failure: Failure,
     },
     /// A snapshot contains the effects of commands that were applied after it was captured.
     #[error(
-        "the snapshot shares state with the running state machine: captured after command {captured}, it had changed when it was written after command {written}, so a restart would apply commands twice; look for a shallow clone (a Mutex, RwLock or atomic inside an Arc) and use plain data or `Arc::make_mut` instead"
+        "the snapshot shares state with the running state machine: captured after command \
+         {captured}, it had changed when it was written after command {written}, so a restart \
+         would apply commands twice; look for a shallow clone (a Mutex, RwLock or atomic inside an \
+         Arc) and use plain data or `Arc::make_mut` instead"
     )]
     #[non_exhaustive]
     SharedState {
@@ -75,16 +82,20 @@ pub enum Finding {
     },
 }
 
-/// What a difference looks like.
+/// The likely cause of nondeterminism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Cause {
-    /// The same in another order.
-    #[error("they hold the same in another order: does it iterate a hash map? use a BTreeMap")]
-    Order,
-    /// Something else.
+    /// The same content appears in a different order, which suggests iteration over a hash map.
     #[error(
-        "does it look at a clock, at random numbers, at an address or a file? use the time and the random number of `At`"
+        "the same content appears in a different order, so replace any hash map that it iterates \
+         with a BTreeMap"
+    )]
+    Order,
+    /// The content differs, which suggests an input other than the commands.
+    #[error(
+        "check whether it reads a clock, a random number, a memory address or a file, and use the \
+         time and random number in `At` instead"
     )]
     Outside,
 }

@@ -42,7 +42,7 @@ impl Answers {
     /// It was told that the command was done.
     pub(crate) fn answered(&self, command: u64) -> Verdict {
         let committed = self.by_command.get(&command).map_or(0, |attempts| attempts.committed);
-        must(committed > 0, || "a command was answered that is not committed".to_owned())
+        must(committed > 0, || "a command succeeded without being committed".to_owned())
     }
 
     /// A machine is handed the command at this index.
@@ -56,7 +56,9 @@ impl Answers {
     /// It was told that the command took effect, and that the response is lost.
     pub(crate) fn response_lost(&self, command: u64) -> Verdict {
         let handed = self.by_command.get(&command).is_some_and(|attempts| attempts.handed);
-        must(handed, || "a command is said to have taken effect that no machine has".to_owned())
+        must(handed, || {
+            "a command was reported as applied, but no state machine received it".to_owned()
+        })
     }
 
     /// Where the command was committed, if it was.
@@ -83,7 +85,7 @@ impl Attempts {
     fn check(self) -> Verdict {
         must(self.committed <= self.open, || {
             format!(
-                "a command is committed {} times, {} attempts may have had an effect",
+                "a command was committed {} times, but only {} attempts could have taken effect",
                 self.committed, self.open
             )
         })

@@ -8,7 +8,7 @@ use crate::failure::{Verdict, must};
 /// Somebody who asked when everything up to `floor` was acknowledged is given what ends at `index`.
 pub(crate) fn covers(floor: Index, index: Index) -> Verdict {
     must(index >= floor, || {
-        format!("entry {floor} was acknowledged, and what was given ends at {index}")
+        format!("entry {floor} was acknowledged, but the snapshot or backup ends at {index}")
     })
 }
 
@@ -18,8 +18,8 @@ pub(crate) fn holds(at: Position, state: &[u8], applied: &[u8]) -> Verdict {
         let place = state.iter().zip(applied).take_while(|(one, other)| one == other).count();
         let (has, wants) = (state.len(), applied.len());
         format!(
-            "the state after {at} has {has} bytes, what was applied comes to {wants}, and they differ at \
-             byte {place}"
+            "the state after {at} ({has} bytes) differs from the reference state ({wants} bytes) \
+             at byte {place}"
         )
     })
 }

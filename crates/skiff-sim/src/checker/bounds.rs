@@ -20,7 +20,7 @@ const DISK_JOBS_MAX: usize = 3;
 
 /// These jobs wait for a node's disk.
 pub(crate) fn at_disk(jobs: usize) -> Verdict {
-    must(jobs <= DISK_JOBS_MAX, || format!("{jobs} jobs wait for the disk"))
+    must(jobs <= DISK_JOBS_MAX, || format!("too many jobs are queued for the disk: {jobs}"))
 }
 
 /// A leader writes these entries. It took each of its own when what waited to be committed, with it, was
@@ -34,7 +34,7 @@ pub(crate) fn uncommitted(raft: &Raft, entries: &[Entry], most: usize) -> Verdic
     let sizes: Vec<usize> = entries.iter().filter(is_own).map(Entry::size).collect();
     let all: usize = sizes.iter().sum();
     must(!raft.is_leader() || sizes.len() < 2 || all <= most, || {
-        format!("{all} bytes wait to be committed, the limit is {most}")
+        format!("{all} bytes are uncommitted, the limit is {most}")
     })
 }
 
@@ -44,7 +44,9 @@ pub(crate) fn at_machine<'j>(jobs: impl Iterator<Item = &'j Job>, apply_bytes: u
     let all: usize =
         jobs.map(|job| if let Job::Apply(apply) = job { bytes(apply) } else { 0 }).sum();
     let most = apply_bytes.saturating_add(BATCH_BYTES);
-    must(all <= most, || format!("{all} bytes wait for the machine, the window is {most}"))
+    must(all <= most, || {
+        format!("{all} bytes are queued for the state machine, the limit is {most}")
+    })
 }
 
 /// A node has a snapshot more. Of what that stands for and its machine has applied, its log keeps at most so many
@@ -55,7 +57,7 @@ pub(crate) fn kept(raft: &Raft, most: u64) -> Verdict {
     let done = status.applied.min(status.snapshot.index);
     let kept = done.0.saturating_sub(status.base.index.0);
     must(raft.is_leader() || kept <= most, || {
-        format!("{kept} entries are kept behind {done}, the limit is {most}")
+        format!("the log retains {kept} entries up to index {done}, the limit is {most}")
     })
 }
 
@@ -93,7 +95,7 @@ impl OnTheWay {
         sent.appends.push_back((last.index, append.entries.iter().map(Entry::size).sum()));
         must(before < most || sent.appends.len() == 1, || {
             format!(
-                "more is sent to {to}, to whom {before} bytes are on their way; the limit is {most}"
+                "more entries were sent to {to} with {before} bytes in flight, the limit is {most}"
             )
         })
     }
@@ -129,7 +131,8 @@ impl Kept {
         let kept = self.0.get(&(node, run, piece.transfer)).copied().unwrap_or(0);
         must(piece.offset < kept + most, || {
             format!(
-                "a piece from {} is sent, {kept} bytes arrived, the limit is {most}",
+                "a snapshot chunk at offset {} was sent with {kept} bytes acknowledged, the window \
+                 is {most}",
                 piece.offset
             )
         })

@@ -10,7 +10,8 @@ pub(crate) fn advanced(raft: &Raft, before: Index) -> Verdict {
     must(raft.term_at(committed) == Some(term), || {
         let of = raft.term_at(committed);
         format!(
-            "the leader of term {term} moved its commit index from {before} to {committed}, which is of term {of:?}"
+            "the leader of term {term} advanced its commit index from {before} to {committed}, an \
+             entry of term {of:?}"
         )
     })
 }

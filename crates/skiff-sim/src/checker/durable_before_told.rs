@@ -14,7 +14,7 @@ use crate::failure::{Verdict, must};
 /// This message leaves the node.
 pub(crate) fn sends(ledger: &Ledger, to: NodeId, term: Term, message: &Message) -> Verdict {
     must(ledger.term() >= term, || {
-        format!("a message of term {term} leaves, {} is durable", ledger.term())
+        format!("a message was sent in term {term}, but the durable term is {}", ledger.term())
     })?;
     let vote_for = match message {
         Message::Vote { .. } => Some(ledger.node),
@@ -24,14 +24,20 @@ pub(crate) fn sends(ledger: &Ledger, to: NodeId, term: Term, message: &Message) 
     if let Some(vote) = vote_for {
         let given = HardState { term, vote: Some(vote) };
         must(ledger.hard == given, || {
-            format!("a vote for {vote} in term {term} leaves, {:?} is durable", ledger.hard)
+            format!(
+                "a vote for {vote} in term {term} was sent, but the durable state is {:?}",
+                ledger.hard
+            )
         })?;
     }
     if let Message::AppendReply(reply) = message
         && let AppendOutcome::Matched(matched) = reply.outcome
     {
         must(matched <= ledger.reach(), || {
-            format!("{matched} is acknowledged, {} is durable", ledger.reach())
+            format!(
+                "entry {matched} was acknowledged, but the log is durable only up to {}",
+                ledger.reach()
+            )
         })?;
     }
     Ok(())

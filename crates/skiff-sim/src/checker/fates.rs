@@ -8,13 +8,13 @@ use crate::failure::{Verdict, must};
 pub(crate) fn told(fate: Fate, position: Position, is_committed: bool) -> Verdict {
     match fate {
         Fate::Applied => must(is_committed, || {
-            format!("the command at {position} is told to be applied, and is not committed")
+            format!("the command at {position} was reported as applied, but is not committed")
         }),
         Fate::Never => must(!is_committed, || {
-            format!("the command at {position} is told never to be applied, and is committed")
+            format!("the command at {position} was reported as never applied, but is committed")
         }),
         Fate::Undecided => Ok(()),
-        fate => Err(format!("the command at {position} is told to be {fate}")),
+        fate => Err(format!("unexpected commit status for the command at {position}: {fate}")),
     }
 }
 
@@ -27,6 +27,8 @@ pub(crate) fn held(
 ) -> Verdict {
     let is_there = is_committed && index.is_none_or(|index| index == position.index);
     must(is_there == (fate == Fate::Applied), || {
-        format!("of the command at {position} was told: {fate}, but it is committed at {index:?}")
+        format!(
+            "the command at {position} was reported as {fate}, but its committed index is {index:?}"
+        )
     })
 }

@@ -21,7 +21,7 @@ impl LeaderAppendOnly {
         match (before, now) {
             (Some((term, last)), Some((same, _))) if term == same => {
                 must(raft.term_at(last.index) == Some(last.term), || {
-                    format!("the leader of term {term} gave up its entry {last}")
+                    format!("the leader of term {term} removed entry {last} from its own log")
                 })
             }
             _ => Ok(()),

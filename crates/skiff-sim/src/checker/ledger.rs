@@ -154,7 +154,7 @@ impl Ledger {
         let Some(write) = self.in_flight.take() else {
             self.equals(found)?;
             must(found.hard_state == self.hard, || {
-                format!("{:?} was durable, {:?} was found", self.hard, found.hard_state)
+                format!("{:?} was durable, but recovery found {:?}", self.hard, found.hard_state)
             })?;
             return Ok(Left::Nothing);
         };
@@ -164,7 +164,9 @@ impl Ledger {
         let either = found.hard_state == self.hard || found.hard_state == write.hard_state;
         must(either || of_a_part, || {
             let (old, new, found) = (self.hard, write.hard_state, found.hard_state);
-            format!("{old:?} was durable, {new:?} was being written, {found:?} was found")
+            format!(
+                "{old:?} was durable and {new:?} was being written, but recovery found {found:?}"
+            )
         })?;
         let untouched = self.clone().equals(found);
         let left = if untouched.is_ok() && found.hard_state == self.hard {
@@ -172,7 +174,7 @@ impl Ledger {
         } else {
             self.find_part(&write, found).ok_or_else(|| match untouched {
                 Err(words) => words,
-                Ok(()) => "a vote without the entries it came with".to_owned(),
+                Ok(()) => "recovery found a vote without the entries of the same write".to_owned(),
             })?
         };
         self.hard = found.hard_state;
@@ -236,10 +238,10 @@ impl Ledger {
     /// Whether what was found is what is known to be there.
     fn equals(&self, found: &Recovered) -> Verdict {
         must(found.base == self.base, || {
-            format!("the log began after {}, now after {}", self.base, found.base)
+            format!("the log base was {} before recovery and {} after", self.base, found.base)
         })?;
         must(found.last.index == self.last(), || {
-            format!("the log ended at {}, now at {}", self.last(), found.last)
+            format!("the log ended at {} before recovery and at {} after", self.last(), found.last)
         })?;
         // What stands before a hole may have been replaced in it.
         let known_from = found.holes.last().map_or(Index::ZERO, |hole| hole.last.index);
@@ -251,7 +253,9 @@ impl Ledger {
                 term = *next;
             }
             let is_right = *ours == term || index < known_from;
-            must(is_right, || format!("entry {index} was of term {ours}, now of {term}"))?;
+            must(is_right, || {
+                format!("entry {index} had term {ours} before recovery and {term} after")
+            })?;
         }
         Ok(())
     }
@@ -261,7 +265,7 @@ impl Ledger {
         match self.at(entry.index) {
             Some((_, UNKNOWN)) | None => Ok(()),
             Some((_, written)) => must(written == entry_hash(entry), || {
-                format!("entry {} is not what was written there", entry.position())
+                format!("entry {} differs from the entry that was written", entry.position())
             }),
         }
     }

@@ -32,7 +32,9 @@ impl LogMatching {
         let mut latest = self.at(prev.index, prev.term).map_or(LogTime::ZERO, |seen| seen.time);
         for entry in entries {
             let (at, hash, time) = (entry.position(), entry_hash(entry), entry.time);
-            must(time >= latest, || format!("the time of {at} is {time:?}, after {latest:?}"))?;
+            must(time >= latest, || {
+                format!("log time decreased from {latest:?} to {time:?} at entry {at}")
+            })?;
             let place = usize::try_from(entry.index.0).unwrap_or(usize::MAX);
             if self.seen.len() <= place {
                 self.seen.resize_with(place + 1, Vec::new);
@@ -40,10 +42,13 @@ impl LogMatching {
             match self.at(entry.index, entry.term) {
                 None => self.seen[place].push(Seen { term: entry.term, hash, before, time }),
                 Some(known) => {
-                    must(known.hash == hash, || format!("two entries at {at}"))?;
+                    must(known.hash == hash, || format!("two different entries exist at {at}"))?;
                     must(known.before == before, || {
                         let other = known.before;
-                        format!("the entry {at} follows one of term {other} and of {before}")
+                        format!(
+                            "entry {at} follows term {other} in one log and term {before} in \
+                             another"
+                        )
                     })?;
                 }
             }
@@ -57,7 +62,7 @@ impl LogMatching {
     pub(crate) fn goes_on(&self, last: Position, time: LogTime) -> Verdict {
         let known = self.at(last.index, last.term).map(|seen| seen.time);
         must(known.is_none_or(|known| known == time), || {
-            format!("the time of {last} is {known:?}, and it is told as {time:?}")
+            format!("entry {last} has log time {known:?}, but {time:?} was reported")
         })
     }
 

@@ -25,7 +25,7 @@ impl Members {
         let Some((index, agreed)) = self.agreed.range(..=end).next_back() else { return Ok(()) };
         must(agreed == members, || {
             format!(
-                "a snapshot that ends at {end} holds the voters {:?}, those of {index} are {:?}",
+                "the snapshot at {end} has voters {:?}, but membership entry {index} has {:?}",
                 members.voters, agreed.voters
             )
         })
@@ -37,7 +37,7 @@ impl Members {
 pub(crate) fn promotes(ledgers: &[Ledger], members: &Membership, elected: Index) -> Verdict {
     let replaced = || members.wishes.values().flatten();
     must(replaced().count() == replaced().collect::<BTreeSet<_>>().len(), || {
-        format!("a voter has two successors: {:?}", members.wishes)
+        format!("a voter has two pending replacements: {:?}", members.wishes)
     })?;
     if !members.is_joint() {
         return Ok(());
@@ -45,7 +45,10 @@ pub(crate) fn promotes(ledgers: &[Ledger], members: &Membership, elected: Index)
     for id in members.voters.difference(&members.outgoing) {
         let held = ledgers.iter().find(|ledger| ledger.node == *id).map(Ledger::reach);
         must(held.is_none_or(|held| held >= elected), || {
-            format!("{id} is to vote with {held:?}, and its leader began with {elected}")
+            format!(
+                "{id} was promoted with its log at {held:?}, but the leader's log ended at \
+                 {elected} when it was elected"
+            )
         })?;
     }
     Ok(())

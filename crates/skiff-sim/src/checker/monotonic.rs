@@ -25,9 +25,9 @@ impl Monotonic {
     pub(crate) fn look(&mut self, node: usize, raft: &Raft) -> Verdict {
         let seen = &mut self.seen[node];
         let (term, committed) = (raft.term(), raft.committed());
-        must(term >= seen.term, || format!("the term went back from {} to {term}", seen.term))?;
+        must(term >= seen.term, || format!("the term decreased from {} to {term}", seen.term))?;
         must(committed >= seen.committed, || {
-            format!("the commit index went back from {} to {committed}", seen.committed)
+            format!("the commit index decreased from {} to {committed}", seen.committed)
         })?;
         (seen.term, seen.committed) = (term, committed);
         Ok(())
@@ -36,12 +36,17 @@ impl Monotonic {
     /// A machine is handed an entry.
     pub(crate) fn applies(&mut self, node: usize, index: Index, raft: &Raft) -> Verdict {
         let seen = &mut self.seen[node];
-        must(index > seen.applied, || format!("{index} is applied after {}", seen.applied))?;
+        must(index > seen.applied, || {
+            format!("entry {index} was applied after entry {}", seen.applied)
+        })?;
         must(index <= raft.committed(), || {
-            format!("{index} is applied, {} is committed", raft.committed())
+            format!("entry {index} was applied, but the commit index is {}", raft.committed())
         })?;
         must(index <= raft.durable(), || {
-            format!("{index} is applied, {} is durable here", raft.durable())
+            format!(
+                "entry {index} was applied, but the local log is durable only up to {}",
+                raft.durable()
+            )
         })?;
         seen.applied = index;
         Ok(())

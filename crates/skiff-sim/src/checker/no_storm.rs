@@ -37,12 +37,12 @@ impl NoStorm {
     pub(crate) fn event(&mut self, now: u64, waiting: usize) -> Verdict {
         self.at_once = if now == self.now { self.at_once + 1 } else { 0 };
         self.now = now;
-        must(self.at_once < AT_ONCE_MAX, || "time stands still".to_owned())?;
-        must(waiting < WAITING_MAX, || format!("{waiting} things are about to happen"))
+        must(self.at_once < AT_ONCE_MAX, || "simulated time stopped advancing".to_owned())?;
+        must(waiting < WAITING_MAX, || format!("too many events are queued: {waiting}"))
     }
 
     pub(crate) fn job(count: u32) -> Verdict {
-        must(count < JOBS_MAX, || format!("{count} jobs for one thing that happened"))
+        must(count < JOBS_MAX, || format!("a single event produced {count} jobs"))
     }
 
     /// A node is asked something.
@@ -66,6 +66,6 @@ impl NoStorm {
         } else {
             (*window, *count, *most) = (now / WINDOW, 1, SENDS_MAX);
         }
-        must(count < most, || format!("{count} messages within {} ms", WINDOW / MS))
+        must(count < most, || format!("a node sent {count} messages within {} ms", WINDOW / MS))
     }
 }

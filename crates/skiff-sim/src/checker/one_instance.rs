@@ -13,6 +13,8 @@ impl OneInstance {
     /// A member of this instance acts as leader.
     pub(crate) fn serves(&mut self, instance: InstanceId) -> Verdict {
         let first = *self.serving.get_or_insert(instance);
-        must(first == instance, || format!("instances {first} and {instance} both serve"))
+        must(first == instance, || {
+            format!("cluster instances {first} and {instance} both elected a leader")
+        })
     }
 }

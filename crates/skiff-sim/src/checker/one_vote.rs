@@ -20,7 +20,7 @@ impl OneVote {
     pub(crate) fn votes(&mut self, voter: NodeId, term: Term, candidate: NodeId) -> Verdict {
         let given = *self.votes.entry((voter, term)).or_insert(candidate);
         must(given == candidate, || {
-            format!("{voter} votes for {given} and for {candidate} in term {term}")
+            format!("{voter} voted for both {given} and {candidate} in term {term}")
         })
     }
 
@@ -32,7 +32,8 @@ impl OneVote {
             let halves = [&members.voters, &members.outgoing];
             let votes = halves.map(|half| half.iter().filter(|id| is_for_it(**id)).count());
             format!(
-                "{me} leads in term {term} with {votes:?} votes of {:?}",
+                "{me} leads term {term} without a quorum: {votes:?} votes of {:?} (incoming, \
+                 outgoing)",
                 halves.map(|it| it.len())
             )
         })

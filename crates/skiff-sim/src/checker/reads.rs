@@ -9,9 +9,11 @@ use crate::failure::{Verdict, must};
 /// applied up to `applied`.
 pub(crate) fn served(floor: Index, index: Index, applied: Index) -> Verdict {
     must(index >= floor, || {
-        format!("a read is served at {index}, {floor} was committed when it was asked for")
+        format!(
+            "a read was served at index {index}, but {floor} was committed before it was requested"
+        )
     })?;
     must(applied >= index, || {
-        format!("a read is served at {index}, the machine has applied {applied}")
+        format!("a read was served at index {index}, but the applied index is {applied}")
     })
 }

@@ -83,7 +83,8 @@ impl Sessions {
                             matches!(answer.result, Err(Refused::SessionsFull { .. })),
                             || {
                                 format!(
-                                    "{} sessions may be, and one more got {answer:?}",
+                                    "the limit of {} sessions was reached, but a new session got \
+                                     {answer:?}",
                                     limits.sessions
                                 )
                             },
@@ -104,7 +105,7 @@ impl Sessions {
         let room = (self.alive.len() as u64) < most;
         must(answer.result.is_ok() == room, || {
             let are = self.alive.len();
-            format!("{are} sessions are alive, {most} may be, and one more got {answer:?}")
+            format!("with {are} live sessions and a limit of {most}, a new session got {answer:?}")
         })?;
         if room {
             let id = SessionId(entry.index.0);
@@ -120,18 +121,18 @@ impl Sessions {
             self.alive.remove(&id);
             self.expired += 1;
             return must(answer.result == Err(Refused::SessionExpired), || {
-                format!("{id:?} has expired, and its command {number} got {answer:?}")
+                format!("{id:?} has expired, but its command {number} got {answer:?}")
             });
         };
         alive.used = alive.used.max(entry.time);
         must(answer.result != Err(Refused::SessionExpired), || {
-            format!("{id:?} is alive, and its command {number} is told that it has expired")
+            format!("{id:?} is live, but its command {number} was rejected as expired")
         })?;
         let response = answer.result.as_ref().ok().map(|bytes| hash::of(bytes));
         if answer.executed {
             let is_new = number > alive.number && !self.executed.contains_key(&(id, number));
             must(is_new, || {
-                format!("command {number} of {id:?} is executed, after command {}", alive.number)
+                format!("command {number} of {id:?} was executed after command {}", alive.number)
             })?;
             alive.number = number;
             self.executed.insert((id, number), (entry.index, response));
@@ -142,13 +143,11 @@ impl Sessions {
         match self.executed.get(&(id, number)) {
             Some((_, before)) if number == alive.number => {
                 must(is_lost || *before == response, || {
-                    format!(
-                        "command {number} of {id:?} is answered otherwise when it is tried again"
-                    )
+                    format!("a retry of command {number} of {id:?} got a different response")
                 })
             }
             _ => must(number < alive.number && answer.result == Err(Refused::Acknowledged), || {
-                format!("command {number} of {id:?} was never executed, and got {answer:?}")
+                format!("command {number} of {id:?} was not executed, but got {answer:?}")
             }),
         }
     }
@@ -168,7 +167,10 @@ impl Sessions {
         self.term = self.term.max(term);
         let (told_in, known) = self.known;
         must(last >= known || term <= told_in, || {
-            format!("a leader's time goes on from {}, and {} was told", last.0, known.0)
+            format!(
+                "a new leader resumed from log time {}, but a client was already given {}",
+                last.0, known.0
+            )
         })
     }
 
@@ -176,14 +178,14 @@ impl Sessions {
     pub(crate) fn told(&self, id: SessionId, number: u64, response: &[u8]) -> Verdict {
         let executed = self.executed.get(&(id, number));
         must(executed.is_some_and(|(_, was)| *was == Some(hash::of(response))), || {
-            format!("command {number} of {id:?} answered something else, or was not executed")
+            format!("the client got a response that command {number} of {id:?} never produced")
         })
     }
 
     /// A client is told that its command had no effect, and it was never tried before.
     pub(crate) fn refused(&self, id: SessionId, number: u64) -> Verdict {
         must(!self.executed.contains_key(&(id, number)), || {
-            format!("command {number} of {id:?} is said to have had no effect, and was executed")
+            format!("command {number} of {id:?} was reported as not applied, but was executed")
         })
     }
 

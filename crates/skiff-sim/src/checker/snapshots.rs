@@ -23,9 +23,7 @@ impl Snapshots {
     pub(crate) fn state(&mut self, at: Position, state: u64) -> Verdict {
         let (first, known) = *self.states.entry(at.index).or_insert((at, state));
         must(first == at && known == state, || {
-            format!(
-                "the machine's state after {at} differs from that of another node after {first}"
-            )
+            format!("the state after {at} differs from another node's state after {first}")
         })
     }
 }

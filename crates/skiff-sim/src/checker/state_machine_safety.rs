@@ -55,7 +55,10 @@ impl StateMachineSafety {
         match &self.decided[place] {
             Some(decided) => {
                 must(decided.term == at.term && decided.entry == entry, || {
-                    format!("{} of term {} and {at} are both committed", at.index, decided.term)
+                    format!(
+                        "two different entries are committed at index {}: one of term {}, and {at}",
+                        at.index, decided.term
+                    )
                 })?;
                 Ok(false)
             }
@@ -78,7 +81,7 @@ impl StateMachineSafety {
     pub(crate) fn installed(&mut self, node: usize, index: Index) -> Verdict {
         let next = self.next[node];
         must(index >= next.prev(), || {
-            format!("a machine that is to apply {next} was brought back to {index}")
+            format!("a snapshot moved the state machine back to {index} when entry {next} was next")
         })?;
         self.restored(node, index);
         Ok(())
@@ -93,18 +96,23 @@ impl StateMachineSafety {
         response: Option<u64>,
     ) -> Verdict {
         let next = &mut self.next[node];
-        must(at.index == *next, || format!("{next} was to be applied next, {} came", at.index))?;
+        must(at.index == *next, || {
+            format!("entry {} was applied when entry {next} was next", at.index)
+        })?;
         *next = next.next();
         let place = usize::try_from(at.index.0).unwrap_or(usize::MAX);
         let Some(Some(decided)) = self.decided.get_mut(place) else {
             return Err(format!("{at} was applied before it was committed"));
         };
         must(decided.term == at.term && decided.entry == entry, || {
-            format!("{at} was applied, {} of term {} is committed", at.index, decided.term)
+            format!(
+                "{at} was applied, but a different entry is committed at index {} (term {})",
+                at.index, decided.term
+            )
         })?;
         let first = *decided.response.get_or_insert_with(|| response.unwrap_or_default());
         must(first == response.unwrap_or_default(), || {
-            format!("the machine answers the command at {} differently on two nodes", at.index)
+            format!("the command at index {} returned different responses on two nodes", at.index)
         })
     }
 }

@@ -19,7 +19,7 @@ pub(crate) const SLACK: u64 = 20 * MS;
 pub(crate) fn look(transfer: Option<(NodeId, Instant)>, shown: Instant) -> Verdict {
     match transfer {
         Some((to, until)) => must(shown.since(until) <= SLACK, || {
-            format!("proposals wait for a transfer to {to} whose time is over")
+            format!("proposals are blocked by a transfer to {to} that is past its deadline")
         }),
         None => Ok(()),
     }
@@ -35,8 +35,8 @@ impl Judges {
         };
         let found = must(last.index == committed && ledger.holds(last), || {
             format!(
-                "{to} is told to campaign, whose log ends at {}, by a leader whose log ends at {last} and \
-                 is committed to {committed}",
+                "TimeoutNow was sent too early: the log of {to} ends at {}, the leader's log ends \
+                 at {last}, and the commit index is {committed}",
                 ledger.last()
             )
         });
@@ -46,7 +46,10 @@ impl Judges {
     /// A caller is told that another leads than did in this term: this one, or any.
     pub(crate) fn transferred(&self, by: NodeId, to: Option<NodeId>, term: Term) -> Judged {
         let found = must(self.election_safety.has_led_since(term, by, to), || {
-            format!("a transfer is told to be done, and none but {by} has led since term {term}")
+            format!(
+                "a transfer was reported as complete, but no successor of {by} has led since term \
+                 {term}"
+            )
         });
         self.if_honest("transfers", found)
     }

@@ -11,26 +11,26 @@ use crate::plan::MS;
 /// One power cut in one script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case {
-    /// The script.
+    /// The name of the script.
     pub script: String,
-    /// Where the power fails.
+    /// The power cut.
     pub cut: PowerCut,
 }
 
 /// One power cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PowerCut {
-    /// Where.
+    /// The crash point.
     pub spot: Spot,
-    /// What is left of the operations that no sync has covered.
+    /// Which unsynced operations survive.
     pub choice: Choice,
-    /// For how long the node stays away, in nanoseconds.
+    /// The node's downtime, in nanoseconds.
     pub down: u64,
 }
 
-/// This is not the name of a case.
+/// The error for an invalid case name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0:?} names no power cut in any script: they look like elect/n0/job12/k/10ms")]
+#[error("unknown crash point {0:?}; expected a name such as elect/n0/job12/k/10ms")]
 pub struct UnknownCase(pub String);
 
 impl fmt::Display for Case {

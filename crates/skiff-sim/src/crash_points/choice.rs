@@ -20,7 +20,7 @@ enum Left {
     Destroyed,
 }
 
-/// What becomes of all operations.
+/// The outcome of each unsynced operation in a power cut: kept, dropped, torn or destroyed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Choice {
     /// The oldest operation first. Those that are not named are dropped.

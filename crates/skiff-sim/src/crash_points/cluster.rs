@@ -72,7 +72,9 @@ impl Cluster {
         let failure = report.failure.or_else(|| {
             match cut {
                 None => self.missing(&report.reached),
-                Some(_) if watch.struck.is_none() => Some("the place was not reached".to_owned()),
+                Some(_) if watch.struck.is_none() => {
+                    Some("the crash point was not reached".to_owned())
+                }
                 Some(_) => None,
             }
             .map(|text| Failure {
@@ -98,7 +100,7 @@ impl Cluster {
 
     fn missing(&self, reached: &Reached) -> Option<String> {
         let (what, ..) = self.expects.iter().find(|(_, count, least)| count(reached) < *least)?;
-        Some(format!("it does not come to what it is for: {what}"))
+        Some(format!("the script did not reach an expected state: {what}"))
     }
 
     pub(super) fn new(nodes: usize, since: u64, until: u64, expects: &'static [Expected]) -> Self {
@@ -157,7 +159,7 @@ impl Cluster {
     pub(crate) fn transfer() -> Self {
         let expects: &[Expected] = &[
             ("transfers", |reached| reached.transfers_done, 2),
-            ("a leader that stops", |reached| reached.leaders_left, 1),
+            ("a leader shutdown", |reached| reached.leaders_left, 1),
             ("commands", |reached| reached.commands_answered, 3),
         ];
         let to = Successor::Node(Who::Follower(0));
@@ -222,7 +224,7 @@ impl Cluster {
         let expects: &[Expected] = &[
             ("a truncation", |reached| reached.truncations, 1),
             ("a second leader", |reached| reached.leaders_elected, 2),
-            ("answers", |reached| reached.commands_answered, 4),
+            ("responses", |reached| reached.commands_answered, 4),
         ];
         let cut = Cut::Isolate(Who::Leader);
         Self::new(3, FORMED, FORMED + 700 * MS, expects)
@@ -237,7 +239,7 @@ impl Cluster {
         let expects: &[Expected] = &[
             ("recoveries", |reached| reached.recoveries, 5),
             ("power cuts within a write", |reached| reached.crashes_in_write, 2),
-            ("answers", |reached| reached.commands_answered, 4),
+            ("responses", |reached| reached.commands_answered, 4),
         ];
         let in_write =
             |who| Fault::CrashAt { who, point: Point::InWrite(1), after: 0, down: 20 * MS };
@@ -257,8 +259,8 @@ impl Cluster {
     pub(crate) fn recover() -> Self {
         let expects: &[Expected] = &[
             ("power cuts during recovery", |reached| reached.crashes_in_recovery, 6),
-            ("torn ends", |reached| reached.torn_tails, 1),
-            ("answers", |reached| reached.commands_answered, 4),
+            ("torn tails", |reached| reached.torn_tails, 1),
+            ("responses", |reached| reached.commands_answered, 4),
         ];
         let who = Who::Node(0);
         let in_write = Fault::CrashAt { who, point: Point::InWrite(1), after: 0, down: 10 * MS };

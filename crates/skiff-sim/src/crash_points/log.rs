@@ -114,7 +114,7 @@ impl Alone {
         let ended = catch_unwind(AssertUnwindSafe(|| run.go()));
         let mut ended = ended.unwrap_or_else(|panic| Err(words_of(panic.as_ref())));
         if ended.is_ok() && cut.is_none() && run.recycled.len() < self.recycled {
-            ended = Err(format!("only {} segments were made of old ones", run.recycled.len()));
+            ended = Err(format!("only {} segments were recycled", run.recycled.len()));
         }
         let named = |text| Failure { judge: "log".to_owned(), text, at: 0 };
         Played { failure: ended.err().map(named), counted: vec![run.counted], struck: run.struck }
@@ -147,7 +147,7 @@ impl Run<'_, '_> {
         }
         self.perform(Some(Act::Close))?;
         if self.cut.is_some() && self.struck.is_none() {
-            return Err("the place was not reached".to_owned());
+            return Err("the crash point was not reached".to_owned());
         }
         Ok(())
     }
@@ -207,7 +207,7 @@ impl Run<'_, '_> {
             Act::Overwrite(cut, count) => self.write(&[on.overwrite(cut, count, 300)]),
             Act::BeginAnew(ahead, count) => self.write(&[on.begin_after(ahead, count, 500)]),
             Act::Record => {
-                let opened = self.opened.as_ref().ok_or("it is not open")?;
+                let opened = self.opened.as_ref().ok_or("the log is not open")?;
                 opened.log.record_synced().map(drop).map_err(|error| error.to_string())
             }
             Act::Close => {
@@ -225,7 +225,7 @@ impl Run<'_, '_> {
     }
 
     fn write(&mut self, writes: &[Write]) -> Result<(), String> {
-        let Some(opened) = &mut self.opened else { return Err("it is not open".to_owned()) };
+        let Some(opened) = &mut self.opened else { return Err("the log is not open".to_owned()) };
         for write in writes {
             let on = self.possible.last().cloned().unwrap_or_default();
             self.possible.extend(on.during(write));
@@ -245,7 +245,10 @@ impl Run<'_, '_> {
         let opened = open(&self.disk, self.segment_size).map_err(|error| error.to_string())?;
         let found = Model::of(&opened).map_err(|error| error.to_string())?;
         if found != self.durable {
-            return Err(format!("it held {:?} and holds {found:?}", self.durable));
+            return Err(format!(
+                "the log held {:?} before reopening and {found:?} after",
+                self.durable
+            ));
         }
         self.opened(opened)
     }
@@ -266,24 +269,24 @@ impl Run<'_, '_> {
         self.struck = Some(Struck { disk: self.disk.fork(), operations: 0 });
         cut.choice.cut(&self.disk);
         self.opened = None;
-        self.tell(|| format!("the power fails and leaves {} of what was not synced", cut.choice));
+        self.tell(|| format!("the power fails; outcome of unsynced operations: {}", cut.choice));
         let words = |error: StoreError| format!("after the power cut: {error}");
         let opened = open(&self.disk, self.segment_size).map_err(words)?;
         let found = Model::of(&opened).map_err(words)?;
         if !self.possible.contains(&found) {
-            return Err(format!("{found:?} is there, possible are {:?}", self.possible));
+            return Err(format!("recovered {found:?}, expected one of {:?}", self.possible));
         }
         // Whoever is told of damage looks for another disk.
         let is_alarm = |it: &&String| it.contains("is damaged") || it.contains("SYNCED");
         if let Some(remark) = opened.recovered.remarks.iter().find(is_alarm) {
-            return Err(format!("a power cut is taken for damage: {remark}"));
+            return Err(format!("a power cut was reported as corruption: {remark}"));
         }
         let again = self.disk.fork();
         again.crash(|_| Fate::Drop);
         let shown = open(&again, self.segment_size).and_then(|opened| Model::of(&opened));
         let shown = shown.map_err(words)?;
         if shown != found {
-            return Err(format!("{found:?} was there, and then {shown:?}"));
+            return Err(format!("the first recovery found {found:?}, the second {shown:?}"));
         }
         self.durable = found.clone();
         self.possible = vec![found];

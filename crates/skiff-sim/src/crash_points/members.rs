@@ -17,8 +17,8 @@ impl Cluster {
     pub(crate) fn remove() -> Self {
         let expects: &[Expected] = &[
             ("a removal", |reached| reached.changes_done, 1),
-            ("one that knows", |reached| reached.removals, 1),
-            ("answers", |reached| reached.commands_answered, 6),
+            ("a node that learns of its removal", |reached| reached.removals, 1),
+            ("responses", |reached| reached.commands_answered, 6),
         ];
         let (asked, who) = (Who::Follower(1), Who::Follower(0));
         Self::new(3, FORMED, FORMED + 80 * MS, expects)
@@ -31,7 +31,7 @@ impl Cluster {
         let expects: &[Expected] = &[
             ("a removal", |reached| reached.changes_done, 1),
             ("another leader", |reached| reached.leaders_elected, 2),
-            ("answers", |reached| reached.commands_answered, 3),
+            ("responses", |reached| reached.commands_answered, 3),
         ];
         let (asked, who) = (Who::Leader, Who::Leader);
         Self::new(3, FORMED, FORMED + 150 * MS, expects)
@@ -44,7 +44,7 @@ impl Cluster {
     pub(crate) fn rejoin() -> Self {
         let expects: &[Expected] = &[
             ("a removal", |reached| reached.removals, 1),
-            ("a snapshot to begin with", |reached| reached.snapshots_begun_with, 1),
+            ("a join from a snapshot", |reached| reached.snapshots_begun_with, 1),
             ("an admission", |reached| reached.admissions, 1),
             ("a promotion", |reached| reached.promotions, 1),
         ];
@@ -90,9 +90,13 @@ impl Cluster {
     /// without it.
     pub(crate) fn joint() -> Self {
         let expects: &[Expected] = &[
-            ("a snapshot while joint", |reached| reached.installed_while_joint, 1),
+            (
+                "a snapshot installed during joint consensus",
+                |reached| reached.installed_while_joint,
+                1,
+            ),
             ("a removal", |reached| reached.changes_done, 1),
-            ("answers", |reached| reached.commands_answered, 8),
+            ("responses", |reached| reached.commands_answered, 8),
         ];
         let (asked, who) = (Who::Leader, Who::Follower(2));
         let joint = FORMED + 100 * MS;
@@ -109,8 +113,8 @@ impl Cluster {
     /// it sets the rest aside and begins anew.
     pub(crate) fn lose(place: u64) -> Self {
         let expects: &[Expected] = &[
-            ("a beginning anew", |reached| reached.begun_after_loss, 1),
-            ("a voter again", |reached| reached.back_after_loss, 1),
+            ("a rejoin after data loss", |reached| reached.begun_after_loss, 1),
+            ("a promotion after data loss", |reached| reached.back_after_loss, 1),
         ];
         let (who, damage) = (Who::Node(1), Damage::LoseFile);
         let (since, down) = (FORMED + GONE - 3_200 * MS, 10 * MS);
@@ -123,8 +127,8 @@ impl Cluster {
     /// given up as lost.
     pub(crate) fn put_back() -> Self {
         let expects: &[Expected] = &[
-            ("an old copy", |reached| reached.old_copies, 1),
-            ("a beginning anew", |reached| reached.begun_after_loss, 1),
+            ("a stale data directory", |reached| reached.old_copies, 1),
+            ("a rejoin after data loss", |reached| reached.begun_after_loss, 1),
         ];
         let (who, damage) = (Who::Node(1), Damage::RollBack);
         let at = FORMED + 1_500 * MS;
@@ -138,8 +142,8 @@ impl Cluster {
     /// A member loses its folder, and gets its place back once it has been missed for long enough.
     pub(crate) fn wipe() -> Self {
         let expects: &[Expected] = &[
-            ("a folder lost", |reached| reached.wiped, 1),
-            ("its place taken again", |reached| reached.back_after_wipe, 1),
+            ("a wiped data directory", |reached| reached.wiped, 1),
+            ("a rejoin after the wipe", |reached| reached.back_after_wipe, 1),
         ];
         let (who, damage) = (Who::Node(1), Damage::Wipe);
         let (since, down) = (FORMED + GONE - 3_200 * MS, 10 * MS);

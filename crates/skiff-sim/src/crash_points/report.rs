@@ -5,51 +5,51 @@ use serde::{Serialize, Serializer};
 use super::{Case, trial::Trial};
 use crate::failure::Failure;
 
-/// What came of one script.
+/// The results of one script.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ScriptReport {
-    /// Its name.
+    /// The name of the script.
     pub script: &'static str,
-    /// How many places there are between the jobs of all nodes.
+    /// The number of crash points between replica jobs, over all nodes.
     pub positions: u64,
-    /// How many there are between the operations of all disks.
+    /// The number of crash points between disk operations, over all nodes.
     pub operations: u64,
-    /// How many of these places were tried.
+    /// The number of crash points tried.
     pub tried: u64,
-    /// How many choices of what a power cut leaves were made.
+    /// The number of [`Choice`](super::Choice)s considered.
     pub choices: u64,
-    /// How many runs there were: choices that leave the same on the medium are run once.
+    /// The number of runs. Choices that leave the same disk content share one run.
     pub cases: u64,
-    /// How many of them failed.
+    /// The number of failed runs.
     pub failed: u64,
     /// The first failures.
     pub failures: Vec<FailedCase>,
-    /// Whether it was told to stop before the end.
+    /// Whether the caller stopped the script early.
     pub stopped: bool,
 }
 
 /// A run that failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FailedCase {
-    /// Which power cut; none if the script fails without.
+    /// The power cut, or `None` if the script fails without one.
     #[serde(serialize_with = "words")]
     pub case: Option<Case>,
-    /// What was seen.
+    /// The failure that a checker reported.
     pub failure: Failure,
 }
 
-/// How far all scripts together have come.
+/// The progress over all scripts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The script whose places are tried.
+    /// The current script.
     pub script: &'static str,
-    /// So many places were tried.
+    /// The number of crash points tried.
     pub done: u64,
-    /// Of so many.
+    /// The total number of crash points.
     pub places: u64,
-    /// In so many runs.
+    /// The number of runs so far.
     pub cases: u64,
-    /// Of which so many failed.
+    /// The number of failed runs.
     pub failed: u64,
 }
 

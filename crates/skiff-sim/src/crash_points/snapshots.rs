@@ -77,7 +77,7 @@ impl Cluster {
     pub(crate) fn install() -> Self {
         let expects: &[Expected] = &[
             ("a snapshot installed", |reached| reached.snapshots_installed, 1),
-            ("answers", |reached| reached.commands_answered, 10),
+            ("responses", |reached| reached.commands_answered, 10),
         ];
         Self::new(3, FORMED, FORMED + 420 * MS, expects)
             .with(every(3))
@@ -91,8 +91,8 @@ impl Cluster {
     pub(crate) fn resume() -> Self {
         let expects: &[Expected] = &[
             ("a snapshot installed", |reached| reached.snapshots_installed, 1),
-            ("a snapshot offered anew", |reached| reached.snapshots_resumed, 1),
-            ("answers", |reached| reached.commands_answered, 8),
+            ("a resumed snapshot transfer", |reached| reached.snapshots_resumed, 1),
+            ("responses", |reached| reached.commands_answered, 8),
         ];
         Self::new(3, FORMED, FORMED + 700 * MS, expects)
             .with(every(3))
@@ -109,10 +109,10 @@ impl Cluster {
     /// Machines that are durable by themselves make marks, and a node that is told to stop makes a last one.
     pub(crate) fn mark() -> Self {
         let expects: &[Expected] = &[
-            ("marks", |reached| reached.checkpoints, 9),
+            ("checkpoints", |reached| reached.checkpoints, 9),
             ("compactions", |reached| reached.compactions, 3),
-            ("a last mark", |reached| reached.last_marks, 1),
-            ("answers", |reached| reached.commands_answered, 12),
+            ("a checkpoint at shutdown", |reached| reached.last_marks, 1),
+            ("responses", |reached| reached.commands_answered, 12),
         ];
         let marks = MarkKnobs { entries: 5, bytes: 1 << 30, idle: 3600 * SECOND };
         Self::new(3, FORMED, FORMED + 250 * MS, expects)

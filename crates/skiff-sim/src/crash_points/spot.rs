@@ -2,24 +2,24 @@
 
 use std::{fmt, str::FromStr};
 
-/// A place at which a node loses power.
+/// A point at which a node loses power.
+#[doc(alias = "crash point")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spot {
-    /// Between two of the jobs that its replica puts out.
+    /// Between two jobs that the node's replica emits.
     AfterJob {
         /// The node.
         node: usize,
-        /// So many jobs were put out, from the beginning of the run on.
+        /// The number of jobs emitted since the start of the run.
         job: u64,
-        /// The disk works beside everything else: so many operations of what it is doing then are
-        /// done.
+        /// The number of completed operations of the disk job that is running concurrently.
         operations: u64,
     },
-    /// Between two operations of its disk.
+    /// Between two operations of the node's disk.
     AfterOperation {
         /// The node.
         node: usize,
-        /// So many operations were done, from the beginning of the run on.
+        /// The number of operations completed since the start of the run.
         operation: u64,
     },
 }

@@ -2,53 +2,53 @@
 
 use skiff_replica::core::Options;
 
-/// How often something may happen, all nodes together.
+/// The number of times that an event may occur, summed over all nodes.
 pub type Budget = u8;
 
-/// As often as it likes.
+/// A budget without a limit.
 pub const UNLIMITED: Budget = Budget::MAX;
 
-/// What a search may do. Whatever is not limited here is tried in every order.
+/// The limits of a search. Within them, every order of events is tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// What these bounds are called.
+    /// The name of the search.
     pub name: &'static str,
-    /// The rules in force.
+    /// The protocol options.
     pub options: Options,
-    /// Nobody campaigns beyond this term.
+    /// The highest term in which a node may campaign.
     pub max_term: u64,
-    /// How many commands are proposed. The empty entries that leaders begin with are not counted.
+    /// The number of proposed commands, excluding the no-op entries of new leaders.
     pub max_commands: Budget,
-    /// How many reads the leaders are asked for.
+    /// The number of read requests to leaders.
     pub max_reads: Budget,
-    /// How often an election timer fires, or a leader loses its followers from sight.
+    /// The number of election timeouts, including a leader's loss of contact with its followers.
     pub max_timeouts: Budget,
-    /// How often a leader gives a sign of life.
+    /// The number of heartbeats that leaders send.
     pub max_heartbeats: Budget,
-    /// How often a node crashes. It is back at once: a node that stays away is one that no message
-    /// reaches.
+    /// The number of crashes. A crashed node restarts immediately; downtime is equivalent to
+    /// receiving no messages.
     pub max_crashes: Budget,
-    /// How often a connection is seen to break, by one of its ends.
+    /// The number of times that one end of a connection sees it close.
     pub max_disconnects: Budget,
-    /// How often a message is delivered and yet stays on its way.
+    /// The number of duplicated messages.
     pub max_duplicates: Budget,
-    /// How often a write takes longer than the turn of its node, so that other things happen
-    /// meanwhile, a crash among them.
+    /// The number of writes that complete in a later step, so that other events, including a crash,
+    /// can intervene.
     pub max_slow_writes: Budget,
-    /// How many messages may be on their way from one node to another; when there is one more, the
-    /// oldest is lost. Beside that there is no limit to losses: a message that is never delivered is
-    /// lost.
+    /// The number of messages in flight from one node to another. One more drops the oldest. Loss
+    /// is otherwise unlimited, since any message may remain undelivered.
     pub max_messages: usize,
-    /// Whether Appends and writes carry one entry each, and not all there are.
+    /// If `true`, each Append and each write carries one entry instead of all available entries.
     pub one_by_one: bool,
-    /// A test of the alarm: a crash empties the disk, which no such cluster survives.
+    /// If `true`, a crash erases the disk. This tests the checks, because it must cause a
+    /// violation.
     pub disks_forget: bool,
-    /// After so many distinct states the search ends.
+    /// The number of distinct states at which the search stops.
     pub max_states: usize,
 }
 
 impl Bounds {
-    /// One term, and nothing that goes wrong but messages that are late or lost.
+    /// Returns bounds with one term and no faults other than delayed or lost messages.
     #[must_use]
     pub fn calm() -> Self {
         let options = Options {

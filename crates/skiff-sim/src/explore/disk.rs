@@ -22,10 +22,10 @@ impl Disk {
     pub(super) fn write(&mut self, write: &Write) -> Result<(), &'static str> {
         let (old, new) = (self.hard, write.hard_state);
         if new.term < old.term {
-            return Err("a term on disk never goes back");
+            return Err("the persisted term never decreases");
         }
         if new.term == old.term && old.vote.is_some() && new.vote != old.vote {
-            return Err("a vote on disk is never changed within its term");
+            return Err("a persisted vote never changes within its term");
         }
         self.hard = new;
         if let Some(from) = write.truncate_from {
@@ -33,7 +33,7 @@ impl Disk {
         }
         for entry in &write.entries {
             if entry.index.0 != self.log.len() as u64 + 1 {
-                return Err("what is written follows what is on disk");
+                return Err("written entries continue the log without a gap");
             }
             self.log.push(entry.clone());
         }

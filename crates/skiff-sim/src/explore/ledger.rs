@@ -64,7 +64,7 @@ impl Ledger {
             None => Ok(Some((term, node))),
             Some((_, first)) if *first == node => Ok(None),
             Some((_, first)) => Err(format!(
-                "a term has one leader: term {term} has {} and {}",
+                "a term has at most one leader: {} and {} both led term {term}",
                 name(*first),
                 name(node)
             )),
@@ -82,8 +82,8 @@ impl Ledger {
                 Some((first, _)) if *first == term => {}
                 Some((first, _)) => {
                     return Err(format!(
-                        "what is committed is the same everywhere: {index} was of term {first}, \
-                         and is of term {term} too"
+                        "committed entries are the same on all nodes: entry {index} was committed \
+                         with term {first} and with term {term}"
                     ));
                 }
             }
@@ -97,8 +97,8 @@ impl Ledger {
             for (index, (term, in_term)) in (1..).map(Index).zip(&self.committed) {
                 if *in_term <= raft.term() && raft.term_at(index) != Some(*term) {
                     return Err(format!(
-                        "a leader has all that was committed: that of term {} lacks {index}, \
-                         committed in term {in_term}",
+                        "a leader has every committed entry: the leader of term {} lacks entry \
+                         {index}, committed in term {in_term}",
                         raft.term()
                     ));
                 }
@@ -113,7 +113,9 @@ impl Ledger {
             let holds =
                 |member: &&std::sync::Arc<Member>| member.disk.term_at(index) == Some(*term);
             if members.iter().filter(holds).count() <= NODES / 2 {
-                return Err(format!("what is committed is on most disks: {index} is not"));
+                return Err(format!(
+                    "committed entries are durable on a majority: entry {index} is not"
+                ));
             }
         }
         Ok(())
@@ -129,7 +131,8 @@ fn logs_match(members: &Members, node: Node) -> Result<(), Broken> {
             let same = mine.term_at(index) == theirs.term_at(index);
             if shared && !same {
                 return Err(format!(
-                    "logs that share an entry share all before it, not so {index}"
+                    "logs that share an entry share all earlier entries: they differ at index \
+                     {index}"
                 ));
             }
             shared |= same;

@@ -37,7 +37,7 @@ impl Letter {
 
 impl fmt::Display for Letter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "from {} of term {}: ", name(self.from), self.term)?;
+        write!(f, "from {} in term {}: ", name(self.from), self.term)?;
         say(&self.message, f)
     }
 }
@@ -45,35 +45,35 @@ impl fmt::Display for Letter {
 fn say(message: &Message, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match message {
         Message::PreVote { campaign, last } => {
-            write!(f, "would you vote for me in term {campaign}? my log ends at {last}")
+            write!(f, "PreVote for term {campaign}, last entry {last}")
         }
         Message::PreVoteReply { campaign, granted: true } => {
-            write!(f, "I would vote for you in term {campaign}")
+            write!(f, "pre-vote granted for term {campaign}")
         }
         Message::PreVoteReply { campaign, granted: false } => {
-            write!(f, "I would not vote for you in term {campaign}")
+            write!(f, "pre-vote rejected for term {campaign}")
         }
-        Message::Vote { last, .. } => write!(f, "vote for me, my log ends at {last}"),
-        Message::VoteReply { granted: true } => f.write_str("my vote is yours"),
-        Message::VoteReply { granted: false } => f.write_str("you do not get my vote"),
+        Message::Vote { last, .. } => write!(f, "Vote, last entry {last}"),
+        Message::VoteReply { granted: true } => f.write_str("vote granted"),
+        Message::VoteReply { granted: false } => f.write_str("vote rejected"),
         Message::Append(append) => {
-            write!(f, "append ")?;
+            write!(f, "Append ")?;
             for entry in &append.entries {
                 write!(f, "{} ", entry.position())?;
             }
             let (prev, commit) = (append.prev, append.commit);
-            write!(f, "after {prev}, committed {commit} (number {}, ", append.seq)?;
+            write!(f, "after {prev}, commit {commit} (seq {}, ", append.seq)?;
             write!(f, "round {})", append.round)
         }
         Message::AppendReply(reply) => {
             match reply.outcome {
-                AppendOutcome::Matched(index) => write!(f, "I hold everything up to {index}, ")?,
+                AppendOutcome::Matched(index) => write!(f, "AppendReply matched {index}, ")?,
                 AppendOutcome::Mismatch { prev, hint } => {
-                    write!(f, "I have nothing that fits at {prev}, try {hint}, ")?;
+                    write!(f, "AppendReply mismatch at {prev}, hint {hint}, ")?;
                 }
             }
             let (seq, round) = (reply.seq, reply.round);
-            write!(f, "my log goes to {} (number {seq}, round {round})", reply.last)
+            write!(f, "last {} (seq {seq}, round {round})", reply.last)
         }
         other => write!(f, "{other:?}"),
     }

@@ -62,7 +62,7 @@ impl Setup {
     pub(super) fn start(&self, me: Node, disk: &Disk) -> Result<Raft, Broken> {
         let recovered = disk.recovered(self.membership.clone());
         let raft = Raft::new(Instant(0), self.config(me), recovered)
-            .map_err(|error| format!("a node can start from its disk: {error}"))?;
+            .map_err(|error| format!("a node can restart from its persisted state: {error}"))?;
         raft.check_invariants()?;
         Ok(raft)
     }

@@ -5,7 +5,7 @@ use skiff_replica::core::Options;
 use super::bounds::{Bounds, UNLIMITED};
 
 impl Bounds {
-    /// All searches worth making: minutes.
+    /// Returns the full set of searches, which takes minutes.
     #[must_use]
     pub fn full() -> Vec<Self> {
         vec![
@@ -41,7 +41,7 @@ impl Bounds {
         ]
     }
 
-    /// Small ones, for a quick look: seconds.
+    /// Returns a small set of searches, which takes seconds.
     #[must_use]
     pub fn smoke() -> Vec<Self> {
         vec![

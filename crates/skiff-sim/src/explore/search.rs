@@ -185,7 +185,9 @@ impl Search {
         let rule = if again.as_ref() == Some(&broken) {
             broken
         } else {
-            format!("the search was wrong: it saw \"{broken}\", and its steps lead to {again:?}")
+            format!(
+                "internal search error: found \"{broken}\", but replaying the path gives {again:?}"
+            )
         };
         self.report.violation = Some(Violation { rule, path: path.to_vec(), trace });
         End::Violation

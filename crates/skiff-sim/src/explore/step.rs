@@ -89,15 +89,17 @@ impl fmt::Display for Event<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Letter(letter) => write!(f, "receives {letter}"),
-            Self::ElectionTimeout => f.write_str("waits no longer: its election timer fires"),
-            Self::Heartbeat => f.write_str("gives a sign of life"),
-            Self::Silence => f.write_str("hears nobody for long"),
-            Self::Doubt => f.write_str("has not heard its leader for a while"),
-            Self::Propose => f.write_str("is given a command"),
-            Self::Read { floor } => write!(f, "is asked to read, when {floor} is committed"),
-            Self::Persisted => f.write_str("has its write on disk"),
-            Self::Crash { kept: false } => f.write_str("crashes; what was not on disk is lost"),
-            Self::Crash { kept: true } => f.write_str("crashes; its write is on disk"),
+            Self::ElectionTimeout => f.write_str("reaches its election timeout"),
+            Self::Heartbeat => f.write_str("sends a heartbeat"),
+            Self::Silence => f.write_str("loses contact with its followers"),
+            Self::Doubt => {
+                f.write_str("has not heard from its leader for the minimum election timeout")
+            }
+            Self::Propose => f.write_str("receives a command"),
+            Self::Read { floor } => write!(f, "receives a read request at commit index {floor}"),
+            Self::Persisted => f.write_str("completes its write"),
+            Self::Crash { kept: false } => f.write_str("crashes; unsynced data is lost"),
+            Self::Crash { kept: true } => f.write_str("crashes; its pending write survives"),
             Self::Disconnect(node) => write!(f, "loses its connection to {}", name(*node)),
         }
     }

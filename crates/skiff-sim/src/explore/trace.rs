@@ -29,11 +29,11 @@ pub(super) fn retell(setup: &Setup, path: &[u16]) -> (Vec<String>, Option<Broken
 }
 
 fn words(state: &State, step: Step) -> String {
-    let slow = if step.pace == Pace::Slow { "; what it writes takes a while" } else { "" };
+    let slow = if step.pace == Pace::Slow { "; its write completes later" } else { "" };
     match step.cause {
         Cause::Letter { place, stays } => {
             let letter = state.letter(place);
-            let again = if stays { " (and may again)" } else { "" };
+            let again = if stays { " (a duplicate stays in flight)" } else { "" };
             format!("{} {}{again}{slow}", name(letter.to), Event::Letter(letter))
         }
         Cause::At(me, event) => format!("{} {event}{slow}", name(me)),

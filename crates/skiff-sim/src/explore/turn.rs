@@ -156,13 +156,13 @@ impl<'a> Turn<'a> {
             let Some(output) = self.raft.poll() else { return Ok(()) };
             self.perform(output)?;
         }
-        Err("a node comes to an end".into())
+        Err("a step produces a bounded number of outputs".into())
     }
 
     fn perform(&mut self, output: Output) -> Result<(), Broken> {
         match output {
             Output::Persist(write) => {
-                must(self.writing.is_none(), "one write is under way at a time")?;
+                must(self.writing.is_none(), "at most one write is in flight")?;
                 self.writing = Some(write);
             }
             Output::Load { load, from, to, .. } => {
@@ -178,14 +178,16 @@ impl<'a> Turn<'a> {
             Output::Event(Told::SlowDisk { .. }) => self.slow = true,
             Output::ReadReady { token, index } => must(
                 index.0 >= token.0,
-                "a read sees all that was committed when it was asked for",
+                "a read sees every entry committed before it was requested",
             )?,
             Output::RestoreSnapshot { .. } | Output::SendSnapshot { .. } => {
-                return Err("there are no snapshots here".into());
+                return Err("no snapshot is needed, since the log is never compacted".into());
             }
             Output::Event(_) | Output::Done { .. } | Output::Rejected { .. } => {}
             Output::Stop(Fatal::Broken(sentence)) => return Err(sentence.into()),
-            Output::Stop(fatal) => return Err(format!("a node does not stop by itself: {fatal}")),
+            Output::Stop(fatal) => {
+                return Err(format!("a node does not stop with a fatal error: {fatal}"));
+            }
         }
         Ok(())
     }
@@ -194,8 +196,8 @@ impl<'a> Turn<'a> {
     fn apply(&mut self, apply: &Apply) -> Result<(), Broken> {
         for entry in &apply.entries {
             let index = entry.index;
-            must(index <= self.raft.committed(), "only what is committed is applied")?;
-            must(self.disk.term_at(index) == Some(entry.term), "only what is on disk is applied")?;
+            must(index <= self.raft.committed(), "only committed entries are applied")?;
+            must(self.disk.term_at(index) == Some(entry.term), "only durable entries are applied")?;
         }
         if let Some(last) = apply.entries.last() {
             self.step(Input::Applied { index: last.index });
@@ -206,14 +208,14 @@ impl<'a> Turn<'a> {
     /// Nothing is said before what it rests on is on disk.
     fn judge_letter(&self, letter: &Letter) -> Result<(), Broken> {
         let hard = self.disk.hard;
-        must(hard.term == letter.term, "a term is on disk before anything is said in it")?;
+        must(hard.term == letter.term, "a term is durable before a message is sent in it")?;
         match &letter.message {
             Message::Vote { .. } => must(
                 hard.vote == Some(id(self.me)),
-                "a candidate's own vote is on disk before it asks for others",
+                "a candidate's own vote is durable before it requests votes",
             ),
             Message::VoteReply { granted: true } => {
-                must(hard.vote == Some(id(letter.to)), "a vote is on disk before it is given")
+                must(hard.vote == Some(id(letter.to)), "a vote is durable before it is granted")
             }
             Message::AppendReply(reply) => match reply.outcome {
                 AppendOutcome::Matched(matched) => must(
@@ -221,7 +223,7 @@ impl<'a> Turn<'a> {
                         self.raft.term_at(at).is_some()
                             && self.disk.term_at(at) == self.raft.term_at(at)
                     }),
-                    "entries are on disk before they are acknowledged",
+                    "entries are durable before they are acknowledged",
                 ),
                 AppendOutcome::Mismatch { .. } => Ok(()),
             },
@@ -236,7 +238,7 @@ impl<'a> Turn<'a> {
             self.raft.state() != StateName::Leader
                 || committed <= before.committed()
                 || self.raft.term_at(committed) == Some(self.raft.term()),
-            "a leader commits by an entry of its own term",
+            "a leader advances its commit index only to an entry of its own term",
         )
     }
 }

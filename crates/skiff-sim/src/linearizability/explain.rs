@@ -102,14 +102,14 @@ impl<M: Model> Ordered<'_, '_, M> {
     }
 
     fn story(&self, key: &M::Key, unplaced: &[usize]) -> String {
-        let mut story = format!("key {key:?}: nothing explains this answer:\n");
+        let mut story = format!("key {key:?}: no valid order explains this response:\n");
         self.tell(&mut story, &self.begun, self.culprit);
         let skipped = self.order.len().saturating_sub(LINES_MAX);
         let _ = match self.order.len() {
-            0 => writeln!(story, "Before it, nothing need have happened."),
-            1 => writeln!(story, "Before it, one operation fits:"),
+            0 => writeln!(story, "No operation has to precede it."),
+            1 => writeln!(story, "One operation can precede it:"),
             count => {
-                writeln!(story, "Before it, {count} operations fit, in this order for instance:")
+                writeln!(story, "A valid order of the {count} preceding operations:")
             }
         };
         if skipped > 0 {
@@ -124,10 +124,10 @@ impl<M: Model> Ordered<'_, '_, M> {
                 self.tell(&mut story, &self.cut, *number);
             }
         }
-        let _ = writeln!(story, "Then the state is {state:?}.");
+        let _ = writeln!(story, "The resulting state is {state:?}.");
         let others = &unplaced[1..];
         if !others.is_empty() {
-            story.push_str("Also asked for by then, and not in this order:\n");
+            story.push_str("Other operations invoked by then:\n");
             for number in others.iter().take(LINES_MAX) {
                 self.tell(&mut story, &self.begun, *number);
             }
@@ -145,7 +145,7 @@ impl<M: Model> Ordered<'_, '_, M> {
                 writeln!(story, "  #{number} {:?} -> {ret:?} ({}..{at})", item.op, item.invoked)
             }
             None => {
-                writeln!(story, "  #{number} {:?} ({}.., no answer yet)", item.op, item.invoked)
+                writeln!(story, "  #{number} {:?} ({}.., no response yet)", item.op, item.invoked)
             }
         };
     }

@@ -2,28 +2,28 @@
 
 use std::{fmt::Debug, hash::Hash};
 
-/// An object that does one thing at a time.
+/// The sequential specification of an object.
 ///
-/// Only [`step`](Self::step) decides. The rest, which has defaults that promise nothing, makes judging
-/// quicker.
+/// [`step`](Self::step) alone determines the verdict. The provided methods are optional hints that
+/// speed up the search.
 pub trait Model {
-    /// What an operation is about. Operations on different keys have nothing to do with each other.
+    /// The key that an operation accesses. Operations on different keys are independent.
     type Key: Clone + Ord + Debug;
     /// The state of one key.
     type State: Clone + Eq + Hash + Debug;
-    /// What can be asked for. Equal ones do the same.
+    /// An operation. Equal operations must have the same effect.
     type Op: PartialEq + Debug;
-    /// What can be answered.
+    /// A response.
     type Ret: Debug;
 
-    /// Which key an operation is about.
+    /// Returns the key that `op` accesses.
     fn key(&self, op: &Self::Op) -> Self::Key;
 
-    /// The state of a key in the beginning.
+    /// Returns the initial state of `key`.
     fn init(&self, key: &Self::Key) -> Self::State;
 
-    /// The state after an operation that was answered so; `None` if this could not be the answer.
-    /// Without an answer, that is, if the outcome is unknown, the state after it if it takes effect.
+    /// Returns the state after `op`, or `None` if `op` cannot return `ret` in `state`. If `ret` is
+    /// `None`, the outcome is unknown, and the result is the state if `op` takes effect.
     fn step(
         &self,
         state: &Self::State,
@@ -31,70 +31,78 @@ pub trait Model {
         ret: Option<&Self::Ret>,
     ) -> Option<Self::State>;
 
-    /// What an operation, answered so or not at all, needs of the state.
+    /// Returns the precondition of `op` with response `ret` (`None` if the outcome is unknown).
+    #[doc(alias = "precondition")]
     fn needs(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> Needs<Self::State> {
         let _ = (op, ret);
         Needs::Something
     }
 
-    /// What an operation, answered so or not at all, makes of the state.
+    /// Returns the postcondition of `op` with response `ret` (`None` if the outcome is unknown).
+    #[doc(alias = "postcondition")]
     fn leaves(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> Leaves<Self::State> {
         let _ = (op, ret);
         Leaves::Something
     }
 
-    /// Tells whether some of these operations of unknown outcome, each once, in some order, could lead
-    /// from one state to another. They are those that leave [`Something`](Leaves::Something).
+    /// Returns a predicate for whether some of the operations in `through`, each used once and in
+    /// any order, could turn one state into another. These operations have unknown outcomes and the
+    /// postcondition [`Something`](Leaves::Something).
+    #[doc(alias = "reachable")]
     fn leads<'a>(&'a self, through: &[&'a Self::Op]) -> Leads<'a, Self::State> {
         let _ = through;
         Box::new(|_, _| true)
     }
 }
 
-/// Whether one state could become another; `false` is a promise.
+/// A predicate for whether one state could become another. It may return `false` only if that is
+/// impossible.
 pub type Leads<'a, State> = Box<dyn Fn(&State, &State) -> bool + 'a>;
 
-/// What an operation needs of the state.
+/// An operation's precondition on the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs<State> {
-    /// It fits every state, and what it leaves does not depend on it: a write, say.
+    /// The operation is valid in every state, and its result does not depend on the state. A write
+    /// is an example.
     Nothing,
-    /// It fits no state but this. Without an answer: it changes no state but this.
+    /// The operation is valid only in this state. With an unknown outcome, it changes only this
+    /// state.
     Exactly(State),
-    /// No promise.
+    /// The precondition is unspecified.
     Something,
 }
 
-/// What an operation makes of the state.
+/// An operation's effect on the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leaves<State> {
-    /// It changes nothing.
+    /// The state is unchanged.
     AsItWas,
-    /// If it fits, it leaves this state. Without an answer: if it changes anything, it leaves this.
+    /// If valid, the operation produces this state. With an unknown outcome, it produces this state
+    /// or changes nothing.
     Exactly(State),
-    /// No promise.
+    /// The effect is unspecified.
     Something,
 }
 
 /// An operation as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed<Op, Ret> {
-    /// What was asked for.
+    /// The operation.
     pub op: Op,
-    /// When.
+    /// The invocation time.
     pub invoked: u64,
-    /// When it was answered, and what; `None` if the outcome is unknown: it may have taken effect at
-    /// any time since, or never.
+    /// The return time and the response. `None` if the outcome is unknown: the operation may have
+    /// taken effect at any time after its invocation, or never.
     pub returned: Option<(u64, Ret)>,
 }
 
 impl<Op, Ret> Observed<Op, Ret> {
-    /// An operation that was answered.
+    /// Creates a completed operation.
     pub const fn answered(op: Op, invoked: u64, returned: u64, ret: Ret) -> Self {
         Self { op, invoked, returned: Some((returned, ret)) }
     }
 
-    /// An operation of unknown outcome.
+    /// Creates an operation with an unknown outcome.
     pub const fn unknown(op: Op, invoked: u64) -> Self {
         Self { op, invoked, returned: None }
     }

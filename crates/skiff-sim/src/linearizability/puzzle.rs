@@ -31,7 +31,7 @@ impl<'h, M: Model> Item<'h, M> {
         let returned = observed.returned.as_ref().map(|(at, ret)| (*at, ret));
         assert!(
             returned.is_none_or(|(at, _)| at >= observed.invoked),
-            "operation {number} was answered before it was asked for"
+            "operation {number} returned before it was invoked"
         );
         Self { number, op: &observed.op, invoked: observed.invoked, returned }
     }

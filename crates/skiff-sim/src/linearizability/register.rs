@@ -2,14 +2,15 @@
 
 use super::model::{Leads, Leaves, Model, Needs};
 
-/// Registers that are empty in the beginning.
+/// A model of numeric registers, one per key, that are initially empty.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Register;
 
-/// What can be done to a register.
+/// An operation on a register.
+#[doc(alias = "operation")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Is told the value, if there is one.
+    /// Returns the value, if any.
     Read,
     /// Sets the value.
     Write(u64),
@@ -20,20 +21,21 @@ pub enum Act {
         /// The value that is set.
         new: u64,
     },
-    /// Adds to the value, round the end of the numbers; an empty register counts as zero.
+    /// Adds to the value, wrapping on overflow. An empty register counts as zero.
     Add(u64),
 }
 
-/// What a client is told.
+/// The response to a register operation.
+#[doc(alias = "response")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// By a read: the value.
+    /// The value that a read returned.
     Value(Option<u64>),
-    /// By a write: that it is done.
+    /// A write completed.
     Written,
-    /// By a compare-and-set: whether the value was the expected one, and is now the new one.
+    /// The result of a compare-and-set: `true` if the value matched and was replaced.
     Swapped(bool),
-    /// By an addition: the value after it.
+    /// The value after an addition.
     Sum(u64),
 }
 

@@ -2,46 +2,48 @@
 
 use std::fmt::{self, Debug, Display};
 
-/// What is found about a history.
+/// The result of checking a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Verdict<K> {
-    /// Its operations fit in an order.
+    /// The operations have a valid order.
     Linearizable,
-    /// They do not.
+    /// The operations have no valid order.
     Violation(Violation<K>),
-    /// Not known: there are too many possibilities. This is not a pass.
+    /// The search reached its state limit without a result. This is not a pass.
     TooHard {
-        /// The first key of which it is not known.
+        /// The first key that reached the limit.
         key: K,
         /// How many states were examined.
         states: u64,
     },
 }
 
-/// Why there is no order. Printed, it tells the story.
+/// Evidence that a history is not linearizable. `Display` prints an explanation.
 ///
-/// Operations are numbers of places in the history that was given.
+/// Operations are identified by their indices in the checked history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation<K> {
     /// The key.
     pub key: K,
-    /// The first operation whose answer cannot be explained by anything asked for until then.
+    /// The first operation whose response cannot be explained by the operations invoked before it
+    /// returned.
     pub culprit: usize,
-    /// An order that explains the answers before, as many as could be ordered.
+    /// A valid order for the earlier responses, as far as the search could find one.
     pub order: Vec<usize>,
-    /// What was asked for before that answer and is not in the order, the culprit first.
+    /// The operations invoked before that response that are not in `order`, starting with
+    /// `culprit`.
     pub unplaced: Vec<usize>,
     pub(super) story: String,
 }
 
 impl<K> Verdict<K> {
-    /// Whether an order was found.
+    /// Returns `true` if a valid order was found.
     pub const fn is_linearizable(&self) -> bool {
         matches!(self, Self::Linearizable)
     }
 
-    /// Whether it is known that there is none.
+    /// Returns `true` if the search proved that no valid order exists.
     pub const fn is_violation(&self) -> bool {
         matches!(self, Self::Violation(_))
     }
@@ -53,7 +55,7 @@ impl<K: Debug> Display for Verdict<K> {
             Self::Linearizable => f.write_str("linearizable"),
             Self::Violation(violation) => Display::fmt(violation, f),
             Self::TooHard { key, states } => {
-                write!(f, "key {key:?} is too hard to judge: {states} states were not enough")
+                write!(f, "the check of key {key:?} is inconclusive after {states} states")
             }
         }
     }

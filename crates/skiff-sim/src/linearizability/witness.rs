@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use super::model::{Model, Observed};
 
-/// Whether these operations, in this order, show that a history is linearizable: each answer is what
-/// the model gives at its place, and none comes after one that was asked for only after it was
-/// answered. All answered operations of the history must be among them; those of unknown outcome may
-/// be left out. `false` says only that this order shows nothing.
+/// Returns `true` if `order` is a valid linearization: every response matches the model, and no
+/// operation is placed after one that was invoked after it returned.
+///
+/// `order` must contain every completed operation of the history, and may omit those with an
+/// unknown outcome. `false` rules out only this order; the history may still be linearizable.
 pub fn is_witness<'h, M: Model>(
     model: &M,
     order: impl IntoIterator<Item = &'h Observed<M::Op, M::Ret>>,

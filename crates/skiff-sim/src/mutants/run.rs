@@ -24,43 +24,46 @@ use crate::{
 /// The scripts that drive the log alone.
 const LOG_SCRIPTS: [&str; 2] = ["roll", "recycle"];
 
-/// How to hunt.
+/// Settings for the search for a mutant.
+#[doc(alias = "search")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hunt {
-    /// A bug that this many seeds have not shown is given up.
+    /// The number of seeds after which the search gives up.
     pub seeds_max: u64,
-    /// On how many threads. The same is found however many there are.
+    /// The number of threads. It does not affect the result.
     pub threads: usize,
 }
 
-/// What came of a hunt.
+/// The result of the search for one mutant.
+#[doc(alias = "result")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Quarry {
-    /// The bug.
+    /// The mutant's name.
     pub name: &'static str,
-    /// How many seeds, or power cuts, it took.
+    /// The number of seeds or power cuts tried.
     pub tried: u64,
-    /// Where it was seen, and what; `None` if it was not.
+    /// The detection, or `None` if the mutant survived.
     pub seen: Option<Seen>,
-    /// Seeds that fail without any bug planted, and so prove nothing.
+    /// Seeds that also fail without the mutant, and so prove nothing.
     pub sick: Vec<u64>,
 }
 
-/// Where a bug was seen.
+/// Where and how a mutant was detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Seen {
-    /// The seed, if it was seen in clusters.
+    /// The seed, if a cluster run detected it.
     pub seed: Option<u64>,
-    /// In words.
+    /// A description of the seed, scenario or crash point.
     pub place: String,
-    /// What a judge said.
+    /// The failure that a checker reported.
     pub failure: Failure,
 }
 
 /// The bugs are planted in the whole process, so there is one hunt at a time.
 static FIELD: Mutex<()> = Mutex::new(());
 
-/// Plants a bug while `work` is done, in the whole process. Nothing else may plant meanwhile.
+/// Runs `work` with `mutant` active in the whole process. No other thread may plant a mutant
+/// meanwhile.
 pub fn planted<T>(mutant: Mutant, work: impl FnOnce() -> T) -> T {
     /// Takes it out again, also if the work panics.
     struct Planted;
@@ -75,7 +78,7 @@ pub fn planted<T>(mutant: Mutant, work: impl FnOnce() -> T) -> T {
 }
 
 impl Hunt {
-    /// The plan of a seed.
+    /// Generates the plan for `seed`.
     #[must_use]
     pub fn plan(seed: u64) -> Plan {
         let (mode, nodes) = (None, None);
@@ -83,7 +86,8 @@ impl Hunt {
         Campaign { first: 0, count: None, mode, nodes, nanos, canary: false }.plan(seed)
     }
 
-    /// Hunts the bug of this row. `go_on` is asked after each seed, and ends the hunt by answering no.
+    /// Searches for the mutant of `row`. `go_on` is called after each seed and stops the search by
+    /// returning `false`.
     pub fn run(&self, row: &Row, go_on: impl Fn() -> bool + Sync) -> Quarry {
         let _field = FIELD.lock().unwrap_or_else(PoisonError::into_inner);
         match row.ground {

@@ -5,21 +5,23 @@ use serde::{Deserialize, Serialize};
 
 use super::{MS, Who};
 
-/// What a cluster must bear for ever: it must find a leader in spite of it, and keep that one. Each is a
-/// liveness rule of its own, which a calm without any fault would not put to the test.
+/// A fault that persists after the fault phase. The cluster must still elect a leader and keep it.
+/// Each variant exercises a liveness rule that a fault-free period would not.
+#[doc(alias = "permanent fault")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ailment {
-    /// Nothing is wrong any more.
+    /// No fault persists.
     #[default]
     None,
-    /// A node hears nobody, but is heard. A leader must leave its office, and one who wants it must
-    /// not disturb the others.
+    /// A node can send but not receive. Such a leader must step down, and such a candidate must not
+    /// disrupt the others.
     Deaf(Who),
-    /// A node is cut off, and comes back when the others have a leader: the term grows by one at most.
+    /// A node is partitioned and returns once the others have a leader. The term may grow by at
+    /// most one.
     Away(Who),
-    /// A node's disk stands still without an error. A leader must leave its office.
+    /// A node's disk hangs without an error. Such a leader must step down.
     Stuck(Who),
-    /// Each operation of each disk takes so many nanoseconds longer.
+    /// Every operation on every disk takes this many nanoseconds longer.
     SlowDisks(u64),
 }
 

@@ -2,333 +2,347 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Whom a fault strikes.
+/// The node that a fault targets.
+#[doc(alias = "target")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Who {
-    /// The node of this number.
+    /// The node with this number.
     Node(usize),
-    /// Whoever leads in the highest term when the fault begins; without a leader, node 0.
+    /// The leader with the highest term when the fault begins, or node 0 if there is none.
     Leader,
-    /// A node that does not lead then: the one so many places behind the leader.
+    /// A node other than that leader, selected by its offset from the leader.
     Follower(usize),
 }
 
-/// One thing that goes wrong. Times are in nanoseconds.
+/// An injected fault or operator action. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fault {
-    /// The node ends at once, and comes back later.
+    /// The node crashes and restarts later.
     Crash {
-        /// Which.
+        /// The target node.
         who: Who,
-        /// Whether the power fails: unsynced operations are lost, torn or kept. Otherwise only the
-        /// process is killed.
+        /// If `true`, the power fails, and each unsynced operation is lost, torn or kept. If
+        /// `false`, only the process is killed.
         power: bool,
-        /// For how long it stays away.
+        /// The downtime.
         down: u64,
     },
-    /// The node loses power at a chosen point of its work.
+    /// The node loses power at a chosen point in its work.
     CrashAt {
-        /// Which.
+        /// The target node.
         who: Who,
-        /// Where.
+        /// The crash point.
         point: Point,
-        /// How often that point is passed before.
+        /// How many times the node passes that point before it crashes.
         after: u32,
-        /// For how long it stays away.
+        /// The downtime.
         down: u64,
     },
-    /// The node stands still, with everything that reaches it waiting.
+    /// The node is suspended, and its inputs queue up.
     Pause {
-        /// Which.
+        /// The target node.
         who: Who,
-        /// For how long.
+        /// The duration.
         nanos: u64,
     },
-    /// The node's clock leaps ahead, as after a suspend.
+    /// The node's clock jumps forward, as after a system suspend.
+    #[doc(alias = "clock jump")]
     Leap {
-        /// Which.
+        /// The target node.
         who: Who,
-        /// How far.
+        /// The size of the jump.
         nanos: u64,
     },
-    /// Nothing passes between some nodes.
+    /// The network is partitioned.
+    #[doc(alias = "partition")]
     Cut {
-        /// Between whom.
+        /// The shape of the partition.
         cut: Cut,
-        /// Whether the connections break. Otherwise what is sent is lost without a word.
+        /// If `true`, the affected connections are reset. If `false`, messages are silently
+        /// dropped.
         reset: bool,
-        /// For how long.
+        /// The duration.
         nanos: u64,
     },
-    /// What one node sends to another arrives only after this.
+    /// Messages from one node to another are held back and delivered later.
     Clog {
-        /// Who sends.
+        /// The sender.
         from: usize,
-        /// To whom.
+        /// The receiver.
         to: usize,
-        /// For how long.
+        /// The duration.
         nanos: u64,
     },
-    /// What a node sends is lost for long, and what it is sent arrives only after a while, all at once:
-    /// a leader is told that it was followed when it is no more.
+    /// A node's outgoing messages are lost, and its incoming messages are delayed and then
+    /// delivered together. A deposed leader thus receives stale acknowledgements.
     LateAnswers {
-        /// Whom.
+        /// The target node.
         who: Who,
-        /// For how long it hears nothing. What it sends is lost for three times as long.
+        /// The delay of incoming messages. Outgoing messages are lost for three times as long.
         nanos: u64,
     },
-    /// Each operation of the disk takes this much longer.
+    /// One node's disk is slow.
     SlowDisk {
-        /// Whose.
+        /// The target node.
         who: Who,
-        /// How much, for each.
+        /// The delay added to each operation.
         each: u64,
-        /// For how long.
+        /// The duration.
         nanos: u64,
     },
     /// Every disk is slow at once.
     SlowDisks {
-        /// How much longer each operation takes.
+        /// The delay added to each operation.
         each: u64,
-        /// For how long.
+        /// The duration.
         nanos: u64,
     },
-    /// A node is asked to have another one removed, and later that one is killed: if it was removed, it
-    /// begins anew when it comes back, and asks to be admitted.
+    /// A member is removed and later killed. If the removal succeeded, it restarts as a new node
+    /// and asks to be admitted.
     Remove {
-        /// Who is asked.
+        /// The node that receives the request.
         asked: Who,
-        /// Who is to go.
+        /// The member to remove.
         who: Who,
-        /// How long it stays as it is then.
+        /// How long that member keeps running after the request.
         stays: u64,
     },
-    /// A node is asked to have another one added, by its address. No seed has this by itself: it is for plans
-    /// in which newcomers [wait to be invited](super::Knobs::invited).
+    /// A node is added by its address. The generator never produces this fault; it is for plans in
+    /// which new nodes [wait for an invitation](super::Knobs::invited).
     Invite {
-        /// Who is asked.
+        /// The node that receives the request.
         asked: Who,
-        /// Who is to come.
+        /// The node to add.
         who: Who,
-        /// Whether it is to vote, or to be a learner.
+        /// `true` adds a voter, `false` a learner.
         voter: bool,
     },
-    /// A node is asked to have another one replaced by a third, at its address. The one that is replaced
-    /// begins anew later, as after [`Remove`](Self::Remove).
+    /// A member is replaced by another node, given by its address. The replaced member later
+    /// rejoins as a new node, as after [`Remove`](Self::Remove).
     Replace {
-        /// Who is asked.
+        /// The node that receives the request.
         asked: Who,
-        /// Who is to go.
+        /// The member to replace.
         who: Who,
-        /// Who is to come: refused, unless it is no member then.
+        /// The replacement. The request is rejected if this node is already a member.
         by: Who,
-        /// How long the one that goes stays as it is then.
+        /// How long the replaced member keeps running after the request.
         stays: u64,
     },
-    /// A member is killed, and comes back at another address.
+    /// A member is killed and restarts at a different address.
     Move {
-        /// Which.
+        /// The target node.
         who: Who,
-        /// For how long it stays away.
+        /// The downtime.
         down: u64,
     },
-    /// The state machine of a node does a command wrongly: none of its answers shows it, only its digest does. The node
-    /// must find that out and end, and gets its place back with a machine that is right.
+    /// A state machine applies a command incorrectly, which shows only in its digest. The node must
+    /// detect the divergence and stop, and then rejoin with the correct state.
+    #[doc(alias = "divergence")]
     Slip {
-        /// Whose.
+        /// The target node.
         who: Who,
     },
-    /// There is no room for anything new.
+    /// The disk has no free space.
     FullDisk {
-        /// Where.
+        /// The target node.
         who: Who,
-        /// For how long.
+        /// The duration.
         nanos: u64,
     },
-    /// A sync fails, and what it should have made durable is lost.
+    /// A sync fails, and the data that it covered is lost.
     FailSync {
-        /// Where.
+        /// The target node.
         who: Who,
-        /// The how manieth from now on.
+        /// Which of the upcoming syncs fails.
         nth: u64,
     },
-    /// A write fails half-way.
+    /// A write fails partway through.
     FailWrite {
-        /// Where.
+        /// The target node.
         who: Who,
-        /// The how manieth from now on.
+        /// Which of the upcoming writes fails.
         nth: u64,
     },
-    /// The next reads fail.
+    /// The next disk reads fail.
     FailReads {
-        /// Where.
+        /// The target node.
         who: Who,
-        /// How many.
+        /// The number of reads that fail.
         count: u64,
     },
-    /// Something synced is damaged while the node is down; it comes back later.
+    /// Synced data is corrupted while the node is down. The node restarts later.
+    #[doc(alias = "corruption")]
     Damage {
-        /// Where.
+        /// The target node.
         who: Who,
-        /// How.
+        /// The kind of corruption.
         damage: Damage,
-        /// Which place, among all there are.
+        /// Selects the location among all candidates.
         place: u64,
-        /// For how long the node stays away.
+        /// The downtime.
         down: u64,
     },
-    /// No fault, but as good as one: an operator wants another node to lead.
+    /// An operator requests a leadership transfer.
     Transfer {
-        /// Who is asked for it.
+        /// The node that receives the request.
         ask: Who,
-        /// Who is to lead.
+        /// The transfer target.
         to: Successor,
     },
-    /// Likewise: a node is asked for a snapshot of what it has applied.
+    /// An operator requests a snapshot of a node's applied state.
     Snapshot {
-        /// Which.
+        /// The node that receives the request.
         who: Who,
     },
-    /// Likewise: a node is asked to read in a certain way.
+    /// A client requests a read with a given consistency level.
     Read {
-        /// Which.
+        /// The node that receives the request.
         who: Who,
-        /// How.
+        /// The consistency level.
         how: Reading,
     },
-    /// Likewise: somebody makes a backup of what a node gives, piece by piece.
+    /// An operator downloads a backup from a node in chunks.
     BackUp {
-        /// Which.
+        /// The node that receives the request.
         who: Who,
-        /// So many bytes are asked for at once.
+        /// The chunk size, in bytes.
+        #[doc(alias = "chunk")]
         piece: u32,
     },
-    /// The node is told to stop, as for an upgrade, and comes back later.
+    /// The node shuts down gracefully, as for an upgrade, and restarts later.
+    #[doc(alias = "shutdown")]
     Leave {
-        /// Which.
+        /// The target node.
         who: Who,
-        /// For how long it stays away.
+        /// The downtime.
         down: u64,
     },
-    /// The disk says that all is well, and it is not.
+    /// The disk misbehaves without reporting an error.
     Lie {
-        /// Whose.
+        /// The target node.
         who: Who,
-        /// About what.
+        /// The kind of misbehaviour.
         lie: Lie,
-        /// Which place, among all there are.
+        /// Selects the location among all candidates.
         place: u64,
     },
 }
 
-/// Who is to lead.
+/// The target of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Successor {
-    /// Whoever is best up to date.
+    /// The most up-to-date voter.
     Anybody,
-    /// This node, whatever its state.
+    /// This node, regardless of its state.
     Node(Who),
     /// A name that no node has.
     Nobody,
 }
 
-/// What is wanted of a read.
+/// The consistency level of a read.
+#[doc(alias = "consistency")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reading {
-    /// All that was committed when it was asked for.
+    /// Sees every entry that was committed when the read was requested.
     Linearizable,
-    /// Whatever the node has.
+    /// Sees the node's local state, which may be stale.
     Local,
-    /// As the first, but without a round, by a lease. There are none: it is refused.
+    /// Linearizable by lease, without a quorum round. Leases are not implemented, so the node must
+    /// reject it.
     Lease,
-    /// What is not older than this, in milliseconds. Refused likewise.
+    /// At most this many milliseconds stale. Rejected like `Lease`.
     BoundedStale(u64),
 }
 
-/// A point in a node's work.
+/// A point in a node's work at which it can crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Point {
-    /// A write was asked for and nothing of it has reached the disk.
+    /// A write was issued, and none of it has reached the disk.
     BeforeWrite,
-    /// So many operations of a write have reached the disk, and it is not done.
+    /// This many operations of an unfinished write have reached the disk.
     InWrite(u64),
-    /// A write is durable, and the node does not know yet.
+    /// A write is durable, but its completion has not been reported to the node.
     AfterWrite,
-    /// A message has left.
+    /// The node has sent a message.
     AfterSend,
-    /// The node was given something to do, whatever it is.
+    /// The replica has emitted a job of any kind.
     AfterJob,
-    /// So many operations of the next recovery have reached the disk.
+    /// This many operations of the next recovery have reached the disk.
     InRecovery(u64),
 }
 
-/// Between whom nothing passes.
+/// The shape of a network partition.
+#[doc(alias = "partition")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cut {
-    /// One node and all others.
+    /// Separates one node from all others.
     Isolate(Who),
-    /// What one node sends.
+    /// Blocks a node's outgoing messages.
     Outbound(Who),
-    /// What one node is sent.
+    /// Blocks a node's incoming messages.
     Inbound(Who),
-    /// The nodes with a bit set here, and the others.
+    /// Separates the nodes in this bit mask from the rest.
     Split(u64),
-    /// As [`Split`](Self::Split), but one node reaches both sides.
+    /// Like [`Split`](Self::Split), but one node reaches both sides.
     Bridge {
-        /// The one.
+        /// The node that reaches both sides.
         node: usize,
-        /// The sides.
+        /// The bit mask of one side.
         sides: u64,
     },
     /// Each node reaches only its two neighbours.
     Ring,
-    /// Two nodes, one way.
+    /// Blocks one direction between two nodes.
     Way {
-        /// Who sends.
+        /// The sender.
         from: usize,
-        /// To whom.
+        /// The receiver.
         to: usize,
     },
-    /// Two nodes, both ways.
+    /// Blocks both directions between two nodes.
     Pair {
-        /// One.
+        /// The first node.
         one: usize,
-        /// The other.
+        /// The second node.
         other: usize,
     },
 }
 
-/// How something synced is damaged.
+/// A kind of corruption of synced data.
+#[doc(alias = "corruption")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Damage {
     /// One bit is flipped.
     FlipBit,
     /// A sector reads as zeros.
     ZeroSector,
-    /// A file is gone.
+    /// A file is deleted.
     LoseFile,
-    /// The folder is as it was some time ago.
+    /// The data directory reverts to an earlier state.
     RollBack,
-    /// The folder is empty.
+    /// The data directory is emptied.
     Wipe,
 }
 
 impl Damage {
-    /// Whether it can befall a file that is in use.
+    /// Returns `true` if this corrupts bytes within a file, which can happen while the file is in
+    /// use.
     #[must_use]
     pub const fn is_of_bytes(self) -> bool {
         matches!(self, Self::FlipBit | Self::ZeroSector)
     }
 }
 
-/// What a disk lies about. No node can know of it while it runs.
+/// Disk misbehaviour that a running node cannot detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lie {
-    /// The next so many syncs do nothing.
+    /// This many upcoming syncs succeed without doing anything.
     Syncs(u64),
-    /// The how manieth write from now on lands in another place.
+    /// The nth upcoming write goes to the wrong location.
+    #[doc(alias = "misdirected write")]
     Astray(u64),
-    /// What is read of a file at the next start, and after it, is what stood there some time ago. The
-    /// node is killed, and is back after so long.
+    /// The node is killed and restarts after this many nanoseconds. From then on, reads of one file
+    /// return its earlier content.
     Stale(u64),
 }

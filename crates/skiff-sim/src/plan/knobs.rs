@@ -6,57 +6,61 @@ use skiff_replica::{
     core::{Config, NodeId, Options},
 };
 
-/// How the nodes come to be a cluster.
+/// How the nodes bootstrap the cluster.
+#[doc(alias = "bootstrap")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Forming {
-    /// Each is told of all at its start, and that this is all.
+    /// Each node starts with the complete, closed list of peers.
     Closed,
-    /// Each is told of the others one by one; the list closes by standing still.
+    /// Each node joins its peers one by one. The list closes once it stops changing.
     Joins,
-    /// Likewise, but each is told of one neighbour at once, and of all others some time later.
+    /// Like `Joins`, but each node joins one neighbour immediately and the others later.
     Pairs,
 }
 
 /// A node's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockKnobs {
-    /// What it shows at the beginning, in nanoseconds.
+    /// The clock's initial reading, in nanoseconds.
     pub offset: u64,
-    /// How much too fast it is, in millionths.
+    /// The clock's drift in parts per million; positive is fast.
     pub drift: i64,
 }
 
-/// When snapshots are taken, and how they travel.
+/// Settings for taking and sending snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotKnobs {
-    /// One is taken after so many entries.
+    /// The number of entries that triggers a snapshot.
     pub entries: u64,
-    /// Or after so many bytes of them.
+    /// The size of entries, in bytes, that triggers a snapshot.
     pub bytes: u64,
     /// [`Config::keep_entries`].
     pub keep_entries: u64,
     /// [`Config::keep_bytes`].
     pub keep_bytes: usize,
-    /// So many bytes are sent at once.
+    /// The chunk size, in bytes.
+    #[doc(alias = "chunk_bytes")]
     pub piece_bytes: usize,
-    /// So many may be on their way.
+    /// The maximum number of bytes in flight.
     pub window_bytes: u64,
-    /// At most so many bytes a second are sent.
+    /// The maximum send rate, in bytes per second.
     pub rate: Option<u64>,
 }
 
-/// When machines that are durable by themselves make their data durable.
+/// When a durable state machine takes a checkpoint.
+#[doc(alias = "checkpoint")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkKnobs {
-    /// After so many entries.
+    /// After this many entries.
     pub entries: u64,
-    /// After so many bytes of entries.
+    /// After this many bytes of entries.
     pub bytes: u64,
-    /// When nothing has come for so long.
+    /// After this many nanoseconds without a new entry.
     pub idle: u64,
 }
 
-/// The settings of one run. Times are in nanoseconds, chances in millionths.
+/// The settings of one run. Times are in nanoseconds, probabilities in parts per million.
+#[doc(alias = "settings")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Knobs {
     /// [`Options::pre_vote`].
@@ -67,9 +71,9 @@ pub struct Knobs {
     pub refuse_while_led: bool,
     /// [`Options::noop`].
     pub noop: bool,
-    /// Whether followers pass commands on.
+    /// Whether followers forward commands to the leader.
     pub forward: bool,
-    /// How the cluster forms.
+    /// How the cluster is bootstrapped.
     pub forming: Forming,
     /// [`Config::window_messages`].
     pub window_messages: usize,
@@ -85,10 +89,10 @@ pub struct Knobs {
     pub cache_bytes: usize,
     /// [`Config::uncommitted_bytes`].
     pub uncommitted_bytes: usize,
-    /// The size of the log's files.
+    /// The size of a log segment, in bytes.
     pub segment_bytes: u64,
-    /// [`Settings::reserve_bytes`](skiff_replica::Settings::reserve_bytes); `None` if disks do not tell
-    /// their room.
+    /// [`Settings::reserve_bytes`](skiff_replica::Settings::reserve_bytes); `None` if disks do not
+    /// report their free space.
     #[serde(default)]
     pub reserve_bytes: Option<u64>,
     /// [`Settings::sessions_max`](skiff_replica::Settings::sessions_max).
@@ -97,46 +101,48 @@ pub struct Knobs {
     /// [`Settings::sessions_bytes`](skiff_replica::Settings::sessions_bytes).
     #[serde(default = "many")]
     pub sessions_bytes: u64,
-    /// When snapshots are taken, and how they travel; `None` if none are.
+    /// Snapshot settings; `None` disables automatic snapshots.
     #[serde(default)]
     pub snapshots: Option<SnapshotKnobs>,
-    /// When machines make their data durable; `None` if they live in memory.
+    /// Checkpoint settings; `None` for in-memory state machines.
+    #[doc(alias = "checkpoints")]
     #[serde(default)]
     pub marks: Option<MarkKnobs>,
-    /// [`Settings::genesis_bytes`](skiff_replica::Settings::genesis_bytes); `None` for the usual. With
-    /// zero whatever a node begins with travels piece by piece.
+    /// [`Settings::genesis_bytes`](skiff_replica::Settings::genesis_bytes); `None` for the default.
+    /// With zero, a new node always receives its initial state in chunks.
     #[serde(default)]
     pub genesis_bytes: Option<usize>,
     /// [`Settings::compare_every`](skiff_replica::Settings::compare_every).
     #[serde(default)]
     pub compare_every: Option<u64>,
-    /// The node that wants to be a learner where it is admitted, if one does.
+    /// The node, if any, that asks to be a learner when it is admitted.
     #[serde(default)]
     pub learner: Option<usize>,
-    /// Whether one that begins anew after its removal names no peers, and waits to be invited.
+    /// Whether a removed node rejoins without a peer list and waits for an invitation.
     #[serde(default)]
     pub invited: bool,
-    /// The shortest time a message travels.
+    /// The minimum message latency.
     pub latency_min: u64,
-    /// The longest.
+    /// The maximum latency of an ordinary message.
     pub latency_max: u64,
-    /// The chance that a message takes up to `late_max`.
+    /// The probability that a message is delayed by up to `late_max`.
     pub late: u32,
-    /// How long such a message travels at most.
+    /// The maximum latency of a delayed message.
     pub late_max: u64,
-    /// The chance that a message is lost.
+    /// The probability that a message is lost.
     pub loss: u32,
-    /// The chance that a message of the core arrives twice.
+    /// The probability that a Raft message is duplicated.
     pub duplicate: u32,
-    /// Whether messages of the core overtake each other.
+    /// Whether Raft messages may be reordered.
     pub reorder: bool,
-    /// The shortest time an operation of the disk takes.
+    /// The minimum duration of a disk operation.
     pub disk_min: u64,
-    /// The longest.
+    /// The maximum duration of a disk operation.
     pub disk_max: u64,
-    /// The longest time the state machine takes for a batch.
+    /// The maximum time that the state machine takes to apply a batch.
     pub machine_max: u64,
-    /// For how long a node is busy with what happened, at most: what happens meanwhile it takes all at once.
+    /// The maximum time that a node stays busy after an event. It then handles all events that
+    /// arrived meanwhile as one batch.
     #[serde(default)]
     pub turn_max: u64,
     /// Each node's clock.
@@ -149,7 +155,7 @@ const fn many() -> u64 {
 }
 
 impl Knobs {
-    /// Plain settings for so many nodes: a quick network and quick disks, no faults.
+    /// Returns baseline settings for `nodes` nodes: a fast network, fast disks and no faults.
     #[must_use]
     pub fn plain(nodes: usize) -> Self {
         let config = Config::new(NodeId(0));

@@ -10,14 +10,14 @@ use super::{
 };
 use crate::random::stream;
 
-/// What a plan made from a seed may be like.
+/// Constraints on a plan generated from a seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How bad it may get.
+    /// The fault mode.
     pub mode: Mode,
-    /// How many nodes; `None` samples one to seven.
+    /// The number of nodes; `None` samples one to seven.
     pub nodes: Option<usize>,
-    /// For how long there are faults and calls, in nanoseconds.
+    /// The duration of the fault phase, in nanoseconds.
     pub nanos: u64,
 }
 
@@ -28,7 +28,7 @@ impl Default for Limits {
 }
 
 impl Plan {
-    /// The plan of this seed.
+    /// Generates the plan for `seed`.
     #[must_use]
     pub fn of_seed(seed: u64, limits: Limits) -> Self {
         let random = &mut stream(seed, 10);

@@ -43,7 +43,7 @@ impl World<'_, '_> {
         if matches!(change, MemberChange::Replace { .. }) {
             process.replaces.push(token);
         }
-        let words = format!("is asked {token}: {change:?}");
+        let words = format!("receives request {token}: {change:?}");
         let call = Call::Change(change);
         self.judges.called(asked);
         self.trace(asked, |_| words);
@@ -58,7 +58,7 @@ impl World<'_, '_> {
 
     /// Whoever asked for a change is told what became of it.
     pub(super) fn change_answered(&mut self, node: usize, token: Token, answer: &Answer) {
-        self.trace(node, |_| format!("answers {token}: {answer:?}"));
+        self.trace(node, |_| format!("responds to {token}: {answer:?}"));
         let process = self.nodes[node].process.as_ref();
         let replaces = process.is_some_and(|process| process.replaces.contains(&token));
         match answer {

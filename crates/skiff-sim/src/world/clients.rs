@@ -157,8 +157,10 @@ impl World<'_, '_> {
             Call::Command(command)
         };
         self.trace(node, |world| match &call {
-            Call::Command(bytes) => format!("is asked {token}: {}", world.workload.describe(bytes)),
-            call => format!("is asked {token}: {call:?}"),
+            Call::Command(bytes) => {
+                format!("receives request {token}: {}", world.workload.describe(bytes))
+            }
+            call => format!("receives request {token}: {call:?}"),
         });
         let input = Input::Call { token, call, deadline };
         if let Some(waiting) = self.inbox(node) {
@@ -187,14 +189,14 @@ impl World<'_, '_> {
         let place = usize::try_from(token.0 - 1).unwrap_or(usize::MAX);
         let process = self.nodes[node].process.as_ref();
         let Some(number) = process.and_then(|process| process.calls.get(place)).copied() else {
-            return Err(self.failure("answers", format!("{token} is answered, which nobody asked")));
+            return Err(self.failure("answers", format!("response to unknown request {token}")));
         };
         self.hash.number(number as u64);
         if number == CHANGE {
             self.change_answered(node, token, &answer);
             return Ok(());
         }
-        self.trace(node, |_| format!("answers {token}: {answer:?}"));
+        self.trace(node, |_| format!("responds to {token}: {answer:?}"));
         let attempt = self.attempts[number].clone();
         if attempt.state != Progress::Waiting {
             // The replica may refuse what its machine has answered in the same moment; where the command is of a
@@ -205,11 +207,11 @@ impl World<'_, '_> {
             if crosses && matches!(answer, Answer::Refused(_)) {
                 return Ok(());
             }
-            return Err(self.failure("answers", format!("{token} is answered a second time")));
+            return Err(self.failure("answers", format!("request {token} got a second response")));
         }
         if self.now > self.due(&attempt) {
             let late = super::millis(self.now - attempt.deadline);
-            let text = format!("{token} is answered {late} ms after its deadline");
+            let text = format!("request {token} got its response {late} ms after its deadline");
             return Err(self.failure("answers", text));
         }
         self.attempts[number].told = self.now;
@@ -340,7 +342,8 @@ impl World<'_, '_> {
                 continue;
             }
             if self.due(&attempt) < self.now && self.nodes[attempt.node].paused.is_none() {
-                let text = format!("a call to n{} was not answered in time", attempt.node);
+                let text =
+                    format!("a request to n{} got no response by its deadline", attempt.node);
                 return Err(self.failure("answers", text));
             }
             if attempt.session.is_none() {

@@ -66,7 +66,8 @@ impl World<'_, '_> {
         let positions = process.snapshots.positions().unwrap_or_default();
         let is_there = positions.last().is_some_and(|last| last.index >= taken.index);
         if !is_there {
-            let text = format!("n{node} says that it has {taken:?}; there are {positions:?}");
+            let text =
+                format!("n{node} reported snapshot {taken:?}, but its store has {positions:?}");
             return Err(self.failure("backups", text));
         }
         Ok(())
@@ -157,7 +158,10 @@ impl World<'_, '_> {
         if !is_sound || giver.clock.shows(self.now).since(at) > PINNED || run != giver.run {
             return Ok(());
         }
-        Err(self.failure("backups", format!("n{node} has lost the rest of a backup")))
+        Err(self.failure(
+            "backups",
+            format!("n{node} deleted a snapshot while a backup was reading it"),
+        ))
     }
 
     /// A node tells of which snapshot it gives a copy.
@@ -165,7 +169,7 @@ impl World<'_, '_> {
         let node = self.copies[number].node;
         let envelope = wire::decode(told).map_err(|e| self.failure("wire", e.to_string()))?;
         let Body::Offer(offer) = envelope.body else {
-            let text = format!("asked for a backup, n{node} says {:?}", envelope.body);
+            let text = format!("n{node} responded to a backup request with {:?}", envelope.body);
             return Err(self.failure("backups", text));
         };
         self.judges.covers(self.copies[number].floor, offer.position.index)?;
@@ -205,7 +209,9 @@ impl World<'_, '_> {
                 return Ok(());
             }
             Err(error) => {
-                return Err(self.failure("backups", format!("n{node} gave this: {error}")));
+                return Err(
+                    self.failure("backups", format!("n{node} sent an invalid backup: {error}"))
+                );
             }
         };
         let at = info.meta.position;
@@ -219,7 +225,7 @@ impl World<'_, '_> {
         }
         let restored = self.begin_with(node, &backup, &content);
         restored.map_err(|text| {
-            self.failure("backups", format!("restored from a backup at {at}: {text}"))
+            self.failure("backups", format!("restoring the backup at {at} failed: {text}"))
         })?;
         self.reached.backups += 1;
         self.reached.backups_resumed += u64::from(tries > 0);

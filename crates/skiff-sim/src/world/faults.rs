@@ -57,7 +57,7 @@ impl World<'_, '_> {
                     self.reached.pauses += 1;
                     let arrived = self.nodes[node].turn.take();
                     self.nodes[node].paused = Some(arrived.unwrap_or_default());
-                    self.trace(node, |_| "stands still".to_owned());
+                    self.trace(node, |_| "is paused".to_owned());
                     self.queue.push(at, node, 0, Event::Resume);
                 }
             }
@@ -65,7 +65,7 @@ impl World<'_, '_> {
                 let node = self.find(who);
                 self.reached.leaps += 1;
                 self.nodes[node].clock.leap(nanos);
-                self.trace(node, |_| format!("its clock leaps {nanos} ns ahead"));
+                self.trace(node, |_| format!("clock jumps forward by {nanos} ns"));
                 if let Some(waiting) = self.inbox(node) {
                     waiting.push(Event::Wake);
                     return Ok(());
@@ -92,7 +92,9 @@ impl World<'_, '_> {
                     self.network.cut(node, *other);
                 }
                 self.reached.late_answers += 1;
-                self.trace(node, |_| "what it is sent is late, what it sends is lost".to_owned());
+                self.trace(node, |_| {
+                    "incoming messages are delayed, outgoing messages are lost".to_owned()
+                });
                 self.cuts.push((number, ways));
                 self.queue.push(at, 0, 0, Event::Mend(number));
             }
@@ -131,7 +133,7 @@ impl World<'_, '_> {
                     && process.applier.slip()
                 {
                     self.reached.slips += 1;
-                    self.trace(node, |_| "its machine goes wrong".to_owned());
+                    self.trace(node, |_| "state machine diverges".to_owned());
                 }
             }
             Fault::FullDisk { who, nanos } => {
@@ -239,7 +241,7 @@ impl World<'_, '_> {
         let (_, Fault::Cut { cut, reset, .. }) = self.plan.faults[number] else { return };
         let ways = self.ways(cut);
         self.reached.cuts += 1;
-        self.trace(0, |_| format!("cut: {ways:?}"));
+        self.trace(0, |_| format!("partition: {ways:?}"));
         for (from, to) in &ways {
             self.network.cut(*from, *to);
             if reset {
@@ -266,7 +268,7 @@ impl World<'_, '_> {
 
     /// Damages what is on a disk.
     pub(super) fn damage(&mut self, node: usize, damage: Damage, place: u64) {
-        self.trace(node, |_| format!("its disk is damaged: {damage:?}"));
+        self.trace(node, |_| format!("disk is corrupted: {damage:?}"));
         let state = &mut self.nodes[node];
         match damage {
             Damage::Wipe => {
@@ -309,7 +311,7 @@ impl World<'_, '_> {
         let count = files.len().max(1) as u64;
         let file = usize::try_from(place % count).ok().and_then(|n| files.get(n).cloned());
         let Some(file) = file else { return };
-        self.trace(node, |_| format!("its disk begins to lie: {lie:?}, {file}"));
+        self.trace(node, |_| format!("disk starts to lie: {lie:?}, {file}"));
         self.judges.lenient = true;
         self.reached.lies += 1;
         self.nodes[node].is_damaged = true;

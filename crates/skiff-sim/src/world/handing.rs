@@ -69,7 +69,9 @@ impl World<'_, '_> {
             return Ok(());
         }
         if asked.state != Progress::Answered || self.leader() != Some(to) {
-            return Err(self.not_handed_over(&format!("n{to} was to lead, and does not")));
+            return Err(
+                self.not_handed_over(&format!("the leadership transfer to n{to} did not complete"))
+            );
         }
         self.reached.handed_over_in_calm += 1;
         // A majority must be left.
@@ -89,25 +91,27 @@ impl World<'_, '_> {
     fn is_gone(&mut self, node: usize, attempt: usize, since: u64) -> Step {
         if self.nodes[node].process.is_some() {
             if self.now > since + 2 * PATIENCE {
-                return Err(self.not_handed_over(&format!("n{node} was told to stop, and has not")));
+                return Err(self.not_handed_over(&format!("n{node} did not shut down in time")));
             }
             self.look_soon();
             return Ok(());
         }
         if self.leader().is_none() {
-            return Err(self.not_handed_over(&format!("n{node} has stopped, and nobody leads")));
+            return Err(
+                self.not_handed_over(&format!("n{node} shut down without leaving a leader"))
+            );
         }
         // Refused it may be, and then had no effect.
         let asked = &self.attempts[attempt];
         let is_known = asked.state == Progress::Answered || !asked.is_unknown;
         if !is_known {
-            return Err(self.not_handed_over("a command was left behind"));
+            return Err(self.not_handed_over("the shutdown left a command with an unknown outcome"));
         }
         self.reached.handed_over_in_calm += 1;
         self.heals()
     }
 
     fn not_handed_over(&self, what: &str) -> Failure {
-        self.failure("liveness", format!("nothing is wrong, but {what}: {}", self.describe()))
+        self.failure("liveness", format!("without any fault, {what}: {}", self.describe()))
     }
 }

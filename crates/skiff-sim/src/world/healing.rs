@@ -82,7 +82,7 @@ impl World<'_, '_> {
         self.calm = true;
         self.network.mend_all();
         self.cuts.clear();
-        self.trace(0, |_| "the faults end".to_owned());
+        self.trace(0, |_| "fault phase ends".to_owned());
         for node in 0..self.nodes.len() {
             self.nodes[node].disk.forget_faults();
             self.nodes[node].slow = (0, 0);
@@ -186,7 +186,8 @@ impl World<'_, '_> {
         if let Some(missing) = self.missing()? {
             if self.now > self.healing.until {
                 let waited = millis(self.now - self.healing.since);
-                let text = format!("{missing} {waited} ms after the faults: {}", self.describe());
+                let text =
+                    format!("{missing} {waited} ms after the fault phase: {}", self.describe());
                 return Err(self.failure("liveness", text));
             }
             self.queue.push(self.now + EVERY, 0, 0, Event::Probe);
@@ -200,7 +201,7 @@ impl World<'_, '_> {
 
     /// What is not yet as it must become.
     fn missing(&mut self) -> Result<Option<&'static str>, crate::Failure> {
-        let Some(leader) = self.leader() else { return Ok(Some("nobody leads")) };
+        let Some(leader) = self.leader() else { return Ok(Some("there is no leader")) };
         if self.has_churn() {
             // Who is no member does not count.
             let all = 0..self.nodes.len();
@@ -212,42 +213,42 @@ impl World<'_, '_> {
             raft.is_some_and(|raft| raft.leader() == id)
         };
         if !self.healing.left.iter().all(follows) {
-            return Ok(Some("not all follow the leader"));
+            return Ok(Some("some nodes do not follow the leader"));
         }
         self.healing.command = self.renew(self.healing.command, leader, false)?;
         if !self.is_answered(self.healing.command) {
-            return Ok(Some("no command is answered"));
+            return Ok(Some("no command has completed"));
         }
         if self.healing.ill == Some(leader) {
             self.healing.command = None;
-            return Ok(Some("one leads who cannot do what a leader must"));
+            return Ok(Some("the node with the permanent fault is still the leader"));
         }
         let place = self.random.client.usize(0..self.healing.left.len());
         let node = self.healing.left[place];
         self.healing.read = self.renew(self.healing.read, node, true)?;
         if !self.is_answered(self.healing.read) {
             self.give_a_command_if_waited_for(leader);
-            return Ok(Some("no read is served"));
+            return Ok(Some("no read has completed"));
         }
         if self.is_somebody_wrong(leader)? {
-            return Ok(Some("one serves whose machine is wrong"));
+            return Ok(Some("a node with diverged state is still serving"));
         }
         if self.has_churn() && self.changes_hang(leader) {
-            return Ok(Some("a change of the members hangs"));
+            return Ok(Some("a membership change is stuck"));
         }
         if self.has_churn() && !self.are_back(leader) {
-            return Ok(Some("one that lost its folder has not got its place back"));
+            return Ok(Some("a wiped node has not rejoined"));
         }
         if self.has_churn() && self.somebody_is_unaware(leader) {
-            return Ok(Some("a removed node does not know it"));
+            return Ok(Some("a removed node has not learned of its removal"));
         }
         let last = self.last(leader);
         if !self.healing.left.iter().all(|node| self.applied(*node) == last) {
             self.give_a_command_if_waited_for(leader);
-            return Ok(Some("not all have applied all"));
+            return Ok(Some("some nodes have not applied all entries"));
         }
         if self.now < self.healing.late {
-            return Ok(Some("messages from before are still on their way"));
+            return Ok(Some("delayed messages are still in flight"));
         }
         Ok(None)
     }
@@ -315,7 +316,7 @@ impl World<'_, '_> {
             let Some(process) = &node.process else { return format!("n{number} is down") };
             let Some(raft) = process.replica.raft() else {
                 let waiting = process.replica.status().waiting_for;
-                return format!("n{number} is no member and waits for {waiting:?}");
+                return format!("n{number} is not a member and is waiting for {waiting:?}");
             };
             format!(
                 "n{number} {:?} t{} last {} durable {} committed {} applied {}",
@@ -358,9 +359,8 @@ impl World<'_, '_> {
             match &first {
                 None => first = Some((*node, state)),
                 Some((other, theirs)) if !is_same_content(theirs, &state) => {
-                    let text = format!(
-                        "the machines of n{other} and n{node} differ after the same entries"
-                    );
+                    let text =
+                        format!("the states of n{other} and n{node} differ after the same entries");
                     return Err(self.failure("equal_states", text));
                 }
                 Some(_) => {}

@@ -58,7 +58,10 @@ impl World<'_, '_> {
         let at = self.judges.newest();
         let rafts = self.nodes.iter().filter_map(|node| node.process.as_ref()?.replica.raft());
         let Some(raft) = rafts.max_by_key(|raft| raft.committed_membership().0) else {
-            return self.judges.named("set_aside", Err("nobody else is there".to_owned()));
+            return self.judges.named(
+                "set_aside",
+                Err("a node quarantined its files while no other member was running".to_owned()),
+            );
         };
         let members = &raft.committed_membership().1;
         let ledgers = &self.judges.ledgers;
@@ -91,7 +94,9 @@ impl World<'_, '_> {
         self.judges.if_honest(
             "set_aside",
             must(is_superseded || members.has_quorum(holds), || {
-                format!("n{node} sets aside what it has of {at}, which no quorum has without it")
+                format!(
+                    "n{node} quarantined its files, but no quorum of other nodes has entry {at}"
+                )
             }),
         )
     }

@@ -74,9 +74,14 @@ impl World<'_, '_> {
                     let index = mark.position.index;
                     self.checkpoint(node, *mark)?;
                     let is_last = self.nodes[node].store.batches() == 0;
-                    self.judges.named("marks", must(is_last, || {
-                        format!("n{node} makes its last mark, at {index}, and not of all it has done")
-                    }))?;
+                    self.judges.named(
+                        "marks",
+                        must(is_last, || {
+                            format!(
+                                "the final checkpoint of n{node} at {index} omits applied entries"
+                            )
+                        }),
+                    )?;
                     self.reached.last_marks += 1;
                 }
                 _ => {}
@@ -91,7 +96,7 @@ impl World<'_, '_> {
         if base.index <= mark.index {
             return Ok(());
         }
-        let text = format!("n{node} compacts its log to {base}, its machine has a mark at {mark}");
+        let text = format!("n{node} compacted its log to {base}, past its checkpoint at {mark}");
         Err(self.failure("marks", text))
     }
 }

@@ -8,7 +8,7 @@ use crate::plan::MS;
 impl World<'_, '_> {
     /// A replica tells of something.
     pub(super) fn told(&mut self, node: usize, event: &Told) -> Step {
-        self.trace(node, |_| format!("says {event:?}"));
+        self.trace(node, |_| format!("emits {event:?}"));
         self.has_returned(node, event);
         self.nodes[node].belongs = self.is_member(node);
         self.nodes[node].has_belonged |= self.nodes[node].belongs;
@@ -78,7 +78,7 @@ impl World<'_, '_> {
             Told::Reverted { node: peer, .. } => {
                 let damaged = self.nodes.iter().any(|node| node.is_damaged || node.wiped > 0);
                 if !damaged {
-                    let text = format!("n{node} takes {peer} for one that lost its log");
+                    let text = format!("n{node} wrongly reported that {peer} lost its log");
                     return Err(self.failure("no_false_alarm", text));
                 }
             }
@@ -110,12 +110,12 @@ impl World<'_, '_> {
             Err(_) => self.judges.lenient,
         };
         let words = match &result {
-            Ok(()) => "it was told to".to_owned(),
+            Ok(()) => "shutdown requested".to_owned(),
             Err(error) => error.to_string(),
         };
         self.trace(node, |_| format!("stops: {words}"));
         if !may_stop {
-            return Err(self.failure("no_stop", format!("n{node} stops: {words}")));
+            return Err(self.failure("no_stop", format!("n{node} stopped unexpectedly: {words}")));
         }
         match result {
             Ok(()) => return self.has_left(node),

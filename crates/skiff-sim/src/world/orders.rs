@@ -123,7 +123,7 @@ impl World<'_, '_> {
             was_busy: false,
             is_unknown: false,
         });
-        self.trace(node, |_| format!("is asked {token}: {call:?}"));
+        self.trace(node, |_| format!("receives request {token}: {call:?}"));
         let input = Input::Call { token, call, deadline };
         if let Some(waiting) = self.inbox(node) {
             waiting.push(Event::Asked(Box::new(input)));
@@ -166,9 +166,10 @@ impl World<'_, '_> {
                 Order::Fate(_),
                 Answer::Refused(Refused::Stopped { .. } | Refused::Timeout { .. }),
             ) => Ok(()),
-            (Order::Fate(_), Answer::Refused(refused)) => {
-                Err(self.failure("fates", format!("asked for a fate, n{node} says {refused:?}")))
-            }
+            (Order::Fate(_), Answer::Refused(refused)) => Err(self.failure(
+                "fates",
+                format!("n{node} rejected a commit status request: {refused:?}"),
+            )),
         }
     }
 
@@ -190,7 +191,7 @@ impl World<'_, '_> {
         }
         let led = process.replica.raft().is_some_and(Raft::is_leader);
         self.nodes[node].leaves = Some(Leave { since: self.now, down, led });
-        self.trace(node, |_| "is told to stop".to_owned());
+        self.trace(node, |_| "begins a graceful shutdown".to_owned());
         if let Some(waiting) = self.inbox(node) {
             waiting.push(Event::Asked(Box::new(Input::Leave)));
             return Ok(());
@@ -209,7 +210,7 @@ impl World<'_, '_> {
         // It may have been told during a pause.
         if self.now > since.max(state.resumed) + patience + SLACK {
             let waited = super::millis(self.now - since);
-            let text = format!("n{node} was told to stop {waited} ms ago, and has not");
+            let text = format!("n{node} is still running {waited} ms after a shutdown request");
             return Err(self.failure("leaving", text));
         }
         Ok(())
@@ -298,8 +299,9 @@ impl World<'_, '_> {
             let fate = raft.map(|raft| raft.fate(undecided));
             let is_told = self.attempts[attempt].state == Progress::Answered;
             if !is_told || fate == Some(skiff_replica::core::Fate::Undecided) {
-                let text =
-                    format!("n{node} does not know what became of the command at {undecided}");
+                let text = format!(
+                    "n{node} does not know the commit status of the command at {undecided}"
+                );
                 return Err(self.failure("fates", text));
             }
         }

@@ -212,7 +212,8 @@ impl World<'_, '_> {
         let newest = opened.snapshots.positions().unwrap_or_default().pop();
         let kept = self.judges.ledgers[node].kept();
         if newest.map_or(Index::ZERO, |at| at.index) < kept && !self.nodes[node].is_damaged {
-            let found = Err(format!("a snapshot of {kept} was durable, the newest is {newest:?}"));
+            let found =
+                Err(format!("a snapshot at {kept} was durable, but the newest is {newest:?}"));
             self.judges.if_honest("recovery", found)?;
         }
         if self.judges.lenient {
@@ -248,7 +249,12 @@ impl World<'_, '_> {
         while from <= last {
             let entries = match reader.read(from, last.next(), usize::MAX) {
                 Ok(entries) if !entries.is_empty() => entries,
-                Ok(_) => return Err(self.failure("recovery", format!("nothing is read at {from}"))),
+                Ok(_) => {
+                    return Err(self.failure(
+                        "recovery",
+                        format!("reading the log at {from} returned no entries"),
+                    ));
+                }
                 Err(_) if self.nodes[node].is_damaged => break,
                 Err(error) => return Err(self.failure("recovery", format!("{from}: {error}"))),
             };
@@ -280,7 +286,9 @@ impl World<'_, '_> {
         let second = match self.open(node, &disk) {
             Ok(second) => second,
             Err(error) => {
-                return Err(self.failure("recovery", format!("once it opens, then: {error}")));
+                return Err(
+                    self.failure("recovery", format!("the second recovery failed: {error}"))
+                );
             }
         };
         let mut again = second.recovered.clone();
@@ -290,12 +298,12 @@ impl World<'_, '_> {
             hole.reason.clone_from(&before.reason);
         }
         if again != found || second.identity.boot != boot + 1 {
-            let text = format!("recovered twice: {found:?}, then {again:?}");
+            let text = format!("the first recovery found {found:?}, the second {again:?}");
             return Err(self.failure("recovery", text));
         }
         drop(second);
         if let Some(name) = changed(&before, &content(&disk)) {
-            return Err(self.failure("recovery", format!("the second time changed {name}")));
+            return Err(self.failure("recovery", format!("the second recovery changed {name}")));
         }
         Ok(())
     }

@@ -47,8 +47,10 @@ impl World<'_, '_> {
         // A restart hides nothing that the node had applied, unless its disk lost it.
         let before = self.applied_before(node);
         if applied < before && !self.nodes[node].is_damaged {
-            let text =
-                format!("n{node} serves a read at {applied}, and had applied {before} before");
+            let text = format!(
+                "n{node} served a read at index {applied}, but had applied {before} before it \
+                 restarted"
+            );
             self.judges.if_honest("reads", Err(text))?;
         }
         self.judges.read(floor, index, applied)?;
@@ -68,7 +70,7 @@ impl World<'_, '_> {
         let is_lease = matches!(how, Reading::Lease | Reading::BoundedStale(_));
         let refused = match answer {
             Answer::Response(_) if is_lease => {
-                let text = format!("n{node} serves a read by a lease, and keeps none");
+                let text = format!("n{node} served a lease read without a lease");
                 return Err(self.failure("reads", text));
             }
             Answer::Response(_) => return Ok(()),
@@ -81,7 +83,8 @@ impl World<'_, '_> {
         );
         let unsupported = matches!(refused, Refused::Unsupported { .. });
         if is_lease && !otherwise && !unsupported {
-            let text = format!("asked to read by a lease, n{node} says {refused:?}");
+            let text =
+                format!("n{node} rejected a lease read with an unexpected error: {refused:?}");
             return Err(self.failure("reads", text));
         }
         self.reached.leases_refused += u64::from(unsupported);

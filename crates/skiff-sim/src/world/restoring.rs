@@ -52,12 +52,12 @@ impl World<'_, '_> {
                 continue;
             }
             let Some(at) = process.replica.deadline() else {
-                return Err("nothing is ever to happen again".to_owned());
+                return Err("the restored node has no pending work or timer".to_owned());
             };
             now = now.max(at);
             process.replica.step(now, Input::Timeout);
         }
-        Err(format!("it does not serve: {:?}", process.replica.status()))
+        Err(format!("the restored node does not serve: {:?}", process.replica.status()))
     }
 
     /// A process on a folder that was made from a backup.
@@ -80,7 +80,10 @@ impl World<'_, '_> {
             Opening { cluster: making.cluster, name: Some(making.name), ..Opening::default() };
         let opened = Log::open(disk, &opening, options).map_err(|error| error.to_string())?;
         if opened.identity.node != identity.node || opened.identity.instance != Some(instance) {
-            return Err(format!("the folder is of {:?}", opened.identity));
+            return Err(format!(
+                "the data directory has the wrong identity: {:?}",
+                opened.identity
+            ));
         }
         let store = self.plan.knobs.marks.map(|_| Store::default());
         let applier = self.workload.open(store).map_err(|e| e.to_string())?;
@@ -106,7 +109,11 @@ fn holds(process: &Process, at: Position, content: &[u8]) -> Result<(), String> 
     if is_same_content(&state, &content) {
         return Ok(());
     }
-    Err(format!("it holds {} bytes, the backup {}, and they differ", state.len(), content.len()))
+    Err(format!(
+        "the restored state ({} bytes) differs from the backup ({} bytes)",
+        state.len(),
+        content.len()
+    ))
 }
 
 /// Does everything at once that the replica asks for. Whether this call was answered.
@@ -121,8 +128,10 @@ fn is_done(process: &mut Process, now: Instant, wanted: Token) -> Result<bool, S
                     return Ok(true);
                 }
             }
-            Job::Refuse { reason, .. } => return Err(format!("a command is refused: {reason:?}")),
-            Job::Stop(result) => return Err(format!("it stops: {result:?}")),
+            Job::Refuse { reason, .. } => {
+                return Err(format!("the restored node rejected a command: {reason:?}"));
+            }
+            Job::Stop(result) => return Err(format!("the restored node stopped: {result:?}")),
             job => {
                 if let Some(input) = do_at_once(process, job)? {
                     process.replica.step(now, input);

@@ -8,10 +8,10 @@ use skiff_replica::{
 pub(super) fn write(write: &Write) -> String {
     let mut words = format!("writes {}", write.id);
     if let Some(base) = write.begin_after {
-        words += &format!(", beginning after {base}");
+        words += &format!(", reset to base {base}");
     }
     if let Some(from) = write.truncate_from {
-        words += &format!(", cut from {from}");
+        words += &format!(", truncate from {from}");
     }
     if let (Some(first), Some(last)) = (write.entries.first(), write.entries.last()) {
         words += &format!(", {} to {}", first.position(), last.position());
@@ -41,7 +41,7 @@ fn body(body: &Body) -> String {
             format!("Fetched {id}: {found:?}, {count} entries after {}", fetched.prev)
         }
         Body::Answer(answer) => format!("Answer {}, ok: {}", answer.id, answer.result.is_ok()),
-        _ => "something".to_owned(),
+        _ => "other message".to_owned(),
     }
 }
 

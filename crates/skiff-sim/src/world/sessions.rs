@@ -217,7 +217,7 @@ impl World<'_, '_> {
         let of = InSession { client, command };
         self.attempts.push(Attempt::in_session(of, node, self.now, patience));
         self.sessions[client].waiting.push(attempt);
-        self.trace(node, |_| format!("is asked {token}: {call:?}"));
+        self.trace(node, |_| format!("receives request {token}: {call:?}"));
         let input = Input::Call { token, call, deadline: now.after(patience) };
         if let Some(waiting) = self.inbox(node) {
             waiting.push(Event::Asked(Box::new(input)));

@@ -163,7 +163,7 @@ impl World<'_, '_> {
         };
         let (found, info) = (measure(rest)?, &piece.info);
         let named = must(found == (info.size, info.checksum), || {
-            format!("the pieces that n{node} was given are not {}", info.meta.position)
+            format!("the chunks that n{node} received do not match snapshot {}", info.meta.position)
         });
         self.judges.named("snapshots", named)
     }

@@ -53,7 +53,7 @@ impl World<'_, '_> {
     }
 
     pub(super) fn fall_ill(&mut self, ailment: Ailment, node: Option<usize>) {
-        self.trace(node.unwrap_or(0), |_| format!("what stays: {ailment:?}"));
+        self.trace(node.unwrap_or(0), |_| format!("permanent fault: {ailment:?}"));
         let all = 0..self.nodes.len();
         match (ailment, node) {
             (Ailment::Deaf(_), Some(node)) => {
@@ -120,7 +120,7 @@ impl World<'_, '_> {
         match due.find(|attempt| !attempt.is_served()) {
             Some(attempt) => {
                 let text =
-                    format!("nothing is wrong, and {attempt:?} got no answer: {}", self.describe());
+                    format!("without any fault, {attempt:?} got no response: {}", self.describe());
                 Err(self.failure("liveness", text))
             }
             None => Ok(()),
@@ -132,8 +132,9 @@ impl World<'_, '_> {
         let times = self.nodes.len() as u64 * TIMEOUTS;
         let (sends, wakes) = (self.healing.sends, self.healing.wakes);
         if sends > SENDS_MAX * times || wakes > WAKES_MAX * times {
-            let text =
-                format!("nothing is wrong, and {sends} messages and {wakes} wakings came of it");
+            let text = format!(
+                "without any fault, the nodes sent {sends} messages and woke {wakes} times"
+            );
             return Err(self.failure("no_storm", text));
         }
         Ok(())
@@ -152,7 +153,8 @@ impl World<'_, '_> {
         if !fine {
             let (was, before) = (steady.leader, steady.term);
             let text = format!(
-                "n{was} led, the highest term was {before}, and nothing changed since: {}",
+                "leadership changed without cause (the leader was n{was}, the highest term was \
+                 {before}): {}",
                 self.describe()
             );
             return Err(self.failure("liveness", text));

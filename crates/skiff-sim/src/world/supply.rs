@@ -35,7 +35,7 @@ impl World<'_, '_> {
             });
             if is_waiting && base > sending.position.index {
                 let text = format!(
-                    "n{node} gives up its log up to {base}, while {} is sent {}",
+                    "n{node} compacted its log to {base} while sending {} the snapshot at {}",
                     sending.node, sending.position
                 );
                 return Err(self.failure("snapshots", text));
@@ -76,8 +76,7 @@ impl World<'_, '_> {
         if let Some(at) = offers.iter().position(|one| is_answered(one) && !one.must_be_accepted) {
             offers.remove(at);
         } else if offers.iter().any(is_answered) {
-            let text =
-                format!("n{node} refuses the snapshot of its leader, which has what it lacks");
+            let text = format!("n{node} rejected a snapshot that it needs from its leader");
             return Err(self.failure("snapshots", text));
         }
         Ok(())

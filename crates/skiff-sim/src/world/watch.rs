@@ -203,7 +203,8 @@ impl World<'_, '_> {
         if let Some(before) = &told.identity
             && !succeeds(before, &found)
         {
-            let text = format!("the folder was of {before:?} and is of {found:?}");
+            let text =
+                format!("the identity of the data directory changed from {before:?} to {found:?}");
             return Err(self.failure("recovery", text));
         }
         let snapshot = opened.snapshots.newest();
@@ -211,7 +212,9 @@ impl World<'_, '_> {
         let snapshot = snapshot.map(|(meta, _)| meta.position.index);
         if snapshot < told.snapshot {
             let told = told.snapshot;
-            let text = format!("the snapshot at {told:?} was told durable, {snapshot:?} is there");
+            let text = format!(
+                "the snapshot at {told:?} was reported durable, but recovery found {snapshot:?}"
+            );
             return Err(self.failure("recovery", text));
         }
         Ok(())
@@ -282,7 +285,7 @@ impl World<'_, '_> {
         watch.struck = Some(Struck { disk: disk.fork(), operations: 0 });
         cut.choice.cut(disk);
         let words = cut.choice.to_string();
-        self.trace(node, |_| format!("its disk is left with {words} of what was not synced"));
+        self.trace(node, |_| format!("outcome of unsynced operations: {words}"));
         true
     }
 }

@@ -56,7 +56,7 @@ fn a_case_tells_its_story() {
     }
     let nowhere: Case = "form/n0/op99999/k/10ms".parse().unwrap();
     let failure = replay(&nowhere, &mut |_| {}).unwrap().unwrap();
-    assert_eq!(failure.text, "the place was not reached");
+    assert_eq!(failure.text, "the crash point was not reached");
     let nothing: Case = "nothing/n0/op1/k/10ms".parse().unwrap();
     assert!(replay(&nothing, &mut |_| {}).is_err());
 }

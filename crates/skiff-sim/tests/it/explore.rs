@@ -85,7 +85,7 @@ fn a_broken_rule_is_found_by_a_shortest_path_which_can_be_gone_again() {
     assert_eq!(replay(&forgetful(), &path), (trace, Some(rule.clone())));
     // The same steps without the last break nothing yet.
     assert_eq!(replay(&forgetful(), &path[..path.len() - 1]).1, None);
-    assert!(!rule.starts_with("the search was wrong"), "{rule}");
+    assert!(!rule.starts_with("internal search error"), "{rule}");
 }
 
 #[test]

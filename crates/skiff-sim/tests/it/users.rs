@@ -104,7 +104,7 @@ impl StateMachine for Listed {
 fn a_machine_that_iterates_a_hash_map_is_found() {
     let found = Check::new(Listed::default, number).run().unwrap_err();
     assert!(matches!(found, Finding::NotDeterministic { cause: Cause::Order, .. }), "{found}");
-    assert!(found.to_string().contains("does it iterate a hash map?"), "{found}");
+    assert!(found.to_string().contains("replace any hash map that it iterates"), "{found}");
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -265,8 +265,8 @@ fn what_only_a_cluster_shows_is_found_with_its_seed() {
 fn the_example_finds_what_it_says() {
     let output = Command::new(program::example("check_a_machine")).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success() && text.contains("Words: sound"), "{text}");
-    assert!(!text.contains("nothing was found"), "{text}");
+    assert!(output.status.success() && text.contains("Words: passed"), "{text}");
+    assert!(!text.contains("no problem found"), "{text}");
 }
 
 #[test]

@@ -20,10 +20,10 @@ pub(crate) type Scene = fn() -> Result<(), String>;
 
 /// All of them, with their names.
 pub(crate) const SCENES: [(&str, Scene); 5] = [
-    ("full in the middle of a write", full),
-    ("damage to what was found before", damaged),
-    ("damage before a torn end", before_torn),
-    ("a cut within what is damaged", cut_within),
+    ("disk full during a write", full),
+    ("corruption of previously recovered data", damaged),
+    ("corruption before a torn tail", before_torn),
+    ("truncation within a corrupt range", cut_within),
     ("a partial repair of replaced entries", partly_repaired),
 ];
 
@@ -90,7 +90,8 @@ fn full() -> Result<(), String> {
         let found = Model::of(&opened).map_err(words)?;
         if found != before {
             return Err(format!(
-                "with {room} bytes of room nothing was to be written, and {found:?} is there, not {before:?}"
+                "a write rejected with {room} bytes free changed the log from {before:?} to \
+                 {found:?}"
             ));
         }
     }
@@ -121,13 +122,17 @@ fn damaged() -> Result<(), String> {
             flipped[at] ^= 0x10;
             let mut ended = content.clone();
             ended[at..].fill(0);
-            for (what, content) in [("flipped", flipped), ("the last one left", ended)] {
+            for (what, content) in
+                [("flipped", flipped), ("zeroed along with all later bytes", ended)]
+            {
                 let hurt = disk.fork();
                 hurt.put(name, content);
                 let Ok(opened) = open(&hurt, SEGMENT) else { continue };
                 let found = Model::of(&opened);
                 if found.as_ref().is_ok_and(|found| *found != model) {
-                    return Err(format!("byte {at} of {name} was {what}, and {found:?} is there"));
+                    return Err(format!(
+                        "byte {at} of {name} was {what}, and recovery returned {found:?}"
+                    ));
                 }
             }
         }
@@ -157,7 +162,9 @@ fn before_torn() -> Result<(), String> {
         flip(&disk, at + 100);
         if let Ok(opened) = open(&disk, ROOMY) {
             let found = Model::of(&opened).map_err(words)?;
-            return Err(format!("{found:?} is taken for all that there was, not {model:?}"));
+            return Err(format!(
+                "recovery accepted {found:?} as the complete log, expected {model:?}"
+            ));
         }
     }
     Ok(())
@@ -187,7 +194,7 @@ fn cut_within() -> Result<(), String> {
     let opened = open_with(&disk, ROOMY, OnLostData::Mend).map_err(words)?;
     let holes: Vec<_> = opened.recovered.holes.iter().map(|hole| (hole.first, hole.last)).collect();
     if holes != [(Index(4), last)] {
-        return Err(format!("{holes:?} is missing, not what ends with {last}"));
+        return Err(format!("found the gaps {holes:?}, expected one ending at {last}"));
     }
     Ok(())
 }

@@ -55,7 +55,7 @@ fn what_is_too_hard_does_not_pass() {
     let verdict = check_within(&Register, &too_hard(), 1_000);
     assert_eq!(verdict, Verdict::TooHard { key: 1, states: 1_000 });
     assert!(!verdict.is_linearizable() && !verdict.is_violation());
-    assert_eq!(verdict.to_string(), "key 1 is too hard to judge: 1000 states were not enough");
+    assert_eq!(verdict.to_string(), "the check of key 1 is inconclusive after 1000 states");
 }
 
 #[test]

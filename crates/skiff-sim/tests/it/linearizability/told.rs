@@ -23,15 +23,15 @@ fn the_story_has_the_answer_an_order_before_it_and_the_rest() {
     assert_eq!(
         story(&history),
         "\
-key 1: nothing explains this answer:
+key 1: no valid order explains this response:
   #3 (1, Read) -> Value(Some(1)) (40..50)
-Before it, 2 operations fit, in this order for instance:
+A valid order of the 2 preceding operations:
   #0 (1, Write(1)) -> Written (0..10)
   #1 (1, Write(2)) -> Written (20..30)
-Then the state is Some(2).
-Also asked for by then, and not in this order:
-  #2 (1, Write(9)) (25.., no answer yet)
-  #4 (1, Write(3)) (45.., no answer yet)
+The resulting state is Some(2).
+Other operations invoked by then:
+  #2 (1, Write(9)) (25.., no response yet)
+  #4 (1, Write(3)) (45.., no response yet)
 "
     );
 }
@@ -57,7 +57,7 @@ fn long_stories_are_cut() {
 }
 
 #[test]
-#[should_panic(expected = "operation 1 was answered before it was asked for")]
+#[should_panic(expected = "operation 1 returned before it was invoked")]
 fn an_answer_before_its_question_is_no_history() {
     let _ = check(&Register, &[read(1, 0, 10), read(1, 10, 9)]);
 }
