@@ -8,8 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, Index, InstanceId, Lineage, MachineFormat, NoSnapshot, Outcome, SnapshotError, Snapshots,
-    Term,
+    Index, InstanceId, Lineage, MachineFormat, NoSnapshot, Outcome, SnapshotError, Snapshots, Term,
     core::NodeId,
     storage::{SnapshotInfo, SnapshotMeta, SnapshotSource, StoreError},
     transport::{Ask, Body, Offer, wire},
@@ -20,14 +19,14 @@ use skiff_wal::{
     disk::files::FileDisk,
 };
 use thiserror::Error;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::task::spawn_blocking;
 
-use crate::Node;
+use crate::random::random_u128;
 
 /// So many bytes are asked for at once.
-const PIECE: u32 = 1 << 20;
+const CHUNK_BYTES: u32 = 1 << 20;
 /// How long a node may take for a snapshot of all that is acknowledged.
-pub(crate) const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(600);
+pub(crate) const CAPTURE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What is in a backup that is complete and verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,17 +78,17 @@ impl BackupError {
 }
 
 /// Whoever gives pieces of a snapshot.
-pub(crate) trait Gives: Sync {
+pub(crate) trait SnapshotProvider: Sync {
     /// Asks once.
     fn ask(
         &self,
         ask: Ask,
-        patience: Duration,
+        chunk_timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, SnapshotError>> + Send;
 }
 
 /// A snapshot that is copied into a file.
-pub(crate) struct Copying<'a, G> {
+pub(crate) struct Download<'a, G> {
     pub(crate) from: &'a G,
     pub(crate) to: &'a Path,
     pub(crate) cluster: &'a str,
@@ -97,28 +96,28 @@ pub(crate) struct Copying<'a, G> {
     /// Whether to copy the node's own state without consulting a quorum.
     pub(crate) is_local: bool,
     /// How long the snapshot may take.
-    pub(crate) until_taken: Duration,
+    pub(crate) capture_timeout: Duration,
     /// How long to wait for a piece before it counts as lost.
-    pub(crate) patience: Duration,
+    pub(crate) chunk_timeout: Duration,
 }
 
 /// A file that is not complete. It is removed with this, also if something that cannot be interrupted still reads it.
-struct Unfinished(PathBuf);
+struct PartialFile(PathBuf);
 
-impl Drop for Unfinished {
+impl Drop for PartialFile {
     fn drop(&mut self) {
-        let _has_its_name = std::fs::remove_file(&self.0);
+        let _already_renamed = std::fs::remove_file(&self.0);
     }
 }
 
 /// A copy that is complete, and has no name yet.
-pub(crate) struct Copied {
+pub(crate) struct Downloaded {
     backup: CompleteBackup,
     info: SnapshotInfo,
-    unfinished: Unfinished,
+    unfinished: PartialFile,
 }
 
-impl Copied {
+impl Downloaded {
     /// Gives it its name, unless something has got that meanwhile.
     pub(crate) async fn place(self, to: &Path, replaces: bool) -> Result<BackedUp, BackupError> {
         check_target(to, replaces)?;
@@ -129,44 +128,44 @@ impl Copied {
     }
 }
 
-impl<G: Gives> Copying<'_, G> {
+impl<G: SnapshotProvider> Download<'_, G> {
     /// Copies all of it. If this is given up, nothing is left.
     pub(crate) async fn run(
         &self,
         progress: &mut (dyn FnMut(u64, u64) + Send),
-    ) -> Result<Copied, BackupError> {
+    ) -> Result<Downloaded, BackupError> {
         let offset = if self.is_local { Ask::LOCAL_BACKUP } else { 0 };
         let begin = Ask::Backup { position: None, offset, bytes_max: 0 };
-        let told = self.from.ask(begin, self.until_taken).await?;
-        let info = info_of(told, self.instance)?;
-        let (path, cluster, meant) = (self.to.to_owned(), self.cluster.to_owned(), info.clone());
-        let mut writer = blocking(move || BackupWriter::create(&path, &cluster, &meant)).await?;
-        let unfinished = Unfinished(writer.unfinished());
-        let mut piece = self.piece(&info, 0).await?;
-        while !piece.is_empty() {
-            let bytes = piece.clone();
+        let offer_bytes = self.from.ask(begin, self.capture_timeout).await?;
+        let info = decode_offer(offer_bytes, self.instance)?;
+        let (path, cluster, expected) = (self.to.to_owned(), self.cluster.to_owned(), info.clone());
+        let mut writer = blocking(move || BackupWriter::create(&path, &cluster, &expected)).await?;
+        let unfinished = PartialFile(writer.unfinished());
+        let mut chunk = self.chunk(&info, 0).await?;
+        while !chunk.is_empty() {
+            let bytes = chunk.clone();
             let offset = writer.size() + bytes.len() as u64;
             // The next one comes while this one is written.
             let (written, next) = tokio::join!(
                 blocking(move || writer.write(&bytes).map(|()| writer)),
-                self.piece(&info, offset)
+                self.chunk(&info, offset)
             );
-            (writer, piece) = (written?, next?);
+            (writer, chunk) = (written?, next?);
             progress(offset, info.size);
         }
         let backup = blocking(move || writer.complete()).await?;
-        Ok(Copied { backup, info, unfinished })
+        Ok(Downloaded { backup, info, unfinished })
     }
 
-    async fn piece(&self, info: &SnapshotInfo, offset: u64) -> Result<Bytes, BackupError> {
+    async fn chunk(&self, info: &SnapshotInfo, offset: u64) -> Result<Bytes, BackupError> {
         if offset >= info.size {
             return Ok(Bytes::new());
         }
         let position = Some(info.meta.position);
-        let piece = Ask::Backup { position, offset, bytes_max: PIECE };
-        let bytes = self.from.ask(piece, self.patience).await?;
+        let chunk = Ask::Backup { position, offset, bytes_max: CHUNK_BYTES };
+        let bytes = self.from.ask(chunk, self.chunk_timeout).await?;
         if bytes.is_empty() || offset + bytes.len() as u64 > info.size {
-            return Err(nonsense("a piece that is too short or too long").into());
+            return Err(invalid_response("a piece that is too short or too long").into());
         }
         Ok(bytes)
     }
@@ -174,8 +173,8 @@ impl<G: Gives> Copying<'_, G> {
 
 /// Fails if there is something that must not be replaced.
 pub(crate) fn check_target(to: &Path, replaces: bool) -> Result<(), BackupError> {
-    let Ok(there) = std::fs::symlink_metadata(to) else { return Ok(()) };
-    if !there.is_file() && !there.is_symlink() {
+    let Ok(existing) = std::fs::symlink_metadata(to) else { return Ok(()) };
+    if !existing.is_file() && !existing.is_symlink() {
         let reason = format!("{} is there and no plain file: name another", to.display());
         return Err(StoreError::Misuse(reason).into());
     }
@@ -190,75 +189,20 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// What a node said of the snapshot that it gives.
-fn info_of(told: Bytes, instance: InstanceId) -> Result<SnapshotInfo, SnapshotError> {
-    let envelope = wire::decode(told).map_err(|error| nonsense(&error.to_string()))?;
-    let Body::Offer(offer) = envelope.body else { return Err(nonsense("something else")) };
+fn decode_offer(offer_bytes: Bytes, instance: InstanceId) -> Result<SnapshotInfo, SnapshotError> {
+    let envelope =
+        wire::decode(offer_bytes).map_err(|error| invalid_response(&error.to_string()))?;
+    let Body::Offer(offer) = envelope.body else { return Err(invalid_response("something else")) };
     let Offer { position, time, membership, terms, machine_version, codec, size, checksum, .. } =
         *offer;
     let meta = SnapshotMeta { instance, position, time, membership, terms, machine_version, codec };
     Ok(SnapshotInfo { meta, size, checksum })
 }
 
-fn nonsense(what: &str) -> SnapshotError {
+pub(crate) fn invalid_response(what: &str) -> SnapshotError {
     SnapshotError::Refused {
         why: NoSnapshot::Failed,
         message: format!("asked for a copy of a snapshot, the node gave nonsense: {what}"),
-    }
-}
-
-impl<M: Snapshots> Gives for Node<M> {
-    async fn ask(&self, ask: Ask, patience: Duration) -> Result<Bytes, SnapshotError> {
-        let Ask::Backup { position, offset, bytes_max } = ask else {
-            return Err(nonsense("another question"));
-        };
-        Ok(self.order(Call::Backup { position, offset, bytes_max }, patience).await?)
-    }
-}
-
-impl<M: Snapshots> Node<M> {
-    /// Writes a backup of the cluster to a file that is not there yet: a snapshot that holds all that was
-    /// acknowledged to anybody when this was called, verified. The node goes on serving. The file appears
-    /// under its name once it is complete, durable, and was read back. Takes at most the
-    /// [backup timeout](crate::Options::backup_timeout).
-    ///
-    /// If the future is dropped before the end, nothing is left behind.
-    ///
-    /// # Errors
-    ///
-    /// If there is such a file; if no leader can be asked what was acknowledged; or if the snapshot cannot be
-    /// taken, read or written.
-    pub async fn backup(&self, to: &Path) -> Result<BackedUp, BackupError> {
-        self.write_backup(to, false).await
-    }
-
-    /// As [`backup`](Self::backup), without a quorum: the file holds the commands that this node has
-    /// applied, and may lack acknowledged ones.
-    ///
-    /// # Errors
-    ///
-    /// As [`backup`](Self::backup). A node that restarted without a quorum has not replayed its log;
-    /// use [`recover::backup`](crate::recover::backup) then.
-    pub async fn backup_local(&self, to: &Path) -> Result<BackedUp, BackupError> {
-        let deadline =
-            tokio::time::Instant::now() + self.options().command_timeout.min(crate::clock::FAR);
-        self.shared().replayed(deadline).await.map_err(SnapshotError::from)?;
-        self.write_backup(to, true).await
-    }
-
-    async fn write_backup(&self, to: &Path, is_local: bool) -> Result<BackedUp, BackupError> {
-        check_target(to, false)?;
-        let instance = self.status().await.instance_id();
-        let copying = Copying {
-            from: self,
-            to,
-            is_local,
-            cluster: self.cluster(),
-            instance,
-            until_taken: self.options().backup_timeout,
-            patience: self.options().command_timeout,
-        };
-        let copied = timeout(self.options().backup_timeout, copying.run(&mut |_, _| {})).await;
-        copied.map_err(|_| SnapshotError::Timeout)??.place(to, false).await
     }
 }
 
@@ -352,31 +296,31 @@ pub fn restore<M: Snapshots>(
 ) -> Result<Restored, RestoreError> {
     let backup = Backup::open(backup)?;
     let info = backup.info().clone();
-    judge_machine(&MachineFormat::of::<M>(), &info.meta)?;
+    check_machine_format(&MachineFormat::of::<M>(), &info.meta)?;
     let cluster = restore.cluster.as_deref().or_else(|| backup.cluster());
     let cluster = cluster.ok_or(RestoreError::NoCluster)?.to_owned();
-    let instance = Lineage::of(info.meta.instance).restored(random()?);
-    let made = skiff_wal::backup::Restore {
+    let instance = Lineage::of(info.meta.instance).restored(random_u128()?);
+    let member = skiff_wal::backup::Restore {
         cluster: cluster.clone(),
         name: restore.name.clone(),
         address: restore.address.clone(),
-        node: NodeId(random()?),
+        node: NodeId(random_u128()?),
         instance,
-        options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random()?) },
+        options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random_u128()?) },
     };
-    skiff_wal::backup::restore(FileDisk::new(data_dir), &backup, &made).map_err(
-        |error| match error {
+    skiff_wal::backup::restore(FileDisk::new(data_dir), &backup, &member).map_err(|error| {
+        match error {
             NotRestored::NotEmpty { path, found } => RestoreError::NotEmpty { path, found },
             NotRestored::Store(error) => error.into(),
             error => StoreError::Other(error.to_string()).into(),
-        },
-    )?;
+        }
+    })?;
     let (position, size) = (info.meta.position, info.size);
     let (index, term) = (position.index, position.term);
     Ok(Restored { cluster, instance, backed_up: info.meta.instance, index, term, size })
 }
 
-pub(crate) fn judge_machine(
+pub(crate) fn check_machine_format(
     known: &MachineFormat,
     meta: &SnapshotMeta,
 ) -> Result<(), RestoreError> {
@@ -398,12 +342,4 @@ pub(crate) fn judge_machine(
         return Err(RestoreError::OtherMachine { reason });
     }
     Ok(())
-}
-
-pub(crate) fn random() -> Result<u128, StoreError> {
-    let mut random = [0; 16];
-    getrandom::fill(&mut random).map_err(|error| {
-        StoreError::Other(format!("the system gives no random numbers: {error}"))
-    })?;
-    Ok(u128::from_le_bytes(random))
 }

@@ -1,40 +1,32 @@
 //! For programs that are not members of a cluster: finds the leader, retries what is safe.
 
-mod backing_up;
+mod admin;
+mod backup;
+mod cluster;
 mod commands;
 mod hedging;
 mod instances;
 mod link;
-mod orders;
 mod pool;
+mod retry;
 
-use std::{
-    collections::HashMap,
-    fmt,
-    marker::PhantomData,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
-    time::Duration,
-};
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use skiff_replica::{
-    ChangeError, CommandError, Encoded, Malformed, MemberChange, Outcome, Queries, ReadError,
-    Refused, StateMachine, Why,
-    transport::{Ask, Consistency, Transport, TransportError},
+    CommandError, Encoded, Malformed, Queries, ReadError, Refused, StateMachine,
+    transport::{Ask, Consistency, Transport},
 };
 use skiff_tcp::TcpTransport;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use self::{
+    cluster::Cluster,
     commands::Command,
-    instances::Instances,
-    link::{Asked, Link, refusal},
+    link::Attempt,
     pool::Pool,
+    retry::{Policy, Route},
 };
-use crate::{clock::FAR, error::StartError, session::response_of, startup, status::Status};
-
-/// How long to wait before asking again when nobody leads or all are busy.
-const PAUSE: Duration = Duration::from_millis(20);
+use crate::{clock::FOREVER, error::StartError, response::decode_response};
 
 /// Talks to a cluster with machine `M` from outside. Cheap to clone.
 ///
@@ -52,21 +44,6 @@ pub struct Client<M> {
     /// Its sessions, if commands are given in such.
     sessions: Option<Arc<Pool>>,
     machine: PhantomData<fn() -> M>,
-}
-
-/// What all clones of a client share.
-struct Cluster {
-    name: String,
-    transport: Box<dyn Transport>,
-    addresses: Vec<String>,
-    links: Mutex<HashMap<String, Arc<Link>>>,
-    instances: Arc<Instances>,
-    /// Told each time a link comes up.
-    up: watch::Sender<()>,
-    /// Whom to ask first: the leader, as last heard, or the next in turn.
-    first: Mutex<String>,
-    /// Names commands that are sessions by themselves, from a random number on.
-    keys: AtomicU64,
 }
 
 impl<M> Clone for Client<M> {
@@ -110,21 +87,8 @@ impl<M> Client<M> {
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = A>,
     ) -> Result<Self, StartError> {
-        let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
-        let first = addresses.first().cloned().ok_or_else(|| TransportError::Address {
-            address: String::new(),
-            reason: "a client needs the address of at least one node".to_owned(),
-        })?;
-        let cluster = Cluster {
-            name: cluster.into(),
-            transport: Box::new(transport),
-            addresses,
-            links: Mutex::default(),
-            instances: Arc::default(),
-            up: watch::channel(()).0,
-            first: Mutex::new(first),
-            keys: AtomicU64::new(startup::random()?),
-        };
+        let addresses = addresses.into_iter().map(Into::into).collect();
+        let cluster = Cluster::new(Box::new(transport), cluster.into(), addresses)?;
         let timeout = Duration::from_secs(3);
         let cluster = Arc::new(cluster);
         Ok(Self { cluster, sessions: None, timeout, machine: PhantomData })
@@ -151,81 +115,8 @@ impl<M> Client<M> {
     /// taken for thirty years, so `Duration::MAX` waits for ever.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout.min(FAR);
+        self.timeout = timeout.min(FOREVER);
         self
-    }
-
-    /// How the node at this address stands.
-    ///
-    /// # Errors
-    ///
-    /// If it does not answer in time.
-    pub async fn status(&self, address: &str) -> Result<Status, ReadError> {
-        let deadline = Instant::now() + self.timeout;
-        loop {
-            let answer = self.cluster.ask_at(address, Ask::Status, deadline).await;
-            match answer {
-                Asked::Answered(Ok(bytes)) => {
-                    return serde_json::from_slice(&bytes)
-                        .map_err(|error| ReadError::Undecodable { reason: error.to_string() });
-                }
-                Asked::Answered(Err(refused)) => return Err(refused.into()),
-                Asked::NotSent | Asked::Lost if Instant::now() < deadline => {
-                    tokio::time::sleep(PAUSE).await;
-                }
-                Asked::NotSent | Asked::Lost => return Err(ReadError::Disconnected),
-                Asked::Late => return Err(ReadError::Timeout),
-            }
-        }
-    }
-}
-
-impl<M> Client<M> {
-    /// Changes who the members are, as the methods of [`Node`](crate::Node) of these names do. If the
-    /// connection breaks it is asked again: that is harmless.
-    ///
-    /// # Errors
-    ///
-    /// If the change cannot be made, or was not within the time limit.
-    pub async fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
-        let deadline = Instant::now() + self.timeout;
-        let mut begun = false;
-        loop {
-            let picked = self.cluster.pick(deadline).await;
-            let (address, link) = picked.map_err(|refused| after(begun, refused.into()))?;
-            let is_removal = matches!(change, MemberChange::Remove { .. });
-            let refused = match link.ask(Ask::Change(change.clone()), deadline).await {
-                Asked::Answered(Ok(_)) => return Ok(()),
-                // It was removed by a try before this one, whose answer was lost.
-                Asked::Answered(Err(Refused::Change { why: Why::UnknownMember, .. }))
-                    if begun && is_removal =>
-                {
-                    return Ok(());
-                }
-                Asked::NotSent => Refused::NotLeader { leader: None },
-                Asked::Lost | Asked::Answered(Err(Refused::Stopped { .. })) => {
-                    begun = true;
-                    Refused::NotLeader { leader: None }
-                }
-                Asked::Answered(Err(refused)) => refused,
-                Asked::Late => return Err(ChangeError::Timeout { begun: true }),
-            };
-            if !self.cluster.try_elsewhere(&address, &refused, deadline).await {
-                return Err(match refused {
-                    Refused::NotLeader { leader: None } => ChangeError::Timeout { begun },
-                    refused => after(begun, refused.into()),
-                });
-            }
-        }
-    }
-}
-
-/// What a change failed with that may have begun with a try before: that this one had no effect says nothing of that.
-fn after(begun: bool, error: ChangeError) -> ChangeError {
-    match error {
-        ChangeError::Timeout { begun: now } => ChangeError::Timeout { begun: begun || now },
-        error if begun && error.outcome() == Outcome::NotApplied => ChangeError::Disconnected,
-        error => error,
     }
 }
 
@@ -250,7 +141,7 @@ impl<M: StateMachine> Client<M> {
             }
             None => self.cluster.command(&command, deadline).await,
         };
-        response_of::<M>(&response?)
+        decode_response::<M>(&response?)
     }
 
     /// As [`command`](Self::command), but tried until the deadline, whatever goes wrong, and still executed
@@ -270,7 +161,7 @@ impl<M: StateMachine> Client<M> {
         let command = Command::of::<M>(&command.into())?;
         let deadline = Instant::now() + self.timeout;
         let result = self.cluster.single(&command, deadline).await;
-        response_of::<M>(&self.cluster.or_without_session(result, &command, deadline).await?)
+        decode_response::<M>(&self.cluster.or_without_session(result, &command, deadline).await?)
     }
 
     /// Puts a question to the machine of the node that leads.
@@ -307,186 +198,17 @@ impl<M: StateMachine> Client<M> {
         let undecodable = |error: Malformed| ReadError::Undecodable { reason: error.to_string() };
         let query = query.encode().map_err(undecodable)?;
         let deadline = Instant::now() + self.timeout;
-        loop {
-            let ask = Ask::Query { query: query.clone(), consistency };
-            let (at, asked) = match address {
-                Some(address) => {
-                    (address.to_owned(), self.cluster.ask_at(address, ask, deadline).await)
-                }
-                None => {
-                    let (address, link) = self.cluster.pick(deadline).await?;
-                    let asked = self.cluster.hedged(&address, &link, ask, deadline).await;
-                    (address, asked)
-                }
-            };
-            let refused = match asked {
-                Asked::Answered(Ok(answer)) => {
-                    return M::Answer::decode(&answer).map_err(undecodable);
-                }
-                // A read has no effect: another node, or this one once it is there again, may answer it.
-                Asked::NotSent | Asked::Lost | Asked::Answered(Err(Refused::Stopped { .. })) => {
-                    Refused::NotLeader { leader: None }
-                }
-                Asked::Answered(Err(refused)) => refused,
-                Asked::Late => return Err(ReadError::Timeout),
-            };
-            if !self.cluster.try_elsewhere(&at, &refused, deadline).await {
-                return Err(match refused {
-                    Refused::NotLeader { leader: None } => ReadError::Timeout,
-                    refused => refused.into(),
-                });
-            }
-        }
-    }
-}
-
-impl Cluster {
-    fn first(&self) -> String {
-        self.first.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn ask_first(&self, address: String) {
-        *self.first.lock().unwrap_or_else(PoisonError::into_inner) = address;
-    }
-
-    /// From now on asks the one after `address` first.
-    fn turn(&self, address: &str) {
-        let at = self.addresses.iter().position(|one| one == address);
-        let next = at.map_or(0, |at| (at + 1) % self.addresses.len());
-        if let Some(next) = self.addresses.get(next) {
-            self.ask_first(next.clone());
-        }
-    }
-
-    /// The refusal proves that nothing took effect: chooses whom to ask next, and waits where that
-    /// makes sense. `false` if the refusal is final or the time is up.
-    async fn try_elsewhere(&self, address: &str, refused: &Refused, deadline: Instant) -> bool {
-        let pause = deadline.min(Instant::now() + PAUSE);
-        match refused {
-            Refused::NotLeader { leader: Some(leader) }
-                if !leader.address.is_empty() && leader.address != address =>
-            {
-                let leader = self.connected_at(&leader.address);
-                self.ask_first(leader.clone());
-                // If it does not come up, whoever named it may not know yet that it is gone.
-                if let Ok(link) = self.link(&leader) {
-                    link.wait_up(pause).await;
-                }
-            }
-            Refused::NotLeader { .. } | Refused::Stopped { outcome: Outcome::NotApplied, .. } => {
-                self.turn(address);
-                tokio::time::sleep_until(pause).await;
-            }
-            Refused::Busy { .. } => tokio::time::sleep_until(pause).await,
-            _ => return false,
-        }
-        Instant::now() < deadline
-    }
-
-    /// Whom to ask now: the one to be asked first if it is connected, or else the next that is.
-    /// Waits until one is, unless it is certain that none will ever be.
-    async fn pick(&self, deadline: Instant) -> Result<(String, Arc<Link>), Refused> {
-        self.check_instances(deadline).await?;
-        // Nearly every call ends here, and need not listen for connections.
-        let first = self.first();
-        if let Some(link) = self.open(&first).ok().filter(|link| link.is_up()) {
-            return Ok((first, link));
-        }
-        let mut up = self.up.subscribe();
-        loop {
-            let first = self.first();
-            let at = self.addresses.iter().position(|one| *one == first).unwrap_or(0);
-            let (before, after) = self.addresses.split_at(at);
-            let (mut refused, mut hope) = (None, false);
-            for address in [&first].into_iter().chain(after).chain(before) {
-                match self.link(address) {
-                    Ok(link) if link.is_up() => return Ok((address.clone(), link)),
-                    Ok(_) => hope = true,
-                    Err(reason) => refused = Some(reason),
-                }
-            }
-            if let (Some(refused), false) = (refused, hope) {
-                return Err(refused);
-            }
-            if tokio::time::timeout_at(deadline, up.changed()).await.is_err() {
-                let outcome = Outcome::NotApplied;
-                return Err(Refused::Timeout { outcome, position: None });
-            }
-        }
-    }
-
-    /// Where this client is connected to the node that others reach at `address`: for who is outside it may be at
-    /// another, and that one may lead nowhere.
-    fn connected_at(&self, address: &str) -> String {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = links.iter().find(|(_, link)| link.is_at(address)).map(|(at, _)| at.as_str());
-        known.unwrap_or(address).to_owned()
-    }
-
-    /// Asks the node at this address, once.
-    async fn ask_at(&self, address: &str, ask: Ask, deadline: Instant) -> Asked {
-        let link = match self.open(address) {
-            Ok(link) => link,
-            Err(refused) => return Asked::Answered(Err(refused)),
-        };
-        let may_tell = matches!(ask, Ask::Status);
-        if link.wait_up(deadline).await || (may_tell && link.only_tells()) {
-            return link.ask(ask, deadline).await;
-        }
-        link.refused().map_or(Asked::NotSent, |refused| Asked::Answered(Err(refused)))
-    }
-
-    /// The link to this address; an error if nobody there can ever be asked.
-    fn link(&self, address: &str) -> Result<Arc<Link>, Refused> {
-        let link = self.open(address)?;
-        link.refused().map_or(Ok(link), Err)
-    }
-
-    /// The link to this address, opened if it is the first time.
-    fn open(&self, address: &str) -> Result<Arc<Link>, Refused> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(link) = links.get(address) {
-            return Ok(Arc::clone(link));
-        }
-        // Members move. Where one was, nobody answers any more, and it would be dialled for ever.
-        let first = self.first();
-        links.retain(|at, link| {
-            let is_used = link.is_up() || Arc::strong_count(link) > 1;
-            let stays = is_used || *at == first || self.addresses.contains(at);
-            if !stays {
-                link.close();
-            }
-            stays
-        });
-        let (instance, told) = (Arc::clone(&self.instances), self.up.clone());
-        let link = Link::open(&*self.transport, address, &self.name, instance, told)
-            .map_err(|error| refusal("EADDRESS", error.to_string()))?;
-        links.insert(address.to_owned(), Arc::clone(&link));
-        Ok(link)
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let links = self.links.get_mut().unwrap_or_else(PoisonError::into_inner);
-        links.drain().for_each(|(_, link)| link.close());
-        self.transport.shutdown();
-    }
-}
-
-/// The answer to a request: the encoded response, or why there is none.
-type Answer = Result<Bytes, Refused>;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_had_begun_is_not_denied() {
-        let refused = || ChangeError::Refused { why: Why::InProgress, message: String::new() };
-        for error in [refused(), ChangeError::Timeout { begun: false }] {
-            assert_eq!(after(false, error.clone()).outcome(), Outcome::NotApplied, "{error}");
-            assert_eq!(after(true, error.clone()).outcome(), Outcome::Unknown, "{error}");
+        let ask = Ask::Query { query, consistency };
+        let route = address.map_or(Route::Hedged, Route::Node);
+        let policy = Policy::Idempotent { maybe_applied: &mut false };
+        match self.cluster.retry(&ask, route, policy, deadline).await.1 {
+            Attempt::Answered(Err(
+                Refused::Stopped { .. } | Refused::NotLeader { leader: None },
+            ))
+            | Attempt::NotSent
+            | Attempt::Lost
+            | Attempt::TimedOut => Err(ReadError::Timeout),
+            Attempt::Answered(answer) => M::Answer::decode(&answer?).map_err(undecodable),
         }
     }
 }

@@ -2,46 +2,24 @@
 #![warn(clippy::print_stdout)]
 
 pub mod backup;
-mod backup_streams;
-mod builder;
-mod callers;
 pub mod client;
-mod client_queues;
 mod clock;
 mod driver;
-mod ending;
 mod error;
-mod events;
-mod idle;
-mod inbox;
-mod loading;
-mod machine;
-mod machine_source;
-mod machine_task;
-mod membership;
-mod meters;
 mod node;
 mod options;
+mod random;
 pub mod recover;
-mod reply;
-mod sending;
-mod session;
-mod snapshot_task;
-mod space_guard;
+mod response;
 mod startup;
 mod status;
-mod story;
+mod telemetry;
 mod view_stream;
 
-pub use builder::Builder;
 pub use client::Client;
 pub use error::{NodeError, StartError};
-pub use events::{Events, Watch};
-pub use idle::Idle;
-pub use meters::{METRICS, Metric, MetricKind};
-pub use node::Node;
+pub use node::{Builder, Events, Idle, Node, Session, Watch};
 pub use options::{IdGenerator, Options, OptionsError};
-pub use session::Session;
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
@@ -55,6 +33,7 @@ pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;
 pub use skiff_wal as disk;
 pub use status::{MemberStatus, PeerStatus, SnapshotTransfer, Status};
+pub use telemetry::{METRICS, Metric, MetricKind};
 
 /// The front page's programs compile.
 #[cfg(doctest)]

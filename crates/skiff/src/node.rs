@@ -1,5 +1,11 @@
 //! The handle to a running node.
 
+mod backup;
+mod builder;
+mod events;
+mod membership;
+mod session;
+
 use std::{
     fmt,
     marker::PhantomData,
@@ -9,53 +15,34 @@ use std::{
 };
 
 use skiff_replica::{
-    Call, CommandError, Comparison, Encoded, EntryPosition, Event, Fate, Input, KeepsNothing,
-    Leader, NoSnapshot, Outcome, ReadError, Refused, SnapshotError, Snapshots, Taken,
-    TransferError, transport::Consistency,
+    Call, CommandError, Comparison, Encoded, EntryPosition, Fate, Input, KeepsNothing, Leader,
+    Outcome, ReadError, Refused, SnapshotError, Snapshots, Taken, TransferError,
+    transport::Consistency,
 };
 use tokio::{
-    sync::{broadcast, oneshot, watch},
+    sync::{broadcast, oneshot},
     time::timeout_at,
 };
 
-use crate::{
-    builder::Builder,
-    clock::Clock,
-    ending::stop_timeout,
-    error::NodeError,
+pub use self::{
+    builder::{Builder, Idle},
     events::{Events, Watch},
-    inbox::{Mailbox, Note},
-    machine_source::MachinePlace,
-    meters::Calls,
-    options::Options,
     session::Session,
+};
+use crate::{
+    driver::{mailbox::Message, shutdown::stop_timeout},
+    error::NodeError,
+    options::Options,
+    response::{decode_comparison, decode_fate, decode_taken},
+    startup::RunningNode,
     status::{PeerStatus, Status},
 };
 
 /// One node of a cluster (the original's `Node`): a cheap handle, to be cloned at will. When the
 /// last one is dropped, the node stops.
 pub struct Node<M: Snapshots = KeepsNothing> {
-    shared: Arc<Shared>,
+    shared: Arc<RunningNode>,
     typed: PhantomData<fn() -> M>,
-}
-
-/// What all handles of a node share.
-pub(crate) struct Shared {
-    pub(crate) name: String,
-    pub(crate) options: Options,
-    pub(crate) clock: Clock,
-    pub(crate) mailbox: Mailbox,
-    pub(crate) calls: Calls,
-    pub(crate) machine: MachinePlace,
-    pub(crate) events: broadcast::WeakSender<Event>,
-    pub(crate) status: watch::Receiver<Status>,
-    pub(crate) ended: watch::Receiver<Option<Result<(), NodeError>>>,
-}
-
-impl Drop for Shared {
-    fn drop(&mut self) {
-        self.mailbox.input(Input::Stop);
-    }
 }
 
 impl<M: Snapshots> Clone for Node<M> {
@@ -70,21 +57,6 @@ impl<M: Snapshots> fmt::Debug for Node<M> {
     }
 }
 
-impl Shared {
-    /// Waits until the state machine holds the log that the node started with.
-    pub(crate) async fn replayed(&self, deadline: tokio::time::Instant) -> Result<(), Refused> {
-        if !self.status.borrow().replaying {
-            return Ok(());
-        }
-        let mut status = self.status.clone();
-        match timeout_at(deadline, status.wait_for(|status| !status.replaying)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(Refused::Stopped { outcome: Outcome::NotApplied, position: None }),
-            Err(_) => Err(Refused::NotReplayed),
-        }
-    }
-}
-
 impl Node {
     /// Begins to put a node together.
     #[must_use]
@@ -94,7 +66,7 @@ impl Node {
 }
 
 impl<M: Snapshots> Node<M> {
-    pub(crate) fn new(shared: Shared) -> Self {
+    fn new(shared: RunningNode) -> Self {
         Self { shared: Arc::new(shared), typed: PhantomData }
     }
 
@@ -248,7 +220,7 @@ impl<M: Snapshots> Node<M> {
         Session::begin(self.clone()).await
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
+    fn shared(&self) -> &RunningNode {
         &self.shared
     }
 
@@ -273,7 +245,7 @@ impl<M: Snapshots> Node<M> {
         let deadline = self.shared.clock.after(self.shared.options.command_timeout);
         if consistency != Consistency::Local {
             let (reply, ready) = oneshot::channel();
-            self.shared.mailbox.put(Note::Read { consistency, deadline, reply });
+            self.shared.mailbox.put(Message::Read { consistency, deadline, reply });
             ready.await.unwrap_or(Err(ReadError::Stopped))?;
         }
         // A machine that is slow at applying is waited for no longer.
@@ -303,7 +275,7 @@ impl<M: Snapshots> Node<M> {
     /// How the node stands right now. After its end: how it last stood.
     pub async fn status(&self) -> Status {
         let (reply, status) = oneshot::channel();
-        self.shared.mailbox.put(Note::Status(reply));
+        self.shared.mailbox.put(Message::Status(reply));
         match status.await {
             Ok(status) => status,
             Err(_) => self.shared.status.borrow().clone(),
@@ -338,7 +310,7 @@ impl<M: Snapshots> Node<M> {
     /// What stood in the way; [`TransferError::NotLeader`] says whom to ask instead.
     pub async fn transfer_leadership(&self, to: Option<&str>) -> Result<(), TransferError> {
         let to = to.map(str::to_owned);
-        self.order(Call::Transfer(to), self.options().command_timeout)
+        self.admin_request(Call::Transfer(to), self.options().command_timeout)
             .await
             .map(drop)
             .map_err(Into::into)
@@ -369,8 +341,8 @@ impl<M: Snapshots> Node<M> {
     /// # }
     /// ```
     pub async fn outcome(&self, position: EntryPosition) -> Result<Fate, CommandError> {
-        let word = self.order(Call::Fate(position), self.options().command_timeout).await?;
-        fate_from(&word)
+        let word = self.admin_request(Call::Fate(position), self.options().command_timeout).await?;
+        decode_fate(&word)
     }
 
     /// Takes a snapshot of all that this node has applied, and waits until it is durable. If nothing was
@@ -386,8 +358,8 @@ impl<M: Snapshots> Node<M> {
     /// If the node is no member of a cluster, or if the snapshot could not be written: then the data is as it
     /// was.
     pub async fn snapshot(&self) -> Result<Taken, SnapshotError> {
-        let bytes = self.order(Call::Snapshot, self.options().change_timeout).await?;
-        taken_from(&bytes)
+        let bytes = self.admin_request(Call::Snapshot, self.options().change_timeout).await?;
+        decode_taken(&bytes)
     }
 
     /// Compares what the state machines of all members hold after the same entry, which is written for that. Any
@@ -401,19 +373,15 @@ impl<M: Snapshots> Node<M> {
     /// As [`command`](Self::command). It is [`CommandError::Unsupported`] if the machine has no
     /// [digest](crate::StateMachine::digest), or a member runs a version that knows nothing of this.
     pub async fn compare(&self) -> Result<Comparison, CommandError> {
-        let bytes = self.order(Call::Compare, self.options().command_timeout).await?;
-        comparison_from(&bytes)
+        let bytes = self.admin_request(Call::Compare, self.options().command_timeout).await?;
+        decode_comparison(&bytes)
     }
 
     /// Has the node itself do something.
-    pub(crate) async fn order(
-        &self,
-        call: Call,
-        timeout: Duration,
-    ) -> Result<bytes::Bytes, Refused> {
+    async fn admin_request(&self, call: Call, timeout: Duration) -> Result<bytes::Bytes, Refused> {
         let deadline = self.shared.clock.after(timeout);
         let (reply, answer) = oneshot::channel();
-        self.shared.mailbox.put(Note::Order { call, deadline, reply });
+        self.shared.mailbox.put(Message::Admin { call, deadline, reply });
         let gone = Refused::Stopped { outcome: Outcome::Unknown, position: None };
         answer.await.unwrap_or(Err(gone))
     }
@@ -450,29 +418,4 @@ impl<M: Snapshots> Node<M> {
             Err(_) => Err(NodeError::Gone),
         }
     }
-}
-
-/// What a node said of a snapshot.
-pub(crate) fn taken_from(bytes: &[u8]) -> Result<Taken, SnapshotError> {
-    Taken::decode(bytes).map_err(|error| SnapshotError::Refused {
-        why: NoSnapshot::Failed,
-        message: format!("the node's answer makes no sense: {error}"),
-    })
-}
-
-/// What was found when the members were compared.
-pub(crate) fn comparison_from(bytes: &bytes::Bytes) -> Result<Comparison, CommandError> {
-    Comparison::decode(bytes).map_err(|error| CommandError::Undecodable {
-        reason: error.reason,
-        outcome: Outcome::NotApplied,
-    })
-}
-
-/// What a node said of an entry.
-pub(crate) fn fate_from(word: &[u8]) -> Result<Fate, CommandError> {
-    let fate = String::from_utf8_lossy(word).parse::<Fate>();
-    fate.map_err(|error| CommandError::Undecodable {
-        reason: error.to_string(),
-        outcome: Outcome::NotApplied,
-    })
 }

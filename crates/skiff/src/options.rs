@@ -6,7 +6,7 @@ use skiff_replica::{Admission, storage::OnLostData};
 use thiserror::Error;
 
 /// A command must fit into one envelope of the transport, with so many bytes that go around it.
-const AROUND_COMMAND: usize = 2 << 20;
+const ENVELOPE_OVERHEAD: usize = 2 << 20;
 /// So many bytes an envelope has at most, with any transport.
 const ENVELOPE_MAX: usize = 32 << 20;
 
@@ -270,7 +270,7 @@ impl Options {
         if let Some((what, _)) = zero.iter().find(|(_, zero)| *zero) {
             return Err(OptionsError::Zero(what));
         }
-        self.judge_envelopes(ENVELOPE_MAX)?;
+        self.check_envelope_size(ENVELOPE_MAX)?;
         let (min, max) = (self.min_election_timeout, self.max_election_timeout);
         if max < min {
             return Err(OptionsError::TimeoutRange { min, max });
@@ -283,8 +283,9 @@ impl Options {
     }
 
     /// Checks whether every command fits into an envelope of so many bytes. Returns how much may be in one.
-    pub(crate) fn judge_envelopes(&self, most: usize) -> Result<usize, OptionsError> {
-        let (wanted, limit) = (self.max_command_bytes, most.saturating_sub(AROUND_COMMAND));
+    pub(crate) fn check_envelope_size(&self, envelope_max: usize) -> Result<usize, OptionsError> {
+        let (wanted, limit) =
+            (self.max_command_bytes, envelope_max.saturating_sub(ENVELOPE_OVERHEAD));
         if wanted > limit {
             return Err(OptionsError::CommandTooLarge { wanted, limit });
         }

@@ -37,7 +37,7 @@ use skiff_wal::{
 use thiserror::Error;
 
 pub use self::export::backup;
-use crate::backup::{BackupError, random};
+use crate::{backup::BackupError, random::random_u128};
 
 /// Why a directory was not recovered or backed up. No error deletes an original file.
 #[derive(Clone, Debug, Error)]
@@ -254,14 +254,17 @@ impl Plan {
         if self.recovery.plan_for(&survivor)? != *self {
             return Err(RecoverError::Changed(dir.clone()));
         }
-        let instance = Lineage::of(self.instance).recovered(random()?);
+        let instance = Lineage::of(self.instance).recovered(random_u128()?);
         let member = Restore {
             cluster: self.cluster.clone(),
             name: self.id.clone(),
             address: self.address.clone(),
-            node: NodeId(random()?),
+            node: NodeId(random_u128()?),
             instance,
-            options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random()?) },
+            options: Options {
+                segment_size: Options::SEGMENT_SIZE,
+                fresh_log: LogId(random_u128()?),
+            },
         };
         let report = format!("{self}\nnew instance: {:032x}\n", instance.0);
         let originals = locked.recover(&survivor, self.last, &self.skipped, &member, &report)?;

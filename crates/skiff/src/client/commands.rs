@@ -1,10 +1,14 @@
 //! Encodes a command, and sends it outside a session.
 
 use bytes::Bytes;
-use skiff_replica::{CommandError, Encoded, Outcome, Refused, StateMachine, transport::Ask};
+use skiff_replica::{CommandError, Encoded, Outcome, StateMachine, transport::Ask};
 use tokio::time::Instant;
 
-use super::{Cluster, link::Asked};
+use super::{
+    cluster::Cluster,
+    link::Attempt,
+    retry::{Policy, Route},
+};
 
 /// An encoded command, with the state machine's description of it.
 pub(super) struct Command {
@@ -34,35 +38,17 @@ impl Cluster {
         command: &Command,
         deadline: Instant,
     ) -> Result<Bytes, CommandError> {
-        loop {
-            let (address, link) = self.pick(deadline).await?;
-            match link
-                .submit(Ask::Command(command.bytes.clone()), command.required_version, deadline)
-                .await
-            {
-                Asked::Answered(Ok(response)) => return Ok(response),
-                Asked::Answered(Err(refused)) => {
-                    if !self.try_elsewhere(&address, &refused, deadline).await {
-                        return Err(refused.into());
-                    }
-                }
-                Asked::NotSent => {
-                    let refused = Refused::NotLeader { leader: None };
-                    if !self.try_elsewhere(&address, &refused, deadline).await {
-                        let outcome = Outcome::NotApplied;
-                        return Err(CommandError::Timeout { outcome, position: None });
-                    }
-                }
-                Asked::Lost => {
-                    self.turn(&address);
-                    return Err(CommandError::Disconnected);
-                }
-                Asked::Late => {
-                    self.turn(&address);
-                    let outcome = Outcome::Unknown;
-                    return Err(CommandError::Timeout { outcome, position: None });
-                }
+        let ask = Ask::Command(command.bytes.clone());
+        let route = Route::Leader { version: command.required_version };
+        let (address, attempt) = self.retry(&ask, route, Policy::IfNotApplied, deadline).await;
+        if matches!(attempt, Attempt::Lost | Attempt::TimedOut) {
+            self.rotate(&address);
+        }
+        match attempt {
+            Attempt::NotSent => {
+                Err(CommandError::Timeout { outcome: Outcome::NotApplied, position: None })
             }
+            attempt => attempt.into_command_result(),
         }
     }
 

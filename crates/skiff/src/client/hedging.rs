@@ -7,8 +7,8 @@ use skiff_replica::transport::Ask;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Cluster,
-    link::{Asked, Link},
+    cluster::Cluster,
+    link::{Attempt, Link},
 };
 
 /// The longest wait for one node before the next is tried.
@@ -23,24 +23,24 @@ impl Cluster {
         link: &Link,
         ask: Ask,
         deadline: Instant,
-    ) -> Asked {
+    ) -> Attempt {
         tokio::select! {
             biased;
             asked = link.ask(ask.clone(), deadline) => asked,
-            answer = self.ask_others(address, &ask, deadline) => Asked::Answered(Ok(answer)),
+            answer = self.try_others(address, &ask, deadline) => Attempt::Answered(Ok(answer)),
         }
     }
 
     /// Completes only with an answer.
-    async fn ask_others(&self, slow: &str, ask: &Ask, deadline: Instant) -> Bytes {
+    async fn try_others(&self, slow: &str, ask: &Ask, deadline: Instant) -> Bytes {
         let delay = DELAY_MAX.min(deadline.saturating_duration_since(Instant::now()) / 5);
         sleep(delay).await;
         for address in self.addresses.iter().filter(|address| *address != slow) {
             if let Some(link) = self.link(address).ok().filter(|link| link.is_up())
-                && let Asked::Answered(Ok(answer)) =
+                && let Attempt::Answered(Ok(answer)) =
                     link.ask(ask.clone(), Instant::now() + delay).await
             {
-                self.ask_first(address.clone());
+                self.prefer(address.clone());
                 return answer;
             }
         }

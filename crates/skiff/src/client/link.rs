@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use skiff_replica::{
     InstanceId, Refused,
     core::NodeId,
@@ -21,17 +22,21 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Answer, instances::Instances};
+use super::instances::Instances;
+
+/// The encoded response to a request, or the reason for its rejection.
+type Answer = Result<Bytes, Refused>;
 
 /// What came of asking a node.
-pub(super) enum Asked {
+#[derive(Clone)]
+pub(super) enum Attempt {
     Answered(Answer),
     /// It was not sent: it had no effect.
     NotSent,
     /// It was sent, and the connection broke before the answer.
     Lost,
     /// It was sent, and the time was up before the answer.
-    Late,
+    TimedOut,
 }
 
 pub(super) struct Link {
@@ -50,26 +55,26 @@ struct State {
     connected: AtomicBool,
     node: watch::Sender<Node>,
     /// Told when the node has said who it is.
-    told: watch::Sender<()>,
-    waiting: Mutex<Waiting>,
+    on_hello: watch::Sender<()>,
+    waiting: Mutex<InFlight>,
 }
 
 /// What is known of the node at the other end.
 enum Node {
     /// It is not connected, or has not said who it is.
-    Silent,
+    Unknown,
     /// It can be asked, and says that it is at this address.
     Up(String),
     /// It belongs to the cluster of this name, which is not the client's.
-    Foreign(String),
+    OtherCluster(String),
     /// It is about to stop, and is asked nothing any more but how it is.
     Leaving,
     /// It belongs to this instance of the cluster, which is not the one that the client met first.
-    Apart(InstanceId),
+    OtherInstance(InstanceId),
 }
 
 #[derive(Default)]
-struct Waiting {
+struct InFlight {
     last_id: u64,
     requests: HashMap<u64, oneshot::Sender<Answer>>,
 }
@@ -81,7 +86,7 @@ impl Link {
         address: &str,
         cluster: &str,
         instances: Arc<Instances>,
-        told: watch::Sender<()>,
+        on_hello: watch::Sender<()>,
     ) -> Result<Arc<Self>, TransportError> {
         let connection = transport.connect(address)?;
         let state = Arc::new(State {
@@ -90,15 +95,15 @@ impl Link {
             instances,
             version: AtomicU32::new(0),
             connected: AtomicBool::new(false),
-            node: watch::channel(Node::Silent).0,
-            told,
+            node: watch::channel(Node::Unknown).0,
+            on_hello,
             waiting: Mutex::default(),
         });
         // The connection holds the inbox: a strong reference back would keep both for ever.
         let (to, weak) = (Arc::clone(&state), Arc::downgrade(&connection));
         connection.listen(Inbox::new(move |signal| {
             if let Some(connection) = weak.upgrade() {
-                to.hear(&*connection, signal);
+                to.on_signal(&*connection, signal);
             }
         }));
         Ok(Arc::new(Self { connection, limit: transport.envelope_max(), state }))
@@ -108,8 +113,8 @@ impl Link {
     /// cluster, or of another instance of it.
     pub(super) async fn wait_up(&self, until: Instant) -> bool {
         let mut node = self.state.node.subscribe();
-        let told = node.wait_for(|node| !matches!(node, Node::Silent));
-        tokio::time::timeout_at(until, told).await.is_ok() && self.is_up()
+        let known = node.wait_for(|node| !matches!(node, Node::Unknown));
+        tokio::time::timeout_at(until, known).await.is_ok() && self.is_up()
     }
 
     /// Whether the node has said who it is, and the connection still holds.
@@ -124,32 +129,32 @@ impl Link {
 
     /// Whether the node is about to stop, or of another instance of the cluster: it can be asked how it
     /// is, no more.
-    pub(super) fn only_tells(&self) -> bool {
-        matches!(*self.state.node.borrow(), Node::Apart(_) | Node::Leaving)
+    pub(super) fn is_status_only(&self) -> bool {
+        matches!(*self.state.node.borrow(), Node::OtherInstance(_) | Node::Leaving)
     }
 
     /// Whether the node's hello can be expected shortly.
     pub(super) fn is_expected(&self) -> bool {
-        matches!(*self.state.node.borrow(), Node::Silent)
+        matches!(*self.state.node.borrow(), Node::Unknown)
             && (self.state.connected.load(Ordering::Relaxed) || self.connection.is_first_attempt())
     }
 
     /// The error to report if the node belongs to another instance.
     pub(super) fn conflict(&self) -> Option<Refused> {
-        let is_other = matches!(*self.state.node.borrow(), Node::Apart(_));
+        let is_other = matches!(*self.state.node.borrow(), Node::OtherInstance(_));
         self.refused().filter(|_| is_other)
     }
 
     /// Sends a command that requires this state machine version. An older node could not tell, and
     /// might silently ignore the fields that it does not know.
-    pub(super) async fn submit(&self, ask: Ask, required: u32, deadline: Instant) -> Asked {
+    pub(super) async fn submit(&self, ask: Ask, required: u32, deadline: Instant) -> Attempt {
         let (address, version) = (&self.state.address, self.state.version.load(Ordering::Relaxed));
         if version < required {
             let reason = format!(
                 "the command requires state machine version {required}, but the node at {address} \
                  has version {version}: upgrade all members first"
             );
-            return Asked::Answered(Err(Refused::UpgradeRequired { reason }));
+            return Attempt::Answered(Err(Refused::UpgradeRequired { reason }));
         }
         self.ask(ask, deadline).await
     }
@@ -158,41 +163,41 @@ impl Link {
     pub(super) fn refused(&self) -> Option<Refused> {
         let (address, ours) = (&self.state.address, &self.state.cluster);
         match &*self.state.node.borrow() {
-            Node::Foreign(theirs) => Some(refusal(
+            Node::OtherCluster(theirs) => Some(refusal(
                 "EOTHERCLUSTER",
                 format!(
                     "the node at {address} belongs to cluster `{theirs}`, this client to `{ours}`"
                 ),
             )),
-            Node::Apart(theirs) => Some(refusal(
+            Node::OtherInstance(theirs) => Some(refusal(
                 "EOTHERINSTANCE",
                 self.state.instances.describe_conflict(*theirs, address),
             )),
-            Node::Silent | Node::Up(_) | Node::Leaving => None,
+            Node::Unknown | Node::Up(_) | Node::Leaving => None,
         }
     }
 
-    pub(super) async fn ask(&self, ask: Ask, deadline: Instant) -> Asked {
+    pub(super) async fn ask(&self, ask: Ask, deadline: Instant) -> Attempt {
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
         let timeout_ms = u64::try_from(left).unwrap_or(u64::MAX);
         let (reply, answer) = oneshot::channel();
-        let Some(id) = self.state.enter(reply, &ask) else { return Asked::NotSent };
+        let Some(id) = self.state.register(reply, &ask) else { return Attempt::NotSent };
         let request = Request { id, timeout_ms, hops: 0, ask };
         let request = envelope(Body::Request(Box::new(request)));
         let (size, limit) = (request.content_len(), self.limit);
         if let Err(error) = self.connection.send(request) {
             self.state.waiting().requests.remove(&id);
             return match error {
-                NotSent::TooLarge => Asked::Answered(Err(Refused::TooLarge { size, limit })),
-                NotSent::Down | NotSent::Full => Asked::NotSent,
+                NotSent::TooLarge => Attempt::Answered(Err(Refused::TooLarge { size, limit })),
+                NotSent::Down | NotSent::Full => Attempt::NotSent,
             };
         }
         match tokio::time::timeout_at(deadline, answer).await {
-            Ok(Ok(answer)) => Asked::Answered(answer),
-            Ok(Err(_)) => Asked::Lost,
+            Ok(Ok(answer)) => Attempt::Answered(answer),
+            Ok(Err(_)) => Attempt::Lost,
             Err(_) => {
                 self.state.waiting().requests.remove(&id);
-                Asked::Late
+                Attempt::TimedOut
             }
         }
     }
@@ -202,8 +207,8 @@ impl Link {
     }
 }
 
-impl Waiting {
-    fn enter(&mut self, reply: oneshot::Sender<Answer>) -> u64 {
+impl InFlight {
+    fn register(&mut self, reply: oneshot::Sender<Answer>) -> u64 {
         self.last_id += 1;
         self.requests.insert(self.last_id, reply);
         self.last_id
@@ -212,30 +217,32 @@ impl Waiting {
 
 impl State {
     /// Numbers a request, unless the node is not to be asked that any more.
-    fn enter(&self, reply: oneshot::Sender<Answer>, ask: &Ask) -> Option<u64> {
+    fn register(&self, reply: oneshot::Sender<Answer>, ask: &Ask) -> Option<u64> {
         let mut waiting = self.waiting();
         let leaves = matches!(*self.node.borrow(), Node::Leaving);
-        (!leaves || matches!(ask, Ask::Status)).then(|| waiting.enter(reply))
+        (!leaves || matches!(ask, Ask::Status)).then(|| waiting.register(reply))
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn waiting(&self) -> MutexGuard<'_, InFlight> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Who said this. The first member met says which instance of the cluster it is about.
-    fn judge(&self, hello: Hello) -> Node {
+    fn classify(&self, hello: Hello) -> Node {
         if hello.cluster != self.cluster {
-            return Node::Foreign(hello.cluster);
+            return Node::OtherCluster(hello.cluster);
         }
         // A node that has lost its data may not know which it belonged to.
         match hello.instance.map(InstanceId).filter(|one| *one != InstanceId::UNKNOWN) {
-            Some(theirs) if self.instances.is_other(theirs, &self.address) => Node::Apart(theirs),
+            Some(theirs) if self.instances.is_other(theirs, &self.address) => {
+                Node::OtherInstance(theirs)
+            }
             _ if hello.leaving => Node::Leaving,
             _ => Node::Up(hello.address),
         }
     }
 
-    fn say_hello(&self, connection: &dyn Connection, farewell: bool) {
+    fn send_hello(&self, connection: &dyn Connection, farewell: bool) {
         let hello = Hello {
             cluster: self.cluster.clone(),
             standing: Standing::Client,
@@ -247,26 +254,26 @@ impl State {
     }
 
     /// Tells a node that is about to stop that nobody here waits for it any more, once that is so.
-    fn say_farewell(&self, connection: &dyn Connection) {
+    fn send_farewell(&self, connection: &dyn Connection) {
         // Whoever asks now must see that it leaves, or be seen here.
         let waiting = self.waiting();
         let leaves = matches!(*self.node.borrow(), Node::Leaving);
         if leaves && waiting.requests.is_empty() {
-            self.say_hello(connection, true);
+            self.send_hello(connection, true);
         }
     }
 
-    fn hear(&self, connection: &dyn Connection, signal: Signal) {
+    fn on_signal(&self, connection: &dyn Connection, signal: Signal) {
         match signal {
             Signal::Up => {
                 self.connected.store(true, Ordering::Relaxed);
-                self.say_hello(connection, false);
+                self.send_hello(connection, false);
             }
             Signal::Received(Envelope { body: Body::Hello(hello), .. }) => {
                 self.version.store(hello.machine_version, Ordering::Relaxed);
-                self.node.send_replace(self.judge(*hello));
-                self.told.send_replace(());
-                self.say_farewell(connection);
+                self.node.send_replace(self.classify(*hello));
+                self.on_hello.send_replace(());
+                self.send_farewell(connection);
             }
             Signal::Received(Envelope { body: Body::Answer(answer), .. }) => {
                 let mut waiting = self.waiting();
@@ -277,7 +284,7 @@ impl State {
                     let _gone = reply.send(answer.result.map_err(Into::into));
                 }
                 if was_last {
-                    self.say_farewell(connection);
+                    self.send_farewell(connection);
                 }
             }
             Signal::Received(_) => {}
@@ -285,9 +292,10 @@ impl State {
                 self.connected.store(false, Ordering::Relaxed);
                 // One of another cluster hangs up: it is still known who it is.
                 self.node.send_if_modified(|node| {
-                    let was_up = matches!(node, Node::Up(_) | Node::Apart(_) | Node::Leaving);
+                    let was_up =
+                        matches!(node, Node::Up(_) | Node::OtherInstance(_) | Node::Leaving);
                     if was_up {
-                        *node = Node::Silent;
+                        *node = Node::Unknown;
                     }
                     was_up
                 });

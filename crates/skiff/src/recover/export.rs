@@ -11,7 +11,7 @@ use skiff_wal::backup::BackupWriter;
 
 use super::{RecoverError, Recovery, read};
 use crate::{
-    backup::{BackedUp, BackupError, check_target, judge_machine},
+    backup::{BackedUp, BackupError, check_machine_format, check_target},
     view_stream::ViewStream,
 };
 
@@ -39,7 +39,7 @@ pub fn backup<M: Snapshots>(
         return Err(replay("its state diverged from the majority; back up another node"));
     }
     let mut meta = survivor.snapshot().info().meta.clone();
-    judge_machine(&MachineFormat::of::<M>(), &meta).map_err(replay)?;
+    check_machine_format(&MachineFormat::of::<M>(), &meta).map_err(replay)?;
     let mut applier = Applier::new(machine);
     let mark = Mark::new(meta.instance, NodeId::default(), meta.position, meta.membership.clone());
     let mut content = SnapshotStream::new(survivor.snapshot());

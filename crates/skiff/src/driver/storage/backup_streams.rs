@@ -14,7 +14,7 @@ use skiff_replica::{
     storage::{SnapshotInfo, SnapshotMeta, measure},
 };
 
-use crate::{inbox::Mailbox, machine::Machine, view_stream::ViewStream};
+use crate::{driver::mailbox::Mailbox, view_stream::ViewStream};
 
 /// Each stream holds a view of the state. A further one replaces the least recently read.
 const STREAMS_MAX: usize = 4;
@@ -32,10 +32,14 @@ struct Stream {
 pub(crate) struct BackupStreams(Arc<Mutex<Vec<Stream>>>);
 
 impl BackupStreams {
-    /// Captures the state, and reports to the replica once it is measured.
-    pub(crate) fn open(self, machine: &dyn Machine, meta: SnapshotMeta, mailbox: Mailbox) {
+    /// Opens a stream from two calls of `view`, and reports to the replica once it is measured.
+    pub(crate) fn open(
+        self,
+        view: impl Fn() -> Result<SnapshotWriter, String>,
+        meta: SnapshotMeta,
+        mailbox: Mailbox,
+    ) {
         let position = meta.position;
-        let view = || machine.view(position.index).map_err(|error| error.reason);
         let views = view().and_then(|first| Ok([first, view()?]));
         tokio::task::spawn_blocking(move || {
             let result = views.and_then(|views| self.measure(meta, views, &mailbox));

@@ -2,7 +2,7 @@
 //! that a slow machine delays neither heartbeats nor elections.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, PoisonError},
     time::Instant,
 };
 
@@ -21,53 +21,29 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::{
-    backup_streams::BackupStreams,
-    inbox::{Mailbox, Note, SessionReply},
-    machine::{Applied, QueryFn, SharedMachine},
-    meters::Since,
-    reply::CommandReply,
-    snapshot_task::SnapshotWork,
+use super::{
+    erased::{Applied, QueryFn, SharedMachine},
     space_guard::guarded,
+};
+use crate::{
+    driver::{
+        callers::{BatchWaiters, Waiter},
+        mailbox::{Mailbox, Message},
+        storage::{BackupStreams, SnapshotWork},
+    },
+    telemetry::Since,
 };
 
 /// After a larger response the task waits until the driver has counted it against the clients'
 /// budget. Otherwise one batch could encode any number of them.
 const LARGE_RESPONSE: usize = 32 << 10;
 
-/// The local callers that a batch answers, in the order of their entries: mostly, but not always, that
-/// of their tokens, as some waited for a leader while others came. The node's task keeps a hand on
-/// them, so that whoever has waited long enough is told so although the machine is not done.
-pub(crate) type Waiting = Arc<Mutex<Vec<(Token, Waiter)>>>;
-
-/// A local caller whose entry is committed.
-pub(crate) enum Waiter {
-    Command(CommandReply),
-    Session(SessionReply),
-}
-
-impl Waiter {
-    pub(crate) fn refuse(self, reason: CommandError) {
-        match self {
-            Self::Command(reply) => reply.refuse(reason),
-            Self::Session(reply) => drop(reply.send(Err(reason))),
-        }
-    }
-}
-
-/// Takes a caller out that has waited long enough, if it is among these.
-pub(crate) fn give_up(callers: &Waiting, token: Token) -> Option<Waiter> {
-    let mut callers = callers.lock().unwrap_or_else(PoisonError::into_inner);
-    let at = callers.iter().position(|(one, _)| *one == token)?;
-    Some(callers.remove(at).1)
-}
-
 /// The end of a machine's task: whether what it was to make durable last is so.
-pub(crate) type MachineEnd = JoinHandle<Result<(), String>>;
+pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
 
 /// One thing to do on the machine, in order.
 pub(crate) enum Work {
-    Apply { apply: Apply, callers: Waiting },
+    Apply { apply: Apply, callers: BatchWaiters },
     Capture,
     Restore { content: Bytes, mark: Box<Mark> },
     RestoreSnapshot { position: Position, node: NodeId },
@@ -80,19 +56,19 @@ pub(crate) enum Work {
 }
 
 pub(crate) struct MachineTask {
-    pub(crate) machine: SharedMachine,
-    pub(crate) own_thread: bool,
-    pub(crate) mailbox: Mailbox,
-    pub(crate) events: broadcast::Sender<Event>,
-    pub(crate) query: Option<QueryFn>,
+    pub(super) machine: SharedMachine,
+    pub(super) own_thread: bool,
+    pub(super) mailbox: Mailbox,
+    pub(super) events: broadcast::Sender<Event>,
+    pub(super) query: Option<QueryFn>,
     /// Counts the responses that local callers get.
-    pub(crate) done: Counter,
+    pub(super) done: Counter,
     /// How long batches take.
-    pub(crate) took: Histogram,
+    pub(super) latency: Histogram,
     /// How many sessions there are, and how many bytes they keep.
-    pub(crate) sessions: [Gauge; 2],
-    pub(crate) store: Arc<dyn SnapshotStore>,
-    pub(crate) snapshots: mpsc::UnboundedSender<SnapshotWork>,
+    pub(super) sessions: [Gauge; 2],
+    pub(super) store: Arc<dyn SnapshotStore>,
+    pub(super) snapshots: mpsc::UnboundedSender<SnapshotWork>,
 }
 
 impl MachineTask {
@@ -100,7 +76,7 @@ impl MachineTask {
     /// in the `Drop` of a response, the node stops: without this task it would apply nothing more.
     ///
     /// Returns whether what the machine was to make durable last is so.
-    pub(crate) fn spawn(self, work: mpsc::UnboundedReceiver<Work>) -> MachineEnd {
+    pub(crate) fn spawn(self, work: mpsc::UnboundedReceiver<Work>) -> MachineHandle {
         let (machine, mailbox) = (Arc::clone(&self.machine), self.mailbox.clone());
         let own_thread = self.own_thread;
         let run = self.run(work);
@@ -141,7 +117,10 @@ impl MachineTask {
                 Work::Checkpoint { mark } => last = self.checkpoint(*mark).await,
                 Work::TakeSnapshot { meta, log } => self.take_snapshot(meta, log).await,
                 Work::StreamSnapshot { meta, streams } => {
-                    streams.open(&*self.machine.read().await, *meta, self.mailbox.clone());
+                    let machine = self.machine.read().await;
+                    let index = meta.position.index;
+                    let view = || machine.view(index).map_err(|error| error.reason);
+                    streams.open(view, *meta, self.mailbox.clone());
                 }
                 Work::Digest { index } => self.digest(index, &mut scrubbing).await,
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
@@ -168,13 +147,13 @@ impl MachineTask {
         }));
     }
 
-    async fn apply(&self, apply: &Apply, callers: &Waiting) {
+    async fn apply(&self, apply: &Apply, callers: &BatchWaiters) {
         let mut machine = self.machine.write().await;
         let began = Instant::now();
         let Applied { result, mut responses, answers } = machine.apply(apply);
         self.measure(machine.sessions());
         drop(machine);
-        self.took.record(Since(began));
+        self.latency.record(Since(began));
         let callers = std::mem::take(&mut *callers.lock().unwrap_or_else(PoisonError::into_inner));
         let mut callers = callers.into_iter().peekable();
         let mut answers = answers.into_iter().filter(|one| one.token.is_some()).peekable();
@@ -202,7 +181,7 @@ impl MachineTask {
         }
         match result {
             Ok(index) => {
-                self.tell_applied(apply);
+                self.emit_applied(apply);
                 self.mailbox.input(Input::Applied { index });
             }
             Err(error) => {
@@ -225,14 +204,14 @@ impl MachineTask {
         bytes.set(sessions.bytes() as f64);
     }
 
-    fn tell_applied(&self, apply: &Apply) {
+    fn emit_applied(&self, apply: &Apply) {
         if self.events.receiver_count() == 0 {
             return;
         }
         let is_command =
             |payload: &Payload| matches!(payload, Payload::Command(_) | Payload::Session(_));
         for entry in apply.entries.iter().filter(|entry| is_command(&entry.payload)) {
-            let _nobody = self.events.send(Event::AppliedLog(entry.index));
+            let _no_subscribers = self.events.send(Event::AppliedLog(entry.index));
         }
     }
 
@@ -266,7 +245,7 @@ impl MachineTask {
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
         if let Err(reason) = &result {
             // At the end nobody takes it in any more.
-            tracing::error!(%reason, %position, "the state machine could not make its data durable");
+            tracing::error!(target: "skiff::machine_task", %reason, %position, "the state machine could not make its data durable");
         }
         self.mailbox.input(Input::Checkpointed { position, result: result.clone() });
         result
@@ -324,7 +303,7 @@ impl MachineTask {
         self.mailbox.input(Input::Responded { token, result });
         if is_large {
             let (reply, taken) = oneshot::channel();
-            self.mailbox.put(Note::Barrier(reply));
+            self.mailbox.put(Message::Barrier(reply));
             let _dropped = taken.await;
         }
     }
@@ -336,21 +315,5 @@ async fn blocking<T: Send + 'static>(
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result.map_err(|error| error.reason),
         Err(error) => Err(format!("it panicked: {error}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn callers_are_found_in_whatever_order_they_came() {
-        let tokens = [5, 1, 2, 4, 3].map(Token);
-        let callers = tokens.map(|token| (token, Waiter::Session(oneshot::channel().0)));
-        let callers: Waiting = Arc::new(Mutex::new(Vec::from(callers)));
-        for token in tokens {
-            assert!(give_up(&callers, token).is_some(), "{token}");
-            assert!(give_up(&callers, token).is_none());
-        }
     }
 }

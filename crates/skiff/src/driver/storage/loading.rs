@@ -10,7 +10,7 @@ use skiff_replica::{
 use tokio::{task::spawn_blocking, time::sleep};
 
 /// When the process has too many files open, it is tried again after this long.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Reads the entries from `from` to before `to`, as [`LogReader::read`] does. That the process has too many files open
 /// passes, and is waited for as long as this `is_wanted`.
@@ -25,8 +25,8 @@ pub(crate) async fn load(
         let read = spawn_blocking(move || reader.read(from, to, bytes_max)).await;
         match read.unwrap_or_else(|_| Err(StoreError::Other("the store panicked".to_owned()))) {
             Err(error @ StoreError::TooManyFiles { .. }) if is_wanted() => {
-                tracing::warn!(%error, %from, "waits to read old entries back");
-                sleep(PAUSE).await;
+                tracing::warn!(target: "skiff::loading", %error, %from, "waits to read old entries back");
+                sleep(RETRY_DELAY).await;
             }
             read => return read,
         }
@@ -43,9 +43,9 @@ mod tests {
     use super::*;
 
     /// A log of a process without a file left, until it was asked so often.
-    struct Short(AtomicU32);
+    struct OutOfFiles(AtomicU32);
 
-    impl LogReader for Short {
+    impl LogReader for OutOfFiles {
         fn read(&self, _: Index, _: Index, _: usize) -> Result<Vec<Entry>, StoreError> {
             match self.0.fetch_sub(1, Ordering::Relaxed) {
                 0 => Ok(Vec::new()),
@@ -58,7 +58,7 @@ mod tests {
     #[tokio::test]
     async fn a_read_waits_until_there_is_a_file_left() {
         let read = |times, is_wanted| {
-            let reader = Arc::new(Short(AtomicU32::new(times)));
+            let reader = Arc::new(OutOfFiles(AtomicU32::new(times)));
             load(reader, (Index(1), Index(2)), 1, move || is_wanted)
         };
         assert_eq!(read(3, true).await.map_err(|error| error.to_string()), Ok(Vec::new()));

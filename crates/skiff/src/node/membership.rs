@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use skiff_replica::{Call, ChangeError, MemberChange, Snapshots};
 
-use crate::node::Node;
+use super::Node;
 
 /// Changes of the membership, on any node: they go to the leader. Each returns once the change is
 /// committed, which takes at most the [change timeout](crate::Options::change_timeout). A change that has
@@ -69,6 +69,6 @@ impl<M: Snapshots> Node<M> {
     }
 
     async fn call_change(&self, call: Call, timeout: Duration) -> Result<(), ChangeError> {
-        self.order(call, timeout).await.map(drop).map_err(Into::into)
+        self.admin_request(call, timeout).await.map(drop).map_err(Into::into)
     }
 }

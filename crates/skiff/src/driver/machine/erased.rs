@@ -13,7 +13,7 @@ use skiff_replica::{
 };
 use tokio::sync::RwLock;
 
-use crate::reply::CommandReply;
+use crate::driver::reply::CommandReply;
 
 /// The state machine, shared by the task that applies entries and by readers.
 pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
@@ -28,18 +28,14 @@ pub(crate) type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 #[derive(Clone, Copy)]
 pub(crate) struct MachineType {
     pub(crate) own_thread: bool,
-    pub(crate) keeps_marks: bool,
+    pub(crate) is_durable: bool,
     /// [`Settings::new`] for this type.
     pub(crate) settings: fn(Config, u64, u128) -> Settings,
 }
 
 impl MachineType {
     pub(crate) fn of<M: Snapshots>() -> Self {
-        Self {
-            own_thread: M::OWN_THREAD,
-            keeps_marks: M::KEEPS_MARKS,
-            settings: Settings::new::<M>,
-        }
+        Self { own_thread: M::OWN_THREAD, is_durable: M::KEEPS_MARKS, settings: Settings::new::<M> }
     }
 }
 

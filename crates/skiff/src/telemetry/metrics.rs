@@ -118,7 +118,7 @@ pub const METRICS: &[Metric] = &[
 ];
 
 /// Those of one node.
-pub(crate) struct Meters {
+pub(crate) struct NodeMetrics {
     node: String,
     gauges: BTreeMap<&'static str, Gauge>,
     states: [(State, Gauge, Counter); 4],
@@ -127,20 +127,20 @@ pub(crate) struct Meters {
     leader_changes: Counter,
     election_timeouts: Counter,
     refused: Counter,
-    trouble: Counter,
-    differences: Counter,
+    storage_faults: Counter,
+    divergences: Counter,
     snapshots: Snapshots,
     pub(crate) snapshot_bytes_in: Counter,
     pub(crate) snapshot_bytes_out: Counter,
     pub(crate) queue_full: Counter,
     pub(crate) too_large: Counter,
-    pub(crate) local: Calls,
-    pub(crate) remote: Calls,
+    pub(crate) local: RequestCounters,
+    pub(crate) remote: RequestCounters,
     pub(crate) write: Histogram,
     pub(crate) apply: Histogram,
     replication: Histogram,
     /// Batches that are on their way to a quorum: their last entries, and since when.
-    under_way: VecDeque<(Index, Instant)>,
+    in_flight: VecDeque<(Index, Instant)>,
 }
 
 /// The seconds since a moment, for a histogram: the clock is read only if there is a recorder.
@@ -174,14 +174,14 @@ impl Snapshots {
 
 /// How calls were answered.
 #[derive(Clone)]
-pub(crate) struct Calls {
+pub(crate) struct RequestCounters {
     pub(crate) done: Counter,
     not_applied: Counter,
     unknown: Counter,
     response_lost: Counter,
 }
 
-impl Calls {
+impl RequestCounters {
     fn new(node: &str, from: &'static str) -> Self {
         let counter = |outcome: &'static str| {
             let node = node.to_owned();
@@ -206,7 +206,7 @@ impl Calls {
     }
 }
 
-impl Meters {
+impl NodeMetrics {
     pub(crate) fn new(node: &str) -> Self {
         METRICS.iter().for_each(describe);
         let label = || node.to_owned();
@@ -231,24 +231,24 @@ impl Meters {
             leader_changes: counter("skiff_leader_changes_total"),
             election_timeouts: counter("skiff_election_timeouts_total"),
             refused: counter("skiff_refused_total"),
-            differences: counter("skiff_replicas_differ_total"),
-            trouble: counter("skiff_storage_trouble_total"),
+            divergences: counter("skiff_replicas_differ_total"),
+            storage_faults: counter("skiff_storage_trouble_total"),
             snapshots: Snapshots::new(node),
             snapshot_bytes_in: snapshot_bytes("in"),
             snapshot_bytes_out: snapshot_bytes("out"),
             queue_full: counter("skiff_send_queue_full_total"),
             too_large: counter("skiff_send_too_large_total"),
-            local: Calls::new(node, "this process"),
-            remote: Calls::new(node, "the network"),
+            local: RequestCounters::new(node, "this process"),
+            remote: RequestCounters::new(node, "the network"),
             write: histogram("skiff_write_seconds"),
             apply: histogram("skiff_apply_seconds"),
             replication: histogram("skiff_replication_seconds"),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
         }
     }
 
     /// How many sessions there are, and how many bytes they keep.
-    pub(crate) fn of_sessions(&self) -> [Gauge; 2] {
+    pub(crate) fn session_gauges(&self) -> [Gauge; 2] {
         ["skiff_sessions", "skiff_session_bytes"]
             .map(|name| self.gauges.get(name).cloned().unwrap_or_else(Gauge::noop))
     }
@@ -268,8 +268,8 @@ impl Meters {
             | Event::LoadFailed { .. }
             | Event::Hole(_)
             | Event::HoleStays(_)
-            | Event::MendRefused { .. } => self.trouble.increment(1),
-            Event::ReplicasDiffer(_) => self.differences.increment(1),
+            | Event::MendRefused { .. } => self.storage_faults.increment(1),
+            Event::ReplicasDiffer(_) => self.divergences.increment(1),
             Event::SnapshotTaken { .. } => self.snapshots.taken.increment(1),
             Event::SnapshotSent { .. } => self.snapshots.sent.increment(1),
             Event::SnapshotInstalled { .. } => self.snapshots.installed.increment(1),
@@ -279,24 +279,24 @@ impl Meters {
     }
 
     /// A batch that ends with this entry is on its way to the disk and to others.
-    pub(crate) fn sent(&mut self, last: Index, leads: bool) {
-        if leads {
-            self.under_way.push_back((last, Instant::now()));
+    pub(crate) fn sent(&mut self, last: Index, is_leader: bool) {
+        if is_leader {
+            self.in_flight.push_back((last, Instant::now()));
         } else {
-            self.under_way.clear();
+            self.in_flight.clear();
         }
     }
 
     /// Everything up to here is committed.
     pub(crate) fn committed(&mut self, index: Index) {
-        while let Some((_, since)) = self.under_way.front().filter(|(last, _)| *last <= index) {
+        while let Some((_, since)) = self.in_flight.front().filter(|(last, _)| *last <= index) {
             self.replication.record(Since(*since));
-            self.under_way.pop_front();
+            self.in_flight.pop_front();
         }
     }
 
     /// How the node stands, with what its task knows besides.
-    pub(crate) fn measure(&mut self, status: &Status, queue_bytes: usize, in_machine: usize) {
+    pub(crate) fn measure(&mut self, status: &Status, queue_bytes: usize, batches: usize) {
         for (state, is, _) in &self.states {
             is.set(u32::from(state.as_str() == status.state));
         }
@@ -323,7 +323,7 @@ impl Meters {
                 "skiff_queue_bytes" => number(queue_bytes as u64),
                 "skiff_waiting_calls" => number(status.waiting_calls as u64),
                 "skiff_waiting_bytes" => number(status.waiting_bytes as u64),
-                "skiff_machine_queue_batches" => number(in_machine as u64),
+                "skiff_machine_queue_batches" => number(batches as u64),
                 _ => continue,
             });
         }

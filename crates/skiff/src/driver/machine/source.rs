@@ -8,12 +8,11 @@ use tokio::{
     task::spawn_blocking,
 };
 
-use crate::{
-    error::StartError,
-    inbox::Mailbox,
-    machine::{MachineType, SharedMachine},
-    machine_task::MachineEnd,
+use super::{
+    erased::{MachineType, SharedMachine},
+    task::MachineHandle,
 };
+use crate::{driver::mailbox::Mailbox, error::StartError};
 
 type Open = Box<dyn FnOnce() -> Result<(SharedMachine, Opened), MachineError> + Send>;
 
@@ -53,20 +52,20 @@ impl MachineSource {
 /// Where a node's machine is, from when it is opened until the node has ended, if it keeps files open: another node may
 /// need them then, whoever still has a handle of this one.
 #[derive(Clone)]
-pub(crate) struct MachinePlace(Arc<Mutex<Place>>);
+pub(crate) struct MachineSlot(Arc<Mutex<Slot>>);
 
-struct Place {
+struct Slot {
     machine: Option<SharedMachine>,
     /// The node has ended: one that is only opened now does not stay.
-    is_left: bool,
+    is_closed: bool,
 }
 
-impl MachinePlace {
+impl MachineSlot {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Place { machine: None, is_left: false })))
+        Self(Arc::new(Mutex::new(Slot { machine: None, is_closed: false })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Place> {
+    fn lock(&self) -> MutexGuard<'_, Slot> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -76,43 +75,43 @@ impl MachinePlace {
 
     /// Puts the machine in its place.
     pub(crate) fn put(&self, machine: SharedMachine) -> SharedMachine {
-        let mut place = self.lock();
-        if !place.is_left {
-            place.machine = Some(Arc::clone(&machine));
+        let mut slot = self.lock();
+        if !slot.is_closed {
+            slot.machine = Some(Arc::clone(&machine));
         }
         machine
     }
 
     /// The node has ended. To let go of the machine may block.
-    pub(crate) fn leave(&self) {
-        let gone = {
-            let mut place = self.lock();
-            place.is_left = true;
-            place.machine.take()
+    pub(crate) fn close(&self) {
+        let machine = {
+            let mut slot = self.lock();
+            slot.is_closed = true;
+            slot.machine.take()
         };
-        drop(gone);
+        drop(machine);
     }
 }
 
 /// A machine that is opened when all else in the node's directory was set aside.
-pub(crate) struct Later {
+pub(crate) struct DeferredOpen {
     /// That has been done, with these remarks.
-    pub(crate) told: oneshot::Receiver<Vec<String>>,
+    pub(crate) quarantined: oneshot::Receiver<Vec<String>>,
     pub(crate) source: MachineSource,
-    pub(crate) place: MachinePlace,
+    pub(crate) slot: MachineSlot,
     pub(crate) mailbox: Mailbox,
 }
 
-impl Later {
+impl DeferredOpen {
     /// Opens it in its time, and lets it work until the node ends.
     pub(crate) async fn open(
         self,
-        works: impl FnOnce(SharedMachine) -> MachineEnd,
+        spawn_task: impl FnOnce(SharedMachine) -> MachineHandle,
     ) -> Result<(), String> {
-        let Ok(remarks) = self.told.await else { return Ok(()) };
+        let Ok(remarks) = self.quarantined.await else { return Ok(()) };
         match self.source.open().await {
             Ok((machine, opened)) => {
-                let end = works(self.place.put(machine));
+                let end = spawn_task(self.slot.put(machine));
                 self.mailbox.input(Input::BegunAnew { result: Ok((remarks, opened)) });
                 end.await.unwrap_or(Ok(()))
             }

@@ -3,17 +3,14 @@
 use std::{fmt, time::Duration};
 
 use bytes::Bytes;
-use skiff_replica::{
-    CommandError, Encoded, Instant, Outcome, SessionAsk, SessionId, Snapshots, StateMachine,
-};
+use skiff_replica::{CommandError, Encoded, Instant, Outcome, SessionAsk, SessionId, Snapshots};
 use tokio::sync::oneshot;
 
-use crate::node::Node;
+use super::Node;
+use crate::response::{IN_DOUBT, decode_response, decode_u64, merge_outcome};
 
 /// How long to wait before a command that was refused is tried again.
-const PAUSE: Duration = Duration::from_millis(20);
-/// What is known of a command of a session that was tried, and of which nothing was heard.
-const IN_DOUBT: CommandError = CommandError::Timeout { outcome: Outcome::Unknown, position: None };
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A session, from [`Node::session`]. One command at a time, each numbered; what one answered is kept by
 /// the whole cluster until the next is given. So a command whose outcome is unknown can be
@@ -51,7 +48,7 @@ impl<M: Snapshots> Session<M> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1);
         let answer =
             node.in_session(SessionAsk::Begin { timeout_ms }, node.after(deadline)).await?;
-        let id = SessionId(number_in(&answer)?);
+        let id = SessionId(decode_u64(&answer)?);
         Ok(Self { node, id, number: 0, pending: None })
     }
 
@@ -123,26 +120,27 @@ impl<M: Snapshots> Session<M> {
             let error = match answer {
                 Ok(response) => {
                     self.pending = None;
-                    return response_of::<M>(&response);
+                    return decode_response::<M>(&response);
                 }
                 Err(error) => error,
             };
-            let again = may_again(&error, pending.doubt.is_some()) && !self.node.is_past(deadline);
-            let error = note(&mut pending.doubt, error);
+            let again =
+                should_retry(&error, pending.doubt.is_some()) && !self.node.is_past(deadline);
+            let error = merge_outcome(&mut pending.doubt, error);
             if !again {
                 if error.outcome() != Outcome::Unknown {
                     self.pending = None;
                 }
                 return Err(error);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
 /// Whether a command of a session that failed so may be tried again at once. If something may have been begun only
 /// another try can tell what came of it: here, once somebody leads, but not while that is known to be another.
-const fn may_again(error: &CommandError, is_doubtful: bool) -> bool {
+const fn should_retry(error: &CommandError, is_doubtful: bool) -> bool {
     match error {
         CommandError::LeadershipLost { .. }
         | CommandError::Disconnected
@@ -152,53 +150,6 @@ const fn may_again(error: &CommandError, is_doubtful: bool) -> bool {
         CommandError::Stopped { outcome, .. } => !matches!(outcome, Outcome::NotApplied),
         _ => false,
     }
-}
-
-/// What is known after a command failed so, with what was known before: a try that had no effect says
-/// nothing about those before it.
-pub(crate) fn note(doubt: &mut Option<CommandError>, error: CommandError) -> CommandError {
-    let error = of_command(error);
-    match (error.outcome(), &*doubt) {
-        (Outcome::Unknown, _) => {
-            *doubt = Some(error.clone());
-            error
-        }
-        (Outcome::NotApplied, Some(_)) if matches!(error, CommandError::SessionExpired { .. }) => {
-            CommandError::SessionExpired { outcome: Outcome::Unknown }
-        }
-        (Outcome::NotApplied, Some(doubt)) => doubt.clone(),
-        _ => error,
-    }
-}
-
-/// What an error that tells of an entry says of the command in it. That it is committed does not mean that
-/// the command was executed: its session may have expired. And it can be in more than one entry.
-fn of_command(error: CommandError) -> CommandError {
-    match error {
-        CommandError::LeadershipLost { .. } => IN_DOUBT,
-        CommandError::Timeout { outcome, .. } if outcome != Outcome::NotApplied => IN_DOUBT,
-        CommandError::Stopped { outcome, .. } if outcome != Outcome::NotApplied => {
-            CommandError::Stopped { outcome: Outcome::Unknown, position: None }
-        }
-        error => error,
-    }
-}
-
-/// The number that an answer is: that of a session, or a time.
-pub(crate) fn number_in(answer: &Bytes) -> Result<u64, CommandError> {
-    let number = answer.as_ref().try_into().map(u64::from_le_bytes);
-    number.map_err(|_| CommandError::Undecodable {
-        reason: "what was answered is no number".to_owned(),
-        outcome: Outcome::Unknown,
-    })
-}
-
-/// The machine's response in these bytes.
-pub(crate) fn response_of<M: StateMachine>(response: &Bytes) -> Result<M::Response, CommandError> {
-    M::Response::decode(response).map_err(|error| CommandError::Undecodable {
-        reason: error.reason,
-        outcome: Outcome::AppliedResponseLost,
-    })
 }
 
 /// What a session needs of its node.
@@ -222,38 +173,15 @@ impl<M: Snapshots> Node<M> {
 
 #[cfg(test)]
 mod tests {
-    use skiff_replica::{EntryPosition, Leader};
+    use skiff_replica::Leader;
 
     use super::*;
 
     #[test]
     fn what_is_in_doubt_is_tried_again_while_nobody_leads() {
         let nobody = CommandError::NotLeader { leader: None };
-        assert!(may_again(&nobody, true) && !may_again(&nobody, false));
+        assert!(should_retry(&nobody, true) && !should_retry(&nobody, false));
         let another = Leader { name: "b".to_owned(), address: "b:1".to_owned() };
-        assert!(!may_again(&CommandError::NotLeader { leader: Some(another) }, true));
-    }
-
-    #[test]
-    fn what_became_of_an_entry_is_not_what_became_of_a_command_of_a_session() {
-        let entry = EntryPosition::default();
-        let position = Some(entry);
-        let lost = Outcome::AppliedResponseLost;
-        for error in [
-            // It is committed, and the machine may yet find that the session has expired.
-            CommandError::Timeout { outcome: lost, position },
-            CommandError::Stopped { outcome: lost, position },
-            // The next try is another entry.
-            CommandError::LeadershipLost { position: entry, leader: None },
-        ] {
-            let mut doubt = None;
-            let told = note(&mut doubt, error);
-            assert_eq!((told.outcome(), told.position()), (Outcome::Unknown, None), "{told}");
-            // Nobody leads for the rest of its time: that says nothing of the first try.
-            let told = note(&mut doubt, CommandError::NotLeader { leader: None });
-            assert_eq!(told.outcome(), Outcome::Unknown, "{told}");
-            let expired = CommandError::SessionExpired { outcome: Outcome::NotApplied };
-            assert_eq!(note(&mut doubt, expired).outcome(), Outcome::Unknown);
-        }
+        assert!(!should_retry(&CommandError::NotLeader { leader: Some(another) }, true));
     }
 }

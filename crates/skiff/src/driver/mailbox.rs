@@ -12,17 +12,18 @@ use skiff_replica::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{reply::CommandReply, status::Status};
+use super::reply::CommandReply;
+use crate::status::Status;
 
 /// How the caller of something of a session gets its answer.
 pub(crate) type SessionReply = oneshot::Sender<Result<bytes::Bytes, CommandError>>;
 /// How whoever wants something of the node itself gets its answer, encoded.
-pub(crate) type OrderReply = oneshot::Sender<Result<bytes::Bytes, Refused>>;
+pub(crate) type AdminReply = oneshot::Sender<Result<bytes::Bytes, Refused>>;
 /// How a reader learns that it may read.
 pub(crate) type ReadReply = oneshot::Sender<Result<(), ReadError>>;
 
 /// One thing for a node's task.
-pub(crate) enum Note {
+pub(crate) enum Message {
     Input(Input),
     Command {
         command: bytes::Bytes,
@@ -40,10 +41,10 @@ pub(crate) enum Note {
         reply: ReadReply,
     },
     /// Something is wanted of the node itself, not of its machine.
-    Order {
+    Admin {
         call: Call,
         deadline: Instant,
-        reply: OrderReply,
+        reply: AdminReply,
     },
     Accepted(Arc<dyn Connection>),
     /// Why the store's files are gone; `None` if they are in place.
@@ -56,7 +57,7 @@ pub(crate) enum Note {
 /// The way to a node's task. Cheap to clone; never blocks.
 #[derive(Clone)]
 pub(crate) struct Mailbox {
-    notes: mpsc::UnboundedSender<Note>,
+    sender: mpsc::UnboundedSender<Message>,
     /// Bytes of commands that the task has not taken yet.
     queued: Arc<AtomicUsize>,
     limit: usize,
@@ -64,24 +65,24 @@ pub(crate) struct Mailbox {
 
 impl Mailbox {
     /// A mailbox that holds up to `limit` bytes of commands, and its other end.
-    pub(crate) fn new(limit: usize) -> (Self, mpsc::UnboundedReceiver<Note>) {
-        let (notes, receiver) = mpsc::unbounded_channel();
-        (Self { notes, queued: Arc::default(), limit }, receiver)
+    pub(crate) fn new(limit: usize) -> (Self, mpsc::UnboundedReceiver<Message>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        (Self { sender, queued: Arc::default(), limit }, receiver)
     }
 
     /// Puts something in. If the task has ended, it is dropped, and whoever waits for its answer
     /// notices.
-    pub(crate) fn put(&self, note: Note) {
-        let _ended = self.notes.send(note);
+    pub(crate) fn put(&self, message: Message) {
+        let _ended = self.sender.send(message);
     }
 
     /// Whether the node's task has ended.
     pub(crate) fn is_closed(&self) -> bool {
-        self.notes.is_closed()
+        self.sender.is_closed()
     }
 
     pub(crate) fn input(&self, input: Input) {
-        self.put(Note::Input(input));
+        self.put(Message::Input(input));
     }
 
     /// Puts a command in, unless too much waits already or the task has ended.
@@ -92,7 +93,7 @@ impl Mailbox {
         reply: CommandReply,
     ) -> Result<(), CommandError> {
         let size = command.len();
-        self.put_sized(size, Note::Command { command, deadline, reply })
+        self.send_sized(size, Message::Command { command, deadline, reply })
     }
 
     /// Puts something of a session in, likewise.
@@ -103,17 +104,17 @@ impl Mailbox {
         reply: SessionReply,
     ) -> Result<(), CommandError> {
         let size = size_of(&ask);
-        self.put_sized(size, Note::Session { ask, deadline, reply })
+        self.send_sized(size, Message::Session { ask, deadline, reply })
     }
 
-    fn put_sized(&self, size: usize, note: Note) -> Result<(), CommandError> {
+    fn send_sized(&self, size: usize, message: Message) -> Result<(), CommandError> {
         let size = Self::weight(size);
         let before = self.queued.fetch_add(size, Ordering::Relaxed);
         if before > 0 && before + size > self.limit {
             self.queued.fetch_sub(size, Ordering::Relaxed);
             return Err(CommandError::Busy { bytes: before });
         }
-        self.notes.send(note).map_err(|_| {
+        self.sender.send(message).map_err(|_| {
             self.queued.fetch_sub(size, Ordering::Relaxed);
             CommandError::Stopped { outcome: Outcome::NotApplied, position: None }
         })

@@ -7,17 +7,17 @@ use skiff_replica::LEAVING_TIMEOUTS;
 use crate::options::Options;
 
 /// At the end, snapshots that are being written are waited for no longer than this.
-pub(crate) const SNAPSHOTS_END: Duration = Duration::from_secs(5);
+pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A machine that is durable by itself is waited for no longer than this: it makes its last mark.
-pub(crate) const MACHINE_END: Duration = Duration::from_secs(30);
+pub(crate) const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(30);
 /// What else there is to do takes moments, unless a disk hangs.
-const REST: Duration = Duration::from_secs(5);
+const MARGIN: Duration = Duration::from_secs(5);
 
 /// So long [`Node::stop`](crate::Node::stop) waits.
-pub(crate) fn stop_timeout(options: &Options, keeps_marks: bool) -> Duration {
+pub(crate) fn stop_timeout(options: &Options, is_durable: bool) -> Duration {
     let leaving = options.max_election_timeout.saturating_mul(LEAVING_TIMEOUTS);
-    let machine = if keeps_marks { MACHINE_END } else { Duration::ZERO };
-    leaving.saturating_add(SNAPSHOTS_END + REST + machine)
+    let machine = if is_durable { CHECKPOINT_TIMEOUT } else { Duration::ZERO };
+    leaving.saturating_add(SNAPSHOT_TIMEOUT + MARGIN + machine)
 }
 
 #[cfg(test)]
@@ -29,8 +29,8 @@ mod tests {
         let slow = Options { max_election_timeout: Duration::from_secs(3), ..Options::default() };
         for options in [Options::default(), slow] {
             let leaving = 5 * options.max_election_timeout;
-            assert!(stop_timeout(&options, false) > leaving + SNAPSHOTS_END);
-            assert!(stop_timeout(&options, true) > leaving + SNAPSHOTS_END + MACHINE_END);
+            assert!(stop_timeout(&options, false) > leaving + SNAPSHOT_TIMEOUT);
+            assert!(stop_timeout(&options, true) > leaving + SNAPSHOT_TIMEOUT + CHECKPOINT_TIMEOUT);
         }
     }
 }

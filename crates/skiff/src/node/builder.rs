@@ -3,18 +3,22 @@
 use std::{fmt, marker::PhantomData, path::PathBuf, sync::Arc, time::Duration};
 
 use skiff_replica::{
-    Admission, InstanceId, KeepsNothing, MachineError, Queries, Snapshots,
+    Admission, Encoded, Event, InstanceId, KeepsNothing, MachineError, Policy, Queries, Snapshots,
+    State,
     storage::{OnLostData, Persistence},
     transport::Transport,
 };
+use tokio::sync::broadcast;
 
+use super::{
+    Node,
+    events::{BACKLOG, Events},
+};
 use crate::{
+    driver::machine::{MachineSource, QueryFn},
     error::StartError,
-    idle::Idle,
-    machine::QueryFn,
-    machine_source::MachineSource,
-    node::Node,
     options::{IdGenerator, Options, OptionsError},
+    startup::{Provider, Startup},
 };
 
 /// Puts a node together, from [`Node::builder`].
@@ -22,11 +26,11 @@ use crate::{
 /// With nothing set it works: a name of its own, everything in memory, a transport within the
 /// process, a cluster of one.
 pub struct Builder<M: Snapshots = KeepsNothing> {
-    pub(crate) options: Options,
-    pub(crate) machine: MachineSource,
-    pub(crate) transport: Option<Arc<dyn Transport>>,
-    pub(crate) persistence: Option<Arc<dyn Persistence>>,
-    pub(crate) query: Option<QueryFn>,
+    options: Options,
+    machine: MachineSource,
+    transport: Option<Arc<dyn Transport>>,
+    persistence: Option<Provider>,
+    query: Option<QueryFn>,
     typed: PhantomData<fn() -> M>,
 }
 
@@ -141,7 +145,7 @@ impl<M: Snapshots> Builder<M> {
     /// Where to keep the log, the term, the vote and the name. Default: in memory.
     #[must_use]
     pub fn persistence(mut self, persistence: impl Persistence + 'static) -> Self {
-        self.persistence = Some(Arc::new(persistence));
+        self.persistence = Some(Provider::new(persistence));
         self
     }
 
@@ -432,5 +436,77 @@ impl<M: Snapshots> Builder<M> {
     /// As those two.
     pub async fn start(self) -> Result<Node<M>, StartError> {
         self.build()?.start().await
+    }
+}
+
+/// A node that is put together and not started (the original's state `idle`). Whatever is
+/// subscribed to here hears the node's story from its first word.
+pub struct Idle<M: Snapshots> {
+    builder: Builder<M>,
+    events: broadcast::Sender<Event>,
+    joined: Vec<String>,
+}
+
+impl<M: Snapshots> fmt::Debug for Idle<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Idle").field("builder", &self.builder).finish_non_exhaustive()
+    }
+}
+
+impl<M: Snapshots> Idle<M> {
+    fn new(builder: Builder<M>) -> Self {
+        Self { builder, events: broadcast::channel(BACKLOG).0, joined: Vec::new() }
+    }
+
+    /// The settings.
+    pub const fn options(&self) -> &Options {
+        &self.builder.options
+    }
+
+    /// The state: idle.
+    #[must_use]
+    pub const fn state(&self) -> State {
+        State::Idle
+    }
+
+    /// Everything the node will tell from now on.
+    #[must_use]
+    pub fn events(&self) -> Events {
+        Events::new(self.events.subscribe())
+    }
+
+    /// Names a peer to form a cluster with, as [`Node::join`] does.
+    pub fn join(&mut self, peer: impl Into<String>) -> &mut Self {
+        self.joined.push(peer.into());
+        self
+    }
+
+    /// Opens the data, begins to listen, and sets the node going. Returns as soon as it runs;
+    /// whether it is a member of a cluster is another matter: [`Node::ready`].
+    ///
+    /// # Errors
+    ///
+    /// If the data cannot be opened or is somebody else's, if the address cannot be listened on, or
+    /// outside of a tokio runtime.
+    pub async fn start(self) -> Result<Node<M>, StartError> {
+        self.into_startup().start().await.map(Node::new)
+    }
+
+    fn into_startup(self) -> Startup {
+        let Self { builder, events, joined } = self;
+        let Builder { options, machine, transport, persistence, query, .. } = builder;
+        let mut policy = Policy::new::<M>();
+        policy.local_commands_checked = M::Command::ENCODE_CHECKS;
+        Startup {
+            options,
+            machine,
+            transport,
+            persistence,
+            query,
+            events,
+            joined,
+            policy,
+            is_init: false,
+        }
     }
 }

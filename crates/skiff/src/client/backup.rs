@@ -6,46 +6,51 @@ use bytes::Bytes;
 use skiff_replica::{NoSnapshot, SnapshotError, transport::Ask};
 use tokio::time::Instant;
 
-use super::{Client, Cluster, PAUSE, link::Asked};
-use crate::backup::{BackedUp, BackupError, Copying, Gives, SNAPSHOT_PATIENCE, check_target};
+use super::{
+    Client,
+    cluster::{Cluster, RETRY_DELAY},
+    link::Attempt,
+    retry::{Policy, Route},
+};
+use crate::backup::{
+    BackedUp, BackupError, CAPTURE_TIMEOUT, Download, SnapshotProvider, check_target,
+};
 
 /// So often each node is tried at most.
-const TRIES: usize = 3;
+const ROUNDS_MAX: usize = 3;
 
 /// One node of the cluster, which is asked until it answers.
-struct Giver<'a> {
+struct RemoteNode<'a> {
     cluster: &'a Cluster,
     address: &'a str,
     /// For how long it may be away.
-    patience: Duration,
+    timeout: Duration,
 }
 
-impl Gives for Giver<'_> {
+impl SnapshotProvider for RemoteNode<'_> {
     /// What got no answer is asked again: that is harmless, and goes on where it was.
-    async fn ask(&self, ask: Ask, patience: Duration) -> Result<Bytes, SnapshotError> {
-        let end = Instant::now() + self.patience;
-        loop {
-            let link = self.cluster.link(self.address)?;
-            let error = match link.wait_up(end).await {
-                false => SnapshotError::Disconnected,
-                true => match link.ask(ask.clone(), Instant::now() + patience).await {
-                    Asked::Answered(Ok(bytes)) => return Ok(bytes),
-                    Asked::Answered(Err(refused)) => refused.into(),
-                    Asked::NotSent | Asked::Lost => SnapshotError::Disconnected,
-                    Asked::Late => SnapshotError::Timeout,
-                },
-            };
-            let passes = matches!(
-                error,
-                SnapshotError::Disconnected
+    async fn ask(&self, ask: Ask, timeout: Duration) -> Result<Bytes, SnapshotError> {
+        let end = Instant::now() + self.timeout;
+        let mut again = |attempt: &Attempt| {
+            let is_transient = matches!(
+                download_result(attempt.clone()),
+                Err(SnapshotError::Disconnected
                     | SnapshotError::Busy { .. }
-                    | SnapshotError::NotLeader { leader: None }
+                    | SnapshotError::NotLeader { leader: None })
             );
-            if !passes || Instant::now() + PAUSE >= end {
-                return Err(error);
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+            is_transient && Instant::now() + RETRY_DELAY < end
+        };
+        let (route, policy) =
+            (Route::Download(self.address, timeout), Policy::IdempotentWhile(&mut again));
+        download_result(self.cluster.retry(&ask, route, policy, end).await.1)
+    }
+}
+
+fn download_result(attempt: Attempt) -> Result<Bytes, SnapshotError> {
+    match attempt {
+        Attempt::Answered(answer) => Ok(answer?),
+        Attempt::NotSent | Attempt::Lost => Err(SnapshotError::Disconnected),
+        Attempt::TimedOut => Err(SnapshotError::Timeout),
     }
 }
 
@@ -70,7 +75,7 @@ impl<M> Client<M> {
             .await
             .map_err(SnapshotError::from)?;
         let mut failed = BackupError::Snapshot(SnapshotError::Disconnected);
-        for _ in 0..TRIES {
+        for _ in 0..ROUNDS_MAX {
             let mut addresses = self.cluster.addresses.clone();
             let mut tried = 0;
             while let Some(address) = addresses.get(tried).cloned() {
@@ -95,11 +100,11 @@ impl<M> Client<M> {
                     }
                 }
             }
-            let is_worth_it = matches!(
+            let should_retry = matches!(
                 failed,
                 BackupError::Snapshot(SnapshotError::Refused { why: NoSnapshot::Gone, .. })
             );
-            if !is_worth_it {
+            if !should_retry {
                 break;
             }
         }
@@ -130,7 +135,7 @@ impl<M> Client<M> {
         is_local: bool,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<BackedUp, BackupError> {
-        let giver = Giver { cluster: &self.cluster, address, patience: self.timeout };
+        let provider = RemoteNode { cluster: &self.cluster, address, timeout: self.timeout };
         // Which instance it is the node says when it is met.
         let link = self.cluster.link(address).map_err(SnapshotError::from)?;
         if !link.wait_up(Instant::now() + self.timeout).await {
@@ -138,10 +143,17 @@ impl<M> Client<M> {
         }
         let instance = self.cluster.instances.first().unwrap_or_default();
         let cluster = &*self.cluster.name;
-        let patience = self.timeout;
-        let until_taken = SNAPSHOT_PATIENCE.max(patience);
-        let copying =
-            Copying { from: &giver, to, cluster, instance, is_local, until_taken, patience };
-        copying.run(progress).await?.place(to, replaces).await
+        let timeout = self.timeout;
+        let capture_timeout = CAPTURE_TIMEOUT.max(timeout);
+        let download = Download {
+            from: &provider,
+            to,
+            cluster,
+            instance,
+            is_local,
+            capture_timeout,
+            chunk_timeout: timeout,
+        };
+        download.run(progress).await?.place(to, replaces).await
     }
 }

@@ -1,0 +1,173 @@
+//! Admin requests: status, membership, leadership, snapshots and state comparison.
+
+use bytes::Bytes;
+use skiff_replica::{
+    ChangeError, CommandError, Comparison, EntryPosition, Fate, MemberChange, Outcome, ReadError,
+    Refused, SnapshotError, Taken, TransferError, Why, transport::Ask,
+};
+use tokio::time::Instant;
+
+use super::{
+    Client,
+    cluster::RETRY_DELAY,
+    link::Attempt,
+    retry::{Policy, Route},
+};
+use crate::{
+    response::{decode_comparison, decode_fate, decode_taken},
+    status::Status,
+};
+
+impl<M> Client<M> {
+    /// How the node at this address stands.
+    ///
+    /// # Errors
+    ///
+    /// If it does not answer in time.
+    pub async fn status(&self, address: &str) -> Result<Status, ReadError> {
+        match self.cluster.retry_at(address, &Ask::Status, Instant::now() + self.timeout).await {
+            Attempt::Answered(answer) => serde_json::from_slice(&answer?)
+                .map_err(|error| ReadError::Undecodable { reason: error.to_string() }),
+            Attempt::NotSent | Attempt::Lost => Err(ReadError::Disconnected),
+            Attempt::TimedOut => Err(ReadError::Timeout),
+        }
+    }
+
+    /// Changes who the members are, as the methods of [`Node`](crate::Node) of these names do. If the
+    /// connection breaks it is asked again: that is harmless.
+    ///
+    /// # Errors
+    ///
+    /// If the change cannot be made, or was not within the time limit.
+    pub async fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
+        let deadline = Instant::now() + self.timeout;
+        let is_removal = matches!(change, MemberChange::Remove { .. });
+        let mut begun = false;
+        let policy = Policy::Idempotent { maybe_applied: &mut begun };
+        match self.cluster.retry(&Ask::Change(change), Route::LEADER, policy, deadline).await.1 {
+            Attempt::Answered(Ok(_)) => Ok(()),
+            // An earlier attempt removed the member, and its response was lost.
+            Attempt::Answered(Err(Refused::Change { why: Why::UnknownMember, .. }))
+                if begun && is_removal =>
+            {
+                Ok(())
+            }
+            Attempt::NotSent
+            | Attempt::Lost
+            | Attempt::Answered(Err(
+                Refused::Stopped { .. } | Refused::NotLeader { leader: None },
+            )) => Err(ChangeError::Timeout { begun }),
+            Attempt::Answered(Err(refused)) => Err(merge_change_outcome(begun, refused.into())),
+            Attempt::TimedOut => Err(ChangeError::Timeout { begun: true }),
+        }
+    }
+
+    /// Lets the member of this name lead, or whoever is best up to date. Returns once it does.
+    ///
+    /// # Errors
+    ///
+    /// As [`Node::transfer_leadership`](crate::Node::transfer_leadership).
+    pub async fn transfer_leadership(&self, to: Option<&str>) -> Result<(), TransferError> {
+        let ask = Ask::Transfer { to: to.map(str::to_owned) };
+        Ok(self.on_leader(&ask).await.map(drop)?)
+    }
+
+    /// Says what became of a command whose outcome was unknown, as
+    /// [`Node::outcome`](crate::Node::outcome) does. Asks one node after the other until one knows, or
+    /// the time is up.
+    ///
+    /// # Errors
+    ///
+    /// If no node answers in time.
+    pub async fn outcome(&self, position: EntryPosition) -> Result<Fate, CommandError> {
+        let deadline = Instant::now() + self.timeout;
+        let (instance, place) = (position.instance.0, position.place());
+        let ask = Ask::Fate { instance, position: place };
+        // An earlier `Undecided` is the result if no later attempt gets an answer in time.
+        let mut last_known =
+            Err(CommandError::Timeout { outcome: Outcome::NotApplied, position: None });
+        let mut again = |attempt: &Attempt| {
+            let try_next = match attempt {
+                Attempt::Answered(Ok(word)) if matches!(decode_fate(word), Ok(Fate::Undecided)) => {
+                    last_known = Ok(Fate::Undecided);
+                    true
+                }
+                Attempt::Answered(Err(Refused::Stopped { .. } | Refused::NotLeader { .. }))
+                | Attempt::NotSent
+                | Attempt::Lost => true,
+                Attempt::Answered(_) | Attempt::TimedOut => false,
+            };
+            try_next && Instant::now() + RETRY_DELAY < deadline
+        };
+        let policy = Policy::IdempotentWhile(&mut again);
+        match self.cluster.retry(&ask, Route::LEADER, policy, deadline).await.1 {
+            Attempt::Answered(Ok(word)) => decode_fate(&word),
+            Attempt::Answered(Err(
+                Refused::Timeout { .. } | Refused::Stopped { .. } | Refused::NotLeader { .. },
+            ))
+            | Attempt::NotSent
+            | Attempt::Lost
+            | Attempt::TimedOut => last_known,
+            Attempt::Answered(Err(refused)) => Err(refused.into()),
+        }
+    }
+
+    /// Compares what the state machines of all members hold, as [`Node::compare`](crate::Node::compare) does.
+    ///
+    /// # Errors
+    ///
+    /// As there.
+    pub async fn compare(&self) -> Result<Comparison, CommandError> {
+        decode_comparison(&self.on_leader(&Ask::Compare).await?)
+    }
+
+    /// Has the node at this address take a snapshot, as [`Node::snapshot`](crate::Node::snapshot) does.
+    ///
+    /// # Errors
+    ///
+    /// If it could not, or has not within the time limit: then it goes on.
+    pub async fn snapshot(&self, address: &str) -> Result<Taken, SnapshotError> {
+        match self.cluster.retry_at(address, &Ask::Snapshot, Instant::now() + self.timeout).await {
+            Attempt::Answered(answer) => decode_taken(&answer?),
+            Attempt::NotSent | Attempt::Lost => Err(SnapshotError::Disconnected),
+            Attempt::TimedOut => Err(SnapshotError::Timeout),
+        }
+    }
+
+    /// Has the leader execute a request at most once.
+    async fn on_leader(&self, ask: &Ask) -> Result<Bytes, Refused> {
+        let deadline = Instant::now() + self.timeout;
+        self.cluster.retry(ask, Route::LEADER, Policy::IfNotApplied, deadline).await.1.into_result()
+    }
+}
+
+/// What a change failed with that may have begun with a try before: that this one had no effect says nothing of that.
+fn merge_change_outcome(begun: bool, error: ChangeError) -> ChangeError {
+    match error {
+        ChangeError::Timeout { begun: now } => ChangeError::Timeout { begun: begun || now },
+        error if begun && error.outcome() == Outcome::NotApplied => ChangeError::Disconnected,
+        error => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_had_begun_is_not_denied() {
+        let refused = || ChangeError::Refused { why: Why::InProgress, message: String::new() };
+        for error in [refused(), ChangeError::Timeout { begun: false }] {
+            assert_eq!(
+                merge_change_outcome(false, error.clone()).outcome(),
+                Outcome::NotApplied,
+                "{error}"
+            );
+            assert_eq!(
+                merge_change_outcome(true, error.clone()).outcome(),
+                Outcome::Unknown,
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! A client's connections, and its choice of the node to contact next.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use skiff_replica::{
+    Outcome, Refused,
+    transport::{Ask, Transport, TransportError},
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+
+use super::{
+    instances::Instances,
+    link::{Attempt, Link, refusal},
+};
+use crate::{error::StartError, random::random_u64};
+
+/// The delay before a retry.
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The longest that the first call waits for nodes that have neither answered nor refused.
+const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
+/// A failed connection attempt sends no signal, so the survey polls.
+const SURVEY_INTERVAL: Duration = Duration::from_millis(1);
+
+/// What all clones of a client share.
+pub(super) struct Cluster {
+    pub(super) name: String,
+    transport: Box<dyn Transport>,
+    pub(super) addresses: Vec<String>,
+    links: Mutex<HashMap<String, Arc<Link>>>,
+    pub(super) instances: Arc<Instances>,
+    /// Told each time a link comes up.
+    up: watch::Sender<()>,
+    /// Whom to ask first: the leader, as last heard, or the next in turn.
+    first: Mutex<String>,
+    /// Names commands that are sessions by themselves, from a random number on.
+    keys: AtomicU64,
+    /// Whether every address has been contacted once.
+    surveyed: AtomicBool,
+}
+
+impl Cluster {
+    pub(super) fn new(
+        transport: Box<dyn Transport>,
+        name: String,
+        addresses: Vec<String>,
+    ) -> Result<Self, StartError> {
+        let first = addresses.first().cloned().ok_or_else(|| TransportError::Address {
+            address: String::new(),
+            reason: "a client needs the address of at least one node".to_owned(),
+        })?;
+        Ok(Self {
+            name,
+            transport,
+            addresses,
+            links: Mutex::default(),
+            instances: Arc::default(),
+            up: watch::channel(()).0,
+            first: Mutex::new(first),
+            surveyed: AtomicBool::new(false),
+            keys: AtomicU64::new(random_u64()?),
+        })
+    }
+
+    /// Returns a new key for a single-command session.
+    pub(super) fn next_key(&self) -> u64 {
+        self.keys.fetch_add(1, Ordering::Relaxed).max(1)
+    }
+
+    /// Fails while a node of another instance is connected. The first call contacts every address,
+    /// so that the result does not depend on their order.
+    pub(super) async fn check_instances(&self, deadline: Instant) -> Result<(), Refused> {
+        if !self.surveyed.load(Ordering::Relaxed) && self.addresses.len() > 1 {
+            let now = Instant::now();
+            let end = now + SURVEY_TIMEOUT.min(deadline.saturating_duration_since(now) / 4);
+            let mut hellos = self.up.subscribe();
+            let links: Vec<_> = self.addresses.iter().filter_map(|at| self.open(at).ok()).collect();
+            while Instant::now() < end && links.iter().any(|link| link.is_expected()) {
+                let _either = timeout_at(Instant::now() + SURVEY_INTERVAL, hellos.changed()).await;
+            }
+            self.surveyed.store(true, Ordering::Relaxed);
+        }
+        if !self.instances.has_met_other() {
+            return Ok(());
+        }
+        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        // A link to a former leader may lead to any node by now; the given addresses count.
+        let mut given = self.addresses.iter().filter_map(|address| links.get(address));
+        given.find_map(|link| link.conflict()).map_or(Ok(()), Err)
+    }
+
+    fn first(&self) -> String {
+        self.first.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn prefer(&self, address: String) {
+        *self.first.lock().unwrap_or_else(PoisonError::into_inner) = address;
+    }
+
+    /// From now on asks the one after `address` first.
+    pub(super) fn rotate(&self, address: &str) {
+        let at = self.addresses.iter().position(|one| one == address);
+        let next = at.map_or(0, |at| (at + 1) % self.addresses.len());
+        if let Some(next) = self.addresses.get(next) {
+            self.prefer(next.clone());
+        }
+    }
+
+    /// The refusal proves that nothing took effect: chooses whom to ask next, and waits where that
+    /// makes sense. `false` if the refusal is final or the time is up.
+    pub(super) async fn redirect(
+        &self,
+        address: &str,
+        refused: &Refused,
+        deadline: Instant,
+    ) -> bool {
+        let pause = deadline.min(Instant::now() + RETRY_DELAY);
+        match refused {
+            Refused::NotLeader { leader: Some(leader) }
+                if !leader.address.is_empty() && leader.address != address =>
+            {
+                let leader = self.connected_at(&leader.address);
+                self.prefer(leader.clone());
+                // If it does not come up, whoever named it may not know yet that it is gone.
+                if let Ok(link) = self.link(&leader) {
+                    link.wait_up(pause).await;
+                }
+            }
+            Refused::NotLeader { .. } | Refused::Stopped { outcome: Outcome::NotApplied, .. } => {
+                self.rotate(address);
+                tokio::time::sleep_until(pause).await;
+            }
+            Refused::Busy { .. } => tokio::time::sleep_until(pause).await,
+            _ => return false,
+        }
+        Instant::now() < deadline
+    }
+
+    /// Whom to ask now: the one to be asked first if it is connected, or else the next that is.
+    /// Waits until one is, unless it is certain that none will ever be.
+    pub(super) async fn pick(&self, deadline: Instant) -> Result<(String, Arc<Link>), Refused> {
+        self.check_instances(deadline).await?;
+        // Nearly every call ends here, and need not listen for connections.
+        let first = self.first();
+        if let Some(link) = self.open(&first).ok().filter(|link| link.is_up()) {
+            return Ok((first, link));
+        }
+        let mut up = self.up.subscribe();
+        loop {
+            let first = self.first();
+            let at = self.addresses.iter().position(|one| *one == first).unwrap_or(0);
+            let (before, after) = self.addresses.split_at(at);
+            let (mut refused, mut may_connect) = (None, false);
+            for address in [&first].into_iter().chain(after).chain(before) {
+                match self.link(address) {
+                    Ok(link) if link.is_up() => return Ok((address.clone(), link)),
+                    Ok(_) => may_connect = true,
+                    Err(reason) => refused = Some(reason),
+                }
+            }
+            if let (Some(refused), false) = (refused, may_connect) {
+                return Err(refused);
+            }
+            if timeout_at(deadline, up.changed()).await.is_err() {
+                let outcome = Outcome::NotApplied;
+                return Err(Refused::Timeout { outcome, position: None });
+            }
+        }
+    }
+
+    /// Where this client is connected to the node that others reach at `address`: for who is outside it may be at
+    /// another, and that one may lead nowhere.
+    fn connected_at(&self, address: &str) -> String {
+        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = links.iter().find(|(_, link)| link.is_at(address)).map(|(at, _)| at.as_str());
+        known.unwrap_or(address).to_owned()
+    }
+
+    /// Asks the node at this address, once.
+    pub(super) async fn ask_at(&self, address: &str, ask: Ask, deadline: Instant) -> Attempt {
+        let link = match self.open(address) {
+            Ok(link) => link,
+            Err(refused) => return Attempt::Answered(Err(refused)),
+        };
+        let is_status = matches!(ask, Ask::Status);
+        if link.wait_up(deadline).await || (is_status && link.is_status_only()) {
+            return link.ask(ask, deadline).await;
+        }
+        link.refused().map_or(Attempt::NotSent, |refused| Attempt::Answered(Err(refused)))
+    }
+
+    /// The link to this address; an error if nobody there can ever be asked.
+    pub(super) fn link(&self, address: &str) -> Result<Arc<Link>, Refused> {
+        let link = self.open(address)?;
+        link.refused().map_or(Ok(link), Err)
+    }
+
+    /// The link to this address, opened if it is the first time.
+    fn open(&self, address: &str) -> Result<Arc<Link>, Refused> {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(link) = links.get(address) {
+            return Ok(Arc::clone(link));
+        }
+        // Members move. Where one was, nobody answers any more, and it would be dialled for ever.
+        let first = self.first();
+        links.retain(|at, link| {
+            let is_used = link.is_up() || Arc::strong_count(link) > 1;
+            let stays = is_used || *at == first || self.addresses.contains(at);
+            if !stays {
+                link.close();
+            }
+            stays
+        });
+        let (instance, on_hello) = (Arc::clone(&self.instances), self.up.clone());
+        let link = Link::open(&*self.transport, address, &self.name, instance, on_hello)
+            .map_err(|error| refusal("EADDRESS", error.to_string()))?;
+        links.insert(address.to_owned(), Arc::clone(&link));
+        Ok(link)
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let links = self.links.get_mut().unwrap_or_else(PoisonError::into_inner);
+        links.drain().for_each(|(_, link)| link.close());
+        self.transport.shutdown();
+    }
+}

@@ -1,0 +1,184 @@
+//! The client's retry loop. A [`Route`] selects the node for each attempt, and a [`Policy`] decides
+//! whether another attempt is safe.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use skiff_replica::{CommandError, Outcome, Refused, transport::Ask};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{
+    cluster::{Cluster, RETRY_DELAY},
+    link::Attempt,
+};
+use crate::response::merge_outcome;
+
+const NO_LEADER: Refused = Refused::NotLeader { leader: None };
+
+#[derive(Clone, Copy)]
+pub(super) enum Route<'a> {
+    /// The presumed leader, which must have at least this state machine version.
+    Leader { version: u32 },
+    /// The presumed leader, and further nodes while it is slow.
+    Hedged,
+    /// The node at this address.
+    Node(&'a str),
+    /// The node at this address. The deadline limits only the wait for a connection; each attempt
+    /// then has this timeout.
+    Download(&'a str, Duration),
+}
+
+impl Route<'_> {
+    pub(super) const LEADER: Self = Self::Leader { version: 0 };
+}
+
+pub(super) enum Policy<'a> {
+    /// Retries only after an attempt that provably had no effect.
+    IfNotApplied,
+    /// Also retries after a lost connection or a node's shutdown, and then sets `maybe_applied`.
+    Idempotent { maybe_applied: &'a mut bool },
+    /// Repeats an idempotent request while the function returns `true`, and ignores leader hints.
+    /// The function also checks the deadline.
+    IdempotentWhile(&'a mut (dyn FnMut(&Attempt) -> bool + Send)),
+    /// Retries every transient failure, because the session deduplicates the command. `doubt` holds
+    /// the latest error with an unknown outcome among the attempts before the last.
+    InSession { doubt: &'a mut Option<CommandError> },
+}
+
+impl Cluster {
+    /// Sends a request until the policy ends the loop. Returns the address and the result of the
+    /// last attempt.
+    pub(super) async fn retry(
+        &self,
+        ask: &Ask,
+        route: Route<'_>,
+        mut policy: Policy<'_>,
+        deadline: Instant,
+    ) -> (String, Attempt) {
+        loop {
+            let (address, attempt) = self.attempt(ask.clone(), route, deadline).await;
+            let again = match (&mut policy, &attempt) {
+                (Policy::IdempotentWhile(again), _) => {
+                    let again = again(&attempt);
+                    if again {
+                        if matches!(route, Route::Leader { .. }) {
+                            self.rotate(&address);
+                        }
+                        sleep(RETRY_DELAY).await;
+                    }
+                    again
+                }
+                (_, Attempt::Answered(Ok(_))) => false,
+                (Policy::InSession { doubt }, _) => {
+                    self.fail_over(&address, &attempt, deadline).await;
+                    let error = attempt.clone().into_command_result().err();
+                    let error =
+                        error.filter(|error| is_transient(error) && Instant::now() < deadline);
+                    let again = error.map(|error| merge_outcome(doubt, error)).is_some();
+                    if again {
+                        sleep_until(deadline.min(Instant::now() + RETRY_DELAY)).await;
+                    }
+                    again
+                }
+                (
+                    Policy::Idempotent { maybe_applied },
+                    Attempt::Lost | Attempt::Answered(Err(Refused::Stopped { .. })),
+                ) => {
+                    **maybe_applied = true;
+                    self.redirect(&address, &NO_LEADER, deadline).await
+                }
+                (_, Attempt::Answered(Err(refused))) => {
+                    self.redirect(&address, refused, deadline).await
+                }
+                (_, Attempt::NotSent) => self.redirect(&address, &NO_LEADER, deadline).await,
+                (_, Attempt::Lost | Attempt::TimedOut) => false,
+            };
+            if !again {
+                return (address, attempt);
+            }
+        }
+    }
+
+    /// Sends a request once. If no node is reachable, the result is a final rejection.
+    pub(super) async fn attempt(
+        &self,
+        ask: Ask,
+        route: Route<'_>,
+        deadline: Instant,
+    ) -> (String, Attempt) {
+        let sent = async {
+            Ok(match route {
+                Route::Leader { version } => {
+                    let (address, link) = self.pick(deadline).await?;
+                    (address, link.submit(ask, version, deadline).await)
+                }
+                Route::Hedged => {
+                    let (address, link) = self.pick(deadline).await?;
+                    let attempt = self.hedged(&address, &link, ask, deadline).await;
+                    (address, attempt)
+                }
+                Route::Node(address) => {
+                    (address.to_owned(), self.ask_at(address, ask, deadline).await)
+                }
+                Route::Download(address, timeout) => {
+                    let link = self.link(address)?;
+                    let attempt = match link.wait_up(deadline).await {
+                        true => link.ask(ask, Instant::now() + timeout).await,
+                        false => Attempt::NotSent,
+                    };
+                    (address.to_owned(), attempt)
+                }
+            })
+        };
+        sent.await.unwrap_or_else(|refused| (String::new(), Attempt::Answered(Err(refused))))
+    }
+
+    /// Chooses the node to contact after a failed attempt at `address`.
+    pub(super) async fn fail_over(&self, address: &str, attempt: &Attempt, deadline: Instant) {
+        let refused = match attempt {
+            Attempt::Answered(Ok(_)) => return,
+            Attempt::Answered(Err(refused)) => refused,
+            Attempt::NotSent => &NO_LEADER,
+            Attempt::Lost | Attempt::TimedOut => return self.rotate(address),
+        };
+        self.redirect(address, refused, deadline).await;
+    }
+
+    /// Sends an idempotent request to one node, and repeats it while the connection fails.
+    pub(super) async fn retry_at(&self, address: &str, ask: &Ask, deadline: Instant) -> Attempt {
+        let mut again = |attempt: &Attempt| {
+            matches!(attempt, Attempt::NotSent | Attempt::Lost) && Instant::now() < deadline
+        };
+        self.retry(ask, Route::Node(address), Policy::IdempotentWhile(&mut again), deadline).await.1
+    }
+}
+
+impl Attempt {
+    /// The result of a request that may have an effect.
+    pub(super) fn into_result(self) -> Result<Bytes, Refused> {
+        match self {
+            Self::Answered(answer) => answer,
+            Self::NotSent => Err(NO_LEADER),
+            Self::Lost => Err(Refused::Disconnected),
+            Self::TimedOut => Err(Refused::Timeout { outcome: Outcome::Unknown, position: None }),
+        }
+    }
+
+    pub(super) fn into_command_result(self) -> Result<Bytes, CommandError> {
+        self.into_result().map_err(Into::into)
+    }
+}
+
+/// Whether a later attempt could succeed.
+const fn is_transient(error: &CommandError) -> bool {
+    matches!(
+        error,
+        CommandError::NotLeader { .. }
+            | CommandError::LeadershipLost { .. }
+            | CommandError::Disconnected
+            | CommandError::Stopped { .. }
+            | CommandError::Timeout { .. }
+            | CommandError::Busy { .. }
+            | CommandError::SessionsFull { .. }
+    )
+}

@@ -1,0 +1,274 @@
+//! Who waits for an answer. Calls are numbered in the order they come and mostly answered in that
+//! order, so they stand in a queue.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    future::poll_fn,
+    pin::pin,
+    sync::{Arc, Mutex, PoisonError},
+    task::{Context, Poll, Wake, Waker},
+};
+
+use bytes::Bytes;
+use skiff_replica::{CommandError, Index, Input, Refused, Token, is_remote};
+use tokio::task::unconstrained;
+
+use super::{
+    mailbox::{AdminReply, Mailbox, ReadReply, SessionReply},
+    reply::CommandReply,
+};
+use crate::telemetry::RequestCounters;
+
+/// So many places of callers that are gone may stay in the queue.
+const VACANT_MAX: usize = 1024;
+
+/// Someone who waits.
+pub(crate) enum Caller {
+    Command(CommandReply),
+    Session(SessionReply),
+    Read(ReadReply),
+    Admin(AdminReply),
+}
+
+impl Caller {
+    pub(crate) fn is_gone(&self) -> bool {
+        match self {
+            Self::Command(reply) => reply.is_closed(),
+            Self::Session(reply) => reply.is_closed(),
+            Self::Read(reply) => reply.is_closed(),
+            Self::Admin(reply) => reply.is_closed(),
+        }
+    }
+
+    fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        match self {
+            Self::Command(reply) => reply.poll_closed(context),
+            Self::Session(reply) => reply.poll_closed(context),
+            Self::Read(reply) => reply.poll_closed(context),
+            Self::Admin(reply) => reply.poll_closed(context),
+        }
+    }
+}
+
+/// The local callers that a batch answers, in the order of their entries: mostly, but not always, that
+/// of their tokens, as some waited for a leader while others came. The node's task keeps a hand on
+/// them, so that whoever has waited long enough is told so although the machine is not done.
+pub(crate) type BatchWaiters = Arc<Mutex<Vec<(Token, Waiter)>>>;
+
+/// A local caller whose entry is committed.
+pub(crate) enum Waiter {
+    Command(CommandReply),
+    Session(SessionReply),
+}
+
+impl Waiter {
+    pub(crate) fn refuse(self, reason: CommandError) {
+        match self {
+            Self::Command(reply) => reply.refuse(reason),
+            Self::Session(reply) => drop(reply.send(Err(reason))),
+        }
+    }
+}
+
+/// Takes a caller out that has waited long enough, if it is among these.
+pub(crate) fn remove_waiter(callers: &BatchWaiters, token: Token) -> Option<Waiter> {
+    let mut callers = callers.lock().unwrap_or_else(PoisonError::into_inner);
+    let at = callers.iter().position(|(one, _)| *one == token)?;
+    Some(callers.remove(at).1)
+}
+
+/// Tells the node's task that a caller is gone, when it is woken.
+struct CancelWaker {
+    token: Token,
+    mailbox: Mailbox,
+}
+
+impl Wake for CancelWaker {
+    fn wake(self: Arc<Self>) {
+        self.mailbox.input(Input::Cancel { token: self.token });
+    }
+}
+
+pub(crate) struct Callers {
+    /// The number of the first in the queue.
+    first: u64,
+    queue: VecDeque<Option<Caller>>,
+    /// Those before the first that wait so long that the queue would grow behind them.
+    stragglers: BTreeMap<u64, Caller>,
+    /// How many wait in the queue.
+    waiting: usize,
+    metrics: RequestCounters,
+}
+
+impl Callers {
+    pub(crate) const fn new(metrics: RequestCounters) -> Self {
+        Self { first: 1, queue: VecDeque::new(), stragglers: BTreeMap::new(), waiting: 0, metrics }
+    }
+
+    /// Puts a caller at the end and numbers it.
+    pub(crate) fn insert(&mut self, caller: Caller) -> Token {
+        self.queue.push_back(Some(caller));
+        self.waiting += 1;
+        Token(self.first + self.queue.len() as u64 - 1)
+    }
+
+    /// Has the mailbox told when this caller, who came last, goes away before its answer. It costs an
+    /// allocation, so it is for those who wait long.
+    pub(crate) fn watch(&mut self, token: Token, mailbox: &Mailbox) {
+        let Some(Some(caller)) = self.queue.back_mut() else { return };
+        let waker = Waker::from(Arc::new(CancelWaker { token, mailbox: mailbox.clone() }));
+        // Else the runtime would wake it, too, once the node's task has had its share of a turn.
+        let closed = pin!(unconstrained(poll_fn(|context| caller.poll_gone(context))));
+        if closed.poll(&mut Context::from_waker(&waker)).is_ready() {
+            waker.wake();
+        }
+    }
+
+    /// Takes a caller out, if it still waits.
+    pub(crate) fn remove(&mut self, token: Token) -> Option<Caller> {
+        let Some(offset) = token.0.checked_sub(self.first) else {
+            return self.stragglers.remove(&token.0);
+        };
+        let caller = self.queue.get_mut(usize::try_from(offset).ok()?)?.take()?;
+        self.waiting -= 1;
+        while self.queue.front().is_some_and(Option::is_none)
+            || self.queue.len() > VACANT_MAX + 4 * self.waiting
+        {
+            self.advance();
+        }
+        Some(caller)
+    }
+
+    /// Removes the local callers of a batch, in log order, for the state machine task to answer.
+    pub(crate) fn take_batch(&mut self, tokens: &[(Index, Token)]) -> BatchWaiters {
+        let local = tokens.iter().map(|(_, token)| *token).filter(|token| !is_remote(*token));
+        let mut callers = Vec::with_capacity(local.clone().count());
+        for token in local {
+            match self.remove(token) {
+                Some(Caller::Command(reply)) => callers.push((token, Waiter::Command(reply))),
+                Some(Caller::Session(reply)) => callers.push((token, Waiter::Session(reply))),
+                Some(Caller::Read(_) | Caller::Admin(_)) | None => {}
+            }
+        }
+        Arc::new(Mutex::new(callers))
+    }
+
+    /// Lets a local read proceed.
+    pub(crate) fn allow_read(&mut self, token: Token) {
+        if let Some(Caller::Read(reply)) = self.remove(token) {
+            self.metrics.done.increment(1);
+            let _gone = reply.send(Ok(()));
+        }
+    }
+
+    /// Delivers the encoded response to a forwarded command or an admin request.
+    pub(crate) fn respond(&mut self, token: Token, response: Bytes) {
+        match self.remove(token) {
+            Some(Caller::Command(reply)) => {
+                self.metrics.done.increment(1);
+                reply.send_encoded(&response);
+            }
+            Some(Caller::Session(reply)) => {
+                self.metrics.done.increment(1);
+                let _gone = reply.send(Ok(response));
+            }
+            Some(Caller::Admin(reply)) => {
+                let _gone = reply.send(Ok(response));
+            }
+            Some(Caller::Read(_)) | None => {}
+        }
+    }
+
+    /// Fails a request. Gives `reason` back if the caller is no longer in this queue.
+    pub(crate) fn refuse(&mut self, token: Token, reason: Refused) -> Option<Refused> {
+        self.metrics.refused(reason.outcome());
+        match self.remove(token) {
+            Some(Caller::Command(reply)) => reply.refuse(reason.into()),
+            Some(Caller::Session(reply)) => drop(reply.send(Err(reason.into()))),
+            Some(Caller::Read(reply)) => drop(reply.send(Err(reason.into()))),
+            Some(Caller::Admin(reply)) => drop(reply.send(Err(reason))),
+            None => return Some(reason),
+        }
+        None
+    }
+
+    /// Takes the front out of the queue, but not out of those who wait.
+    fn advance(&mut self) {
+        if let Some(Some(caller)) = self.queue.pop_front() {
+            self.waiting -= 1;
+            self.stragglers.insert(self.first, caller);
+        }
+        self.first += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::{driver::mailbox::Message, telemetry::NodeMetrics};
+
+    #[test]
+    fn callers_are_found_in_whatever_order_they_came() {
+        let tokens = [5, 1, 2, 4, 3].map(Token);
+        let callers = tokens.map(|token| (token, Waiter::Session(oneshot::channel().0)));
+        let callers: BatchWaiters = Arc::new(Mutex::new(Vec::from(callers)));
+        for token in tokens {
+            assert!(remove_waiter(&callers, token).is_some(), "{token}");
+            assert!(remove_waiter(&callers, token).is_none());
+        }
+    }
+
+    #[test]
+    fn a_caller_in_a_batch_is_no_longer_refused_from_the_queue() {
+        let mut callers = Callers::new(NodeMetrics::new("a").local);
+        let [(queued, mut refused), (batched, _waits)] = [(); 2].map(|()| {
+            let (reply, answer) = oneshot::channel();
+            (callers.insert(Caller::Session(reply)), answer)
+        });
+        let batch = callers.take_batch(&[(Index(7), batched)]);
+        assert!(callers.refuse(queued, Refused::ResponseLost).is_none());
+        assert!(refused.try_recv().unwrap().is_err());
+        assert!(callers.refuse(batched, Refused::ResponseLost).is_some());
+        assert!(remove_waiter(&batch, batched).is_some());
+    }
+
+    #[test]
+    fn a_watched_caller_that_goes_away_cancels_its_request() {
+        let (mailbox, mut inbox) = Mailbox::new(1);
+        let mut callers = Callers::new(NodeMetrics::new("a").local);
+        let (reply, answer) = oneshot::channel();
+        let token = callers.insert(Caller::Read(reply));
+        callers.watch(token, &mailbox);
+        assert!(inbox.try_recv().is_err());
+        drop(answer);
+        assert!(
+            matches!(inbox.try_recv(), Ok(Message::Input(Input::Cancel { token: t })) if t == token)
+        );
+    }
+
+    #[test]
+    fn one_that_waits_long_does_not_keep_the_places_of_others() {
+        let mut callers = Callers::new(NodeMetrics::new("a").local);
+        let insert = |callers: &mut Callers| {
+            let (reply, answer) = oneshot::channel();
+            (callers.insert(Caller::Read(reply)), answer)
+        };
+        let (long, mut answer) = insert(&mut callers);
+        assert_eq!(long, Token(1));
+        for number in 2..100_000 {
+            let (token, _answer) = insert(&mut callers);
+            assert_eq!(token, Token(number));
+            assert!(callers.remove(token).is_some());
+            assert!(callers.remove(token).is_none());
+        }
+        assert!(callers.queue.len() <= 2 * VACANT_MAX, "{} places are kept", callers.queue.len());
+        let Some(Caller::Read(reply)) = callers.remove(long) else { panic!("it still waits") };
+        assert!(callers.remove(long).is_none());
+        assert!(reply.send(Ok(())).is_ok());
+        assert_eq!(answer.try_recv(), Ok(Ok(())));
+        let (token, _answer) = insert(&mut callers);
+        assert_eq!(token, Token(100_000));
+    }
+}

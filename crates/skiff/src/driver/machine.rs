@@ -1,0 +1,225 @@
+//! The driver's side of the state machine: its task, and the batches in flight.
+
+mod erased;
+mod source;
+mod space_guard;
+mod task;
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use skiff_replica::{Apply, Event, Index, Instant, Refused, ReplicaError, Token};
+use tokio::{
+    sync::{broadcast, mpsc, oneshot},
+    task::spawn_blocking,
+};
+use tracing::{Span, warn};
+
+pub(super) use self::task::Work;
+use self::{
+    erased::SharedMachine,
+    source::DeferredOpen,
+    task::{MachineHandle, MachineTask},
+};
+pub(crate) use self::{
+    erased::{MachineType, QueryFn},
+    source::{MachineSlot, MachineSource},
+};
+use super::{
+    callers::{BatchWaiters, remove_waiter},
+    mailbox::Mailbox,
+    shutdown::CHECKPOINT_TIMEOUT,
+    storage::Storage,
+};
+use crate::{clock::nanos, error::NodeError, telemetry::NodeMetrics};
+
+/// The state machine that a node starts with.
+pub(crate) enum Initial {
+    Open(SharedMachine, MachineType),
+    /// The node has lost data. The state machine is opened after its old files are quarantined.
+    Deferred(MachineSource),
+}
+
+pub(crate) struct MachineLane {
+    work: mpsc::UnboundedSender<Work>,
+    task: MachineHandle,
+    slot: MachineSlot,
+    /// Whether the state machine stores its own data.
+    is_durable: bool,
+    opener: Option<oneshot::Sender<Vec<String>>>,
+    /// The last index and the local callers of each batch in flight.
+    batches: VecDeque<(Index, BatchWaiters)>,
+    /// When the current batch began; `None` once it has been reported as slow.
+    busy_since: Option<Instant>,
+}
+
+impl MachineLane {
+    pub(crate) fn new(
+        initial: Initial,
+        query: Option<QueryFn>,
+        storage: &Storage,
+        mailbox: &Mailbox,
+        events: broadcast::Sender<Event>,
+        metrics: &NodeMetrics,
+    ) -> Self {
+        let (Initial::Open(_, machine_type)
+        | Initial::Deferred(MachineSource { machine_type, .. })) = initial;
+        let (work, queue) = mpsc::unbounded_channel();
+        let spawn = {
+            let (mailbox, own_thread) = (mailbox.clone(), machine_type.own_thread);
+            let (done, latency) = (metrics.local.done.clone(), metrics.apply.clone());
+            let (sessions, (store, snapshots)) = (metrics.session_gauges(), storage.snapshots());
+            move |machine| {
+                let task = MachineTask {
+                    own_thread,
+                    machine,
+                    mailbox,
+                    events,
+                    query,
+                    done,
+                    latency,
+                    sessions,
+                    store,
+                    snapshots,
+                };
+                task.spawn(queue)
+            }
+        };
+        let slot = MachineSlot::new();
+        let (task, opener) = match initial {
+            Initial::Open(machine, _) => (spawn(slot.put(machine)), None),
+            Initial::Deferred(source) => {
+                let (opener, quarantined) = oneshot::channel();
+                let deferred = DeferredOpen {
+                    quarantined,
+                    source,
+                    slot: slot.clone(),
+                    mailbox: mailbox.clone(),
+                };
+                (tokio::spawn(deferred.open(spawn)), Some(opener))
+            }
+        };
+        let is_durable = machine_type.is_durable;
+        Self { work, task, slot, is_durable, opener, batches: VecDeque::new(), busy_since: None }
+    }
+
+    pub(crate) fn slot(&self) -> MachineSlot {
+        self.slot.clone()
+    }
+
+    /// Takes the sender that opens a deferred state machine. It carries the store's warnings.
+    pub(super) const fn take_opener(&mut self) -> Option<oneshot::Sender<Vec<String>>> {
+        self.opener.take()
+    }
+
+    pub(super) fn batches_in_flight(&self) -> usize {
+        self.batches.len()
+    }
+
+    pub(super) fn submit(&self, work: Work) {
+        let _ended = self.work.send(work);
+    }
+
+    pub(super) fn apply(&mut self, apply: Apply, callers: BatchWaiters, now: Instant) {
+        if let Some(last) = apply.entries.last() {
+            if self.batches.is_empty() {
+                self.busy_since = Some(now);
+            }
+            self.batches.push_back((last.index, Arc::clone(&callers)));
+        }
+        self.submit(Work::Apply { apply, callers });
+    }
+
+    /// Records that all entries up to `index` are applied.
+    pub(super) fn applied(&mut self, index: Index, now: Instant) {
+        let done = self.batches.partition_point(|(last, _)| *last <= index);
+        self.batches.drain(..done);
+        self.busy_since = Some(now);
+    }
+
+    /// Fails a caller whose batch is still in flight.
+    pub(super) fn refuse(&self, token: Token, reason: Refused) {
+        if let Some(waiter) =
+            self.batches.iter().find_map(|(_, callers)| remove_waiter(callers, token))
+        {
+            waiter.refuse(reason.into());
+        }
+    }
+
+    /// Returns the last submitted index if the current batch has taken longer than `limit`. Reports
+    /// each batch once.
+    pub(super) fn check_slow(&mut self, now: Instant, limit: Duration) -> Option<Index> {
+        let (last, _) = self.batches.back()?;
+        self.busy_since.take_if(|since| now.since(*since) > nanos(limit)).map(|_| *last)
+    }
+
+    /// Ends the task's queue at once. The returned future waits for a durable state machine's final
+    /// checkpoint, which shortens the next start, and then closes the state machine.
+    pub(super) fn close(self, span: Span) -> impl Future<Output = Result<(), NodeError>> {
+        let Self { task, slot, is_durable, .. } = self;
+        async move {
+            if !is_durable {
+                return Ok(());
+            }
+            let ended = tokio::time::timeout(CHECKPOINT_TIMEOUT, task).await;
+            let _gone = spawn_blocking(move || slot.close()).await;
+            match ended {
+                Ok(Ok(Err(reason))) => {
+                    Err(ReplicaError::MachineState { action: "keep", reason }.into())
+                }
+                Ok(_) => Ok(()),
+                Err(_) => {
+                    warn!(
+                            target: "skiff::driver",
+                            parent: &span,
+                        "the state machine has not made its data durable within {CHECKPOINT_TIMEOUT:?} and is left to \
+                         itself: the next start applies again what came since its last mark"
+                    );
+                    Ok(())
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+    use crate::driver::callers::Waiter;
+
+    /// A lane with batches up to entries 3 and 5 in flight since time 0.
+    fn lane(callers: BatchWaiters) -> MachineLane {
+        MachineLane {
+            work: mpsc::unbounded_channel().0,
+            task: tokio::spawn(async { Ok(()) }),
+            slot: MachineSlot::new(),
+            is_durable: false,
+            opener: None,
+            batches: VecDeque::from([(Index(3), BatchWaiters::default()), (Index(5), callers)]),
+            busy_since: Some(Instant(0)),
+        }
+    }
+
+    #[tokio::test]
+    async fn each_slow_batch_is_reported_once() {
+        let (mut lane, limit) = (lane(BatchWaiters::default()), Duration::from_nanos(10));
+        assert_eq!(lane.check_slow(Instant(10), limit), None);
+        assert_eq!(lane.check_slow(Instant(11), limit), Some(Index(5)));
+        assert_eq!(lane.check_slow(Instant(50), limit), None);
+        lane.applied(Index(3), Instant(50));
+        assert_eq!(lane.check_slow(Instant(61), limit), Some(Index(5)));
+        lane.applied(Index(5), Instant(70));
+        assert_eq!((lane.check_slow(Instant(99), limit), lane.batches_in_flight()), (None, 0));
+    }
+
+    #[tokio::test]
+    async fn a_caller_can_be_refused_while_its_batch_is_in_flight() {
+        let (reply, mut answer) = oneshot::channel();
+        let lane = lane(Arc::new(Mutex::new(vec![(Token(9), Waiter::Session(reply))])));
+        lane.refuse(Token(8), Refused::ResponseLost);
+        assert!(answer.try_recv().is_err());
+        lane.refuse(Token(9), Refused::ResponseLost);
+        assert!(answer.try_recv().unwrap().is_err());
+    }
+}

@@ -1,0 +1,380 @@
+//! The transport, its connections, and flow control for remote clients.
+
+mod backlog;
+mod client_queues;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use metrics::Counter;
+use skiff_replica::{
+    Input, Instant, LinkId, Outcome, Refused, Replica, Token,
+    core::NodeId,
+    transport::{Answer, Body, Connection, Envelope, Inbox, NotSent, Signal, Transport},
+};
+use tracing::{Span, debug, warn};
+
+use self::{
+    backlog::{Backlog, size_of},
+    client_queues::{ClientQueues, Decision},
+};
+use super::mailbox::Mailbox;
+use crate::telemetry::{NodeMetrics, RequestCounters, node_span};
+
+const TARGET: &str = "skiff::sending";
+
+/// The facts that the network reads from the replica.
+pub(super) trait LocalNode {
+    fn span(&self) -> Span;
+    /// The node ID and boot counter that outgoing envelopes carry.
+    fn sender(&self) -> (NodeId, u64);
+    /// Whether a caller still waits for the forwarded request with this token.
+    fn is_pending(&self, token: Token) -> bool;
+}
+
+impl LocalNode for Replica {
+    fn span(&self) -> Span {
+        node_span(self)
+    }
+
+    fn sender(&self) -> (NodeId, u64) {
+        (self.identity().node, self.identity().boot)
+    }
+
+    fn is_pending(&self, token: Token) -> bool {
+        self.can_cancel(token)
+    }
+}
+
+pub(crate) struct Network {
+    transport: Arc<dyn Transport>,
+    links: BTreeMap<LinkId, Arc<dyn Connection>>,
+    /// The number of connections accepted so far.
+    accepted: u64,
+    backlog: Backlog,
+    clients: ClientQueues,
+    mailbox: Mailbox,
+    requests: RequestCounters,
+    queue_full: Counter,
+    too_large: Counter,
+}
+
+impl Network {
+    pub(crate) fn new(
+        transport: Arc<dyn Transport>,
+        client_budget: usize,
+        mailbox: Mailbox,
+        metrics: &NodeMetrics,
+    ) -> Self {
+        Self {
+            transport,
+            links: BTreeMap::new(),
+            accepted: 0,
+            backlog: Backlog::default(),
+            clients: ClientQueues::new(client_budget),
+            mailbox,
+            requests: metrics.remote.clone(),
+            queue_full: metrics.queue_full.clone(),
+            too_large: metrics.too_large.clone(),
+        }
+    }
+
+    pub(super) fn transport(&self) -> &dyn Transport {
+        &*self.transport
+    }
+
+    /// The next time at which to retry the backlog or measure the clients.
+    pub(super) fn due(&self) -> Instant {
+        self.backlog.due().min(self.clients.due())
+    }
+
+    /// Dials `address`. Returns the input that reports an immediate failure.
+    pub(super) fn connect(&mut self, link: LinkId, address: &str) -> Option<Input> {
+        let connected = self.transport.connect(address).map(|new| self.listen(link, new));
+        connected.err().map(|error| Input::ConnectFailed { link, reason: error.to_string() })
+    }
+
+    pub(super) fn accept(&mut self, connection: Arc<dyn Connection>) {
+        self.accepted += 1;
+        self.listen(LinkId::Accepted(self.accepted), connection);
+    }
+
+    fn listen(&mut self, link: LinkId, connection: Arc<dyn Connection>) {
+        let mailbox = self.mailbox.clone();
+        let inbox = Inbox::new(move |signal| mailbox.input(Input::Signal { link, signal }));
+        self.links.insert(link, Arc::clone(&connection));
+        connection.listen(inbox);
+    }
+
+    pub(super) fn close(&mut self, link: LinkId) {
+        self.forget_queues(link);
+        if let Some(connection) = self.links.remove(&link) {
+            connection.close();
+        }
+    }
+
+    /// Drops the requests and responses that are queued for a connection.
+    pub(super) fn forget_queues(&mut self, link: LinkId) {
+        self.backlog.forget(link);
+        self.clients.forget(link);
+    }
+
+    pub(super) fn shutdown(self) {
+        self.links.into_values().for_each(|connection| connection.close());
+        self.transport.shutdown();
+    }
+
+    pub(super) fn send(
+        &mut self,
+        link: LinkId,
+        envelope: Envelope,
+        now: Instant,
+        node: &impl LocalNode,
+    ) {
+        if let Body::Answer(answer) = &envelope.body {
+            match &answer.result {
+                Ok(_) => self.requests.done.increment(1),
+                Err(refusal) => self.requests.refused(refusal.outcome),
+            }
+            self.clients.answered(link, size_of(&envelope), now);
+        }
+        self.enqueue(link, envelope, now, node);
+    }
+
+    fn enqueue(&mut self, link: LinkId, envelope: Envelope, now: Instant, node: &impl LocalNode) {
+        let lane = (link, envelope.is_bulk());
+        let must_wait = is_sent_once(&envelope) && self.backlog.has(lane);
+        let unsent = if must_wait { Some(envelope) } else { self.try_send(link, envelope, node) };
+        if let Some(envelope) = unsent {
+            self.backlog.push_back(lane, envelope);
+            if let Some(link) = self.backlog.over_limit() {
+                self.evict(link, node);
+            }
+        }
+        if self.clients.is_over_budget() {
+            self.measure_clients(now, node);
+        }
+    }
+
+    /// Returns the input for a received message, unless it is a client request that is queued or
+    /// rejected, or its connection is closed.
+    pub(super) fn receive(
+        &mut self,
+        link: LinkId,
+        envelope: Envelope,
+        now: Instant,
+        node: &impl LocalNode,
+    ) -> Option<Input> {
+        if !self.links.contains_key(&link) {
+            return None;
+        }
+        let decision = self.clients.received(link, envelope, now)?;
+        self.execute(link, decision, now, node)
+    }
+
+    /// Returns the inputs for the queued client requests that now fit the budget, and rejects the
+    /// expired ones.
+    pub(super) fn admit(&mut self, now: Instant, node: &impl LocalNode) -> Vec<Input> {
+        if self.clients.due() <= now {
+            self.measure_clients(now, node);
+        }
+        let mut inputs = Vec::new();
+        for (link, decision) in self.clients.admit(now) {
+            inputs.extend(self.execute(link, decision, now, node));
+        }
+        inputs
+    }
+
+    fn measure_clients(&mut self, now: Instant, node: &impl LocalNode) {
+        let (links, backlog) = (&self.links, &self.backlog);
+        let queued =
+            |link| backlog.bytes_of(link) + links.get(&link).map_or(0, |one| one.queued_bytes());
+        for link in self.clients.measure(now, queued) {
+            self.evict(link, node);
+        }
+    }
+
+    fn execute(
+        &mut self,
+        link: LinkId,
+        decision: Decision,
+        now: Instant,
+        node: &impl LocalNode,
+    ) -> Option<Input> {
+        match decision {
+            Decision::Admit(envelope) => {
+                Some(Input::Signal { link, signal: Signal::Received(envelope) })
+            }
+            Decision::Refuse { id, reason } => {
+                let ((from, boot), to) = (node.sender(), NodeId::default());
+                let body = Body::Answer(Box::new(Answer { id, result: Err(reason.into()) }));
+                self.requests.refused(Outcome::NotApplied);
+                self.enqueue(link, Envelope { group: 0, from, to, boot, body }, now, node);
+                None
+            }
+        }
+    }
+
+    /// Sends as much of the backlog as fits, if a retry is due.
+    pub(super) fn flush(&mut self, now: Instant, node: &impl LocalNode) {
+        if now < self.backlog.due() {
+            return;
+        }
+        for lane in self.backlog.begin_retry(now) {
+            while let Some(envelope) = self.backlog.pop_front(lane) {
+                if let Body::Request(request) = &envelope.body
+                    && !node.is_pending(Token(request.id))
+                {
+                    continue;
+                }
+                if let Some(envelope) = self.try_send(lane.0, envelope, node) {
+                    self.backlog.push_front(lane, envelope);
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Returns the envelope if it belongs in the backlog. Any other unsent message is dropped, which
+    /// Raft tolerates.
+    fn try_send(
+        &self,
+        link: LinkId,
+        envelope: Envelope,
+        node: &impl LocalNode,
+    ) -> Option<Envelope> {
+        let connection = self.links.get(&link)?;
+        let kept = is_sent_once(&envelope).then(|| envelope.clone());
+        match connection.send(envelope) {
+            Ok(()) | Err(NotSent::Down) => None,
+            Err(NotSent::Full) => {
+                if kept.is_none() {
+                    self.queue_full.increment(1);
+                    debug!(target: TARGET, parent: &node.span(), %link, "the send queue is full, an envelope was dropped");
+                }
+                kept
+            }
+            Err(NotSent::TooLarge) => {
+                self.too_large.increment(1);
+                warn!(target: TARGET, parent: &node.span(), %link, "an envelope is above the frame limit and was dropped");
+                refuse_response(connection, kept?)
+            }
+        }
+    }
+
+    /// Disconnects a client that does not read its responses, so that its requests fail at once.
+    fn evict(&mut self, link: LinkId, node: &impl LocalNode) {
+        let reason = "the client reads its answers too slowly";
+        warn!(target: TARGET, parent: &node.span(), %link, "closing a connection: {reason}");
+        self.close(link);
+        self.mailbox.input(Input::Signal { link, signal: Signal::Down(reason.to_owned()) });
+    }
+}
+
+/// Replaces an oversized response by an error. Returns the replacement if the queue is full.
+fn refuse_response(connection: &Arc<dyn Connection>, envelope: Envelope) -> Option<Envelope> {
+    let Body::Answer(answer) = &envelope.body else { return None };
+    answer.result.as_ref().ok()?;
+    let refused = Refused::Undecodable {
+        reason: "the response is too large for one frame of this transport".to_owned(),
+        outcome: Outcome::AppliedResponseLost,
+    };
+    let body = Body::Answer(Box::new(Answer { id: answer.id, result: Err(refused.into()) }));
+    let envelope = Envelope { body, ..envelope };
+    (connection.send(envelope.clone()) == Err(NotSent::Full)).then_some(envelope)
+}
+
+/// Whether this is a request or a response, which is never retransmitted.
+const fn is_sent_once(envelope: &Envelope) -> bool {
+    matches!(envelope.body, Body::Request(_) | Body::Answer(_))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    };
+
+    use bytes::Bytes;
+    use skiff_replica::transport::{Ask, MemoryNetwork, Request};
+
+    use super::*;
+
+    const LINK: LinkId = LinkId::Accepted(1);
+    const LATER: Instant = Instant(1_000_000_000);
+
+    /// A node whose only pending request has token 1.
+    struct Stub;
+
+    impl LocalNode for Stub {
+        fn span(&self) -> Span {
+            Span::none()
+        }
+        fn sender(&self) -> (NodeId, u64) {
+            (NodeId(1), 1)
+        }
+        fn is_pending(&self, token: Token) -> bool {
+            token == Token(1)
+        }
+    }
+
+    #[derive(Default)]
+    struct Socket {
+        has_space: AtomicBool,
+        sent: Mutex<Vec<Envelope>>,
+    }
+
+    impl Connection for Socket {
+        fn send(&self, envelope: Envelope) -> Result<(), NotSent> {
+            if !self.has_space.load(Ordering::Relaxed) {
+                return Err(NotSent::Full);
+            }
+            self.sent.lock().unwrap().push(envelope);
+            Ok(())
+        }
+        fn listen(&self, _: Inbox) {}
+        fn close(&self) {}
+    }
+
+    fn network() -> (Network, Arc<Socket>) {
+        let transport = Arc::new(MemoryNetwork::new().transport());
+        let mut network =
+            Network::new(transport, 1 << 20, Mailbox::new(1).0, &NodeMetrics::new("a"));
+        let socket = Arc::new(Socket::default());
+        network.accept(Arc::clone(&socket) as _);
+        (network, socket)
+    }
+
+    fn envelope(body: Body) -> Envelope {
+        Envelope { group: 0, from: NodeId(1), to: NodeId(2), boot: 1, body }
+    }
+
+    fn answer(id: u64) -> Envelope {
+        envelope(Body::Answer(Box::new(Answer { id, result: Ok(Bytes::new()) })))
+    }
+
+    fn request(id: u64) -> Envelope {
+        envelope(Body::Request(Box::new(Request { id, timeout_ms: 1, hops: 1, ask: Ask::Time })))
+    }
+
+    #[test]
+    fn the_backlog_keeps_its_order_and_skips_abandoned_requests() {
+        let (mut network, socket) = network();
+        for envelope in [answer(7), request(2), request(1)] {
+            network.send(LINK, envelope, Instant(0), &Stub);
+        }
+        socket.has_space.store(true, Ordering::Relaxed);
+        network.send(LINK, answer(8), Instant(0), &Stub);
+        network.flush(LATER, &Stub);
+        assert_eq!(*socket.sent.lock().unwrap(), [answer(7), request(1), answer(8)]);
+    }
+
+    #[test]
+    fn a_closed_link_has_no_backlog_and_delivers_nothing() {
+        let (mut network, _socket) = network();
+        network.send(LINK, answer(7), Instant(0), &Stub);
+        assert!(network.due() < LATER && network.receive(LINK, request(1), LATER, &Stub).is_some());
+        network.close(LINK);
+        assert!(network.due() > LATER && network.receive(LINK, request(1), LATER, &Stub).is_none());
+    }
+}

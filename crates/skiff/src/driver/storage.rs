@@ -1,0 +1,272 @@
+//! The log store and the snapshot store: writes, reads and free-space checks.
+
+mod backup_streams;
+mod disk_lane;
+mod loading;
+mod snapshot_task;
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use metrics::{Counter, Histogram};
+use skiff_replica::{
+    Index, Input, Instant, Piece, Position,
+    core::{LoadError, LoadId, Write, WriteId},
+    read_piece,
+    storage::{Done, LogReader, LogStore, SnapshotMeta, SnapshotStore, Store, StoreError, Written},
+};
+use tokio::{sync::mpsc, task::spawn_blocking};
+use tracing::{Span, warn};
+
+pub(super) use self::{backup_streams::BackupStreams, snapshot_task::SnapshotWork};
+use self::{disk_lane::DiskLane, snapshot_task::SnapshotTask};
+use super::{
+    mailbox::{Mailbox, Message},
+    shutdown::SNAPSHOT_TIMEOUT,
+};
+use crate::{
+    clock::nanos,
+    telemetry::{NodeMetrics, Since},
+};
+
+/// Interval between free-space checks.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Methods that return `Option<Input>` return the job's result if it completed at once.
+pub(crate) struct Storage {
+    lane: DiskLane,
+    snapshots: Arc<dyn SnapshotStore>,
+    snapshot_task: SnapshotTask,
+    streams: BackupStreams,
+    /// When the last free-space check was requested.
+    space_checked_at: Option<Instant>,
+    /// Whether a check is in flight. It can take long on a network file system.
+    is_checking_space: bool,
+    mailbox: Mailbox,
+    write_latency: Histogram,
+    bytes_in: Counter,
+    bytes_out: Counter,
+}
+
+impl Storage {
+    pub(crate) fn new(
+        store: Store,
+        may_block: bool,
+        mailbox: Mailbox,
+        metrics: &NodeMetrics,
+    ) -> Self {
+        Self {
+            lane: DiskLane::new(store.log, may_block),
+            snapshot_task: SnapshotTask::spawn(Arc::clone(&store.snapshots), mailbox.clone()),
+            snapshots: store.snapshots,
+            streams: BackupStreams::default(),
+            space_checked_at: None,
+            is_checking_space: false,
+            mailbox,
+            write_latency: metrics.write.clone(),
+            bytes_in: metrics.snapshot_bytes_in.clone(),
+            bytes_out: metrics.snapshot_bytes_out.clone(),
+        }
+    }
+
+    pub(super) fn reader(&self) -> Arc<dyn LogReader> {
+        self.lane.reader()
+    }
+
+    pub(super) const fn streams(&self) -> &BackupStreams {
+        &self.streams
+    }
+
+    /// The snapshot store, and the queue of the task that writes to it.
+    pub(super) fn snapshots(
+        &self,
+    ) -> (Arc<dyn SnapshotStore>, mpsc::UnboundedSender<SnapshotWork>) {
+        (Arc::clone(&self.snapshots), self.snapshot_task.sender().clone())
+    }
+
+    /// Whether a blocking job is running.
+    pub(super) const fn is_busy(&self) -> bool {
+        self.lane.is_busy()
+    }
+
+    /// Runs a job that may block, in disk lane order.
+    pub(super) fn run(
+        &mut self,
+        job: impl FnOnce(&mut dyn LogStore) -> Option<Input> + Send + 'static,
+    ) -> Option<Input> {
+        self.lane.run(job)
+    }
+
+    /// Waits for the result of the running job. Cancel safe.
+    pub(super) async fn completed(&mut self) -> Option<Input> {
+        self.lane.completed().await
+    }
+
+    pub(super) fn write(&mut self, write: Write) -> Option<Input> {
+        let (id, mailbox, began) = (write.id, self.mailbox.clone(), std::time::Instant::now());
+        let latency = self.write_latency.clone();
+        let done = Done::new(move |result| {
+            latency.record(Since(began));
+            mailbox.input(match result {
+                Ok(()) => Input::Persisted { write: id },
+                Err(error) => write_failed(id, &error),
+            });
+        });
+        let submit = move |log: &mut dyn LogStore, latency: &Histogram| match log.write(write, done)
+        {
+            Ok(Written::Done) => {
+                latency.record(Since(began));
+                Some(Input::Persisted { write: id })
+            }
+            Ok(Written::Later) => None,
+            Err(error) => Some(write_failed(id, &error)),
+        };
+        if let Some(log) = self.lane.idle_log() {
+            return submit(log, &self.write_latency);
+        }
+        let latency = self.write_latency.clone();
+        self.lane.run(move |log| submit(log, &latency))
+    }
+
+    pub(super) fn save_snapshot(
+        &mut self,
+        meta: Box<SnapshotMeta>,
+        content: Bytes,
+    ) -> Option<Input> {
+        let store = Arc::clone(&self.snapshots);
+        self.lane.run(move |_| {
+            let result = store.save(&meta, &content).map_err(|error| error.to_string());
+            Some(Input::SnapshotSaved { result })
+        })
+    }
+
+    pub(super) fn load(&self, load: LoadId, range: (Index, Index), bytes_max: usize, span: Span) {
+        let (reader, mailbox, from) = (self.reader(), self.mailbox.clone(), range.0);
+        tokio::spawn(async move {
+            let result = loading::load(reader, range, bytes_max, || !mailbox.is_closed()).await;
+            let result = result.map_err(|error| {
+                warn!(target: "skiff::driver", parent: &span, %error, %from, "cannot read old entries back");
+                        load_error(&error)
+                    });
+            mailbox.input(Input::Loaded { load, result });
+        });
+    }
+
+    pub(super) fn store_chunk(&self, chunk: Piece) {
+        self.bytes_in.increment(chunk.bytes.len() as u64);
+        let _ended = self.snapshot_task.sender().send(SnapshotWork::StoreChunk(chunk));
+    }
+
+    pub(super) fn discard_chunks(&self) {
+        let _ended = self.snapshot_task.sender().send(SnapshotWork::DiscardChunks);
+    }
+
+    /// Reads a snapshot chunk from a backup stream if `is_stream`, and otherwise from the store.
+    pub(super) fn read_chunk(
+        &self,
+        transfer: u64,
+        (position, offset): (Position, u64),
+        bytes_max: usize,
+        is_stream: bool,
+    ) {
+        let (store, mailbox) = (Arc::clone(&self.snapshots), self.mailbox.clone());
+        let (streams, sent) = (is_stream.then(|| self.streams.clone()), self.bytes_out.clone());
+        spawn_blocking(move || {
+            let read = || match streams {
+                Some(streams) => streams.read(position, offset, bytes_max),
+                None => read_piece(&*store, position, offset, bytes_max).map_err(|e| e.to_string()),
+            };
+            let result = catch_unwind(AssertUnwindSafe(read))
+                .unwrap_or_else(|_| Err("the store panicked".to_owned()));
+            sent.increment(result.as_ref().map_or(0, |chunk| chunk.len() as u64));
+            mailbox.input(Input::PieceRead { transfer, offset, result });
+        });
+    }
+
+    pub(super) fn check_space_if_due(&mut self, now: Instant) {
+        if self.space_checked_at.is_none_or(|at| now.since(at) >= nanos(SPACE_CHECK_INTERVAL)) {
+            self.check_space(now);
+        }
+    }
+
+    /// Checks the free space, and that the store's files are still in place.
+    pub(super) fn check_space(&mut self, now: Instant) {
+        // A running job may be moving the files, so the check stays due until the lane is idle.
+        self.space_checked_at = (!self.is_busy()).then_some(now);
+        if self.is_busy() || std::mem::replace(&mut self.is_checking_space, true) {
+            return;
+        }
+        let (reader, mailbox) = (self.reader(), self.mailbox.clone());
+        spawn_blocking(move || {
+            let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
+            let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
+            mailbox
+                .put(Message::Detached(present.ok().and_then(Result::err).map(|e| e.to_string())));
+            mailbox.input(Input::Room { room });
+        });
+    }
+
+    pub(super) const fn space_checked(&mut self) {
+        self.is_checking_space = false;
+    }
+
+    /// Finishes the queued jobs and closes the stores, so that another node can open them. A disk
+    /// that hangs blocks no other task.
+    pub(super) async fn close(self) {
+        let Self { mut lane, snapshots, snapshot_task, streams, .. } = self;
+        drop(streams);
+        let snapshot_task = snapshot_task.stop();
+        while lane.is_busy() {
+            lane.completed().await;
+        }
+        let _late = tokio::time::timeout(SNAPSHOT_TIMEOUT, snapshot_task).await;
+        let _gone = spawn_blocking(move || drop((lane, snapshots))).await;
+    }
+}
+
+fn write_failed(write: WriteId, error: &StoreError) -> Input {
+    Input::WriteFailed { write, recoverable: error.is_recoverable(), reason: error.to_string() }
+}
+
+const fn load_error(error: &StoreError) -> LoadError {
+    match error {
+        StoreError::Compacted { .. } => LoadError::Compacted,
+        StoreError::Missing { .. } => LoadError::Truncated,
+        _ => LoadError::Failed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::{disk_lane::tests::store, *};
+
+    fn storage() -> Storage {
+        Storage::new(store(), true, Mailbox::new(1).0, &NodeMetrics::new("a"))
+    }
+
+    #[tokio::test]
+    async fn a_write_is_direct_unless_a_blocking_job_is_ahead() {
+        let mut storage = storage();
+        assert!(matches!(storage.write(Write::default()), Some(Input::Persisted { .. })));
+        storage.run(|_| Some(Input::Leave));
+        assert!(storage.write(Write::default()).is_none());
+        assert!(matches!(storage.completed().await, Some(Input::Leave)));
+        assert!(matches!(storage.completed().await, Some(Input::Persisted { .. })));
+    }
+
+    #[tokio::test]
+    async fn closing_finishes_the_queued_jobs() {
+        let (mut storage, (ran, order)) = (storage(), channel());
+        for (job, ran) in [ran.clone(), ran].into_iter().enumerate() {
+            storage.run(move |_| ran.send(job).ok().and(None));
+        }
+        storage.close().await;
+        assert_eq!(order.try_iter().collect::<Vec<_>>(), [0, 1]);
+    }
+}

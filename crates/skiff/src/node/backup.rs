@@ -1,0 +1,68 @@
+//! Backups of a running node.
+
+use std::{path::Path, time::Duration};
+
+use bytes::Bytes;
+use skiff_replica::{Call, SnapshotError, Snapshots, transport::Ask};
+use tokio::time::timeout;
+
+use super::Node;
+use crate::backup::{
+    BackedUp, BackupError, Download, SnapshotProvider, check_target, invalid_response,
+};
+
+impl<M: Snapshots> SnapshotProvider for Node<M> {
+    async fn ask(&self, ask: Ask, chunk_timeout: Duration) -> Result<Bytes, SnapshotError> {
+        let Ask::Backup { position, offset, bytes_max } = ask else {
+            return Err(invalid_response("another question"));
+        };
+        Ok(self.admin_request(Call::Backup { position, offset, bytes_max }, chunk_timeout).await?)
+    }
+}
+
+impl<M: Snapshots> Node<M> {
+    /// Writes a backup of the cluster to a file that is not there yet: a snapshot that holds all that was
+    /// acknowledged to anybody when this was called, verified. The node goes on serving. The file appears
+    /// under its name once it is complete, durable, and was read back. Takes at most the
+    /// [backup timeout](crate::Options::backup_timeout).
+    ///
+    /// If the future is dropped before the end, nothing is left behind.
+    ///
+    /// # Errors
+    ///
+    /// If there is such a file; if no leader can be asked what was acknowledged; or if the snapshot cannot be
+    /// taken, read or written.
+    pub async fn backup(&self, to: &Path) -> Result<BackedUp, BackupError> {
+        self.write_backup(to, false).await
+    }
+
+    /// As [`backup`](Self::backup), without a quorum: the file holds the commands that this node has
+    /// applied, and may lack acknowledged ones.
+    ///
+    /// # Errors
+    ///
+    /// As [`backup`](Self::backup). A node that restarted without a quorum has not replayed its log;
+    /// use [`recover::backup`](crate::recover::backup) then.
+    pub async fn backup_local(&self, to: &Path) -> Result<BackedUp, BackupError> {
+        let deadline =
+            tokio::time::Instant::now() + self.options().command_timeout.min(crate::clock::FOREVER);
+        self.shared().replayed(deadline).await.map_err(SnapshotError::from)?;
+        self.write_backup(to, true).await
+    }
+
+    async fn write_backup(&self, to: &Path, is_local: bool) -> Result<BackedUp, BackupError> {
+        check_target(to, false)?;
+        let instance = self.status().await.instance_id();
+        let download = Download {
+            from: self,
+            to,
+            is_local,
+            cluster: self.cluster(),
+            instance,
+            capture_timeout: self.options().backup_timeout,
+            chunk_timeout: self.options().command_timeout,
+        };
+        let downloaded = timeout(self.options().backup_timeout, download.run(&mut |_, _| {})).await;
+        downloaded.map_err(|_| SnapshotError::Timeout)??.place(to, false).await
+    }
+}

@@ -1,0 +1,115 @@
+//! Interprets responses and errors, for both `Node` and `Client`.
+
+use bytes::Bytes;
+use skiff_replica::{
+    CommandError, Comparison, Encoded, Fate, NoSnapshot, Outcome, SnapshotError, StateMachine,
+    Taken,
+};
+
+/// The error for a session command that was sent and has an unknown outcome.
+pub(crate) const IN_DOUBT: CommandError =
+    CommandError::Timeout { outcome: Outcome::Unknown, position: None };
+
+/// What is known after a command failed so, with what was known before: a try that had no effect says
+/// nothing about those before it.
+pub(crate) fn merge_outcome(doubt: &mut Option<CommandError>, error: CommandError) -> CommandError {
+    let error = session_error(error);
+    match (error.outcome(), &*doubt) {
+        (Outcome::Unknown, _) => {
+            *doubt = Some(error.clone());
+            error
+        }
+        (Outcome::NotApplied, Some(_)) if matches!(error, CommandError::SessionExpired { .. }) => {
+            CommandError::SessionExpired { outcome: Outcome::Unknown }
+        }
+        (Outcome::NotApplied, Some(doubt)) => doubt.clone(),
+        _ => error,
+    }
+}
+
+/// What an error that tells of an entry says of the command in it. That it is committed does not mean that
+/// the command was executed: its session may have expired. And it can be in more than one entry.
+fn session_error(error: CommandError) -> CommandError {
+    match error {
+        CommandError::LeadershipLost { .. } => IN_DOUBT,
+        CommandError::Timeout { outcome, .. } if outcome != Outcome::NotApplied => IN_DOUBT,
+        CommandError::Stopped { outcome, .. } if outcome != Outcome::NotApplied => {
+            CommandError::Stopped { outcome: Outcome::Unknown, position: None }
+        }
+        error => error,
+    }
+}
+
+/// The number that an answer is: that of a session, or a time.
+pub(crate) fn decode_u64(answer: &Bytes) -> Result<u64, CommandError> {
+    let number = answer.as_ref().try_into().map(u64::from_le_bytes);
+    number.map_err(|_| CommandError::Undecodable {
+        reason: "what was answered is no number".to_owned(),
+        outcome: Outcome::Unknown,
+    })
+}
+
+/// The machine's response in these bytes.
+pub(crate) fn decode_response<M: StateMachine>(
+    response: &Bytes,
+) -> Result<M::Response, CommandError> {
+    M::Response::decode(response).map_err(|error| CommandError::Undecodable {
+        reason: error.reason,
+        outcome: Outcome::AppliedResponseLost,
+    })
+}
+
+/// What a node said of a snapshot.
+pub(crate) fn decode_taken(bytes: &[u8]) -> Result<Taken, SnapshotError> {
+    Taken::decode(bytes).map_err(|error| SnapshotError::Refused {
+        why: NoSnapshot::Failed,
+        message: format!("the node's answer makes no sense: {error}"),
+    })
+}
+
+/// What was found when the members were compared.
+pub(crate) fn decode_comparison(bytes: &Bytes) -> Result<Comparison, CommandError> {
+    Comparison::decode(bytes).map_err(|error| CommandError::Undecodable {
+        reason: error.reason,
+        outcome: Outcome::NotApplied,
+    })
+}
+
+/// What a node said of an entry.
+pub(crate) fn decode_fate(word: &[u8]) -> Result<Fate, CommandError> {
+    let fate = String::from_utf8_lossy(word).parse::<Fate>();
+    fate.map_err(|error| CommandError::Undecodable {
+        reason: error.to_string(),
+        outcome: Outcome::NotApplied,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_replica::EntryPosition;
+
+    use super::*;
+
+    #[test]
+    fn what_became_of_an_entry_is_not_what_became_of_a_command_of_a_session() {
+        let entry = EntryPosition::default();
+        let position = Some(entry);
+        let lost = Outcome::AppliedResponseLost;
+        for error in [
+            // It is committed, and the machine may yet find that the session has expired.
+            CommandError::Timeout { outcome: lost, position },
+            CommandError::Stopped { outcome: lost, position },
+            // The next try is another entry.
+            CommandError::LeadershipLost { position: entry, leader: None },
+        ] {
+            let mut doubt = None;
+            let told = merge_outcome(&mut doubt, error);
+            assert_eq!((told.outcome(), told.position()), (Outcome::Unknown, None), "{told}");
+            // Nobody leads for the rest of its time: that says nothing of the first try.
+            let told = merge_outcome(&mut doubt, CommandError::NotLeader { leader: None });
+            assert_eq!(told.outcome(), Outcome::Unknown, "{told}");
+            let expired = CommandError::SessionExpired { outcome: Outcome::NotApplied };
+            assert_eq!(merge_outcome(&mut doubt, expired).outcome(), Outcome::Unknown);
+        }
+    }
+}
