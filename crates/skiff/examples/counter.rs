@@ -27,7 +27,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let names = ["ann", "bob", "cleo"];
     let mut nodes = Vec::new();
     for name in names {
-        // Without a transport of their own, nodes of one process find each other by name.
+        // With the default transport, nodes in one process find each other by name.
         let builder = Node::builder().state_machine(Counter::default()).id(name).peers(names);
         nodes.push(builder.forward_commands(true).start().await?);
     }

@@ -1,5 +1,4 @@
-//! A transport and a persistence of one's own, in the shape the original had: connections that are
-//! called and answer, and a store that is told what to keep.
+//! A custom request-response transport and a custom persistence provider.
 //!
 //! ```text
 //! cargo run -p skiff --example custom_providers
@@ -21,7 +20,7 @@ use skiff::{
     },
 };
 
-/// Who listens to the calls from whom. A real transport has sockets here.
+/// The request handlers, keyed by receiver and sender. A real transport would use sockets.
 type Hub = Arc<Mutex<HashMap<(String, String), Calls>>>;
 
 fn calls_of(hub: &Hub, of: &str, from: &str) -> Option<Calls> {
@@ -70,7 +69,7 @@ impl CallConnection for MyConnection {
     }
 }
 
-/// A persistence that says what it is told, and leaves the keeping to the store in memory.
+/// A persistence provider that prints each write and delegates to the in-memory store.
 struct MyPersistence(MemoryPersistence);
 
 impl Persistence for MyPersistence {

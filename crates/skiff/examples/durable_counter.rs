@@ -1,5 +1,5 @@
-//! A counter that keeps its own data, in an embedded database. Killed at any moment it counts nothing
-//! twice and forgets nothing, and it need not fit into memory.
+//! A counter that stores its state in an embedded database, so the state need not fit in memory. A
+//! crash at any moment neither loses nor repeats a command.
 //!
 //! ```text
 //! cargo run -p skiff --example durable_counter -- 127.0.0.1:7001 data-1 127.0.0.1:7002 127.0.0.1:7003
@@ -20,8 +20,8 @@ use skiff::{
 
 /// The counter itself.
 const VALUE: TableDefinition<'_, &str, i64> = TableDefinition::new("value");
-/// How far it is: Skiff's own notes, in the same transactions as the data. The mark of the last checkpoint,
-/// and what is kept of each batch since.
+/// Skiff's metadata, written in the same transactions as the data: the last checkpoint's mark, and
+/// a record of each batch since.
 const MARK: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("mark");
 const STORED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("stored");
 
@@ -35,7 +35,7 @@ impl Counter {
         let database = Database::create(path)?;
         let begin = database.begin_write()?;
         let (mark, stored) = {
-            // Opening a table makes it, if it is not there.
+            // Opening a table creates it if it does not exist.
             begin.open_table(VALUE)?;
             let (marks, batches) = (begin.open_table(MARK)?, begin.open_table(STORED)?);
             let mark = marks.get("mark")?.map(|mark| Mark::decode(mark.value())).transpose()?;
@@ -52,8 +52,8 @@ impl Counter {
         Ok(value.map_or(0, |value| value.value()))
     }
 
-    /// A batch is one transaction: its effects, and how far that is. It need not be durable at once, since
-    /// the log is; but of all this everything is kept or nothing.
+    /// Applies a batch and records its position in one transaction. The transaction must be atomic,
+    /// but need not be durable, because the log is.
     fn add(&self, mut batch: Batch<'_, Self>) -> Result<(), Box<dyn Error>> {
         let mut transaction = self.database.begin_write()?;
         transaction.set_durability(Durability::None)?;
@@ -71,8 +71,8 @@ impl Counter {
         Ok(transaction.commit()?)
     }
 
-    /// Everything so far is durable, together with the mark; perhaps with another value. What was kept of
-    /// single batches has done its duty.
+    /// Makes all applied batches durable together with the mark, and optionally replaces the value.
+    /// The records of individual batches are then obsolete.
     fn keep(&self, mark: &Mark, value: Option<i64>) -> Result<(), Box<dyn Error>> {
         let transaction = self.database.begin_write()?;
         transaction.delete_table(STORED)?;
@@ -107,14 +107,14 @@ impl Snapshots for Counter {
         self.opened.clone()
     }
 
-    /// The state as it stands. Where there is more of it, the closure reads from a transaction that is
-    /// begun here: that costs nothing, and later commands do not change what it sees.
+    /// Captures the current state. For a larger state, begin a read transaction here and read from
+    /// it in the closure: that is cheap, and later commands do not affect it.
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
         let value = self.value().map_err(MachineError::new)?;
         Ok(Box::new(move |to: &mut dyn Write| to.write_all(&value.to_le_bytes())))
     }
 
-    /// The state of another node and its mark, in one transaction.
+    /// Installs a snapshot and its mark in one transaction.
     fn restore(&mut self, from: &mut dyn Read, _: u32, mark: Mark) -> Result<(), MachineError> {
         let mut value = [0; 8];
         from.read_exact(&mut value)?;
@@ -141,7 +141,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let builder =
         Node::builder().state_machine(counter).answer_queries().id(&address).listen(&address);
     let builder = builder.data_dir(Path::new(&folder).join("raft")).peers(words);
-    // Small numbers, so that all of it happens while one looks on.
+    // Low thresholds, so that checkpoints, snapshots and compaction happen within a short run.
     let builder = builder.checkpoint_after(200, 1 << 20, Duration::from_secs(1));
     let builder = builder.snapshot_after(Some(1000), None).log_keep(100, 1 << 20);
     let node = builder.start().await?;

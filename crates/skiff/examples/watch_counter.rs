@@ -1,5 +1,5 @@
 //! One node of a durable cluster. Adds a number to a counter, then keeps printing the node's role
-//! and the total. The installation test builds it as an application of its own.
+//! and the total. The installation test builds it as a standalone application.
 
 use std::{env, error::Error, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Backups: a snapshot of a node that serves, copied into a file; and a cluster begun anew from one.
+//! Backs up a running cluster to a file, and restores a new cluster from such a file.
 
 use std::{
     future::Future,
@@ -23,24 +23,24 @@ use tokio::task::spawn_blocking;
 
 use crate::random::random_u128;
 
-/// So many bytes are asked for at once.
+/// The bytes to request at a time.
 const CHUNK_BYTES: u32 = 1 << 20;
-/// How long a node may take for a snapshot of all that is acknowledged.
+/// How long a node may take to create the snapshot for a backup.
 pub(crate) const CAPTURE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What is in a backup that is complete and verified.
+/// The description of a complete, verified backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackedUp {
-    /// The last entry in it.
+    /// The index of its last entry.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
-    /// The instance of the cluster it is of.
+    /// The cluster instance that it was taken from.
     pub instance: InstanceId,
-    /// How many bytes the machine's state has.
+    /// The size of the state, in bytes.
     pub size: u64,
-    /// The checksum of these.
+    /// The checksum of the state.
     pub checksum: u32,
 }
 
@@ -51,35 +51,35 @@ impl BackedUp {
     }
 }
 
-/// Why there is no backup. Nothing is under its name that was not there before.
+/// Why a backup failed. The target path is unchanged.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// There is a file of this name.
+    /// The target file exists.
     #[error("{} is there already", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
-    /// No node gave a snapshot.
+    /// No node provided a snapshot.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The file could not be written, or is not what was meant.
+    /// The file could not be written, or failed verification.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl BackupError {
-    /// What is known of the backup: there is none, and will be none, whatever went wrong.
+    /// Always [`Outcome::NotApplied`]: a failed backup never produces a file.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotApplied
     }
 }
 
-/// Whoever gives pieces of a snapshot.
+/// A local or remote node that serves a snapshot in chunks.
 pub(crate) trait SnapshotProvider: Sync {
-    /// Asks once.
+    /// Requests the snapshot's description or a chunk.
     fn ask(
         &self,
         ask: Ask,
@@ -87,7 +87,7 @@ pub(crate) trait SnapshotProvider: Sync {
     ) -> impl Future<Output = Result<Bytes, SnapshotError>> + Send;
 }
 
-/// A snapshot that is copied into a file.
+/// Copies a snapshot into a file.
 pub(crate) struct Download<'a, G> {
     pub(crate) from: &'a G,
     pub(crate) to: &'a Path,
@@ -95,13 +95,13 @@ pub(crate) struct Download<'a, G> {
     pub(crate) instance: InstanceId,
     /// Whether to copy the node's own state without consulting a quorum.
     pub(crate) is_local: bool,
-    /// How long the snapshot may take.
+    /// The timeout for creating the snapshot.
     pub(crate) capture_timeout: Duration,
-    /// How long to wait for a piece before it counts as lost.
+    /// The timeout for each chunk.
     pub(crate) chunk_timeout: Duration,
 }
 
-/// A file that is not complete. It is removed with this, also if something that cannot be interrupted still reads it.
+/// Removes an incomplete file when dropped, even if a blocking task still uses it.
 struct PartialFile(PathBuf);
 
 impl Drop for PartialFile {
@@ -110,7 +110,7 @@ impl Drop for PartialFile {
     }
 }
 
-/// A copy that is complete, and has no name yet.
+/// A complete backup that still has its temporary name.
 pub(crate) struct Downloaded {
     backup: CompleteBackup,
     info: SnapshotInfo,
@@ -118,7 +118,7 @@ pub(crate) struct Downloaded {
 }
 
 impl Downloaded {
-    /// Gives it its name, unless something has got that meanwhile.
+    /// Renames the file to `to`, after checking again that the target may be written.
     pub(crate) async fn place(self, to: &Path, replaces: bool) -> Result<BackedUp, BackupError> {
         check_target(to, replaces)?;
         let Self { backup, info, unfinished } = self;
@@ -129,7 +129,7 @@ impl Downloaded {
 }
 
 impl<G: SnapshotProvider> Download<'_, G> {
-    /// Copies all of it. If this is given up, nothing is left.
+    /// Copies the whole snapshot. Dropping the future removes the partial file.
     pub(crate) async fn run(
         &self,
         progress: &mut (dyn FnMut(u64, u64) + Send),
@@ -145,7 +145,7 @@ impl<G: SnapshotProvider> Download<'_, G> {
         while !chunk.is_empty() {
             let bytes = chunk.clone();
             let offset = writer.size() + bytes.len() as u64;
-            // The next one comes while this one is written.
+            // Fetch the next chunk while writing this one.
             let (written, next) = tokio::join!(
                 blocking(move || writer.write(&bytes).map(|()| writer)),
                 self.chunk(&info, offset)
@@ -171,7 +171,7 @@ impl<G: SnapshotProvider> Download<'_, G> {
     }
 }
 
-/// Fails if there is something that must not be replaced.
+/// Fails if the target exists and must not be replaced.
 pub(crate) fn check_target(to: &Path, replaces: bool) -> Result<(), BackupError> {
     let Ok(existing) = std::fs::symlink_metadata(to) else { return Ok(()) };
     if !existing.is_file() && !existing.is_symlink() {
@@ -188,7 +188,7 @@ async fn blocking<T: Send + 'static>(
     Ok(done.map_err(|error| StoreError::Other(format!("writing panicked: {error}")))??)
 }
 
-/// What a node said of the snapshot that it gives.
+/// Decodes the node's description of its snapshot.
 fn decode_offer(offer_bytes: Bytes, instance: InstanceId) -> Result<SnapshotInfo, SnapshotError> {
     let envelope =
         wire::decode(offer_bytes).map_err(|error| invalid_response(&error.to_string()))?;
@@ -206,19 +206,19 @@ pub(crate) fn invalid_response(what: &str) -> SnapshotError {
     }
 }
 
-/// What is to become of a backup.
+/// The options of a [`restore()`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restore {
-    /// The name of the only member. It must not be that of a node which still lives in the old instance if
-    /// people are to tell them apart; to the nodes themselves it is another.
+    /// The name of the only member. Nodes tell it apart from a node of the old instance with the
+    /// same name, but operators may not, so avoid the name of one that still runs.
     pub name: String,
-    /// Where it will listen.
+    /// The address that the member will listen on.
     pub address: String,
-    /// The cluster's name; `None`: that of the cluster that was backed up.
+    /// The cluster's name; `None` keeps the name in the backup.
     pub cluster: Option<String>,
 }
 
-/// What was restored.
+/// A completed restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Restored {
@@ -228,44 +228,45 @@ pub struct Restored {
     pub instance: InstanceId,
     /// The instance that was backed up.
     pub backed_up: InstanceId,
-    /// The last entry that is in the state.
+    /// The index of the last entry in the restored state.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
-    /// How many bytes the state has.
+    /// The size of the state, in bytes.
     pub size: u64,
 }
 
-/// Why nothing was restored.
+/// Why a restore failed.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// There is something in the folder.
+    /// The target directory is not empty.
     #[error("{} is not empty: it holds `{found}`; name a folder that is not there", path.display())]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// One of the files in it.
         found: String,
     },
-    /// The state in the backup is not one that this machine can read.
+    /// This state machine cannot read the state in the backup.
     #[error("{reason}")]
     OtherMachine {
-        /// What it is, and what the machine reads.
+        /// The backup's format, and the format that the state machine reads.
         reason: String,
     },
-    /// The cluster's name stands nowhere.
+    /// Neither the file nor the options contain a cluster name.
     #[error(
         "the file does not tell the cluster's name: it is no backup but a snapshot; name the cluster"
     )]
     NoCluster,
-    /// The backup is damaged, or it or the folder failed.
+    /// The backup is corrupt, or an I/O operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl RestoreError {
-    /// What is known of the folder. Where a file failed it may hold a part of the backup, or all of it.
+    /// Whether the directory may have changed. After an I/O error it may hold part or all of the
+    /// backup.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
@@ -277,18 +278,18 @@ impl RestoreError {
     }
 }
 
-/// Makes the folder `data_dir`, which must not be there or be empty, that of the only member of a new instance
-/// of a cluster with machine `M`, which begins with what is in the backup: the machine's state, and the
-/// sessions of clients with all they had acknowledged. Start a node on it, then add others.
+/// Restores a backup into `data_dir`, which must be absent or empty. The directory becomes the only
+/// member of a new cluster instance, with the backup's state and client sessions. Start a node with
+/// state machine `M` on it, then add other members.
 ///
-/// Positions of entries of the old instance are [of another instance](crate::Fate::OtherInstance) in the new
-/// one, and nodes of the old one are refused. May block.
+/// The new instance rejects nodes of the old one, and reports its entry positions as
+/// [`OtherInstance`](crate::Fate::OtherInstance). May block.
 ///
-/// A crash on the way leaves a folder that is refused, or that of a fresh node.
+/// After a crash during the restore, a node either refuses the directory or starts as a new node.
 ///
 /// # Errors
 ///
-/// If there is anything in the folder; if the backup is damaged, or of a machine whose state `M` cannot read.
+/// If the directory is not empty, the backup is corrupt, or `M` cannot read its state.
 pub fn restore<M: Snapshots>(
     backup: &Path,
     data_dir: &Path,

@@ -1,4 +1,4 @@
-//! For programs that are not members of a cluster: finds the leader, retries what is safe.
+//! A client for programs outside the cluster. It finds the leader, and retries when that is safe.
 
 mod admin;
 mod backup;
@@ -28,12 +28,12 @@ use self::{
 };
 use crate::{clock::FOREVER, error::StartError, response::decode_response};
 
-/// Talks to a cluster with machine `M` from outside. Cheap to clone.
+/// A client of a cluster with state machine `M`. Cheap to clone.
 ///
-/// Commands go to the leader, wherever the client happens to ask first. A command is sent again only
-/// after an explicit refusal, or [in a session](Self::exactly_once): if the connection breaks before the
-/// answer, its outcome is [unknown](CommandError::outcome) and the caller decides. Queries and status have no effect and
-/// are retried until the deadline.
+/// Commands are redirected to the leader. A command is resent only after an explicit rejection, or
+/// [in a session](Self::exactly_once). Otherwise, if the connection breaks before the response, its
+/// [outcome](CommandError::outcome) is unknown and the caller decides. Queries and status requests
+/// have no effect, and are retried until the deadline.
 ///
 /// A client keeps to the instance of the cluster that it meets first. While one of its addresses
 /// leads to another instance, calls fail with the code `EOTHERINSTANCE`, except those that name a
@@ -41,7 +41,7 @@ use crate::{clock::FOREVER, error::StartError, response::decode_response};
 pub struct Client<M> {
     cluster: Arc<Cluster>,
     timeout: Duration,
-    /// Its sessions, if commands are given in such.
+    /// The session pool, if commands use sessions.
     sessions: Option<Arc<Pool>>,
     machine: PhantomData<fn() -> M>,
 }
@@ -60,13 +60,13 @@ impl<M> fmt::Debug for Client<M> {
 }
 
 impl<M> Client<M> {
-    /// A client of the nodes at these addresses, over TCP. Some of the cluster are enough: the
-    /// leader's address is learnt from them. Where the addresses that the nodes tell lead nowhere, as behind a
-    /// gateway, name all nodes by those that do. Connects when it is first used.
+    /// Creates a TCP client, which connects on first use. A subset of the members' addresses is
+    /// enough, because they report the leader's address. If the advertised addresses are
+    /// unreachable, as behind a gateway, list a reachable address for every node.
     ///
     /// # Errors
     ///
-    /// If there is no address, no tokio runtime, or the system gives no random numbers.
+    /// If `addresses` is empty, there is no tokio runtime, or the system's random source fails.
     pub fn new<A: Into<String>>(
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = A>,
@@ -77,11 +77,11 @@ impl<M> Client<M> {
         Self::over(TcpTransport::builder().build()?, cluster, addresses)
     }
 
-    /// As [`new`](Self::new), over another transport.
+    /// Like [`new`](Self::new), with another transport.
     ///
     /// # Errors
     ///
-    /// If there is no address, or the system gives no random numbers.
+    /// If `addresses` is empty, or the system's random source fails.
     pub fn over<A: Into<String>>(
         transport: impl Transport + 'static,
         cluster: impl Into<String>,
@@ -94,25 +94,24 @@ impl<M> Client<M> {
         Ok(Self { cluster, sessions: None, timeout, machine: PhantomData })
     }
 
-    /// The same client with sessions, each of which lives for so long without being used. A command is
-    /// given in a session that no other has at the moment, so it can be tried until the deadline,
-    /// whatever goes wrong, and is still executed once. The first commands take a step more: to begin
-    /// their sessions.
+    /// Sends commands in sessions that expire after this idle time. Each command has exclusive use
+    /// of a session, so it is retried until the deadline after any transient failure and still
+    /// executes once. A command that finds no idle session takes an extra round trip to open one.
     #[must_use]
     pub fn exactly_once(mut self, session_timeout: Duration) -> Self {
         self.sessions = Some(Pool::new(session_timeout));
         self
     }
 
-    /// Ends the sessions that no command has at the moment. Those that are left expire.
+    /// Closes the idle sessions. The others are left to expire.
     pub async fn end_sessions(&self) {
         if let Some(sessions) = &self.sessions {
             sessions.end(&self.cluster, Instant::now() + self.timeout).await;
         }
     }
 
-    /// The same client with another time limit for each call. Default: 3 s. More than thirty years are
-    /// taken for thirty years, so `Duration::MAX` waits for ever.
+    /// Sets the timeout for each request. Default: 3 s. It is capped at thirty years, so
+    /// `Duration::MAX` effectively disables it.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.min(FOREVER);
@@ -121,13 +120,13 @@ impl<M> Client<M> {
 }
 
 impl<M: StateMachine> Client<M> {
-    /// Has a command replicated and applied, and returns the machine's response.
+    /// Replicates and applies a command, and returns the state machine's response.
     ///
     /// # Errors
     ///
-    /// As [`Node::command`](crate::Node::command); if the connection broke, or the time was up,
-    /// after it was sent, the outcome is unknown. At once if every address is none, or that of a
-    /// node of another cluster.
+    /// As [`Node::command`](crate::Node::command). The outcome is unknown if the connection breaks
+    /// or the timeout expires after the command was sent. Fails at once if every address is invalid
+    /// or belongs to another cluster.
     pub async fn command(
         &self,
         command: impl Into<M::Command>,
@@ -144,16 +143,16 @@ impl<M: StateMachine> Client<M> {
         decode_response::<M>(&response?)
     }
 
-    /// As [`command`](Self::command), but tried until the deadline, whatever goes wrong, and still executed
-    /// once: it is a session by itself, which costs one entry of the log. After the deadline it is not executed
-    /// any more, also by a node that stood still, and until then the cluster keeps what it answered: whoever gives many commands has
-    /// [sessions](Self::exactly_once) instead.
+    /// Like [`command`](Self::command), but retries until the deadline and still executes once. The
+    /// command is its own session, which costs one log entry. It is never executed after the
+    /// deadline, even by a node that was paused, and the cluster caches its response until then.
+    /// For many commands, use [sessions](Self::exactly_once) instead.
     ///
     /// # Errors
     ///
-    /// As [`command`](Self::command). The outcome is unknown only if the time was up, or if a
-    /// command that [frees space](StateMachine::frees_space) had to be sent without a session
-    /// because the leader's disk is full.
+    /// As [`command`](Self::command). The outcome is unknown only after a timeout, or if a command
+    /// that [frees space](StateMachine::frees_space) had to be sent without a session because the
+    /// leader's disk is full.
     pub async fn command_once(
         &self,
         command: impl Into<M::Command>,
@@ -164,11 +163,11 @@ impl<M: StateMachine> Client<M> {
         decode_response::<M>(&self.cluster.or_without_session(result, &command, deadline).await?)
     }
 
-    /// Puts a question to the machine of the node that leads.
+    /// Sends a query to the leader's state machine.
     ///
     /// # Errors
     ///
-    /// If no node answers it in time.
+    /// If no node responds in time.
     pub async fn query(
         &self,
         consistency: Consistency,
@@ -180,12 +179,12 @@ impl<M: StateMachine> Client<M> {
         self.query_at(None, consistency, query).await
     }
 
-    /// As [`query`](Self::query), at the node with this address and no other: with
-    /// [`Consistency::Local`], what that node has applied.
+    /// Like [`query`](Self::query), but only to the node at `address`, if given. With
+    /// [`Consistency::Local`], it reads the state that this node has applied.
     ///
     /// # Errors
     ///
-    /// If the node does not answer it in time.
+    /// If the node does not respond in time.
     pub async fn query_at(
         &self,
         address: Option<&str>,

@@ -1,4 +1,4 @@
-//! The one clock of a node: monotonic, in nanoseconds from its start.
+//! A node's monotonic clock, in nanoseconds since its start.
 
 use std::time::{Duration, Instant};
 
@@ -18,21 +18,21 @@ impl Clock {
         replica::Instant(nanos(self.origin.elapsed()))
     }
 
-    /// The moment after `span` from now.
+    /// The instant `duration` from now.
     pub(crate) fn after(self, duration: Duration) -> replica::Instant {
         self.now().after(nanos(duration))
     }
 
-    /// A moment of this clock as one of the runtime's.
+    /// Converts an instant of this clock to a tokio instant.
     pub(crate) fn runtime_instant(self, at: replica::Instant) -> tokio::time::Instant {
         (self.origin + Duration::from_nanos(at.0).min(FOREVER)).into()
     }
 }
 
-/// Thirty years: as good as for ever, and small enough that no clock overflows.
+/// Thirty years: effectively unlimited, yet too short to overflow any clock.
 pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
-/// A span in nanoseconds; 584 years at most.
+/// A duration in nanoseconds, saturating at 584 years.
 pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,30 +1,30 @@
-//! Why a node does not start, and why it stops.
+//! Errors that prevent a node from starting, or stop it.
 
 use skiff_replica::{ReplicaError, storage::StoreError, transport::TransportError};
 use thiserror::Error;
 
 use crate::options::OptionsError;
 
-/// Why a node does not start.
+/// Why a node failed to start.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting cannot be.
+    /// An option is invalid.
     #[error(transparent)]
     Options(#[from] OptionsError),
-    /// The data cannot be opened.
+    /// The storage cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The network cannot be used.
+    /// The transport cannot be opened.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// What was found does not fit together.
+    /// The log, snapshot and state machine are inconsistent with each other.
     #[error(transparent)]
     Replica(#[from] skiff_replica::StartError),
     /// The state machine could not be opened.
     #[error("the state machine cannot be opened: {reason}")]
     Machine {
-        /// What it said.
+        /// The state machine's error.
         reason: String,
     },
     /// There is no tokio runtime.
@@ -44,31 +44,32 @@ pub enum StartError {
     Init(#[source] Box<NodeError>),
 }
 
-/// Why a node stopped although nobody asked it to.
+/// Why a node stopped, or why a wait for it failed.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// It must not go on.
+    /// The node stopped because it could not continue safely.
     #[error(transparent)]
     Fatal(#[from] ReplicaError),
-    /// It is not a member of a cluster with a leader yet. It goes on trying.
+    /// The node is not yet a member of a cluster with a leader. It keeps trying.
     #[error("not ready within {timeout:?}{}", waits_for(waiting_for))]
     NotReady {
-        /// How long was waited.
+        /// The timeout that expired.
         timeout: std::time::Duration,
-        /// For whom or what the node waits, in words.
+        /// Descriptions of the conditions that the node waits for.
         waiting_for: Vec<String>,
     },
-    /// Its task was ended from outside, for example with its runtime.
+    /// The node's task panicked or was dropped, for example with its runtime.
     #[error("the node's task is gone: its runtime was shut down, or it panicked")]
     Gone,
-    /// It did not end in time; it may still be ending.
+    /// The node did not stop in time, and may still be shutting down.
     #[error("the node did not stop within {0:?}")]
     StopTimeout(std::time::Duration),
 }
 
 impl StartError {
-    /// Whether data is damaged or lost: to start it again as it is does not help.
+    /// Whether data is corrupt or lost, so that a plain restart will fail again.
+    #[doc(alias = "corruption")]
     #[must_use]
     pub const fn is_damage(&self) -> bool {
         match self {
@@ -81,8 +82,8 @@ impl StartError {
 }
 
 impl StartError {
-    /// Whether the state machine holds data that does not belong to the node's directory. Without that data
-    /// the node would start, and bring the machine up to date.
+    /// Whether the state machine's data does not belong to the node's directory. With an empty
+    /// state machine, the node would start and rebuild the state.
     #[must_use]
     pub const fn is_of_another_machine(&self) -> bool {
         use skiff_replica::StartError::{NotEmpty, OtherInstance, OtherLog};
@@ -91,14 +92,16 @@ impl StartError {
 }
 
 impl NodeError {
-    /// Whether the node has lost data and would begin anew if it were started again: see
-    /// [`OnLostData`](crate::OnLostData).
+    /// Whether the node's data directory is stale, so that a restart would make it rejoin as a new
+    /// node. See [`OnLostData`](crate::OnLostData).
+    #[doc(alias = "rejoin")]
     #[must_use]
     pub const fn may_begin_anew(&self) -> bool {
         matches!(self, Self::Fatal(ReplicaError::OldCopy { .. }))
     }
 
-    /// Whether data is damaged or lost, or differs from that of the others.
+    /// Whether data is corrupt or lost, or the state has diverged from the majority.
+    #[doc(alias = "corruption")]
     #[must_use]
     pub const fn is_damage(&self) -> bool {
         match self {

@@ -35,12 +35,12 @@ pub use skiff_wal as disk;
 pub use status::{MemberStatus, PeerStatus, SnapshotTransfer, Status};
 pub use telemetry::{METRICS, Metric, MetricKind};
 
-/// The front page's programs compile.
+/// Compiles the programs in the top-level README.
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct FrontPage;
 
-/// The guides: their programs are tests.
+/// Runs the programs in the guides as tests.
 #[cfg(doctest)]
 mod guides {
     macro_rules! guides {

@@ -38,8 +38,7 @@ use crate::{
     status::{PeerStatus, Status},
 };
 
-/// One node of a cluster (the original's `Node`): a cheap handle, to be cloned at will. When the
-/// last one is dropped, the node stops.
+/// A handle to a running node. Cheap to clone. The node stops when the last handle is dropped.
 pub struct Node<M: Snapshots = KeepsNothing> {
     shared: Arc<RunningNode>,
     typed: PhantomData<fn() -> M>,
@@ -58,7 +57,7 @@ impl<M: Snapshots> fmt::Debug for Node<M> {
 }
 
 impl Node {
-    /// Begins to put a node together.
+    /// Returns a builder with the default options.
     #[must_use]
     pub fn builder() -> Builder {
         Builder::new()
@@ -82,34 +81,34 @@ impl<M: Snapshots> Node<M> {
         &self.shared.options.cluster
     }
 
-    /// The settings it was started with.
+    /// The options that the node was started with.
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.shared.options
     }
 
-    /// Where others can dial it, if they can.
+    /// The address at which other nodes reach this one, if it listens.
     #[must_use]
     pub fn address(&self) -> Option<String> {
         let address = self.shared.status.borrow().address.clone();
         (!address.is_empty()).then_some(address)
     }
 
-    /// `idle`, `follower`, `candidate` or `leader` (the original's `state.name`).
+    /// `idle`, `follower`, `candidate` or `leader`.
     #[doc(alias = "state.name")]
     #[must_use]
     pub fn state(&self) -> String {
         self.shared.status.borrow().state.clone()
     }
 
-    /// The current term (the original's `currentTerm()`).
+    /// The current term.
     #[doc(alias = "currentTerm")]
     #[must_use]
     pub fn term(&self) -> u64 {
         self.shared.status.borrow().term
     }
 
-    /// Who leads, if known.
+    /// The current leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
         let status = self.shared.status.borrow();
@@ -117,26 +116,27 @@ impl<M: Snapshots> Node<M> {
         Some(Leader { name, address: status.leader_address.clone().unwrap_or_default() })
     }
 
-    /// All others this node knows of.
+    /// The other nodes that this node knows of.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerStatus> {
         self.shared.status.borrow().peers.clone()
     }
 
-    /// Names a peer to form a cluster with. Returns at once. Each node of a new cluster must be told
-    /// of all others, before its list closes: ten of the longest election timeouts after the last
-    /// peer was named. On a member this only gives an address.
+    /// Adds a peer to bootstrap the cluster with, and returns at once. Each node of a new cluster
+    /// must be given all the others before its list closes, which is 10 times
+    /// `max_election_timeout` after the last call. On a member, this only supplies an address.
     pub fn join(&self, peer: impl Into<String>) {
         self.shared.mailbox.input(Input::Join { address: peer.into() });
     }
 
-    /// Waits until this node is a member of a cluster and knows its leader. Waits for as long as it
-    /// takes: forming a cluster waits for people to start the other nodes. For whom it waits is in
-    /// [`Status::waiting_for`] and in the events. [`ready_within`](Self::ready_within) gives up.
+    /// Waits until this node is a member of a cluster and knows its leader. There is no timeout,
+    /// because bootstrap waits for the other nodes to be started; see
+    /// [`ready_within`](Self::ready_within). [`Status::waiting_for`] and the events show the cause
+    /// of a wait.
     ///
     /// # Errors
     ///
-    /// If the node stops before.
+    /// If the node stops first.
     pub async fn ready(&self) -> Result<(), NodeError> {
         let mut status = self.shared.status.clone();
         let ready = tokio::select! {
@@ -150,11 +150,11 @@ impl<M: Snapshots> Node<M> {
         Err(self.stopped().await.err().unwrap_or(NodeError::Gone))
     }
 
-    /// As [`ready`](Self::ready), for at most this long.
+    /// Like [`ready`](Self::ready), with a timeout.
     ///
     /// # Errors
     ///
-    /// [`NodeError::NotReady`] says for whom it waits; the node goes on trying. Otherwise as
+    /// [`NodeError::NotReady`] on timeout; the node keeps trying. Otherwise as
     /// [`ready`](Self::ready).
     pub async fn ready_within(&self, timeout: Duration) -> Result<(), NodeError> {
         match tokio::time::timeout(timeout, self.ready()).await {
@@ -167,17 +167,17 @@ impl<M: Snapshots> Node<M> {
         }
     }
 
-    /// Has a command replicated and applied, and returns the machine's response. When it returns
-    /// `Ok`, the command is durable on a majority and survives whatever a majority survives.
+    /// Replicates and applies a command, and returns the state machine's response. On `Ok`, the
+    /// command is durable on a majority of the voters.
     ///
     /// Takes at most the [command timeout](crate::Options::command_timeout). If the future is
     /// dropped the command may still take effect.
     ///
     /// # Errors
     ///
-    /// Each says what is known of the command's effect: [`CommandError::outcome`]. On the wrong node
-    /// it is [`CommandError::NotLeader`], with the leader, unless commands are
-    /// [forwarded](crate::Builder::forward_commands).
+    /// [`CommandError::outcome`] tells whether the command may have taken effect. A follower
+    /// returns [`CommandError::NotLeader`], unless it [forwards](crate::Builder::forward_commands)
+    /// commands.
     #[doc(alias = "ENOTLEADER")]
     pub async fn command(
         &self,
@@ -186,7 +186,7 @@ impl<M: Snapshots> Node<M> {
         self.command_within(command, self.shared.options.command_timeout).await
     }
 
-    /// As [`command`](Self::command), within another time.
+    /// Like [`command`](Self::command), with a different timeout.
     ///
     /// # Errors
     ///
@@ -205,17 +205,16 @@ impl<M: Snapshots> Node<M> {
         let put = self.shared.mailbox.command(command, deadline, Box::new(reply));
         put.inspect_err(|error| self.shared.calls.refused(error.outcome()))?;
         answer.await.unwrap_or_else(|_| {
-            // The node's task is gone with all it knew.
+            // The driver ended without answering, so the outcome is unknown.
             Err(CommandError::Stopped { outcome: Outcome::Unknown, position: None })
         })
     }
 
-    /// Begins a session: commands in it are executed once, however often they are tried.
+    /// Opens a session, in which a command executes once however often it is retried.
     ///
     /// # Errors
     ///
-    /// As [`command`](Self::command). With as many sessions as may be it is
-    /// [`CommandError::SessionsFull`].
+    /// As [`command`](Self::command), or [`CommandError::SessionsFull`] at the session limit.
     pub async fn session(&self) -> Result<Session<M>, CommandError> {
         Session::begin(self.clone()).await
     }
@@ -224,19 +223,18 @@ impl<M: Snapshots> Node<M> {
         &self.shared
     }
 
-    /// Reads the machine, as fresh as `consistency` says: `read` sees its state and nothing else,
-    /// not half of a batch of commands. It should be quick: no command is applied meanwhile.
+    /// Calls `read` with the state machine, between two batches of commands. Keep it short: no
+    /// command is applied while it runs.
     ///
-    /// [`Consistency::Linearizable`] sees everything that was acknowledged to anyone before this
-    /// was called; it asks a majority, by way of the leader. [`Consistency::Local`] sees what this
-    /// node has applied so far; after a restart it first waits until the node has replayed its
-    /// log, and fails with [`ReadError::NotReplayed`] otherwise. Takes at most the
+    /// [`Consistency::Linearizable`] sees every command acknowledged before this call; the leader
+    /// confirms that with a majority. [`Consistency::Local`] sees the commands that this node has
+    /// applied. After a restart it first waits for the log to be replayed, and fails with
+    /// [`ReadError::NotReplayed`] on timeout. Takes at most the
     /// [command timeout](crate::Options::command_timeout).
     ///
     /// # Errors
     ///
-    /// If no leader is known or a majority does not answer. A read has no effect and can always be
-    /// tried again.
+    /// If no leader is known or a majority does not respond. A read is always safe to retry.
     pub async fn read<T>(
         &self,
         consistency: Consistency,
@@ -248,7 +246,7 @@ impl<M: Snapshots> Node<M> {
             self.shared.mailbox.put(Message::Read { consistency, deadline, reply });
             ready.await.unwrap_or(Err(ReadError::Stopped))?;
         }
-        // A machine that is slow at applying is waited for no longer.
+        // The deadline also limits the wait for a slow state machine.
         let until = self.shared.clock.runtime_instant(deadline);
         if consistency == Consistency::Local {
             self.shared.replayed(until).await?;
@@ -267,12 +265,12 @@ impl<M: Snapshots> Node<M> {
                 Err(payload) if payload.is::<crate::MachineError>() => Err(ReadError::Stopped),
                 Err(panic) => resume_unwind(panic),
             },
-            // What it holds may be half of a command.
+            // A failed state machine may hold a partly applied command.
             Some(_) => Err(ReadError::Stopped),
         }
     }
 
-    /// How the node stands right now. After its end: how it last stood.
+    /// The node's current status, or its last status if it has stopped.
     pub async fn status(&self) -> Status {
         let (reply, status) = oneshot::channel();
         self.shared.mailbox.put(Message::Status(reply));
@@ -282,15 +280,15 @@ impl<M: Snapshots> Node<M> {
         }
     }
 
-    /// How the node stands, to be watched: the present state at once, then each change of state,
-    /// leader or peers as it comes, and the log's progress every 50 ms.
+    /// Watches the status. The watch yields the current status at once, then every change of state,
+    /// leader or peers, and the log's progress every 50 ms.
     #[must_use]
     pub fn watch(&self) -> Watch {
         Watch::new(self.shared.status.clone())
     }
 
-    /// Everything the node tells from now on. What came before the subscription is in
-    /// [`status`](Self::status); to hear it all, subscribe to an [`Idle`](crate::Idle) node.
+    /// Subscribes to future events. To receive all events from the start, subscribe to an [`Idle`]
+    /// node.
     #[must_use]
     pub fn events(&self) -> Events {
         let closed = || broadcast::channel(1).1;
@@ -299,15 +297,15 @@ impl<M: Snapshots> Node<M> {
         Events::new(receiver)
     }
 
-    /// Lets another node lead: the one of this name, or whoever is best up to date. Returns once it
-    /// does. Commands wait meanwhile, and then go the way of all commands given to a node that does not
-    /// lead; if nobody has taken over after the longest election timeout, this node goes on leading.
+    /// Transfers leadership to the named member, or to the most up-to-date one, and returns once it
+    /// leads. Commands wait meanwhile, and are then handled as on any follower. If the transfer has
+    /// not completed within `max_election_timeout`, this node remains the leader.
     ///
-    /// Only the leader can hand over. If the node of this name leads already, nothing is done.
+    /// Only the leader can start a transfer. Does nothing if the named member already leads.
     ///
     /// # Errors
     ///
-    /// What stood in the way; [`TransferError::NotLeader`] says whom to ask instead.
+    /// If the transfer fails. [`TransferError::NotLeader`] names the node to ask instead.
     pub async fn transfer_leadership(&self, to: Option<&str>) -> Result<(), TransferError> {
         let to = to.map(str::to_owned);
         self.admin_request(Call::Transfer(to), self.options().command_timeout)
@@ -316,10 +314,10 @@ impl<M: Snapshots> Node<M> {
             .map_err(Into::into)
     }
 
-    /// Says what became of a command whose outcome was [unknown](Outcome::Unknown), if its error
-    /// [knew its place](CommandError::position). Any member can be asked, now or years later: it answers
-    /// from what it knows itself. While a majority is up, what is [undecided](Fate::Undecided) is decided
-    /// as soon as a leader has committed anything.
+    /// Returns the commit status of a command whose outcome was [unknown](Outcome::Unknown), given
+    /// the [position](CommandError::position) from its error. Any member can answer at any later
+    /// time, from its local state. While a majority is up, an [undecided](Fate::Undecided) entry is
+    /// decided as soon as a leader commits any entry.
     ///
     /// # Errors
     ///
@@ -329,7 +327,7 @@ impl<M: Snapshots> Node<M> {
     ///
     /// ```
     /// # use skiff::{CommandError, Fate, Node};
-    /// # async fn told(node: Node, error: CommandError) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn check(node: Node, error: CommandError) -> Result<(), Box<dyn std::error::Error>> {
     /// if let Some(position) = error.position() {
     ///     match node.outcome(position).await? {
     ///         Fate::Applied => println!("it took effect"),
@@ -340,44 +338,46 @@ impl<M: Snapshots> Node<M> {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "commit status")]
     pub async fn outcome(&self, position: EntryPosition) -> Result<Fate, CommandError> {
         let word = self.admin_request(Call::Fate(position), self.options().command_timeout).await?;
         decode_fate(&word)
     }
 
-    /// Takes a snapshot of all that this node has applied, and waits until it is durable. If nothing was
-    /// applied since the newest one, that is what is told; one that is being taken is waited for, and another
-    /// is taken if it does not hold all. Only one is taken at a time, and never while the file of an older one
-    /// that is on its way to another node would have to go.
+    /// Takes a snapshot of all entries that this node has applied, and waits until it is durable.
+    /// Returns the newest snapshot if nothing was applied since. If a snapshot is in progress,
+    /// waits for it and takes another if needed. Only one is taken at a time, and none while it
+    /// would remove an older one that is being sent to another node.
     ///
-    /// Waits for at most the [change timeout](crate::Options::change_timeout); the snapshot is taken all the
-    /// same.
+    /// Waits for at most the [change timeout](crate::Options::change_timeout). The snapshot
+    /// continues after a timeout.
     ///
     /// # Errors
     ///
-    /// If the node is no member of a cluster, or if the snapshot could not be written: then the data is as it
-    /// was.
+    /// If the node is not a member of a cluster, or the snapshot cannot be written. The stored data
+    /// is then unchanged.
     pub async fn snapshot(&self) -> Result<Taken, SnapshotError> {
         let bytes = self.admin_request(Call::Snapshot, self.options().change_timeout).await?;
         decode_taken(&bytes)
     }
 
-    /// Compares what the state machines of all members hold after the same entry, which is written for that. Any
-    /// node can be asked that [forwards](crate::Builder::forward_commands), or the leader. Members that do not answer,
-    /// or are behind, are waited for half of the [command timeout](crate::Options::command_timeout).
+    /// Appends a comparison entry, and compares the members' state machine digests at that entry.
+    /// Call it on the leader or on a node that [forwards](crate::Builder::forward_commands)
+    /// commands. Waits half the [command timeout](crate::Options::command_timeout) for members that
+    /// lag or do not respond.
     ///
-    /// A node that holds something else than a majority of the voters stops by itself, and says since when.
+    /// A node that has diverged from a majority of the voters stops, and reports the index.
     ///
     /// # Errors
     ///
-    /// As [`command`](Self::command). It is [`CommandError::Unsupported`] if the machine has no
-    /// [digest](crate::StateMachine::digest), or a member runs a version that knows nothing of this.
+    /// As [`command`](Self::command), or [`CommandError::Unsupported`] if the state machine has no
+    /// [digest](crate::StateMachine::digest) or a member's version does not support comparison.
     pub async fn compare(&self) -> Result<Comparison, CommandError> {
         let bytes = self.admin_request(Call::Compare, self.options().command_timeout).await?;
         decode_comparison(&bytes)
     }
 
-    /// Has the node itself do something.
+    /// Sends a request for the node itself rather than its state machine.
     async fn admin_request(&self, call: Call, timeout: Duration) -> Result<bytes::Bytes, Refused> {
         let deadline = self.shared.clock.after(timeout);
         let (reply, answer) = oneshot::channel();
@@ -386,17 +386,18 @@ impl<M: Snapshots> Node<M> {
         answer.await.unwrap_or(Err(gone))
     }
 
-    /// Stops the node and waits for its end. First others are enabled to do without it: if it leads it hands
-    /// leadership over, what is under way is brought to its end, and clients are told to ask others. That
-    /// takes moments while the others are well, and at most five of the longest election timeouts. Then it
-    /// closes its files, which is waited for for ten seconds at most. A machine that is durable by itself makes
-    /// its last mark, and has thirty more for that; if it takes longer nothing is lost, but the next start
-    /// applies again what came since the mark before. Every waiting call is answered. Stopping a stopped node
-    /// is harmless.
+    /// Shuts the node down gracefully and waits until it has stopped. Every pending request is
+    /// answered. Stopping a stopped node is harmless.
+    ///
+    /// The node first transfers leadership if it leads, finishes the requests in flight, and
+    /// redirects its clients. This takes at most 5 times `max_election_timeout`. Closing its files
+    /// may then take 10 s, and a durable state machine has another 30 s for its final checkpoint.
+    /// If that takes longer, no data is lost: the next start reapplies the entries since the
+    /// previous checkpoint.
     ///
     /// # Errors
     ///
-    /// If the node ended or ends for another reason, or does not end in time.
+    /// If the node stops or has stopped because of an error, or does not stop in time.
     pub async fn stop(&self) -> Result<(), NodeError> {
         self.shared.mailbox.input(Input::Leave);
         let timeout = stop_timeout(&self.shared.options, M::KEEPS_MARKS);
@@ -410,7 +411,7 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Errors
     ///
-    /// Why it stopped, unless it was asked to.
+    /// The error that stopped the node, if any.
     pub async fn stopped(&self) -> Result<(), NodeError> {
         let mut ended = self.shared.ended.clone();
         match ended.wait_for(Option::is_some).await {

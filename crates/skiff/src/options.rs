@@ -1,16 +1,16 @@
-//! What can be set, with the original's names and defaults, and what is wrong with it.
+//! A node's options, their defaults and their validation.
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use skiff_replica::{Admission, storage::OnLostData};
 use thiserror::Error;
 
-/// A command must fit into one envelope of the transport, with so many bytes that go around it.
+/// The bytes of an envelope that are reserved for everything except the command.
 const ENVELOPE_OVERHEAD: usize = 2 << 20;
-/// So many bytes an envelope has at most, with any transport.
+/// The largest envelope of any transport, in bytes.
 const ENVELOPE_MAX: usize = 32 << 20;
 
-/// Makes names for nodes that were given none (the original's `uuid`).
+/// Generates a name for a node that has none.
 #[doc(alias = "uuid")]
 #[derive(Clone)]
 pub struct IdGenerator(Arc<dyn Fn() -> String + Send + Sync>);
@@ -27,7 +27,7 @@ impl IdGenerator {
 }
 
 impl Default for IdGenerator {
-    /// Names that do not collide (cuid2, the successor of the original's cuid).
+    /// Generates collision-resistant cuid2 names.
     fn default() -> Self {
         Self::new(cuid2::create_id)
     }
@@ -39,7 +39,7 @@ impl fmt::Debug for IdGenerator {
     }
 }
 
-/// The settings of a node, as [`Node::options`](crate::Node::options) shows them.
+/// A node's options, from [`Node::options`](crate::Node::options).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
@@ -47,78 +47,75 @@ pub struct Options {
     pub id: Option<String>,
     /// The cluster's name. Default: `skiff`.
     pub cluster: String,
-    /// Makes a name if none was given.
+    /// Generates a name if none was given.
     pub id_generator: IdGenerator,
-    /// How often a leader gives a sign of life. Default: 50 ms.
+    /// Interval between a leader's heartbeats. Default: 50 ms.
     #[doc(alias = "heartbeatInterval")]
     pub heartbeat_interval: Duration,
-    /// The shortest time without a leader after which a node campaigns. Default: 150 ms.
+    /// The shortest time without a leader before a node starts an election. Default: 150 ms.
     #[doc(alias = "minElectionTimeout")]
     pub min_election_timeout: Duration,
-    /// The longest such time. Default: 300 ms.
+    /// The longest time without a leader before a node starts an election. Default: 300 ms.
     #[doc(alias = "maxElectionTimeout")]
     pub max_election_timeout: Duration,
-    /// How long a command or a read may take before its caller gets an answer. Default: 3 s.
+    /// The timeout for commands and reads. Default: 3 s.
     pub command_timeout: Duration,
-    /// How long a session lives without being used, in the log's time. Default: an hour.
+    /// The idle time after which a session expires, in log time. Default: 1 hour.
     pub session_timeout: Duration,
-    /// How many sessions there may be at the same time, as the leader has it. Default: 65,536.
+    /// The maximum number of open sessions. The leader's value applies. Default: 65,536.
     pub max_sessions: u64,
-    /// How many bytes of responses are kept for sessions, as the leader has it. Default: 64 MiB.
+    /// The maximum size of cached session responses. The leader's value applies. Default: 64 MiB.
     pub max_session_bytes: u64,
-    /// How long a change of the members may take before its caller gets an answer. Default: 30 s.
+    /// The timeout for membership changes. Default: 30 s.
     pub change_timeout: Duration,
-    /// How long a backup may take before it is given up. Default: an hour.
+    /// The timeout for a backup. Default: 1 hour.
     pub backup_timeout: Duration,
-    /// Whether the node is to be a learner, and never a voter, in a cluster that exists.
+    /// Whether the node joins an existing cluster as a learner that is never promoted.
     pub learner: bool,
-    /// Whether a node that was removed begins anew.
+    /// Whether a removed node rejoins as a new node.
     pub rejoin: bool,
-    /// Whether a follower passes commands on to the leader. Default: no, it answers `ENOTLEADER`.
+    /// Whether a follower forwards commands instead of returning `ENOTLEADER`. Default: `false`.
     pub forward_commands: bool,
-    /// Where to listen.
+    /// The TCP address to listen on.
     pub listen: Option<String>,
-    /// Where others reach this node, if not where it listens.
+    /// The address at which other nodes reach this one, if it differs from `listen`.
     pub advertise: Option<String>,
-    /// Whether listening off loopback without TLS is allowed. Default: no.
+    /// Whether the node may listen on a non-loopback address without TLS. Default: `false`.
     pub insecure: bool,
-    /// Where the data is kept; in memory if nowhere.
+    /// The data directory. Without one or a custom persistence, data is kept in memory.
     pub data_dir: Option<PathBuf>,
-    /// Whom to form a cluster with. `Some`: these and nobody else. `None`: those that are joined.
+    /// The complete list of nodes to bootstrap with; `None` uses the peers passed to `join`.
     pub peers: Option<Vec<String>>,
-    /// Whether to found a cluster of one.
+    /// Whether to bootstrap a single-node cluster.
     pub bootstrap: bool,
-    /// Whether a machine that is not empty may begin a cluster.
+    /// Whether a non-empty state machine may bootstrap a cluster.
     pub adopt_state: bool,
-    /// What the node does if damage has taken entries from its log.
+    /// What the node does when it has lost data.
     pub on_lost_data: OnLostData,
     /// The largest command, in bytes. Default: 8 MiB.
     pub max_command_bytes: usize,
-    /// How many bytes of commands may wait before callers are told `Busy`. Default: 64 MiB.
+    /// The bytes of commands that may be queued before new ones fail with `Busy`. Default: 64 MiB.
     pub max_queue_bytes: usize,
-    /// How much room the log keeps for itself, besides two of its files, before commands are refused.
-    /// Default: 64 MiB. It is never more than a twentieth of the disk.
+    /// The free space, in addition to two log segments, below which commands are rejected. Default:
+    /// 64 MiB; never more than 5% of the disk.
     pub disk_reserve_bytes: u64,
-    /// A snapshot is taken after so many entries. Default: 1,000,000; `None`: their number does not
-    /// matter.
+    /// Entries between snapshots; `None` for no limit. Default: 1,000,000.
     pub snapshot_after_entries: Option<u64>,
-    /// A snapshot is taken after so many bytes of entries. Default: 64 MiB; `None`: their size does not
-    /// matter.
+    /// Bytes of entries between snapshots; `None` for no limit. Default: 64 MiB.
     pub snapshot_after_bytes: Option<u64>,
-    /// At most so many bytes of a snapshot are sent to one member in a second. Default: no limit.
+    /// The snapshot transfer limit, in bytes per second and member. Default: no limit.
     pub snapshot_rate: Option<u64>,
-    /// At most so many entries of the log are kept behind the newest snapshot. Default: 100,000.
+    /// The most entries to keep before the newest snapshot. Default: 100,000.
     pub log_keep_entries: u64,
-    /// At most so many bytes of the log are kept behind the newest snapshot. Default: 16 MiB.
+    /// The most bytes of log to keep before the newest snapshot. Default: 16 MiB.
     pub log_keep_bytes: usize,
-    /// The state machines of all members are compared after so many entries. Default: 1,048,576; `None`: only on
-    /// request.
+    /// Entries between state comparisons; `None` compares only on request. Default: 1,048,576.
     pub compare_after_entries: Option<u64>,
-    /// A machine that is durable by itself makes its data durable after so many entries. Default: 65,536.
+    /// Entries between checkpoints of a durable state machine. Default: 65,536.
     pub checkpoint_after_entries: u64,
-    /// It also does so after so many bytes of entries. Default: 16 MiB.
+    /// Bytes of entries between checkpoints. Default: 16 MiB.
     pub checkpoint_after_bytes: u64,
-    /// It also does so when nothing has come for so long. Default: a second.
+    /// The idle time that triggers a checkpoint. Default: 1 s.
     pub checkpoint_when_idle: Duration,
     /// See [`Builder::forbid_bootstrap`](crate::Builder::forbid_bootstrap).
     pub forbid_bootstrap: bool,
@@ -176,7 +173,7 @@ impl Default for Options {
     }
 }
 
-/// A setting that cannot be.
+/// An invalid option.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum OptionsError {
@@ -186,13 +183,13 @@ pub enum OptionsError {
     /// The cluster's name is empty.
     #[error("the cluster's name must not be empty")]
     EmptyCluster,
-    /// A peer is named twice.
+    /// A peer is listed twice.
     #[error("the peer {0} is named twice")]
     DuplicatePeer(String),
     /// A peer's address is empty.
     #[error("a peer's address must not be empty")]
     EmptyPeer,
-    /// The range of the election timeout is empty.
+    /// The maximum election timeout is below the minimum.
     #[error("max election timeout ({max:?}) must not be below min election timeout ({min:?})")]
     TimeoutRange {
         /// The shortest timeout.
@@ -200,7 +197,7 @@ pub enum OptionsError {
         /// The longest timeout.
         max: Duration,
     },
-    /// Followers would give up on a leader that does all it should.
+    /// Followers would start elections between the heartbeats of a healthy leader.
     #[error("min election timeout ({min:?}) must be above the heartbeat interval ({heartbeat:?})")]
     HeartbeatTooSlow {
         /// The shortest timeout.
@@ -208,21 +205,21 @@ pub enum OptionsError {
         /// The heartbeat interval.
         heartbeat: Duration,
     },
-    /// A span or a size is zero.
+    /// A duration or a size is zero.
     #[error("{0} must not be zero")]
     Zero(&'static str),
-    /// Larger commands do not fit into one envelope of the transport.
+    /// The command size limit exceeds the transport's message size limit.
     #[error(
         "the largest command may not be above {limit} bytes, or it does not fit into an envelope of the transport; \
          {wanted} are asked for"
     )]
     CommandTooLarge {
-        /// What was asked for.
+        /// The configured limit, in bytes.
         wanted: usize,
-        /// The most there can be.
+        /// The highest possible limit, in bytes.
         limit: usize,
     },
-    /// Two settings name the same thing.
+    /// Two options are mutually exclusive.
     #[error("{0} and {1} cannot both be given")]
     Both(&'static str, &'static str),
     /// [`init`](crate::Builder::init) was called on a node that keeps its data in memory.
@@ -231,11 +228,11 @@ pub enum OptionsError {
 }
 
 impl Options {
-    /// Checks the settings, each by itself and against each other.
+    /// Checks each option, and that the options are consistent.
     ///
     /// # Errors
     ///
-    /// Names the first that cannot be, with the values in it.
+    /// The first problem found.
     pub fn validate(&self) -> Result<(), OptionsError> {
         if self.id.as_deref() == Some("") {
             return Err(OptionsError::EmptyId);
@@ -282,7 +279,7 @@ impl Options {
         Ok(())
     }
 
-    /// Checks whether every command fits into an envelope of so many bytes. Returns how much may be in one.
+    /// Checks that the largest command fits an envelope of this size. Returns the largest payload.
     pub(crate) fn check_envelope_size(&self, envelope_max: usize) -> Result<usize, OptionsError> {
         let (wanted, limit) =
             (self.max_command_bytes, envelope_max.saturating_sub(ENVELOPE_OVERHEAD));

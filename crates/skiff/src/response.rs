@@ -10,8 +10,8 @@ use skiff_replica::{
 pub(crate) const IN_DOUBT: CommandError =
     CommandError::Timeout { outcome: Outcome::Unknown, position: None };
 
-/// What is known after a command failed so, with what was known before: a try that had no effect says
-/// nothing about those before it.
+/// Combines an attempt's error with `doubt`, the latest earlier error with an unknown outcome, and
+/// updates `doubt`. An attempt without effect does not prove that earlier ones had none.
 pub(crate) fn merge_outcome(doubt: &mut Option<CommandError>, error: CommandError) -> CommandError {
     let error = session_error(error);
     match (error.outcome(), &*doubt) {
@@ -27,8 +27,9 @@ pub(crate) fn merge_outcome(doubt: &mut Option<CommandError>, error: CommandErro
     }
 }
 
-/// What an error that tells of an entry says of the command in it. That it is committed does not mean that
-/// the command was executed: its session may have expired. And it can be in more than one entry.
+/// Converts an error about a log entry into one about the session command in it. A committed entry
+/// does not imply execution, because the session may have expired. Retries can also put the command
+/// into several entries.
 fn session_error(error: CommandError) -> CommandError {
     match error {
         CommandError::LeadershipLost { .. } => IN_DOUBT,
@@ -40,7 +41,7 @@ fn session_error(error: CommandError) -> CommandError {
     }
 }
 
-/// The number that an answer is: that of a session, or a time.
+/// Decodes a session ID or a log time.
 pub(crate) fn decode_u64(answer: &Bytes) -> Result<u64, CommandError> {
     let number = answer.as_ref().try_into().map(u64::from_le_bytes);
     number.map_err(|_| CommandError::Undecodable {
@@ -49,7 +50,7 @@ pub(crate) fn decode_u64(answer: &Bytes) -> Result<u64, CommandError> {
     })
 }
 
-/// The machine's response in these bytes.
+/// Decodes the state machine's response.
 pub(crate) fn decode_response<M: StateMachine>(
     response: &Bytes,
 ) -> Result<M::Response, CommandError> {
@@ -59,7 +60,7 @@ pub(crate) fn decode_response<M: StateMachine>(
     })
 }
 
-/// What a node said of a snapshot.
+/// Decodes the response to a snapshot request.
 pub(crate) fn decode_taken(bytes: &[u8]) -> Result<Taken, SnapshotError> {
     Taken::decode(bytes).map_err(|error| SnapshotError::Refused {
         why: NoSnapshot::Failed,
@@ -67,7 +68,7 @@ pub(crate) fn decode_taken(bytes: &[u8]) -> Result<Taken, SnapshotError> {
     })
 }
 
-/// What was found when the members were compared.
+/// Decodes the response to a comparison request.
 pub(crate) fn decode_comparison(bytes: &Bytes) -> Result<Comparison, CommandError> {
     Comparison::decode(bytes).map_err(|error| CommandError::Undecodable {
         reason: error.reason,
@@ -75,7 +76,7 @@ pub(crate) fn decode_comparison(bytes: &Bytes) -> Result<Comparison, CommandErro
     })
 }
 
-/// What a node said of an entry.
+/// Decodes the commit status of an entry.
 pub(crate) fn decode_fate(word: &[u8]) -> Result<Fate, CommandError> {
     let fate = String::from_utf8_lossy(word).parse::<Fate>();
     fate.map_err(|error| CommandError::Undecodable {
@@ -96,16 +97,16 @@ mod tests {
         let position = Some(entry);
         let lost = Outcome::AppliedResponseLost;
         for error in [
-            // It is committed, and the machine may yet find that the session has expired.
+            // The entry is committed, but the session may have expired before it is applied.
             CommandError::Timeout { outcome: lost, position },
             CommandError::Stopped { outcome: lost, position },
-            // The next try is another entry.
+            // A retry creates another entry.
             CommandError::LeadershipLost { position: entry, leader: None },
         ] {
             let mut doubt = None;
             let told = merge_outcome(&mut doubt, error);
             assert_eq!((told.outcome(), told.position()), (Outcome::Unknown, None), "{told}");
-            // Nobody leads for the rest of its time: that says nothing of the first try.
+            // A later attempt that finds no leader does not resolve the first one.
             let told = merge_outcome(&mut doubt, CommandError::NotLeader { leader: None });
             assert_eq!(told.outcome(), Outcome::Unknown, "{told}");
             let expired = CommandError::SessionExpired { outcome: Outcome::NotApplied };

@@ -34,10 +34,10 @@ use crate::{
     telemetry::{NodeMetrics, RequestCounters, Telemetry},
 };
 
-/// Longer intervals are as good as this, a year. Others are many times as long.
+/// Intervals are capped at one year, because other timeouts are multiples of them.
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What all handles of a node share.
+/// The state that all handles of a node share. Dropping it stops the node.
 pub(crate) struct RunningNode {
     pub(crate) name: String,
     pub(crate) options: Options,
@@ -57,7 +57,7 @@ impl Drop for RunningNode {
 }
 
 impl RunningNode {
-    /// Waits until the state machine holds the log that the node started with.
+    /// Waits until the state machine has replayed the log that the node started with.
     pub(crate) async fn replayed(&self, deadline: tokio::time::Instant) -> Result<(), Refused> {
         if !self.status.borrow().replaying {
             return Ok(());
@@ -152,8 +152,8 @@ impl Startup {
         {
             return Err(StartError::AlreadyInitialised { name: start.identity.name });
         }
-        // Open the state machine after the store. Until the directory is locked, its files may belong
-        // to another node or be due for quarantine.
+        // Open the state machine after the store. Until the directory is locked, its files may
+        // belong to another node or be due for quarantine.
         let machine = if start.identity.standing == Standing::Lost {
             Initial::Deferred(machine)
         } else {
@@ -212,7 +212,7 @@ impl Startup {
             Driver::new(replica, components, mailbox.clone(), clock, options.max_election_timeout);
         let (end, ended) = watch::channel(None);
         tokio::spawn(async move {
-            // Whoever waits learns of the end also if the task is dropped or panics.
+            // If the task panics or is dropped, waiters see the channel close.
             let result = driver.run(inbox).await;
             end.send_replace(Some(result));
         });
@@ -230,7 +230,8 @@ impl Startup {
     }
 }
 
-/// Copies the options into the replica's settings. `payload_max` is the largest payload of an envelope.
+/// Copies the options into the replica's settings. `payload_max` is the largest payload of an
+/// envelope.
 fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, payload_max: usize) {
     policy.stream_backups = true;
     policy.admission = options.admission;
@@ -257,7 +258,7 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     settings.marks.idle = nanos(options.checkpoint_when_idle);
 }
 
-/// Opens the store and reads what it holds. May block, so elsewhere.
+/// Opens and loads the store on a blocking thread.
 async fn open(
     options: &Options,
     persistence: Arc<dyn Persistence>,
@@ -313,7 +314,7 @@ fn listen(
     Ok(transport.open(local, accepted)?)
 }
 
-/// What the user has said already.
+/// The inputs that pass the configured peers and the bootstrap option to the replica.
 fn initial_inputs(options: &Options, joined: Vec<String>) -> Vec<Input> {
     let named = options.peers.clone().unwrap_or_default();
     let mut inputs: Vec<Input> =
@@ -328,7 +329,7 @@ fn initial_inputs(options: &Options, joined: Vec<String>) -> Vec<Input> {
 }
 
 fn core_config(options: &Options) -> Result<Config, StartError> {
-    // The replica puts in the id that belongs to the store.
+    // The replica replaces this node ID with the stored one.
     let mut config = Config::new(NodeId(0));
     let interval = |duration: Duration| nanos(duration.min(INTERVAL_MAX));
     config.heartbeat_interval = interval(options.heartbeat_interval);
@@ -338,7 +339,7 @@ fn core_config(options: &Options) -> Result<Config, StartError> {
     config.uncommitted_bytes = options.max_queue_bytes;
     config.keep_entries = options.log_keep_entries;
     config.keep_bytes = options.log_keep_bytes;
-    // Two runs must never draw the same names for their reads.
+    // Read IDs derive from the seed, and must not repeat after a restart.
     config.seed = random_u64()?;
     Ok(config)
 }

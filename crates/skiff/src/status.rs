@@ -1,25 +1,27 @@
-//! How a node stands: one struct with what an operator asks for, also as JSON.
+//! A node's status, for operators and as JSON.
 
 use serde::{Deserialize, Serialize};
 use skiff_replica as replica;
 
-/// How a node stands, from [`Node::status`](crate::Node::status) and
-/// [`Node::watch`](crate::Node::watch). Serializes to JSON with these names.
+/// A node's status, from [`Node::status`](crate::Node::status) and
+/// [`Node::watch`](crate::Node::watch). The field names are also its JSON keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Status {
     /// The node's name.
     pub id: String,
-    /// Its incarnation, as 32 hexadecimal digits.
+    /// Its node ID, as 32 hexadecimal digits. A node that rejoins gets a new one.
     pub node: String,
     /// The cluster's name.
     pub cluster: String,
     /// The cluster's instance, as 32 hexadecimal digits, once the node is a member.
     pub instance: Option<String>,
-    /// Where others can dial it; empty if they cannot.
+    /// The address at which other nodes reach it; empty if it does not listen.
     pub address: String,
-    /// `fresh`, `member` or `removed`; `differs`: its state machine held something else than the others'.
+    /// `fresh` (not yet a member), `member`, `removed`, `differs` (its state has diverged from the
+    /// majority) or `lost` (it has lost data).
+    #[doc(alias = "membership state")]
     pub standing: String,
     /// `idle`, `follower`, `candidate` or `leader`.
     pub state: String,
@@ -31,48 +33,48 @@ pub struct Status {
     pub leader_address: Option<String>,
     /// Whether the node's vote counts: `false` on a learner.
     pub voter: bool,
-    /// The first entry that the log holds, or would hold.
+    /// The index of the first log entry, or of the next one if the log is empty.
     pub first: u64,
-    /// Where the log ends.
+    /// The index of the last log entry.
     pub last: u64,
-    /// Up to where the log is durable here.
+    /// The index of the last entry that is durable on this node.
     pub durable: u64,
-    /// Up to where the log is known to be committed.
+    /// The commit index.
     pub committed: u64,
-    /// Up to where the state machine has applied it (the original's `lastAppliedCommitIndex`).
+    /// The index of the last entry applied to the state machine.
     #[doc(alias = "lastAppliedCommitIndex")]
     pub applied: u64,
-    /// The newest snapshot covers everything up to here; 0 if there is none. The state that the cluster
-    /// began with is one.
+    /// The last index in the newest snapshot; 0 if there is none. The cluster's initial state
+    /// counts as a snapshot.
     pub snapshot: u64,
-    /// The last entry after which the state machine here held the same as those of a majority; nothing if they were
-    /// not compared since the node was started.
+    /// The last index at which this node's state matched the majority's; `None` if there has been
+    /// no comparison since the node started.
     pub equal: Option<u64>,
-    /// How long ago that was found, in milliseconds.
+    /// Milliseconds since that comparison.
     pub equal_ms: Option<u64>,
-    /// How many bytes the log takes on its disk, if that is known.
+    /// The log's size on disk in bytes, if known.
     pub log_bytes: Option<u64>,
-    /// How many bytes can still be written to the log's disk, if that is known.
+    /// The free space on the log's disk in bytes, if known.
     pub disk_free_bytes: Option<u64>,
-    /// How large that disk is, if that is known.
+    /// The size of the log's disk in bytes, if known.
     pub disk_total_bytes: Option<u64>,
-    /// How many voters the cluster has.
+    /// The number of voters.
     pub voters: usize,
-    /// How many more voters may fail before the cluster stops, whichever they are: of those that are
-    /// connected, how many are not needed for a majority. Known to the leader only.
+    /// How many more of the connected voters can fail without losing quorum. Known only to the
+    /// leader.
     pub tolerates: Option<usize>,
-    /// All members of the cluster, this node included, as far as it knows.
+    /// All members that this node knows of, including itself.
     #[serde(default)]
     pub members: Vec<MemberStatus>,
-    /// All others this node knows of.
+    /// The other nodes that this node knows of.
     pub peers: Vec<PeerStatus>,
-    /// For whom or what it waits before it is a member, in words.
+    /// Descriptions of the conditions that the node waits for before it becomes a member.
     pub waiting_for: Vec<String>,
-    /// How many connections, hellos and envelopes were turned away since the start.
+    /// The number of connections, handshakes and messages rejected since the node started.
     pub refused: u64,
-    /// How many calls are waiting here.
+    /// The number of pending requests.
     pub waiting_calls: usize,
-    /// How many bytes of them wait for a leader, or for its answer.
+    /// The bytes of requests that wait for a leader or for its response.
     pub waiting_bytes: usize,
     /// Whether the node has yet to replay the log that it started with. Local reads wait meanwhile.
     pub replaying: bool,
@@ -80,8 +82,8 @@ pub struct Status {
     pub writes_refused: Option<String>,
     /// Other instances of the cluster that recently used a member's name or address.
     pub conflicts: Vec<String>,
-    /// Why the node should receive no traffic even if it has a leader: its files are gone, or it may
-    /// belong to the wrong instance.
+    /// Why the node should receive no traffic even if it has a leader: its files are gone, or it
+    /// may belong to the wrong instance.
     pub unready: Option<String>,
     /// `open` or `invitation`; see [`Admission`](crate::Admission).
     pub admission: String,
@@ -95,12 +97,12 @@ const MILLISECOND: u64 = 1_000_000;
 pub struct MemberStatus {
     /// Its name.
     pub name: String,
-    /// Its incarnation, as 32 hexadecimal digits.
+    /// Its node ID, as 32 hexadecimal digits. A node that rejoins gets a new one.
     pub node: String,
-    /// Where it is; empty if it does not listen.
+    /// Its address; empty if it does not listen.
     pub address: String,
-    /// `voter`; `learner`; `joining`, a learner that is to be a voter; or `leaving`, a voter whose removal
-    /// is under way.
+    /// `voter`, `learner`, `joining` (a learner whose promotion is pending) or `leaving` (a voter
+    /// whose removal is in progress).
     pub role: String,
     /// The [state machine version](crate::StateMachine::VERSION) that it last reported.
     #[serde(default)]
@@ -112,38 +114,42 @@ pub struct MemberStatus {
 #[serde(default)]
 #[non_exhaustive]
 pub struct PeerStatus {
-    /// Its name, once it has said it.
+    /// Its name, once it has completed a handshake.
     pub id: Option<String>,
-    /// Where it is.
+    /// Its address.
     pub address: String,
-    /// Whether it is connected and has said who it is.
+    /// Whether it is connected and has completed the handshake.
     pub connected: bool,
     /// Whether it is a voter.
     pub voter: bool,
-    /// Up to where its log matches, durably; known to the leader only.
+    /// The last index that it has durably replicated. Known only to the leader.
     pub matched: Option<u64>,
-    /// How long ago anything last came from it, in milliseconds; nothing if nothing ever has.
+    /// Milliseconds since its last message; `None` if there has been none.
     pub last_contact_ms: Option<u64>,
-    /// By how many entries it trails the leader's log; known to the leader only.
+    /// Its replication lag in entries. Known only to the leader.
+    #[doc(alias = "replication lag")]
     pub trails_by: Option<u64>,
-    /// By how many bytes, at most; not known of entries that are older than the leader's process.
+    /// An upper bound on its lag in bytes; `None` if it lacks entries from before the leader's
+    /// process started.
+    #[doc(alias = "replication lag")]
     pub trails_by_bytes: Option<u64>,
-    /// How long ago the leader's log got the first entry that it lacks, in milliseconds; 0 if it lacks
-    /// none, not known if that was before the leader's process.
+    /// The age in milliseconds of the first entry that it lacks; 0 if it lacks none, and `None` if
+    /// that entry is from before the leader's process started.
+    #[doc(alias = "replication lag")]
     pub trails_by_ms: Option<u64>,
-    /// The snapshot on its way to it, or from it.
+    /// The snapshot that is being sent to it or received from it.
     pub transfer: Option<SnapshotTransfer>,
 }
 
-/// How far a snapshot is on its way between two nodes.
+/// The progress of a snapshot transfer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SnapshotTransfer {
-    /// The last entry it covers.
+    /// The snapshot's last index.
     pub index: u64,
-    /// So many bytes of it whoever gets it has kept.
+    /// The bytes that the receiver has stored.
     pub kept: u64,
-    /// So many it has.
+    /// The snapshot's size in bytes.
     pub size: u64,
 }
 
@@ -170,7 +176,8 @@ impl Status {
         replica::InstanceId(u128::from_str_radix(digits, 16).unwrap_or(0))
     }
 
-    /// Whether the node is a member of a cluster, knows a leader and is not [unready](Self::unready).
+    /// Whether the node is a member of a cluster, knows a leader and is not
+    /// [unready](Self::unready).
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.standing == "member" && self.leader.is_some() && self.unready.is_none()

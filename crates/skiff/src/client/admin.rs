@@ -19,11 +19,11 @@ use crate::{
 };
 
 impl<M> Client<M> {
-    /// How the node at this address stands.
+    /// Returns the status of the node at this address.
     ///
     /// # Errors
     ///
-    /// If it does not answer in time.
+    /// If the node does not respond in time.
     pub async fn status(&self, address: &str) -> Result<Status, ReadError> {
         match self.cluster.retry_at(address, &Ask::Status, Instant::now() + self.timeout).await {
             Attempt::Answered(answer) => serde_json::from_slice(&answer?)
@@ -33,12 +33,12 @@ impl<M> Client<M> {
         }
     }
 
-    /// Changes who the members are, as the methods of [`Node`](crate::Node) of these names do. If the
-    /// connection breaks it is asked again: that is harmless.
+    /// Changes the membership, like the corresponding methods of [`Node`](crate::Node). The request
+    /// is idempotent, and is retried if the connection breaks.
     ///
     /// # Errors
     ///
-    /// If the change cannot be made, or was not within the time limit.
+    /// If the change is rejected or does not complete in time.
     pub async fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
         let deadline = Instant::now() + self.timeout;
         let is_removal = matches!(change, MemberChange::Remove { .. });
@@ -62,7 +62,8 @@ impl<M> Client<M> {
         }
     }
 
-    /// Lets the member of this name lead, or whoever is best up to date. Returns once it does.
+    /// Transfers leadership to the named member, or to the most up-to-date one, and returns once it
+    /// leads.
     ///
     /// # Errors
     ///
@@ -72,13 +73,13 @@ impl<M> Client<M> {
         Ok(self.on_leader(&ask).await.map(drop)?)
     }
 
-    /// Says what became of a command whose outcome was unknown, as
-    /// [`Node::outcome`](crate::Node::outcome) does. Asks one node after the other until one knows, or
-    /// the time is up.
+    /// Returns the commit status of a command whose outcome was unknown, like
+    /// [`Node::outcome`](crate::Node::outcome). Asks the nodes in turn until one knows or the
+    /// timeout expires.
     ///
     /// # Errors
     ///
-    /// If no node answers in time.
+    /// If no node responds in time.
     pub async fn outcome(&self, position: EntryPosition) -> Result<Fate, CommandError> {
         let deadline = Instant::now() + self.timeout;
         let (instance, place) = (position.instance.0, position.place());
@@ -112,20 +113,21 @@ impl<M> Client<M> {
         }
     }
 
-    /// Compares what the state machines of all members hold, as [`Node::compare`](crate::Node::compare) does.
+    /// Compares the state machines of all members.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// As [`Node::compare`](crate::Node::compare).
     pub async fn compare(&self) -> Result<Comparison, CommandError> {
         decode_comparison(&self.on_leader(&Ask::Compare).await?)
     }
 
-    /// Has the node at this address take a snapshot, as [`Node::snapshot`](crate::Node::snapshot) does.
+    /// Takes a snapshot on the node at this address, like
+    /// [`Node::snapshot`](crate::Node::snapshot).
     ///
     /// # Errors
     ///
-    /// If it could not, or has not within the time limit: then it goes on.
+    /// If the snapshot fails or the timeout expires. The snapshot continues after a timeout.
     pub async fn snapshot(&self, address: &str) -> Result<Taken, SnapshotError> {
         match self.cluster.retry_at(address, &Ask::Snapshot, Instant::now() + self.timeout).await {
             Attempt::Answered(answer) => decode_taken(&answer?),
@@ -141,7 +143,8 @@ impl<M> Client<M> {
     }
 }
 
-/// What a change failed with that may have begun with a try before: that this one had no effect says nothing of that.
+/// Corrects the error of the last attempt if an earlier one may have started the change. The
+/// outcome is then unknown, even if the last attempt had no effect.
 fn merge_change_outcome(begun: bool, error: ChangeError) -> ChangeError {
     match error {
         ChangeError::Timeout { begun: now } => ChangeError::Timeout { begun: begun || now },

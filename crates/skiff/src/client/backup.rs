@@ -1,4 +1,4 @@
-//! Backing a cluster up from outside.
+//! Downloads a backup from a cluster.
 
 use std::{path::Path, time::Duration};
 
@@ -16,19 +16,19 @@ use crate::backup::{
     BackedUp, BackupError, CAPTURE_TIMEOUT, Download, SnapshotProvider, check_target,
 };
 
-/// So often each node is tried at most.
+/// The maximum number of attempts per node.
 const ROUNDS_MAX: usize = 3;
 
-/// One node of the cluster, which is asked until it answers.
+/// The node that a backup is downloaded from.
 struct RemoteNode<'a> {
     cluster: &'a Cluster,
     address: &'a str,
-    /// For how long it may be away.
+    /// How long the node may be unreachable.
     timeout: Duration,
 }
 
 impl SnapshotProvider for RemoteNode<'_> {
-    /// What got no answer is asked again: that is harmless, and goes on where it was.
+    /// Retries transient failures. Requests carry an offset, so repeating one is safe.
     async fn ask(&self, ask: Ask, timeout: Duration) -> Result<Bytes, SnapshotError> {
         let end = Instant::now() + self.timeout;
         let mut again = |attempt: &Attempt| {
@@ -55,14 +55,15 @@ fn download_result(attempt: Attempt) -> Result<Bytes, SnapshotError> {
 }
 
 impl<M> Client<M> {
-    /// Writes a backup of the cluster to a file, as [`Node::backup`](crate::Node::backup) does, over the
-    /// network: piece by piece, and never more than two in memory. One node after the other is tried until
-    /// one gives all of it; one that was away for less than the time limit is asked to go on where it was.
-    /// `progress` is told how many bytes are written, and of how many.
+    /// Downloads a backup to a file, like [`Node::backup`](crate::Node::backup), with at most two
+    /// chunks in memory. Tries the nodes in turn until one delivers the whole snapshot. A download
+    /// resumes if its node is unreachable for less than the timeout. `progress` receives the bytes
+    /// written and the total.
     ///
     /// # Errors
     ///
-    /// If the file is there and not to be replaced, if no node gives a snapshot, or if it cannot be written.
+    /// If the file exists and `replaces` is false, no node provides a snapshot, or the file cannot
+    /// be written.
     pub async fn backup(
         &self,
         to: &Path,
@@ -85,7 +86,7 @@ impl<M> Client<M> {
                     Err(error @ (BackupError::Store(_) | BackupError::Exists { .. })) => {
                         return Err(error);
                     }
-                    // A node's own reason says more than another node's silence.
+                    // Keep an earlier node's error, which is more informative.
                     Err(BackupError::Snapshot(SnapshotError::Disconnected)) => {}
                     Err(error) => {
                         if let BackupError::Snapshot(SnapshotError::NotLeader {
@@ -136,7 +137,7 @@ impl<M> Client<M> {
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<BackedUp, BackupError> {
         let provider = RemoteNode { cluster: &self.cluster, address, timeout: self.timeout };
-        // Which instance it is the node says when it is met.
+        // The handshake reveals the cluster instance.
         let link = self.cluster.link(address).map_err(SnapshotError::from)?;
         if !link.wait_up(Instant::now() + self.timeout).await {
             return Err(SnapshotError::Disconnected.into());

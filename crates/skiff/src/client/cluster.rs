@@ -31,18 +31,18 @@ const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A failed connection attempt sends no signal, so the survey polls.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What all clones of a client share.
+/// The state that all clones of a client share.
 pub(super) struct Cluster {
     pub(super) name: String,
     transport: Box<dyn Transport>,
     pub(super) addresses: Vec<String>,
     links: Mutex<HashMap<String, Arc<Link>>>,
     pub(super) instances: Arc<Instances>,
-    /// Told each time a link comes up.
+    /// Notified whenever a node completes its handshake.
     up: watch::Sender<()>,
-    /// Whom to ask first: the leader, as last heard, or the next in turn.
+    /// The address to try first: the last known leader, or the next in rotation.
     first: Mutex<String>,
-    /// Names commands that are sessions by themselves, from a random number on.
+    /// The next key for a single-command session. Starts at a random value.
     keys: AtomicU64,
     /// Whether every address has been contacted once.
     surveyed: AtomicBool,
@@ -106,7 +106,7 @@ impl Cluster {
         *self.first.lock().unwrap_or_else(PoisonError::into_inner) = address;
     }
 
-    /// From now on asks the one after `address` first.
+    /// Prefers the address after `address` from now on.
     pub(super) fn rotate(&self, address: &str) {
         let at = self.addresses.iter().position(|one| one == address);
         let next = at.map_or(0, |at| (at + 1) % self.addresses.len());
@@ -115,8 +115,8 @@ impl Cluster {
         }
     }
 
-    /// The refusal proves that nothing took effect: chooses whom to ask next, and waits where that
-    /// makes sense. `false` if the refusal is final or the time is up.
+    /// Chooses the next node after a rejection that had no effect, and waits if that helps. Returns
+    /// `false` if the rejection is final or the deadline has passed.
     pub(super) async fn redirect(
         &self,
         address: &str,
@@ -130,7 +130,7 @@ impl Cluster {
             {
                 let leader = self.connected_at(&leader.address);
                 self.prefer(leader.clone());
-                // If it does not come up, whoever named it may not know yet that it is gone.
+                // Wait only briefly: the hint may name a leader that is gone.
                 if let Ok(link) = self.link(&leader) {
                     link.wait_up(pause).await;
                 }
@@ -145,11 +145,11 @@ impl Cluster {
         Instant::now() < deadline
     }
 
-    /// Whom to ask now: the one to be asked first if it is connected, or else the next that is.
-    /// Waits until one is, unless it is certain that none will ever be.
+    /// Returns the preferred node if it is connected, or else the next connected one. Waits for a
+    /// connection, unless every address is unusable.
     pub(super) async fn pick(&self, deadline: Instant) -> Result<(String, Arc<Link>), Refused> {
         self.check_instances(deadline).await?;
-        // Nearly every call ends here, and need not listen for connections.
+        // The common case, which needs no subscription.
         let first = self.first();
         if let Some(link) = self.open(&first).ok().filter(|link| link.is_up()) {
             return Ok((first, link));
@@ -177,15 +177,15 @@ impl Cluster {
         }
     }
 
-    /// Where this client is connected to the node that others reach at `address`: for who is outside it may be at
-    /// another, and that one may lead nowhere.
+    /// Maps a node's advertised address to the address at which this client is connected to it. The
+    /// advertised one may be unreachable from outside the cluster.
     fn connected_at(&self, address: &str) -> String {
         let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let known = links.iter().find(|(_, link)| link.is_at(address)).map(|(at, _)| at.as_str());
         known.unwrap_or(address).to_owned()
     }
 
-    /// Asks the node at this address, once.
+    /// Sends one request to the node at this address.
     pub(super) async fn ask_at(&self, address: &str, ask: Ask, deadline: Instant) -> Attempt {
         let link = match self.open(address) {
             Ok(link) => link,
@@ -198,19 +198,20 @@ impl Cluster {
         link.refused().map_or(Attempt::NotSent, |refused| Attempt::Answered(Err(refused)))
     }
 
-    /// The link to this address; an error if nobody there can ever be asked.
+    /// The link to this address. Fails if the address is invalid, or belongs to another cluster or
+    /// instance.
     pub(super) fn link(&self, address: &str) -> Result<Arc<Link>, Refused> {
         let link = self.open(address)?;
         link.refused().map_or(Ok(link), Err)
     }
 
-    /// The link to this address, opened if it is the first time.
+    /// The link to this address, opened on first use.
     fn open(&self, address: &str) -> Result<Arc<Link>, Refused> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(link) = links.get(address) {
             return Ok(Arc::clone(link));
         }
-        // Members move. Where one was, nobody answers any more, and it would be dialled for ever.
+        // Close unused links to former addresses of members, which would be redialled forever.
         let first = self.first();
         links.retain(|at, link| {
             let is_used = link.is_up() || Arc::strong_count(link) > 1;

@@ -27,15 +27,15 @@ use super::instances::Instances;
 /// The encoded response to a request, or the reason for its rejection.
 type Answer = Result<Bytes, Refused>;
 
-/// What came of asking a node.
+/// The result of sending a request once.
 #[derive(Clone)]
 pub(super) enum Attempt {
     Answered(Answer),
-    /// It was not sent: it had no effect.
+    /// The request was not sent, so it had no effect.
     NotSent,
-    /// It was sent, and the connection broke before the answer.
+    /// The request was sent, and the connection broke before the response.
     Lost,
-    /// It was sent, and the time was up before the answer.
+    /// The request was sent, and the deadline passed before the response.
     TimedOut,
 }
 
@@ -54,22 +54,22 @@ struct State {
     version: AtomicU32,
     connected: AtomicBool,
     node: watch::Sender<Node>,
-    /// Told when the node has said who it is.
+    /// Notified when the node's hello arrives.
     on_hello: watch::Sender<()>,
     waiting: Mutex<InFlight>,
 }
 
-/// What is known of the node at the other end.
+/// The state of the remote node.
 enum Node {
-    /// It is not connected, or has not said who it is.
+    /// Not connected, or its hello has not arrived.
     Unknown,
-    /// It can be asked, and says that it is at this address.
+    /// Accepts requests, and advertises this address.
     Up(String),
-    /// It belongs to the cluster of this name, which is not the client's.
+    /// Belongs to the cluster with this name, which is not the client's.
     OtherCluster(String),
-    /// It is about to stop, and is asked nothing any more but how it is.
+    /// Shutting down, and accepts only status requests.
     Leaving,
-    /// It belongs to this instance of the cluster, which is not the one that the client met first.
+    /// Belongs to this instance of the cluster, which is not the one that the client met first.
     OtherInstance(InstanceId),
 }
 
@@ -80,7 +80,7 @@ struct InFlight {
 }
 
 impl Link {
-    /// Opens a link. It establishes itself in the background, and tells `told` each time it has.
+    /// Opens a link, which connects in the background and notifies `on_hello` of each handshake.
     pub(super) fn open(
         transport: &dyn Transport,
         address: &str,
@@ -99,7 +99,7 @@ impl Link {
             on_hello,
             waiting: Mutex::default(),
         });
-        // The connection holds the inbox: a strong reference back would keep both for ever.
+        // The connection owns the inbox, so a strong reference would form a cycle.
         let (to, weak) = (Arc::clone(&state), Arc::downgrade(&connection));
         connection.listen(Inbox::new(move |signal| {
             if let Some(connection) = weak.upgrade() {
@@ -109,26 +109,24 @@ impl Link {
         Ok(Arc::new(Self { connection, limit: transport.envelope_max(), state }))
     }
 
-    /// Waits until the node has said who it is. `false` if it has not by then, or is of another
-    /// cluster, or of another instance of it.
+    /// Waits for the node's hello. Returns whether the node accepts requests by `until`.
     pub(super) async fn wait_up(&self, until: Instant) -> bool {
         let mut node = self.state.node.subscribe();
         let known = node.wait_for(|node| !matches!(node, Node::Unknown));
         tokio::time::timeout_at(until, known).await.is_ok() && self.is_up()
     }
 
-    /// Whether the node has said who it is, and the connection still holds.
+    /// Whether the node is connected and accepts requests.
     pub(super) fn is_up(&self) -> bool {
         matches!(*self.state.node.borrow(), Node::Up(_))
     }
 
-    /// Whether the node can be asked, and says that it is at this address.
+    /// Whether the node accepts requests and advertises this address.
     pub(super) fn is_at(&self, address: &str) -> bool {
         matches!(&*self.state.node.borrow(), Node::Up(at) if at == address)
     }
 
-    /// Whether the node is about to stop, or of another instance of the cluster: it can be asked how it
-    /// is, no more.
+    /// Whether the node accepts only status requests: it is shutting down or in another instance.
     pub(super) fn is_status_only(&self) -> bool {
         matches!(*self.state.node.borrow(), Node::OtherInstance(_) | Node::Leaving)
     }
@@ -159,7 +157,7 @@ impl Link {
         self.ask(ask, deadline).await
     }
 
-    /// Why this node is not to be asked, if that is so.
+    /// The error to report if the node belongs to another cluster or instance.
     pub(super) fn refused(&self) -> Option<Refused> {
         let (address, ours) = (&self.state.address, &self.state.cluster);
         match &*self.state.node.borrow() {
@@ -216,7 +214,7 @@ impl InFlight {
 }
 
 impl State {
-    /// Numbers a request, unless the node is not to be asked that any more.
+    /// Assigns a request ID, unless the node is shutting down and this is not a status request.
     fn register(&self, reply: oneshot::Sender<Answer>, ask: &Ask) -> Option<u64> {
         let mut waiting = self.waiting();
         let leaves = matches!(*self.node.borrow(), Node::Leaving);
@@ -227,12 +225,12 @@ impl State {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Who said this. The first member met says which instance of the cluster it is about.
+    /// Classifies a node by its hello. The first member met determines the client's instance.
     fn classify(&self, hello: Hello) -> Node {
         if hello.cluster != self.cluster {
             return Node::OtherCluster(hello.cluster);
         }
-        // A node that has lost its data may not know which it belonged to.
+        // A node that has lost its data may not know its instance.
         match hello.instance.map(InstanceId).filter(|one| *one != InstanceId::UNKNOWN) {
             Some(theirs) if self.instances.is_other(theirs, &self.address) => {
                 Node::OtherInstance(theirs)
@@ -249,13 +247,13 @@ impl State {
             farewell,
             ..Hello::default()
         };
-        // If it cannot be sent the connection is down, and says so.
+        // If sending fails, the connection reports that it is down.
         let _down = connection.send(envelope(Body::Hello(Box::new(hello))));
     }
 
-    /// Tells a node that is about to stop that nobody here waits for it any more, once that is so.
+    /// Notifies a node that is shutting down once no request to it is in flight.
     fn send_farewell(&self, connection: &dyn Connection) {
-        // Whoever asks now must see that it leaves, or be seen here.
+        // Hold the lock, so that a concurrent request either sees `Leaving` or is counted here.
         let waiting = self.waiting();
         let leaves = matches!(*self.node.borrow(), Node::Leaving);
         if leaves && waiting.requests.is_empty() {
@@ -290,7 +288,7 @@ impl State {
             Signal::Received(_) => {}
             Signal::Down(_) => {
                 self.connected.store(false, Ordering::Relaxed);
-                // One of another cluster hangs up: it is still known who it is.
+                // A node of another cluster closes the connection. Remember its cluster.
                 self.node.send_if_modified(|node| {
                     let was_up =
                         matches!(node, Node::Up(_) | Node::OtherInstance(_) | Node::Leaving);
@@ -299,19 +297,19 @@ impl State {
                     }
                     was_up
                 });
-                // Whoever waits notices that its answer will not come.
+                // Dropping the reply channels fails the requests in flight.
                 self.waiting().requests.clear();
             }
         }
     }
 }
 
-/// Nothing was sent, and nothing will be.
+/// A final rejection of a request that was never sent.
 pub(super) fn refusal(code: &str, message: String) -> Refused {
     Refused::Other(Box::new(Refusal { code: code.to_owned(), message, ..Refusal::default() }))
 }
 
-/// What a client says: it has no incarnation, and need not know that of the other side.
+/// A client's envelope. Clients have no node ID, and need not know the recipient's.
 const fn envelope(body: Body) -> Envelope {
     Envelope { group: 0, from: NodeId(0), to: NodeId(0), boot: 0, body }
 }

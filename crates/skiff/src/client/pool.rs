@@ -1,4 +1,4 @@
-//! A client's sessions: each command takes one, so that it can be tried again.
+//! A client's session pool. Each command borrows a session, which makes retries safe.
 
 use std::{
     mem,
@@ -20,25 +20,24 @@ use crate::{
     response::{decode_u64, merge_outcome},
 };
 
-/// A command that is a session by itself may be executed for a day at most: the cluster keeps what it answered for
-/// as long.
+/// The longest lifetime of a single-command session. The cluster caches its response that long.
 const SINGLE_LIFETIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The sessions that no command has at the moment.
+/// The idle sessions.
 #[derive(Debug)]
 pub(super) struct Pool {
     free: Mutex<Vec<PooledSession>>,
-    /// How long a session lives without being used.
+    /// The idle time after which a session expires.
     timeout: Duration,
 }
 
-/// One session.
+/// An open session.
 #[derive(Debug)]
 struct PooledSession {
     id: SessionId,
-    /// That of its newest command.
+    /// The sequence number of its latest command.
     number: u64,
-    /// When that was.
+    /// When it was last used.
     used: Instant,
 }
 
@@ -55,7 +54,7 @@ impl Pool {
         self.free.lock().unwrap_or_else(PoisonError::into_inner).push(pooled);
     }
 
-    /// Has a command executed once; tries it until the deadline, whatever goes wrong.
+    /// Executes a command once, and retries transient failures until the deadline.
     pub(super) async fn command(
         &self,
         cluster: &Cluster,
@@ -70,8 +69,8 @@ impl Pool {
             pooled.number += 1;
             let used_before = mem::replace(&mut pooled.used, Instant::now());
             let (session, number) = (pooled.id.0, pooled.number);
-            // Its next command gives this one up if it is not known to have been executed, also if nobody waits for
-            // it any more.
+            // The session returns to the pool even if this future is dropped. Its next command then
+            // supersedes this one.
             let lease = Lease { pool: self, pooled: Some(pooled) };
             let ask = SessionAsk::Command { session, number, command: command.bytes.clone() };
             match cluster
@@ -80,11 +79,11 @@ impl Pool {
             {
                 Err(CommandError::SessionExpired { outcome }) => {
                     lease.discard();
-                    // So have all that were not used since.
+                    // Every session that has been idle at least as long has expired too.
                     let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
                     free.retain(|pooled| pooled.used > used_before);
                     drop(free);
-                    // If it has expired while nobody used it, another one is begun.
+                    // If the command was not applied, continue in a new session.
                     if outcome != Outcome::NotApplied {
                         return Err(CommandError::SessionExpired { outcome });
                     }
@@ -100,13 +99,13 @@ impl Pool {
         deadline: Instant,
     ) -> Result<PooledSession, CommandError> {
         let timeout_ms = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX).max(1);
-        // One that was begun and whose answer was lost expires unused.
+        // If a response is lost, the session that it opened expires unused.
         let begin = Ask::Session(SessionAsk::Begin { timeout_ms });
         let begun = cluster.prepare(begin, deadline).await?;
         Ok(PooledSession { id: SessionId(decode_u64(&begun)?), number: 0, used: Instant::now() })
     }
 
-    /// Ends all sessions that no command has.
+    /// Closes all idle sessions.
     pub(super) async fn end(&self, cluster: &Cluster, deadline: Instant) {
         while let Some(pooled) = self.take() {
             let ask = SessionAsk::End { session: pooled.id.0 };
@@ -114,20 +113,20 @@ impl Pool {
                 cluster.attempt(Ask::Session(ask), Route::LEADER, deadline).await;
             cluster.fail_over(&address, &attempt, deadline).await;
             if attempt.into_result().is_err() {
-                return; // They expire.
+                return; // The remaining sessions are left to expire.
             }
         }
     }
 }
 
-/// A session that a command has; given back when that ends, however it does.
+/// A borrowed session, which returns to the pool when dropped.
 struct Lease<'a> {
     pool: &'a Pool,
     pooled: Option<PooledSession>,
 }
 
 impl Lease<'_> {
-    /// It is of no more use.
+    /// Drops an expired session instead of returning it.
     fn discard(mut self) {
         self.pooled = None;
     }
@@ -140,7 +139,7 @@ impl Drop for Lease<'_> {
 }
 
 impl Cluster {
-    /// Has a command executed that is a session by itself; tries it until the deadline, whatever goes wrong.
+    /// Executes a command as its own session, and retries transient failures until the deadline.
     pub(super) async fn single(
         &self,
         command: &Command,
@@ -157,7 +156,7 @@ impl Cluster {
                 .retry_in_session(&Ask::Session(ask), command.required_version, deadline)
                 .await
             {
-                // Another leads, whose time is ahead. It was not executed, and never will be.
+                // A new leader's clock is ahead. This attempt was not applied and never will be.
                 Err(CommandError::SessionExpired { outcome: Outcome::NotApplied })
                     if Instant::now() < deadline =>
                 {
@@ -168,8 +167,8 @@ impl Cluster {
         }
     }
 
-    /// Asks for what a command needs before it is given, until the deadline: if that fails the command
-    /// itself was not even sent.
+    /// Sends a request that precedes a command. If it fails, the command has not been sent, so the
+    /// outcome is always `NotApplied`.
     async fn prepare(&self, ask: Ask, deadline: Instant) -> Result<Bytes, CommandError> {
         let outcome = Outcome::NotApplied;
         self.retry_in_session(&ask, 0, deadline).await.map_err(|error| match error.outcome() {
@@ -178,7 +177,7 @@ impl Cluster {
         })
     }
 
-    /// Asks until there is an answer, or the deadline: for what does no harm if it is asked twice.
+    /// Sends a request that is safe to repeat, until it succeeds, fails for good, or times out.
     async fn retry_in_session(
         &self,
         ask: &Ask,

@@ -1,5 +1,5 @@
-//! Who waits for an answer. Calls are numbered in the order they come and mostly answered in that
-//! order, so they stand in a queue.
+//! Local callers that wait for a response. Tokens are issued in order and mostly answered in order,
+//! so the callers form a queue.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,10 +19,10 @@ use super::{
 };
 use crate::telemetry::RequestCounters;
 
-/// So many places of callers that are gone may stay in the queue.
+/// The number of vacant slots that the queue may always keep.
 const VACANT_MAX: usize = 1024;
 
-/// Someone who waits.
+/// The reply channel of a local request.
 pub(crate) enum Caller {
     Command(CommandReply),
     Session(SessionReply),
@@ -50,9 +50,9 @@ impl Caller {
     }
 }
 
-/// The local callers that a batch answers, in the order of their entries: mostly, but not always, that
-/// of their tokens, as some waited for a leader while others came. The node's task keeps a hand on
-/// them, so that whoever has waited long enough is told so although the machine is not done.
+/// The local callers of a batch, in log order. That can differ from token order, because some
+/// requests wait for a leader. The driver shares the list, so that it can time a caller out while
+/// the batch is being applied.
 pub(crate) type BatchWaiters = Arc<Mutex<Vec<(Token, Waiter)>>>;
 
 /// A local caller whose entry is committed.
@@ -70,14 +70,14 @@ impl Waiter {
     }
 }
 
-/// Takes a caller out that has waited long enough, if it is among these.
+/// Removes a caller from a batch, if it is in it.
 pub(crate) fn remove_waiter(callers: &BatchWaiters, token: Token) -> Option<Waiter> {
     let mut callers = callers.lock().unwrap_or_else(PoisonError::into_inner);
     let at = callers.iter().position(|(one, _)| *one == token)?;
     Some(callers.remove(at).1)
 }
 
-/// Tells the node's task that a caller is gone, when it is woken.
+/// Cancels a request when its caller drops the reply channel.
 struct CancelWaker {
     token: Token,
     mailbox: Mailbox,
@@ -90,12 +90,12 @@ impl Wake for CancelWaker {
 }
 
 pub(crate) struct Callers {
-    /// The number of the first in the queue.
+    /// The token of the first slot in the queue.
     first: u64,
     queue: VecDeque<Option<Caller>>,
-    /// Those before the first that wait so long that the queue would grow behind them.
+    /// Long-waiting callers that were moved out, so that the queue does not grow behind them.
     stragglers: BTreeMap<u64, Caller>,
-    /// How many wait in the queue.
+    /// The number of occupied slots.
     waiting: usize,
     metrics: RequestCounters,
 }
@@ -105,26 +105,26 @@ impl Callers {
         Self { first: 1, queue: VecDeque::new(), stragglers: BTreeMap::new(), waiting: 0, metrics }
     }
 
-    /// Puts a caller at the end and numbers it.
+    /// Appends a caller and returns its token.
     pub(crate) fn insert(&mut self, caller: Caller) -> Token {
         self.queue.push_back(Some(caller));
         self.waiting += 1;
         Token(self.first + self.queue.len() as u64 - 1)
     }
 
-    /// Has the mailbox told when this caller, who came last, goes away before its answer. It costs an
-    /// allocation, so it is for those who wait long.
+    /// Cancels the newest caller's request if that caller goes away. This allocates, so it is meant
+    /// for requests that wait long.
     pub(crate) fn watch(&mut self, token: Token, mailbox: &Mailbox) {
         let Some(Some(caller)) = self.queue.back_mut() else { return };
         let waker = Waker::from(Arc::new(CancelWaker { token, mailbox: mailbox.clone() }));
-        // Else the runtime would wake it, too, once the node's task has had its share of a turn.
+        // Without `unconstrained`, tokio would also wake it when the task's budget is used up.
         let closed = pin!(unconstrained(poll_fn(|context| caller.poll_gone(context))));
         if closed.poll(&mut Context::from_waker(&waker)).is_ready() {
             waker.wake();
         }
     }
 
-    /// Takes a caller out, if it still waits.
+    /// Removes a caller, if it still waits.
     pub(crate) fn remove(&mut self, token: Token) -> Option<Caller> {
         let Some(offset) = token.0.checked_sub(self.first) else {
             return self.stragglers.remove(&token.0);
@@ -192,7 +192,7 @@ impl Callers {
         None
     }
 
-    /// Takes the front out of the queue, but not out of those who wait.
+    /// Pops the first slot. A caller in it becomes a straggler.
     fn advance(&mut self) {
         if let Some(Some(caller)) = self.queue.pop_front() {
             self.waiting -= 1;

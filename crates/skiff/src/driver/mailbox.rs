@@ -1,4 +1,4 @@
-//! What reaches a node's task, from wherever it comes.
+//! The queue through which everything reaches the driver.
 
 use std::sync::{
     Arc,
@@ -15,14 +15,14 @@ use tokio::sync::{mpsc, oneshot};
 use super::reply::CommandReply;
 use crate::status::Status;
 
-/// How the caller of something of a session gets its answer.
+/// Returns the encoded result of a session request.
 pub(crate) type SessionReply = oneshot::Sender<Result<bytes::Bytes, CommandError>>;
-/// How whoever wants something of the node itself gets its answer, encoded.
+/// Returns the encoded result of an admin request.
 pub(crate) type AdminReply = oneshot::Sender<Result<bytes::Bytes, Refused>>;
-/// How a reader learns that it may read.
+/// Signals that a read may proceed.
 pub(crate) type ReadReply = oneshot::Sender<Result<(), ReadError>>;
 
-/// One thing for a node's task.
+/// A message for the driver.
 pub(crate) enum Message {
     Input(Input),
     Command {
@@ -40,7 +40,7 @@ pub(crate) enum Message {
         deadline: Instant,
         reply: ReadReply,
     },
-    /// Something is wanted of the node itself, not of its machine.
+    /// A request for the node itself rather than its state machine.
     Admin {
         call: Call,
         deadline: Instant,
@@ -49,34 +49,33 @@ pub(crate) enum Message {
     Accepted(Arc<dyn Connection>),
     /// Why the store's files are gone; `None` if they are in place.
     Detached(Option<String>),
-    /// Dropped when the driver has taken all earlier notes.
+    /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
     Status(oneshot::Sender<Status>),
 }
 
-/// The way to a node's task. Cheap to clone; never blocks.
+/// The sending side of the driver's queue. Cheap to clone; never blocks.
 #[derive(Clone)]
 pub(crate) struct Mailbox {
     sender: mpsc::UnboundedSender<Message>,
-    /// Bytes of commands that the task has not taken yet.
+    /// Bytes of commands that the driver has not received yet.
     queued: Arc<AtomicUsize>,
     limit: usize,
 }
 
 impl Mailbox {
-    /// A mailbox that holds up to `limit` bytes of commands, and its other end.
+    /// Creates a mailbox that holds up to `limit` bytes of commands, and its receiver.
     pub(crate) fn new(limit: usize) -> (Self, mpsc::UnboundedReceiver<Message>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         (Self { sender, queued: Arc::default(), limit }, receiver)
     }
 
-    /// Puts something in. If the task has ended, it is dropped, and whoever waits for its answer
-    /// notices.
+    /// Sends a message. If the driver has ended, the message is dropped with its reply channel.
     pub(crate) fn put(&self, message: Message) {
         let _ended = self.sender.send(message);
     }
 
-    /// Whether the node's task has ended.
+    /// Whether the driver has ended.
     pub(crate) fn is_closed(&self) -> bool {
         self.sender.is_closed()
     }
@@ -85,7 +84,7 @@ impl Mailbox {
         self.put(Message::Input(input));
     }
 
-    /// Puts a command in, unless too much waits already or the task has ended.
+    /// Sends a command, unless the mailbox is full or the driver has ended.
     pub(crate) fn command(
         &self,
         command: bytes::Bytes,
@@ -96,7 +95,7 @@ impl Mailbox {
         self.send_sized(size, Message::Command { command, deadline, reply })
     }
 
-    /// Puts something of a session in, likewise.
+    /// Sends a session request, under the same conditions as a command.
     pub(crate) fn session(
         &self,
         ask: SessionAsk,
@@ -120,12 +119,12 @@ impl Mailbox {
         })
     }
 
-    /// How many bytes of commands the task has not taken yet.
+    /// Bytes of commands that the driver has not received yet.
     pub(crate) fn queued(&self) -> usize {
         self.queued.load(Ordering::Relaxed)
     }
 
-    /// The task has taken a command of this size.
+    /// Records that the driver has received a command of this size.
     pub(crate) fn taken(&self, size: usize) {
         self.queued.fetch_sub(Self::weight(size), Ordering::Relaxed);
     }
@@ -135,7 +134,7 @@ impl Mailbox {
     }
 }
 
-/// How many bytes a session's command has; nothing else of a session has any.
+/// The size of the command in a session request, or 0 if it has none.
 pub(crate) fn size_of(ask: &SessionAsk) -> usize {
     match ask {
         SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. } => command.len(),

@@ -234,8 +234,8 @@ impl Network {
         }
     }
 
-    /// Returns the envelope if it belongs in the backlog. Any other unsent message is dropped, which
-    /// Raft tolerates.
+    /// Returns the envelope if it belongs in the backlog. Any other unsent message is dropped,
+    /// which Raft tolerates.
     fn try_send(
         &self,
         link: LinkId,

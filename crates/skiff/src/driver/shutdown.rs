@@ -1,4 +1,4 @@
-//! How long the end of a node may take. Whoever waits for it waits longer than all of it together.
+//! Shutdown timeouts. `Node::stop` waits longer than their sum.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use skiff_replica::LEAVING_TIMEOUTS;
 
 use crate::options::Options;
 
-/// At the end, snapshots that are being written are waited for no longer than this.
+/// The longest wait for snapshots that are being written.
 pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A machine that is durable by itself is waited for no longer than this: it makes its last mark.
+/// The longest wait for a durable state machine's final checkpoint.
 pub(crate) const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(30);
-/// What else there is to do takes moments, unless a disk hangs.
+/// The allowance for the remaining steps, which are quick unless a disk hangs.
 const MARGIN: Duration = Duration::from_secs(5);
 
-/// So long [`Node::stop`](crate::Node::stop) waits.
+/// How long [`Node::stop`](crate::Node::stop) waits.
 pub(crate) fn stop_timeout(options: &Options, is_durable: bool) -> Duration {
     let leaving = options.max_election_timeout.saturating_mul(LEAVING_TIMEOUTS);
     let machine = if is_durable { CHECKPOINT_TIMEOUT } else { Duration::ZERO };

@@ -21,28 +21,27 @@ impl<M: Snapshots> SnapshotProvider for Node<M> {
 }
 
 impl<M: Snapshots> Node<M> {
-    /// Writes a backup of the cluster to a file that is not there yet: a snapshot that holds all that was
-    /// acknowledged to anybody when this was called, verified. The node goes on serving. The file appears
-    /// under its name once it is complete, durable, and was read back. Takes at most the
-    /// [backup timeout](crate::Options::backup_timeout).
+    /// Writes a backup to a new file while the node keeps serving. The backup is a snapshot with
+    /// every command acknowledged before this call. The file gets its name once it is complete,
+    /// durable and verified. Takes at most the [backup timeout](crate::Options::backup_timeout).
     ///
-    /// If the future is dropped before the end, nothing is left behind.
+    /// Dropping the future leaves no file behind.
     ///
     /// # Errors
     ///
-    /// If there is such a file; if no leader can be asked what was acknowledged; or if the snapshot cannot be
-    /// taken, read or written.
+    /// If the file exists, no leader confirms the commit index, or the snapshot cannot be taken,
+    /// read or written.
     pub async fn backup(&self, to: &Path) -> Result<BackedUp, BackupError> {
         self.write_backup(to, false).await
     }
 
-    /// As [`backup`](Self::backup), without a quorum: the file holds the commands that this node has
-    /// applied, and may lack acknowledged ones.
+    /// As [`backup`](Self::backup), without a quorum: the file holds the commands that this node
+    /// has applied, and may lack acknowledged ones.
     ///
     /// # Errors
     ///
-    /// As [`backup`](Self::backup). A node that restarted without a quorum has not replayed its log;
-    /// use [`recover::backup`](crate::recover::backup) then.
+    /// As [`backup`](Self::backup). A node that restarted without a quorum has not replayed its
+    /// log; use [`recover::backup`](crate::recover::backup) then.
     pub async fn backup_local(&self, to: &Path) -> Result<BackedUp, BackupError> {
         let deadline =
             tokio::time::Instant::now() + self.options().command_timeout.min(crate::clock::FOREVER);

@@ -1,4 +1,4 @@
-//! How a node is put together.
+//! Configures and starts a node.
 
 use std::{fmt, marker::PhantomData, path::PathBuf, sync::Arc, time::Duration};
 
@@ -21,10 +21,10 @@ use crate::{
     startup::{Provider, Startup},
 };
 
-/// Puts a node together, from [`Node::builder`].
+/// Configures a node. Created by [`Node::builder`].
 ///
-/// With nothing set it works: a name of its own, everything in memory, a transport within the
-/// process, a cluster of one.
+/// The defaults give a single-node cluster with a generated name, in-memory storage and an
+/// in-process transport.
 pub struct Builder<M: Snapshots = KeepsNothing> {
     options: Options,
     machine: MachineSource,
@@ -61,10 +61,10 @@ impl<M: Snapshots> Builder<M> {
         self.with_machine(MachineSource::ready(machine))
     }
 
-    /// A state machine that is opened by `open` once the node has its data directory for itself: for one that
-    /// keeps its own files in there, under names that begin with `machine-`. The directory is locked by then,
-    /// and if the node [begins anew](Self::rejoin) the machine's old files are set aside with all others, so
-    /// that it is opened empty. `open` may block; its error is [`StartError::Machine`].
+    /// A state machine that `open` creates once the node has locked its data directory. Use this if
+    /// it stores its files in that directory, under names that begin with `machine-`. When the node
+    /// [rejoins](Self::rejoin), those files are quarantined with all others, so the state machine
+    /// opens empty. `open` may block; its error becomes [`StartError::Machine`].
     #[must_use]
     pub fn state_machine_with<N: Snapshots>(
         self,
@@ -78,7 +78,7 @@ impl<M: Snapshots> Builder<M> {
         Builder { options, machine, transport, persistence, query: None, typed: PhantomData }
     }
 
-    /// Lets clients and other nodes put the machine's [`Queries`] to it.
+    /// Lets clients and other nodes send [`Queries`] to the state machine.
     #[must_use]
     pub fn answer_queries(mut self) -> Self
     where
@@ -88,21 +88,22 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// The node's name: unique in its cluster, and kept with its data. Default: one is made.
+    /// The node's name. It must be unique in the cluster, and is stored with the node's data.
+    /// Default: a generated name.
     #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.options.id = Some(id.into());
         self
     }
 
-    /// The cluster's name. Nodes of other clusters are turned away. Default: `skiff`.
+    /// The cluster's name. Nodes of other clusters are rejected. Default: `skiff`.
     #[must_use]
     pub fn cluster(mut self, cluster: impl Into<String>) -> Self {
         self.options.cluster = cluster.into();
         self
     }
 
-    /// How a name is made if none is given. Default: a cuid2.
+    /// Generates the node's name if none is set. Default: a cuid2.
     #[doc(alias = "uuid")]
     #[must_use]
     pub fn id_generator(mut self, make: impl Fn() -> String + Send + Sync + 'static) -> Self {
@@ -110,55 +111,54 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// The network to others. Default: one within the process, where a node listens at its name.
+    /// The transport to other nodes. Default: an in-process network, on which a node's address is
+    /// its name.
     #[must_use]
     pub fn transport(mut self, transport: impl Transport + 'static) -> Self {
         self.transport = Some(Arc::new(transport));
         self
     }
 
-    /// Talks TCP, and listens here: `127.0.0.1:7001`, or port 0 for any. Listening off loopback
-    /// needs [`insecure`](Self::insecure) until there is TLS.
+    /// Uses TCP and listens on this address, such as `127.0.0.1:7001`. Port 0 picks a free port.
+    /// There is no TLS, so a non-loopback address requires [`insecure`](Self::insecure).
     #[must_use]
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.options.listen = Some(address.into());
         self
     }
 
-    /// The address at which others reach this node, where it is not the one it
-    /// [listens](Self::listen) at: behind a proxy, or in a container. It is what the members know this
-    /// node by. Default: the address it listens at.
+    /// The address at which the other members reach this node, for example behind a proxy or in a
+    /// container. Default: the [listen](Self::listen) address.
     #[must_use]
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.options.advertise = Some(address.into());
         self
     }
 
-    /// Allows listening where others than this machine can connect, unencrypted and
-    /// unauthenticated.
+    /// Allows listening on a non-loopback address, without encryption or authentication.
     #[must_use]
     pub const fn insecure(mut self, insecure: bool) -> Self {
         self.options.insecure = insecure;
         self
     }
 
-    /// Where to keep the log, the term, the vote and the name. Default: in memory.
+    /// The storage for the log, term, vote and name. Default: in memory.
     #[must_use]
     pub fn persistence(mut self, persistence: impl Persistence + 'static) -> Self {
         self.persistence = Some(Provider::new(persistence));
         self
     }
 
-    /// Keeps the data in this directory, durably: what was acknowledged survives a crash. Each node
-    /// needs a directory of its own; it is made if it is not there.
+    /// Stores the data in this directory, so that acknowledged commands survive a crash. Each node
+    /// needs its own directory, which is created if it does not exist.
     #[must_use]
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.options.data_dir = Some(path.into());
         self
     }
 
-    /// Whom to form a cluster with: these and nobody else. The own address may be among them. All
-    /// must be up together once; from then on a majority is enough.
+    /// The complete list of nodes to bootstrap the cluster with. It may include this node's
+    /// address. All of them must be running at the same time once; after that a majority is enough.
     #[must_use]
     pub fn peers<P: Into<String>>(mut self, peers: impl IntoIterator<Item = P>) -> Self {
         self.options.peers = Some(peers.into_iter().map(Into::into).collect());
@@ -208,25 +208,29 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// Lets a machine that is not empty begin a new cluster with what it holds.
+    /// Lets a non-empty state machine bootstrap a cluster, with its contents as the initial state.
     #[must_use]
     pub const fn adopt_state(mut self) -> Self {
         self.options.adopt_state = true;
         self
     }
 
-    /// What the node does if data is lost that it had. By default it abstains. Entries that damage has taken from
-    /// its log it gets back from the other members. If more is lost, or its data proves to be an old copy, it waits
-    /// until the others have agreed to do without it, by a majority that has all that was committed; then it sets
-    /// all it has aside, in the same directory and never deleted, and begins anew under its name. Or it does not
-    /// start, and its data is left as it is; on an empty directory it then does not replace its former self either.
+    /// What the node does when it has lost data.
+    ///
+    /// By default it stops voting and repairs corrupt log entries from the other members. If more
+    /// is lost, or the data directory is stale, it waits until a majority that holds all committed
+    /// entries has agreed to replace it. It then quarantines its files in the same directory,
+    /// without deleting them, and rejoins as a new node under the same name.
+    ///
+    /// With [`OnLostData::Refuse`] it fails to start and leaves its data unchanged. On an empty
+    /// directory it then does not replace the member of the same name either.
     #[must_use]
     pub const fn on_lost_data(mut self, what: OnLostData) -> Self {
         self.options.on_lost_data = what;
         self
     }
 
-    /// How often a leader gives a sign of life. Default: 50 ms.
+    /// Interval between a leader's heartbeats. Default: 50 ms.
     #[doc(alias = "heartbeatInterval")]
     #[must_use]
     pub const fn heartbeat_interval(mut self, interval: Duration) -> Self {
@@ -234,7 +238,7 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// The shortest time without a leader after which a node campaigns. Default: 150 ms.
+    /// The shortest time without a leader before a node starts an election. Default: 150 ms.
     #[doc(alias = "minElectionTimeout")]
     #[must_use]
     pub const fn min_election_timeout(mut self, timeout: Duration) -> Self {
@@ -242,7 +246,7 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// The longest such time. Default: 300 ms.
+    /// The longest time without a leader before a node starts an election. Default: 300 ms.
     #[doc(alias = "maxElectionTimeout")]
     #[must_use]
     pub const fn max_election_timeout(mut self, timeout: Duration) -> Self {
@@ -250,53 +254,53 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// How long a command or a read may take before its caller gets an answer. Default: 3 s.
+    /// The timeout for commands and reads. Default: 3 s.
     #[must_use]
     pub const fn command_timeout(mut self, timeout: Duration) -> Self {
         self.options.command_timeout = timeout;
         self
     }
 
-    /// How long a [session](Node::session) lives without being used. It is counted in the log's time, which
-    /// stands still while nobody leads. At most a day. Default: an hour.
+    /// The idle time after which a [session](Node::session) expires, at most one day. It is
+    /// measured in log time, which does not advance while there is no leader. Default: 1 hour.
     #[must_use]
     pub const fn session_timeout(mut self, timeout: Duration) -> Self {
         self.options.session_timeout = timeout;
         self
     }
 
-    /// How many sessions there may be at the same time. What the leader has counts for all; with as many
-    /// as may be, new ones are refused. Default: 65,536.
+    /// The maximum number of open sessions; further ones are rejected. The leader's value applies
+    /// to the whole cluster. Default: 65,536.
     #[must_use]
     pub const fn max_sessions(mut self, count: u64) -> Self {
         self.options.max_sessions = count;
         self
     }
 
-    /// How many bytes of responses are kept for sessions. What the leader has counts for all; with as many
-    /// as may be, commands are executed once all the same, but whoever tries one again is told
-    /// [`ResponseLost`](crate::CommandError::ResponseLost). Default: 64 MiB.
+    /// The maximum size of the responses cached for sessions. Beyond it, commands still execute
+    /// once, but a retry fails with [`ResponseLost`](crate::CommandError::ResponseLost). The
+    /// leader's value applies to the whole cluster. Default: 64 MiB.
     #[must_use]
     pub const fn max_session_bytes(mut self, bytes: u64) -> Self {
         self.options.max_session_bytes = bytes;
         self
     }
 
-    /// How long a change of the members may take before its caller gets an answer. Default: 30 s.
+    /// The timeout for membership changes. Default: 30 s.
     #[must_use]
     pub const fn change_timeout(mut self, timeout: Duration) -> Self {
         self.options.change_timeout = timeout;
         self
     }
 
-    /// How long a [backup](Node::backup) may take before it is given up. Default: an hour.
+    /// The timeout for a [backup](Node::backup). Default: 1 hour.
     #[must_use]
     pub const fn backup_timeout(mut self, timeout: Duration) -> Self {
         self.options.backup_timeout = timeout;
         self
     }
 
-    /// In a cluster that exists the node wants to be a learner: it receives the log, and is never made a
+    /// Joins an existing cluster as a learner, which receives the log and is never promoted to
     /// voter.
     #[must_use]
     pub const fn learner(mut self) -> Self {
@@ -304,16 +308,16 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// If the node was removed from its cluster, its data is set aside, never deleted, and it begins anew
-    /// as a fresh node. Otherwise, or with [`bootstrap`](Self::bootstrap), it has no effect.
+    /// If the node was removed from its cluster, quarantines its data, without deleting it, and
+    /// rejoins as a new node. Has no effect otherwise, or with [`bootstrap`](Self::bootstrap).
     #[must_use]
     pub const fn rejoin(mut self) -> Self {
         self.options.rejoin = true;
         self
     }
 
-    /// Whether a follower passes commands on to the leader and brings the response back. Default:
-    /// no, it answers `ENOTLEADER` with the leader.
+    /// Whether a follower forwards commands to the leader. Default: `false`; the follower fails
+    /// them with `ENOTLEADER` and names the leader.
     #[must_use]
     pub const fn forward_commands(mut self, forward: bool) -> Self {
         self.options.forward_commands = forward;
@@ -327,26 +331,26 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// How many bytes of commands may wait before callers are told `Busy`. Default: 64 MiB.
+    /// The bytes of commands that may be queued before new ones fail with `Busy`. Default: 64 MiB.
     #[must_use]
     pub const fn max_queue_bytes(mut self, bytes: usize) -> Self {
         self.options.max_queue_bytes = bytes;
         self
     }
 
-    /// How much room on the disk is kept for what is promised already, in bytes, besides two files of
-    /// the log: with less, a leader refuses commands, and goes on by itself when there is more. Default:
-    /// 64 MiB; never more than a twentieth of the disk.
+    /// The disk space reserved for work that is already accepted, in addition to two log segments.
+    /// With less free space, a leader rejects commands until space is freed. Default: 64 MiB; never
+    /// more than 5% of the disk.
     #[must_use]
     pub const fn disk_reserve_bytes(mut self, bytes: u64) -> Self {
         self.options.disk_reserve_bytes = bytes;
         self
     }
 
-    /// After how many entries a snapshot is taken, and after how many bytes of them, whichever comes first;
-    /// `None` for either: that does not matter. With `None` for both, snapshots are only taken on request,
-    /// and the log grows until then. Where the last snapshot has more bytes, as many are waited for, so that
-    /// snapshots never cost more than the log. Default: 1,000,000 entries, 64 MiB.
+    /// Takes a snapshot after this many entries or bytes of entries, whichever comes first. `None`
+    /// disables a limit. With both disabled, the log grows until a snapshot is requested. If the
+    /// last snapshot is larger, the node waits for that many bytes, so that snapshots never cost
+    /// more than the log. Default: 1,000,000 entries, 64 MiB.
     #[must_use]
     pub const fn snapshot_after(mut self, entries: Option<u64>, bytes: Option<u64>) -> Self {
         self.options.snapshot_after_entries = entries;
@@ -354,15 +358,15 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// At most how many bytes of a snapshot are sent to one member in a second. Default: no limit.
+    /// Limits snapshot transfers to this many bytes per second and member. Default: no limit.
     #[must_use]
     pub const fn snapshot_rate(mut self, bytes: u64) -> Self {
         self.options.snapshot_rate = Some(bytes);
         self
     }
 
-    /// How much of the log is kept behind the newest snapshot, so that members that are a little behind
-    /// need none: at most so many entries, and at most so many bytes. Default: 100,000 entries, 16 MiB.
+    /// The most entries and bytes of log to keep before the newest snapshot, so that a follower
+    /// that lags slightly needs no snapshot. Default: 100,000 entries, 16 MiB.
     #[must_use]
     pub const fn log_keep(mut self, entries: u64, bytes: usize) -> Self {
         self.options.log_keep_entries = entries;
@@ -370,19 +374,18 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// The state machines of all members are compared after so many entries, if they have a
-    /// [digest](crate::StateMachine::digest): a node that holds something else than a majority stops. `None`: only
-    /// [on request](Node::compare). What the leader has counts. Default: 1,048,576.
+    /// Compares the members' [digests](crate::StateMachine::digest) after this many entries. A node
+    /// that has diverged from the majority stops. `None` compares only [on request](Node::compare).
+    /// The leader's value applies. Default: 1,048,576.
     #[must_use]
     pub const fn compare_after(mut self, entries: Option<u64>) -> Self {
         self.options.compare_after_entries = entries;
         self
     }
 
-    /// When a machine that is durable by itself makes its data durable ([`Snapshots::checkpoint`]): after
-    /// so many entries, after so many bytes of them, and when nothing has come for so long. In between the
-    /// log is what makes it durable, and what is applied again after a crash. Default: 65,536 entries,
-    /// 16 MiB, a second. Machines that live in memory do nothing of it.
+    /// When a durable state machine [checkpoints](Snapshots::checkpoint): after this many entries,
+    /// this many bytes of entries, or this idle time. After a crash, later entries are reapplied
+    /// from the log. In-memory state machines ignore this. Default: 65,536 entries, 16 MiB, 1 s.
     #[must_use]
     pub const fn checkpoint_after(mut self, entries: u64, bytes: u64, idle: Duration) -> Self {
         self.options.checkpoint_after_entries = entries;
@@ -391,11 +394,12 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// A node that is put together and not started: to subscribe to, and to join peers with.
+    /// Validates the options and returns a node that is not started yet, so that the caller can
+    /// subscribe to events and add peers first.
     ///
     /// # Errors
     ///
-    /// If a setting cannot be, or two contradict each other.
+    /// If an option is invalid, or two options conflict.
     pub fn build(self) -> Result<Idle<M>, OptionsError> {
         self.options.validate()?;
         if self.transport.is_some() && self.options.listen.is_some() {
@@ -433,14 +437,14 @@ impl<M: Snapshots> Builder<M> {
     ///
     /// # Errors
     ///
-    /// As those two.
+    /// See those two methods.
     pub async fn start(self) -> Result<Node<M>, StartError> {
         self.build()?.start().await
     }
 }
 
-/// A node that is put together and not started (the original's state `idle`). Whatever is
-/// subscribed to here hears the node's story from its first word.
+/// A node that is configured but not started. A subscriber to its [events](Self::events) misses
+/// none of them.
 pub struct Idle<M: Snapshots> {
     builder: Builder<M>,
     events: broadcast::Sender<Event>,
@@ -458,36 +462,36 @@ impl<M: Snapshots> Idle<M> {
         Self { builder, events: broadcast::channel(BACKLOG).0, joined: Vec::new() }
     }
 
-    /// The settings.
+    /// The node's options.
     pub const fn options(&self) -> &Options {
         &self.builder.options
     }
 
-    /// The state: idle.
+    /// Always [`State::Idle`].
     #[must_use]
     pub const fn state(&self) -> State {
         State::Idle
     }
 
-    /// Everything the node will tell from now on.
+    /// Subscribes to all events that the node will emit.
     #[must_use]
     pub fn events(&self) -> Events {
         Events::new(self.events.subscribe())
     }
 
-    /// Names a peer to form a cluster with, as [`Node::join`] does.
+    /// Adds a peer to bootstrap the cluster with, like [`Node::join`].
     pub fn join(&mut self, peer: impl Into<String>) -> &mut Self {
         self.joined.push(peer.into());
         self
     }
 
-    /// Opens the data, begins to listen, and sets the node going. Returns as soon as it runs;
-    /// whether it is a member of a cluster is another matter: [`Node::ready`].
+    /// Opens the storage, starts listening, and spawns the node's tasks. Returns as soon as they
+    /// run. Use [`Node::ready`] to wait until the node is a member of a cluster.
     ///
     /// # Errors
     ///
-    /// If the data cannot be opened or is somebody else's, if the address cannot be listened on, or
-    /// outside of a tokio runtime.
+    /// If the storage cannot be opened or belongs to another node, the address cannot be bound, or
+    /// there is no tokio runtime.
     pub async fn start(self) -> Result<Node<M>, StartError> {
         self.into_startup().start().await.map(Node::new)
     }

@@ -1,17 +1,17 @@
-//! The story a node tells (the original's events).
+//! Subscriptions to a node's events and status.
 
 use skiff_replica::Event;
 use tokio::sync::{broadcast, watch};
 
 use crate::status::Status;
 
-/// How many events a listener may be behind before it misses some.
+/// The number of events that a subscriber may lag before it misses some.
 pub(crate) const BACKLOG: usize = 4096;
 
-/// A listener's view of a node's events, from [`Node::events`](crate::Node::events) or
+/// A subscription to a node's events, from [`Node::events`](crate::Node::events) or
 /// [`Idle::events`](crate::Idle::events).
 ///
-/// It never slows the node down: one that is too slow misses events, and is told how many by
+/// It never slows the node down. A slow subscriber misses events, and receives their number in
 /// [`Event::Lagged`].
 #[derive(Debug)]
 pub struct Events(broadcast::Receiver<Event>);
@@ -21,7 +21,7 @@ impl Events {
         Self(receiver)
     }
 
-    /// The next event; `None` once the node has stopped and all was heard.
+    /// The next event; `None` once the node has stopped and all events were received.
     pub async fn next(&mut self) -> Option<Event> {
         match self.0.recv().await {
             Ok(event) => Some(event),
@@ -31,9 +31,9 @@ impl Events {
     }
 }
 
-/// A listener's view of how a node stands, from [`Node::watch`](crate::Node::watch).
+/// A subscription to a node's status, from [`Node::watch`](crate::Node::watch).
 ///
-/// It never slows the node down, and keeps nothing: who is slow sees the newest state, and not those between.
+/// It never slows the node down. A slow subscriber skips to the newest status.
 #[derive(Clone, Debug)]
 pub struct Watch(watch::Receiver<Status>);
 
@@ -43,14 +43,14 @@ impl Watch {
         Self(status)
     }
 
-    /// How the node stands: at once the first time, then as soon as that has changed; `None` once it has stopped and all
-    /// was seen.
+    /// Returns the current status on the first call, and afterwards waits for a change. Returns
+    /// `None` once the node has stopped and its last status was seen.
     pub async fn next(&mut self) -> Option<Status> {
         self.0.changed().await.ok()?;
         Some(self.0.borrow_and_update().clone())
     }
 
-    /// Waits until the node stands as `wanted`, and returns how; `None` if it stops before.
+    /// Waits for a status that satisfies `wanted`; `None` if the node stops first.
     pub async fn wait_for(&mut self, wanted: impl FnMut(&Status) -> bool) -> Option<Status> {
         self.0.wait_for(wanted).await.ok().map(|status| status.clone())
     }

@@ -1,4 +1,4 @@
-//! Changing who belongs to the cluster.
+//! Membership changes.
 
 use std::time::Duration;
 
@@ -6,42 +6,42 @@ use skiff_replica::{Call, ChangeError, MemberChange, Snapshots};
 
 use super::Node;
 
-/// Changes of the membership, on any node: they go to the leader. Each returns once the change is
-/// committed, which takes at most the [change timeout](crate::Options::change_timeout). A change that has
-/// begun is carried on by whoever leads, also if nobody waits for it any more; asking for the same again
-/// is harmless.
+/// Membership changes. Any node accepts them and forwards them to the leader. Each method returns
+/// once the change is committed, or after the [change timeout](crate::Options::change_timeout). The
+/// current or a later leader completes a change that has begun, even if its caller is gone.
+/// Repeating a request is safe.
 impl<M: Snapshots> Node<M> {
-    /// Invites the fresh node at this address to receive the log without counting.
+    /// Invites the new node at this address as a learner, which receives the log but does not vote.
     ///
     /// # Errors
     ///
-    /// If nobody fresh is there, or the change cannot be made: [`ChangeError`].
+    /// If there is no new node at the address, or the change is rejected.
     pub async fn add_learner(&self, address: impl Into<String>) -> Result<(), ChangeError> {
         self.change(MemberChange::AddLearner { address: address.into() }).await
     }
 
-    /// Invites the fresh node at this address to become a voter: a learner first, and a voter once it has
-    /// caught up and all voters answer. Returns when it is one.
+    /// Invites the new node at this address as a voter. It joins as a learner, and is promoted once
+    /// it has caught up and all voters respond. Returns after the promotion.
     ///
     /// # Errors
     ///
-    /// As [`add_learner`](Self::add_learner). With [`ChangeError::Timeout`] it may have become a learner,
-    /// and will become a voter when that can be: see [`Status::waiting_for`](crate::Status).
+    /// As [`add_learner`](Self::add_learner). After [`ChangeError::Timeout`] the node may be a
+    /// learner whose promotion is pending: see [`Status::waiting_for`](crate::Status).
     pub async fn add_voter(&self, address: impl Into<String>) -> Result<(), ChangeError> {
         self.change(MemberChange::AddVoter { address: address.into() }).await
     }
 
-    /// Removes the member of this name. It learns so, and stays out until it is told to
-    /// [rejoin](crate::Builder::rejoin).
+    /// Removes the named member. It is notified, and stays out of the cluster until it is started
+    /// with [`rejoin`](crate::Builder::rejoin).
     ///
     /// # Errors
     ///
-    /// If no member has the name, it is the last voter, or too few of the others answer: [`ChangeError`].
+    /// If no member has this name, it is the last voter, or the change would lose quorum.
     pub async fn remove(&self, name: impl Into<String>) -> Result<(), ChangeError> {
         self.change(MemberChange::Remove { name: name.into() }).await
     }
 
-    /// Puts the fresh node at this address in the place of the member of this name, in one step.
+    /// Replaces the named member with the new node at this address, in one step.
     ///
     /// # Errors
     ///
@@ -55,7 +55,8 @@ impl<M: Snapshots> Node<M> {
         self.change(MemberChange::Replace { name, address }).await
     }
 
-    /// Has this node removed. If it leads, it leads until that is committed and another knows.
+    /// Removes this node from the cluster. A leader keeps leading until the removal is committed
+    /// and another member knows that.
     ///
     /// # Errors
     ///

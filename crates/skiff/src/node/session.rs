@@ -1,4 +1,4 @@
-//! A session through a node: commands in it are executed once, however often they are tried.
+//! Sessions on a local node, in which a command executes once however often it is retried.
 
 use std::{fmt, time::Duration};
 
@@ -9,28 +9,29 @@ use tokio::sync::oneshot;
 use super::Node;
 use crate::response::{IN_DOUBT, decode_response, decode_u64, merge_outcome};
 
-/// How long to wait before a command that was refused is tried again.
+/// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// A session, from [`Node::session`]. One command at a time, each numbered; what one answered is kept by
-/// the whole cluster until the next is given. So a command whose outcome is unknown can be
-/// [tried again](Self::retry), through this node or [another](Self::through), and is executed once.
+/// A session, from [`Node::session`]. It runs one command at a time and numbers them. The cluster
+/// caches each response until the session's next command. A command whose outcome is unknown can
+/// therefore be [retried](Self::retry), through this node or [another](Self::through), and still
+/// executes once.
 ///
-/// A session that is not used for its [timeout](crate::Options::session_timeout) expires, in the log's own
-/// time, which stands still while nobody leads. It is not ended when this is dropped, but by
-/// [`end`](Self::end) or by expiring.
+/// An idle session expires after its [timeout](crate::Options::session_timeout), measured in log
+/// time, which does not advance while there is no leader. Dropping this value does not close the
+/// session; [`end`](Self::end) does.
 pub struct Session<M: Snapshots> {
     node: Node<M>,
     id: SessionId,
-    /// That of the newest command.
+    /// The sequence number of the latest command.
     number: u64,
-    /// That command, until its outcome is known.
+    /// The latest command, until its outcome is known.
     pending: Option<Pending>,
 }
 
 struct Pending {
     command: Bytes,
-    /// Why its outcome is not known, if it may have been executed.
+    /// The error of an earlier attempt that may have been applied.
     doubt: Option<CommandError>,
 }
 
@@ -52,28 +53,28 @@ impl<M: Snapshots> Session<M> {
         Ok(Self { node, id, number: 0, pending: None })
     }
 
-    /// Names the session in its cluster.
+    /// The session's ID, which is unique in its cluster.
     #[must_use]
     pub const fn id(&self) -> SessionId {
         self.id
     }
 
-    /// Goes on through another node of the same cluster.
+    /// Continues the session through another node of the same cluster.
     pub fn through(&mut self, node: &Node<M>) {
         self.node = node.clone();
     }
 
-    /// Has a command executed once, and returns the machine's response. Where that is safe it is tried
-    /// again within the [command timeout](crate::Options::command_timeout).
+    /// Executes a command once, and returns the state machine's response. Retries transient
+    /// failures within the [command timeout](crate::Options::command_timeout).
     ///
-    /// A command before it whose outcome is unknown is given up: if it was not executed by now it never
-    /// will be.
+    /// This supersedes an earlier command whose outcome is unknown: if that one has not been
+    /// applied before this one, it never will be.
     ///
     /// # Errors
     ///
     /// As [`Node::command`]. If the [outcome](CommandError::outcome) is unknown, the command can be
-    /// [tried again](Self::retry). A session that has [expired](CommandError::SessionExpired) is of no
-    /// more use.
+    /// [retried](Self::retry). An [expired](CommandError::SessionExpired) session cannot be used
+    /// again.
     pub async fn command(
         &mut self,
         command: impl Into<M::Command>,
@@ -87,21 +88,21 @@ impl<M: Snapshots> Session<M> {
         self.run().await
     }
 
-    /// Tries the newest command again. If it was executed meanwhile, it is not executed again, and its
-    /// response comes.
+    /// Retries the latest command. If it has been applied, returns the cached response.
     ///
     /// # Errors
     ///
-    /// As [`command`](Self::command); [`CommandError::Acknowledged`] if its outcome is known already.
+    /// As [`command`](Self::command), or [`CommandError::Acknowledged`] if the outcome is already
+    /// known.
     pub async fn retry(&mut self) -> Result<M::Response, CommandError> {
         self.run().await
     }
 
-    /// Ends the session: the cluster forgets it.
+    /// Closes the session, and frees its state in the cluster.
     ///
     /// # Errors
     ///
-    /// As [`Node::command`]. It then ends by expiring.
+    /// As [`Node::command`]. The session is then left to expire.
     pub async fn end(self) -> Result<(), CommandError> {
         let deadline = self.node.after(self.node.options().command_timeout);
         self.node.in_session(SessionAsk::End { session: self.id.0 }, deadline).await.map(drop)
@@ -113,7 +114,7 @@ impl<M: Snapshots> Session<M> {
         loop {
             let (session, number) = (self.id.0, self.number);
             let ask = SessionAsk::Command { session, number, command: pending.command.clone() };
-            // If nobody waits for the answer, it is not known what came of it.
+            // If this future is dropped during the attempt, the outcome is unknown.
             let before = pending.doubt.replace(IN_DOUBT);
             let answer = self.node.in_session(ask, deadline).await;
             pending.doubt = before;
@@ -138,21 +139,21 @@ impl<M: Snapshots> Session<M> {
     }
 }
 
-/// Whether a command of a session that failed so may be tried again at once. If something may have been begun only
-/// another try can tell what came of it: here, once somebody leads, but not while that is known to be another.
+/// Whether to retry after this error. Only a retry can resolve an attempt that is in doubt, so such
+/// a command also waits for an election, unless another node is known to lead.
 const fn should_retry(error: &CommandError, is_doubtful: bool) -> bool {
     match error {
         CommandError::LeadershipLost { .. }
         | CommandError::Disconnected
         | CommandError::Busy { .. } => true,
         CommandError::NotLeader { leader } => is_doubtful && leader.is_none(),
-        // If it is the own node that has, the next try says so.
+        // If the stopped node is the local one, the next attempt reports `NotApplied`.
         CommandError::Stopped { outcome, .. } => !matches!(outcome, Outcome::NotApplied),
         _ => false,
     }
 }
 
-/// What a session needs of its node.
+/// Helpers for sessions.
 impl<M: Snapshots> Node<M> {
     fn after(&self, timeout: Duration) -> Instant {
         self.shared().clock.after(timeout)

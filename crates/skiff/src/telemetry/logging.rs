@@ -19,7 +19,7 @@ pub(crate) fn node_span(replica: &Replica) -> Span {
     )
 }
 
-/// Logs an event, as loud as it deserves, in a span that says of which node it is and where that stands.
+/// Logs an event at the level that matches its severity.
 pub(crate) fn log(event: &Event) {
     match event {
         Event::Error(error) => error!(target: TARGET, %error, "the node stops"),

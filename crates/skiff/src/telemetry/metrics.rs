@@ -1,4 +1,4 @@
-//! What is measured, for whichever recorder the program has set up for the `metrics` facade.
+//! A node's metrics, reported to the application's recorder through the `metrics` facade.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -10,30 +10,30 @@ use skiff_replica::{Event, Index, Outcome, State};
 
 use crate::status::{PeerStatus, Status};
 
-/// Something that a node measures.
+/// The description of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metric {
     /// Its name.
     pub name: &'static str,
-    /// What it is.
+    /// Its type.
     pub kind: MetricKind,
-    /// In what it is measured, if not simply counted.
+    /// Its unit; `None` for a plain count.
     pub unit: Option<Unit>,
-    /// Its labels besides `node`, which all have: the node's name.
+    /// Its labels besides `node`, which every metric has and which holds the node's name.
     pub labels: &'static [&'static str],
-    /// What it tells.
+    /// Its help text.
     pub help: &'static str,
 }
 
-/// What kind of a measure it is.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
-    /// It goes up and down.
+    /// A value that can rise and fall.
     Gauge,
-    /// It only grows.
+    /// A value that only increases.
     Counter,
-    /// How its values are spread.
+    /// A distribution of values.
     Histogram,
 }
 
@@ -51,8 +51,8 @@ use MetricKind::{Counter as C, Gauge as G, Histogram as H};
 const BYTES: Option<Unit> = Some(Unit::Bytes);
 const SECONDS: Option<Unit> = Some(Unit::Seconds);
 
-/// Everything that a node measures. The recorder that is set when the node [starts](crate::Idle::start)
-/// is told of it.
+/// All metrics. They are registered with the recorder that is installed when the node
+/// [starts](crate::Idle::start).
 pub const METRICS: &[Metric] = &[
     metric(G, "skiff_term", None, &[], "current term"),
     metric(G, "skiff_state", None, &["state"], "1 for the state the node is in, 0 for the others"),
@@ -117,7 +117,7 @@ pub const METRICS: &[Metric] = &[
     metric(H, "skiff_apply_seconds", SECONDS, &[], "applying a batch to the state machine"),
 ];
 
-/// Those of one node.
+/// The metric handles of one node.
 pub(crate) struct NodeMetrics {
     node: String,
     gauges: BTreeMap<&'static str, Gauge>,
@@ -139,11 +139,11 @@ pub(crate) struct NodeMetrics {
     pub(crate) write: Histogram,
     pub(crate) apply: Histogram,
     replication: Histogram,
-    /// Batches that are on their way to a quorum: their last entries, and since when.
+    /// The last index and the start time of each batch that is being replicated.
     in_flight: VecDeque<(Index, Instant)>,
 }
 
-/// The seconds since a moment, for a histogram: the clock is read only if there is a recorder.
+/// The seconds since an instant, for a histogram. Reads the clock only if there is a recorder.
 pub(crate) struct Since(pub(crate) Instant);
 
 impl IntoF64 for Since {
@@ -152,7 +152,7 @@ impl IntoF64 for Since {
     }
 }
 
-/// What became of snapshots.
+/// Counts snapshots by result.
 struct Snapshots {
     taken: Counter,
     sent: Counter,
@@ -172,7 +172,7 @@ impl Snapshots {
     }
 }
 
-/// How calls were answered.
+/// Counts requests by outcome.
 #[derive(Clone)]
 pub(crate) struct RequestCounters {
     pub(crate) done: Counter,
@@ -195,7 +195,7 @@ impl RequestCounters {
         }
     }
 
-    /// One got no response.
+    /// Counts a failed request.
     pub(crate) fn refused(&self, outcome: Outcome) {
         let counter = match outcome {
             Outcome::NotApplied => &self.not_applied,
@@ -247,13 +247,13 @@ impl NodeMetrics {
         }
     }
 
-    /// How many sessions there are, and how many bytes they keep.
+    /// The number of sessions, and the size of their cached responses.
     pub(crate) fn session_gauges(&self) -> [Gauge; 2] {
         ["skiff_sessions", "skiff_session_bytes"]
             .map(|name| self.gauges.get(name).cloned().unwrap_or_else(Gauge::noop))
     }
 
-    /// Something happened.
+    /// Counts an event.
     pub(crate) fn count(&self, event: &Event) {
         match event {
             Event::State(state) => {
@@ -278,7 +278,7 @@ impl NodeMetrics {
         }
     }
 
-    /// A batch that ends with this entry is on its way to the disk and to others.
+    /// Starts timing the replication of a batch that ends at `last`.
     pub(crate) fn sent(&mut self, last: Index, is_leader: bool) {
         if is_leader {
             self.in_flight.push_back((last, Instant::now()));
@@ -287,7 +287,7 @@ impl NodeMetrics {
         }
     }
 
-    /// Everything up to here is committed.
+    /// Records the replication time of the batches up to `index`.
     pub(crate) fn committed(&mut self, index: Index) {
         while let Some((_, since)) = self.in_flight.front().filter(|(last, _)| *last <= index) {
             self.replication.record(Since(*since));
@@ -295,7 +295,7 @@ impl NodeMetrics {
         }
     }
 
-    /// How the node stands, with what its task knows besides.
+    /// Updates the gauges from the status and the driver's queue sizes.
     pub(crate) fn measure(&mut self, status: &Status, queue_bytes: usize, batches: usize) {
         for (state, is, _) in &self.states {
             is.set(u32::from(state.as_str() == status.state));
@@ -327,14 +327,14 @@ impl NodeMetrics {
                 _ => continue,
             });
         }
-        // Whoever else is connected may give itself any name, and each would stay.
+        // Only members get series: other peers choose their own names, and a series is never freed.
         let is_member = |peer: &&PeerStatus| {
             status.members.iter().any(|member| peer.id.as_ref() == Some(&member.name))
         };
         self.measure_peers(&status.peers.iter().filter(is_member).collect::<Vec<_>>());
     }
 
-    /// What the transport has counted.
+    /// Updates the transport's counters.
     pub(crate) fn measure_transport(&mut self, counts: &[(&'static str, u64)]) {
         for (what, count) in counts {
             let node = &self.node;

@@ -1,4 +1,4 @@
-//! Where a node gets its machine from.
+//! Opens the state machine, and holds it while the node runs.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -49,14 +49,14 @@ impl MachineSource {
     }
 }
 
-/// Where a node's machine is, from when it is opened until the node has ended, if it keeps files open: another node may
-/// need them then, whoever still has a handle of this one.
+/// Holds the open state machine. A durable one is released when the node stops, even if handles
+/// remain, because another node may need its files.
 #[derive(Clone)]
 pub(crate) struct MachineSlot(Arc<Mutex<Slot>>);
 
 struct Slot {
     machine: Option<SharedMachine>,
-    /// The node has ended: one that is only opened now does not stay.
+    /// The node has stopped, so a state machine that opens now is not retained.
     is_closed: bool,
 }
 
@@ -73,7 +73,7 @@ impl MachineSlot {
         self.lock().machine.clone()
     }
 
-    /// Puts the machine in its place.
+    /// Stores the state machine, unless the slot is closed.
     pub(crate) fn put(&self, machine: SharedMachine) -> SharedMachine {
         let mut slot = self.lock();
         if !slot.is_closed {
@@ -82,7 +82,7 @@ impl MachineSlot {
         machine
     }
 
-    /// The node has ended. To let go of the machine may block.
+    /// Releases the state machine. May block.
     pub(crate) fn close(&self) {
         let machine = {
             let mut slot = self.lock();
@@ -93,9 +93,9 @@ impl MachineSlot {
     }
 }
 
-/// A machine that is opened when all else in the node's directory was set aside.
+/// A state machine that is opened after the node's old files have been quarantined.
 pub(crate) struct DeferredOpen {
-    /// That has been done, with these remarks.
+    /// Receives the store's warnings once the files are quarantined.
     pub(crate) quarantined: oneshot::Receiver<Vec<String>>,
     pub(crate) source: MachineSource,
     pub(crate) slot: MachineSlot,
@@ -103,7 +103,7 @@ pub(crate) struct DeferredOpen {
 }
 
 impl DeferredOpen {
-    /// Opens it in its time, and lets it work until the node ends.
+    /// Waits for the quarantine, opens the state machine, and runs its task until the node stops.
     pub(crate) async fn open(
         self,
         spawn_task: impl FnOnce(SharedMachine) -> MachineHandle,

@@ -1,5 +1,5 @@
-//! The machine lane: a task of its own, or a thread, applies commands and answers their callers, so
-//! that a slow machine delays neither heartbeats nor elections.
+//! Applies commands and answers their callers on a separate task or thread, so that a slow state
+//! machine delays neither heartbeats nor elections.
 
 use std::{
     sync::{Arc, PoisonError},
@@ -38,10 +38,10 @@ use crate::{
 /// budget. Otherwise one batch could encode any number of them.
 const LARGE_RESPONSE: usize = 32 << 10;
 
-/// The end of a machine's task: whether what it was to make durable last is so.
+/// The state machine's task. Its result is that of the last checkpoint.
 pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
 
-/// One thing to do on the machine, in order.
+/// A job for the state machine. Jobs run in order.
 pub(crate) enum Work {
     Apply { apply: Apply, callers: BatchWaiters },
     Capture,
@@ -61,27 +61,27 @@ pub(crate) struct MachineTask {
     pub(super) mailbox: Mailbox,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) query: Option<QueryFn>,
-    /// Counts the responses that local callers get.
+    /// Counts the responses to local callers.
     pub(super) done: Counter,
-    /// How long batches take.
+    /// The time to apply a batch.
     pub(super) latency: Histogram,
-    /// How many sessions there are, and how many bytes they keep.
+    /// The number of sessions, and the size of their cached responses.
     pub(super) sessions: [Gauge; 2],
     pub(super) store: Arc<dyn SnapshotStore>,
     pub(super) snapshots: mpsc::UnboundedSender<SnapshotWork>,
 }
 
 impl MachineTask {
-    /// Works until the node's task is gone. If a user's code panics where it is not caught, such as
-    /// in the `Drop` of a response, the node stops: without this task it would apply nothing more.
+    /// Runs until the driver ends. An uncaught panic in application code, such as a response's
+    /// `Drop`, stops the node, which could apply nothing more without this task.
     ///
-    /// Returns whether what the machine was to make durable last is so.
+    /// The task's result is that of the last checkpoint.
     pub(crate) fn spawn(self, work: mpsc::UnboundedReceiver<Work>) -> MachineHandle {
         let (machine, mailbox) = (Arc::clone(&self.machine), self.mailbox.clone());
         let own_thread = self.own_thread;
         let run = self.run(work);
-        // Whatever blocks a worker of the runtime holds up more than its own tasks: also the one that
-        // was woken last there, and at times the runtime's timers.
+        // Blocking a runtime worker would also stall the task that it woke last, and sometimes the
+        // runtime's timers.
         let task = if own_thread {
             let runtime = Handle::current();
             tokio::task::spawn_blocking(move || runtime.block_on(run))
@@ -124,7 +124,7 @@ impl MachineTask {
                 }
                 Work::Digest { index } => self.digest(index, &mut scrubbing).await,
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
-                // What comes too late to be answered would only hold up the others.
+                // Skip an expired query, which would only delay the others.
                 Work::Query { token, until, .. } if until < tokio::time::Instant::now() => {
                     let outcome = Outcome::NotApplied;
                     self.respond(token, Err(Refused::Timeout { outcome, position: None })).await;
@@ -132,7 +132,7 @@ impl MachineTask {
                 Work::Query { token, query, .. } => self.answer(token, &query).await,
             }
             if !work.is_empty() {
-                // Those who were answered, and the loop, have their turn before the next.
+                // Let the answered callers and the driver run before the next job.
                 tokio::task::yield_now().await;
             }
         }
@@ -226,7 +226,7 @@ impl MachineTask {
         self.mailbox.input(Input::Restored { result });
     }
 
-    /// Reads a snapshot, which may be large, elsewhere.
+    /// Restores from the snapshot store on a blocking thread, because a snapshot may be large.
     async fn restore_snapshot(&self, position: Position, node: NodeId) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let store = Arc::clone(&self.store);
@@ -239,19 +239,19 @@ impl MachineTask {
         self.mailbox.input(Input::Restored { result });
     }
 
-    /// The machine makes its data durable: on its own thread, if it asked for one.
+    /// Makes the state machine's data durable. Blocks this task or thread.
     async fn checkpoint(&self, mark: Mark) -> Result<(), String> {
         let position = mark.position;
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
         if let Err(reason) = &result {
-            // At the end nobody takes it in any more.
+            // Log it here: during shutdown the replica no longer receives the result.
             tracing::error!(target: "skiff::machine_task", %reason, %position, "the state machine could not make its data durable");
         }
         self.mailbox.input(Input::Checkpointed { position, result: result.clone() });
         result
     }
 
-    /// Captures the machine's state; it is written elsewhere.
+    /// Captures a view of the state, and passes it to the snapshot task to be written.
     async fn take_snapshot(&self, meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>) {
         let position = meta.position;
         let view = self.machine.read().await.view(position.index);
@@ -267,8 +267,8 @@ impl MachineTask {
         }
     }
 
-    /// Computes a digest on a blocking thread, while reads continue and commands wait. A scrub delays
-    /// only the result. `scrubbing` is the latest scrub, which the next one waits for.
+    /// Computes a digest on a blocking thread, while reads continue and commands wait. A scrub
+    /// delays only the result. `scrubbing` is the latest scrub, which the next one waits for.
     async fn digest(&self, index: Index, scrubbing: &mut Option<JoinHandle<()>>) {
         let machine = Arc::clone(&self.machine).read_owned().await;
         match blocking(move || Ok((machine.digest(index)?, machine.scrub()))).await {

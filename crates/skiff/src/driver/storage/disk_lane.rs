@@ -1,7 +1,8 @@
 //! Runs the jobs of the disk lane in order, without blocking the driver's task.
 //!
-//! A blocking job takes the log store to a blocking thread and returns it with the result. Jobs that
-//! arrive meanwhile, including writes, queue behind it. Otherwise writes go straight to the store.
+//! A blocking job takes the log store to a blocking thread and returns it with the result. Jobs
+//! that arrive meanwhile, including writes, queue behind it. Otherwise writes go straight to the
+//! store.
 
 use std::{collections::VecDeque, future::pending, panic::resume_unwind, sync::Arc};
 
@@ -82,8 +83,8 @@ impl DiskLane {
         });
     }
 
-    /// Waits for the running job, starts the next one, and returns the result. Never completes while
-    /// the lane is idle. Cancel safe. A panic in the store resumes here and ends the node.
+    /// Waits for the running job, starts the next one, and returns the result. Never completes
+    /// while the lane is idle. Cancel safe. A panic in the store resumes here and ends the node.
     pub(super) async fn completed(&mut self) -> Option<Input> {
         let Some(State::Busy { task, .. }) = &mut self.state else { return pending().await };
         // A blocking task is cancelled only when the runtime shuts down.

@@ -1,4 +1,4 @@
-//! Reads old entries back from the log, beside the node's own task.
+//! Reads old log entries on a blocking thread.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,11 +9,11 @@ use skiff_replica::{
 };
 use tokio::{task::spawn_blocking, time::sleep};
 
-/// When the process has too many files open, it is tried again after this long.
+/// The delay before a retry when the process is out of file descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Reads the entries from `from` to before `to`, as [`LogReader::read`] does. That the process has too many files open
-/// passes, and is waited for as long as this `is_wanted`.
+/// Calls [`LogReader::read`]. Running out of file descriptors is transient, so that error is
+/// retried while `is_wanted` returns `true`.
 pub(crate) async fn load(
     reader: Arc<dyn LogReader>,
     (from, to): (Index, Index),
@@ -42,7 +42,7 @@ mod tests {
 
     use super::*;
 
-    /// A log of a process without a file left, until it was asked so often.
+    /// A log whose reads fail this many times for lack of file descriptors.
     struct OutOfFiles(AtomicU32);
 
     impl LogReader for OutOfFiles {
@@ -54,7 +54,7 @@ mod tests {
         }
     }
 
-    /// One read without a file left ended a node.
+    /// A failed read stops the node, so a transient error must not reach the replica.
     #[tokio::test]
     async fn a_read_waits_until_there_is_a_file_left() {
         let read = |times, is_wanted| {

@@ -1,5 +1,5 @@
-//! Snapshots on their way to the disk: the pieces of one that comes, in order, and the views of the own
-//! machine, each elsewhere, so that none of it holds up the node's task.
+//! Writes snapshots on blocking threads: the chunks of an incoming snapshot in order, and views of
+//! the local state machine concurrently.
 
 use std::sync::{
     Arc,
@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::driver::mailbox::Mailbox;
 
-/// One thing to do with snapshots.
+/// A job for the snapshot task.
 pub(crate) enum SnapshotWork {
     StoreChunk(Piece),
     DiscardChunks,
@@ -26,11 +26,11 @@ pub(crate) enum SnapshotWork {
         meta: Box<SnapshotMeta>,
         view: SnapshotWriter,
     },
-    /// Nothing more is wanted. A machine that is still asked for a view may come with it later.
+    /// Ends the task. Closing the queue would not, because the state machine task holds a sender.
     Stop,
 }
 
-/// The way to the task, and the task.
+/// A handle to the snapshot task.
 pub(crate) struct SnapshotTask {
     work: mpsc::UnboundedSender<SnapshotWork>,
     /// Set at shutdown, to abort the snapshots that are being written.
@@ -39,7 +39,7 @@ pub(crate) struct SnapshotTask {
 }
 
 impl SnapshotTask {
-    /// Works until all who could want something are gone.
+    /// Spawns the task, which runs until it is stopped or all senders are dropped.
     pub(crate) fn spawn(store: Arc<dyn SnapshotStore>, mailbox: Mailbox) -> Self {
         let (work, queue) = mpsc::unbounded_channel();
         let aborted = Arc::new(AtomicBool::new(false));
@@ -76,7 +76,7 @@ async fn run(
                     let result = incoming.keep(&*store, &chunk);
                     (incoming, result)
                 });
-                // Had the store panicked, the node would hear of it by its next write.
+                // If the store panicked, the node finds out with its next write.
                 let Ok((again, result)) = kept.await else { return };
                 incoming = again;
                 mailbox.input(Input::PieceKept { reception, upto, result });
@@ -88,7 +88,7 @@ async fn run(
                 let (store, mailbox) = (Arc::clone(&store), mailbox.clone());
                 let aborted = Arc::clone(&aborted);
                 writing.spawn_blocking(move || {
-                    // Also if the node was dropped with its runtime, which waits for this.
+                    // Also abort if the runtime is shutting down, because it waits for this thread.
                     let is_wanted = || !aborted.load(Ordering::Relaxed) && !mailbox.is_closed();
                     let result = write_snapshot(&*store, &meta, view, &is_wanted);
                     mailbox.input(Input::SnapshotTaken { position: meta.position, result });
