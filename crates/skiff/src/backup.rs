@@ -56,7 +56,7 @@ impl BackedUp {
 #[non_exhaustive]
 pub enum BackupError {
     /// The target file exists.
-    #[error("{} is there already", path.display())]
+    #[error("{} already exists", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
@@ -165,7 +165,10 @@ impl<G: SnapshotProvider> Download<'_, G> {
         let chunk = Ask::Backup { position, offset, bytes_max: CHUNK_BYTES };
         let bytes = self.from.ask(chunk, self.chunk_timeout).await?;
         if bytes.is_empty() || offset + bytes.len() as u64 > info.size {
-            return Err(invalid_response("a piece that is too short or too long").into());
+            return Err(invalid_response(
+                "a chunk is empty or extends past the end of the snapshot",
+            )
+            .into());
         }
         Ok(bytes)
     }
@@ -175,7 +178,8 @@ impl<G: SnapshotProvider> Download<'_, G> {
 pub(crate) fn check_target(to: &Path, replaces: bool) -> Result<(), BackupError> {
     let Ok(existing) = std::fs::symlink_metadata(to) else { return Ok(()) };
     if !existing.is_file() && !existing.is_symlink() {
-        let reason = format!("{} is there and no plain file: name another", to.display());
+        let reason =
+            format!("{} exists and is not a regular file; choose another path", to.display());
         return Err(StoreError::Misuse(reason).into());
     }
     if replaces { Ok(()) } else { Err(BackupError::Exists { path: to.to_owned() }) }
@@ -185,14 +189,16 @@ async fn blocking<T: Send + 'static>(
     run: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, BackupError> {
     let done = spawn_blocking(run).await;
-    Ok(done.map_err(|error| StoreError::Other(format!("writing panicked: {error}")))??)
+    Ok(done.map_err(|error| StoreError::Other(format!("the backup writer panicked: {error}")))??)
 }
 
 /// Decodes the node's description of its snapshot.
 fn decode_offer(offer_bytes: Bytes, instance: InstanceId) -> Result<SnapshotInfo, SnapshotError> {
     let envelope =
         wire::decode(offer_bytes).map_err(|error| invalid_response(&error.to_string()))?;
-    let Body::Offer(offer) = envelope.body else { return Err(invalid_response("something else")) };
+    let Body::Offer(offer) = envelope.body else {
+        return Err(invalid_response("expected a snapshot description"));
+    };
     let Offer { position, time, membership, terms, machine_version, codec, size, checksum, .. } =
         *offer;
     let meta = SnapshotMeta { instance, position, time, membership, terms, machine_version, codec };
@@ -202,7 +208,7 @@ fn decode_offer(offer_bytes: Bytes, instance: InstanceId) -> Result<SnapshotInfo
 pub(crate) fn invalid_response(what: &str) -> SnapshotError {
     SnapshotError::Refused {
         why: NoSnapshot::Failed,
-        message: format!("asked for a copy of a snapshot, the node gave nonsense: {what}"),
+        message: format!("invalid backup response from the node: {what}"),
     }
 }
 
@@ -241,7 +247,7 @@ pub struct Restored {
 #[non_exhaustive]
 pub enum RestoreError {
     /// The target directory is not empty.
-    #[error("{} is not empty: it holds `{found}`; name a folder that is not there", path.display())]
+    #[error("{} is not empty: it contains `{found}`; choose a new or empty directory", path.display())]
     NotEmpty {
         /// The directory.
         path: PathBuf,
@@ -256,7 +262,8 @@ pub enum RestoreError {
     },
     /// Neither the file nor the options contain a cluster name.
     #[error(
-        "the file does not tell the cluster's name: it is no backup but a snapshot; name the cluster"
+        "the file is a snapshot, not a backup, and contains no cluster name; specify the \
+         cluster name"
     )]
     NoCluster,
     /// The backup is corrupt, or an I/O operation failed.
@@ -328,16 +335,16 @@ pub(crate) fn check_machine_format(
     let (codec, version) = (&meta.codec, meta.machine_version);
     if *codec != known.codec {
         let reason = format!(
-            "the state in the backup is encoded as `{codec}`, this machine reads `{}`: use the \
-             program that the backup was made with",
+            "the backup is encoded as `{codec}`, but this state machine reads `{}`; use the \
+             program that created the backup",
             known.codec
         );
         return Err(RestoreError::OtherMachine { reason });
     }
     if version > known.version {
         let reason = format!(
-            "the state in the backup has version {version}, this machine knows up to {}: use a \
-             newer program",
+            "the backup has version {version}, but this state machine supports only versions \
+             up to {}; use a newer program",
             known.version
         );
         return Err(RestoreError::OtherMachine { reason });

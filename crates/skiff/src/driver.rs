@@ -171,7 +171,7 @@ impl Driver {
             // The replica retries a recoverable failure, and reports it only once.
             Input::WriteFailed { recoverable: true, .. } => self.storage.check_space(self.now),
             Input::WriteFailed { reason, .. } => {
-                tracing::error!(parent: &node_span(&self.replica), reason, "a write failed");
+                tracing::error!(parent: &node_span(&self.replica), reason, "log write failed");
             }
             Input::Room { .. } => self.storage.space_checked(),
             Input::Cancel { token } => drop(self.callers.remove(*token)),

@@ -22,7 +22,7 @@ pub enum StartError {
     #[error(transparent)]
     Replica(#[from] skiff_replica::StartError),
     /// The state machine could not be opened.
-    #[error("the state machine cannot be opened: {reason}")]
+    #[error("cannot open the state machine: {reason}")]
     Machine {
         /// The state machine's error.
         reason: String,
@@ -60,7 +60,7 @@ pub enum NodeError {
         waiting_for: Vec<String>,
     },
     /// The node's task panicked or was dropped, for example with its runtime.
-    #[error("the node's task is gone: its runtime was shut down, or it panicked")]
+    #[error("the node's task ended unexpectedly: it panicked, or its runtime was shut down")]
     Gone,
     /// The node did not stop in time, and may still be shutting down.
     #[error("the node did not stop within {0:?}")]
@@ -129,7 +129,7 @@ fn waits_for(waiting_for: &[String]) -> String {
     if waiting_for.is_empty() {
         return "; no leader is known yet".to_owned();
     }
-    format!("; it waits: {}", waiting_for.join("; "))
+    format!("; waiting: {}", waiting_for.join("; "))
 }
 
 #[cfg(test)]

@@ -178,13 +178,13 @@ impl Default for Options {
 #[non_exhaustive]
 pub enum OptionsError {
     /// The node's name is empty.
-    #[error("the id must not be empty; leave it out to have one made")]
+    #[error("the id must not be empty; omit it to generate one")]
     EmptyId,
     /// The cluster's name is empty.
     #[error("the cluster's name must not be empty")]
     EmptyCluster,
     /// A peer is listed twice.
-    #[error("the peer {0} is named twice")]
+    #[error("peer {0} is listed twice")]
     DuplicatePeer(String),
     /// A peer's address is empty.
     #[error("a peer's address must not be empty")]
@@ -210,8 +210,8 @@ pub enum OptionsError {
     Zero(&'static str),
     /// The command size limit exceeds the transport's message size limit.
     #[error(
-        "the largest command may not be above {limit} bytes, or it does not fit into an envelope of the transport; \
-         {wanted} are asked for"
+        "max_command_bytes ({wanted}) exceeds the transport's limit; set it to at most \
+         {limit} bytes"
     )]
     CommandTooLarge {
         /// The configured limit, in bytes.
@@ -220,7 +220,7 @@ pub enum OptionsError {
         limit: usize,
     },
     /// Two options are mutually exclusive.
-    #[error("{0} and {1} cannot both be given")]
+    #[error("{0} and {1} cannot both be set")]
     Both(&'static str, &'static str),
     /// [`init`](crate::Builder::init) was called on a node that keeps its data in memory.
     #[error("`init` stores the new cluster, so it needs `data_dir` or `persistence`")]
@@ -248,21 +248,21 @@ impl Options {
             ("the heartbeat interval", self.heartbeat_interval.is_zero()),
             ("the command timeout", self.command_timeout.is_zero()),
             ("the session timeout", self.session_timeout.is_zero()),
-            ("the number of sessions", self.max_sessions == 0),
-            ("what is kept for sessions", self.max_session_bytes == 0),
+            ("the session limit", self.max_sessions == 0),
+            ("the session response cache size", self.max_session_bytes == 0),
             ("the change timeout", self.change_timeout.is_zero()),
             ("the backup timeout", self.backup_timeout.is_zero()),
-            ("the largest command", self.max_command_bytes == 0),
+            ("the command size limit", self.max_command_bytes == 0),
             ("the retained log limit", self.max_retained_log_bytes == Some(0)),
             ("the budget for client queues", self.max_client_queue_bytes == 0),
-            ("the queue", self.max_queue_bytes == 0),
+            ("the command queue size", self.max_queue_bytes == 0),
             ("the number of entries before a snapshot", self.snapshot_after_entries == Some(0)),
             ("the bytes of entries before a snapshot", self.snapshot_after_bytes == Some(0)),
-            ("the rate at which snapshots are sent", self.snapshot_rate == Some(0)),
+            ("the snapshot transfer rate", self.snapshot_rate == Some(0)),
             ("the number of entries between comparisons", self.compare_after_entries == Some(0)),
             ("the number of entries before a checkpoint", self.checkpoint_after_entries == 0),
             ("the bytes of entries before a checkpoint", self.checkpoint_after_bytes == 0),
-            ("the pause before a checkpoint", self.checkpoint_when_idle.is_zero()),
+            ("the idle time before a checkpoint", self.checkpoint_when_idle.is_zero()),
         ];
         if let Some((what, _)) = zero.iter().find(|(_, zero)| *zero) {
             return Err(OptionsError::Zero(what));

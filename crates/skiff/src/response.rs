@@ -45,7 +45,7 @@ fn session_error(error: CommandError) -> CommandError {
 pub(crate) fn decode_u64(answer: &Bytes) -> Result<u64, CommandError> {
     let number = answer.as_ref().try_into().map(u64::from_le_bytes);
     number.map_err(|_| CommandError::Undecodable {
-        reason: "what was answered is no number".to_owned(),
+        reason: "invalid response: expected an 8-byte number".to_owned(),
         outcome: Outcome::Unknown,
     })
 }
@@ -64,7 +64,7 @@ pub(crate) fn decode_response<M: StateMachine>(
 pub(crate) fn decode_taken(bytes: &[u8]) -> Result<Taken, SnapshotError> {
     Taken::decode(bytes).map_err(|error| SnapshotError::Refused {
         why: NoSnapshot::Failed,
-        message: format!("the node's answer makes no sense: {error}"),
+        message: format!("invalid response to a snapshot request: {error}"),
     })
 }
 

@@ -282,7 +282,9 @@ async fn open(
         let start = Start::of(store.identity.clone(), recovered, &*store.snapshots, Opened::Empty)?;
         Ok::<_, StoreError>((store, start.or_lost(opening.on_lost_data)))
     });
-    Ok(opened.await.map_err(|error| StoreError::Other(format!("opening panicked: {error}")))??)
+    Ok(opened.await.map_err(|error| {
+        StoreError::Other(format!("the store panicked while opening: {error}"))
+    })??)
 }
 
 fn default_transport(options: &Options) -> Result<Arc<dyn Transport>, StartError> {

@@ -47,6 +47,6 @@ async fn machines_that_all_differ_are_logged_as_an_error_and_counted() {
     while !matches!(soon("the news", events.next()).await.unwrap(), Event::ReplicasDiffer(_)) {}
 
     let (log, metrics) = (std::fs::read_to_string(log).unwrap(), metrics.render());
-    assert!(log.contains("the state machines of a, b differ after entry"), "{log}");
+    assert!(log.contains("the state machines of a, b diverged at index"), "{log}");
     assert!(metrics.contains("skiff_replicas_differ_total{node=\"a\"} 1"), "{metrics}");
 }

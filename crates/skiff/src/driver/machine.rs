@@ -171,8 +171,9 @@ impl MachineLane {
                     warn!(
                             target: "skiff::driver",
                             parent: &span,
-                        "the state machine has not made its data durable within {CHECKPOINT_TIMEOUT:?} and is left to \
-                         itself: the next start applies again what came since its last mark"
+                        "the state machine did not finish its final checkpoint within \
+                         {CHECKPOINT_TIMEOUT:?}; the next start reapplies the entries since the previous \
+                         checkpoint"
                     );
                     Ok(())
                 }

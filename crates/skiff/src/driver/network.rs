@@ -249,13 +249,13 @@ impl Network {
             Err(NotSent::Full) => {
                 if kept.is_none() {
                     self.queue_full.increment(1);
-                    debug!(target: TARGET, parent: &node.span(), %link, "the send queue is full, an envelope was dropped");
+                    debug!(target: TARGET, parent: &node.span(), %link, "dropped a message because the send queue is full");
                 }
                 kept
             }
             Err(NotSent::TooLarge) => {
                 self.too_large.increment(1);
-                warn!(target: TARGET, parent: &node.span(), %link, "an envelope is above the frame limit and was dropped");
+                warn!(target: TARGET, parent: &node.span(), %link, "dropped a message that exceeds the transport's frame limit");
                 refuse_response(connection, kept?)
             }
         }
@@ -263,7 +263,7 @@ impl Network {
 
     /// Disconnects a client that does not read its responses, so that its requests fail at once.
     fn evict(&mut self, link: LinkId, node: &impl LocalNode) {
-        let reason = "the client reads its answers too slowly";
+        let reason = "the client reads its responses too slowly";
         warn!(target: TARGET, parent: &node.span(), %link, "closing a connection: {reason}");
         self.close(link);
         self.mailbox.input(Input::Signal { link, signal: Signal::Down(reason.to_owned()) });
@@ -275,7 +275,7 @@ fn refuse_response(connection: &Arc<dyn Connection>, envelope: Envelope) -> Opti
     let Body::Answer(answer) = &envelope.body else { return None };
     answer.result.as_ref().ok()?;
     let refused = Refused::Undecodable {
-        reason: "the response is too large for one frame of this transport".to_owned(),
+        reason: "the response exceeds the transport's frame limit".to_owned(),
         outcome: Outcome::AppliedResponseLost,
     };
     let body = Body::Answer(Box::new(Answer { id: answer.id, result: Err(refused.into()) }));

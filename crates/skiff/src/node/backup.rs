@@ -14,7 +14,7 @@ use crate::backup::{
 impl<M: Snapshots> SnapshotProvider for Node<M> {
     async fn ask(&self, ask: Ask, chunk_timeout: Duration) -> Result<Bytes, SnapshotError> {
         let Ask::Backup { position, offset, bytes_max } = ask else {
-            return Err(invalid_response("another question"));
+            return Err(invalid_response("not a backup request"));
         };
         Ok(self.admin_request(Call::Backup { position, offset, bytes_max }, chunk_timeout).await?)
     }

@@ -22,44 +22,44 @@ pub(crate) fn node_span(replica: &Replica) -> Span {
 /// Logs an event at the level that matches its severity.
 pub(crate) fn log(event: &Event) {
     match event {
-        Event::Error(error) => error!(target: TARGET, %error, "the node stops"),
+        Event::Error(error) => error!(target: TARGET, %error, "stopping after a fatal error"),
         Event::State(state) => {
             info!(target: TARGET, %state, "state changed");
         }
         Event::LeaderChanged { leader: Some(leader), term } => {
-            info!(target: TARGET, %leader, %term, "follows a leader");
+            info!(target: TARGET, %leader, %term, "leader changed");
         }
         Event::LeaderChanged { leader: None, term } => {
-            info!(target: TARGET, %term, "knows no leader");
+            info!(target: TARGET, %term, "no leader is known");
         }
         Event::Formed { instance, members, .. } => {
-            info!(target: TARGET, %instance, members = members.join(", "), "the cluster is formed");
+            info!(target: TARGET, %instance, members = members.join(", "), "bootstrapped the cluster");
         }
         Event::Waiting(waiting) if waiting.is_empty() => {}
         Event::Waiting(waiting) => {
             let words: Vec<String> = waiting.iter().map(ToString::to_string).collect();
-            info!(target: TARGET, "waits: {}", words.join("; "));
+            info!(target: TARGET, "waiting: {}", words.join("; "));
         }
         Event::PeerRefused { address, reason } => {
-            warn!(target: TARGET, address, %reason, "turned away");
+            warn!(target: TARGET, address, %reason, "rejected a peer");
         }
         Event::PeerConnected(peer) => {
-            info!(target: TARGET, peer = peer.name, address = peer.address, "connected");
+            info!(target: TARGET, peer = peer.name, address = peer.address, "peer connected");
         }
         Event::PeerDisconnected { peer, reason } => {
-            info!(target: TARGET, peer = peer.name, address = peer.address, reason, "disconnected");
+            info!(target: TARGET, peer = peer.name, address = peer.address, reason, "peer disconnected");
         }
         Event::MemberJoined { name, address, voter, .. } => {
-            info!(target: TARGET, member = name, address, voter, "joined the cluster");
+            info!(target: TARGET, member = name, address, voter, "member joined the cluster");
         }
         Event::MemberPromoted { name, .. } => {
-            info!(target: TARGET, member = name, "became a voter")
+            info!(target: TARGET, member = name, "member promoted to voter")
         }
         Event::MemberMoved { name, address, .. } => {
-            info!(target: TARGET, member = name, address, "is dialled elsewhere from now on");
+            info!(target: TARGET, member = name, address, "member address changed");
         }
         Event::MemberLeft { name, .. } => {
-            info!(target: TARGET, member = name, "left the cluster")
+            info!(target: TARGET, member = name, "member left the cluster")
         }
         Event::InstanceConflict { description, .. } => {
             error!(target: TARGET, description, "two instances of the cluster are running");
@@ -67,7 +67,8 @@ pub(crate) fn log(event: &Event) {
         Event::Detached { reason, .. } => error!(target: TARGET, "refusing writes: {reason}"),
         Event::Remark(remark) => warn!(target: TARGET, "{remark}"),
         Event::Hole(hole) => warn!(target: TARGET,
-            "entries {} to {} are damaged and will be asked of other members: {} at byte {}: {}",
+            "log entries {} to {} are corrupt and will be repaired from other members: {} at \
+             byte {}: {}",
             hole.first,
             hole.last.index,
             hole.path.display(),
@@ -75,64 +76,66 @@ pub(crate) fn log(event: &Event) {
             hole.reason
         ),
         Event::HoleStays(hole) => error!(target: TARGET,
-            "entries {} to {} are lost, and every other voter has lost them too: put {} back from a copy, \
-             here or at any of them, and start that node again",
+            "log entries {} to {} are lost, and every other voter has lost them too; restore \
+             {} from a copy on this node or another voter, and restart that node",
             hole.first,
             hole.last.index,
             hole.path.display()
         ),
         Event::BeganAnew { node: id, .. } => {
-            warn!(target: TARGET, %id, "begins anew: the others have all that this node had");
+            warn!(target: TARGET, %id, "rejoining as a new node: the other members hold all committed entries");
         }
         Event::Full { reason } => {
-            warn!(target: TARGET, "takes no commands while it leads: {reason}")
+            warn!(target: TARGET, "rejecting commands while leader: {reason}")
         }
         Event::WriteRefused { reason, .. } => {
-            warn!(target: TARGET, "a write was refused, and will be tried again: {reason}");
+            warn!(target: TARGET, "log write rejected and will be retried: {reason}");
         }
         Event::SnapshotTaken { position, size } => {
             info!(target: TARGET, %position, size, "took a snapshot");
         }
         Event::SnapshotSending { node: to, position } => {
-            info!(target: TARGET, %to, %position, "sends a snapshot");
+            info!(target: TARGET, %to, %position, "sending a snapshot");
         }
         Event::SnapshotSent { node: to, position } => {
             info!(target: TARGET, %to, %position, "sent a snapshot");
         }
         Event::SnapshotReceiving { from, position, size } => {
-            info!(target: TARGET, %from, %position, size, "receives a snapshot");
+            info!(target: TARGET, %from, %position, size, "receiving a snapshot");
         }
         Event::SnapshotInstalled { position } => {
             info!(target: TARGET, %position, "installed a snapshot");
         }
         Event::SnapshotAborted { position, reason } => {
-            warn!(target: TARGET, %position, reason, "gave up a snapshot");
+            warn!(target: TARGET, %position, reason, "aborted a snapshot");
         }
         Event::LogCompacted { base } => {
             info!(target: TARGET, %base, "compacted the log")
         }
-        Event::RoomAgain => warn!(target: TARGET, "there is room for the log again"),
+        Event::RoomAgain => warn!(target: TARGET, "the log has free space again"),
         Event::TransferStarted { to } => {
-            info!(target: TARGET, %to, "hands leadership over");
+            info!(target: TARGET, %to, "transferring leadership");
         }
         Event::TransferDone { to } => {
-            info!(target: TARGET, %to, "leadership was handed over");
+            info!(target: TARGET, %to, "transferred leadership");
         }
         Event::TransferAborted { to, why } => {
-            warn!(target: TARGET, %to, %why, "leadership was not handed over");
+            warn!(target: TARGET, %to, %why, "leadership transfer failed");
         }
         Event::ReplicasDiffer(found) if found.equal.is_empty() => error!(target: TARGET,
-            "the state machines of {} differ after entry {}, and no majority holds the same, so all go on \
-             serving: start the members that are away, and see whether the machine is deterministic",
+            "the state machines of {} diverged at index {}; no majority agrees, so all nodes \
+             keep serving; start any stopped members, and check that the state machine is \
+             deterministic",
             found.different.join(", "),
             found.index
         ),
         Event::ReplicasDiffer(found) => error!(target: TARGET,
-            "after entry {} a majority holds something else than {}: who differs stops, and has to rejoin",
+            "state diverged from the majority at index {} on {}; these nodes will stop and \
+             must rejoin",
             found.index,
             found.different.join(", ")
         ),
-        Event::Mended => warn!(target: TARGET, "the log is whole again"),
+        Event::Mended => warn!(target: TARGET, "repaired the log"),
         Event::Reverted { .. }
         | Event::NeedsSnapshot { .. }
         | Event::SlowDisk { .. }

@@ -44,7 +44,8 @@ impl MachineSource {
         let failed = |reason: String| StartError::Machine { reason };
         let opened =
             if self.may_block { spawn_blocking(self.open).await } else { Ok((self.open)()) };
-        let opened = opened.map_err(|error| failed(format!("opening it panicked: {error}")))?;
+        let opened =
+            opened.map_err(|error| failed(format!("the open function panicked: {error}")))?;
         opened.map_err(|error| failed(error.reason))
     }
 }

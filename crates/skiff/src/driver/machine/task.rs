@@ -93,7 +93,8 @@ impl MachineTask {
                 Ok(last) => last,
                 Err(error) if error.is_panic() => {
                     let index = machine.read().await.applied();
-                    let reason = "it panicked while its responses were handed over".to_owned();
+                    let reason =
+                        "the state machine task panicked while delivering responses".to_owned();
                     mailbox.input(Input::MachineFailed { index, reason: reason.clone() });
                     Err(reason)
                 }
@@ -234,7 +235,7 @@ impl MachineTask {
             tokio::task::spawn_blocking(move || machine.restore_snapshot(&*store, position, node));
         let result = match restored.await {
             Ok(result) => result.map_err(|error| error.to_string()),
-            Err(error) => Err(format!("restoring panicked: {error}")),
+            Err(error) => Err(format!("restoring the snapshot panicked: {error}")),
         };
         self.mailbox.input(Input::Restored { result });
     }
@@ -245,7 +246,7 @@ impl MachineTask {
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
         if let Err(reason) = &result {
             // Log it here: during shutdown the replica no longer receives the result.
-            tracing::error!(target: "skiff::machine_task", %reason, %position, "the state machine could not make its data durable");
+            tracing::error!(target: "skiff::machine_task", %reason, %position, "state machine checkpoint failed");
         }
         self.mailbox.input(Input::Checkpointed { position, result: result.clone() });
         result
@@ -290,7 +291,7 @@ impl MachineTask {
     }
 
     async fn answer(&self, token: Token, query: &Bytes) {
-        let unsupported = || Refused::Unsupported { what: "a question from elsewhere".to_owned() };
+        let unsupported = || Refused::Unsupported { what: "a remote query".to_owned() };
         let result = match self.query {
             Some(ask) => ask(&*self.machine.read().await, query),
             None => Err(unsupported()),
@@ -314,6 +315,6 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, String> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result.map_err(|error| error.reason),
-        Err(error) => Err(format!("it panicked: {error}")),
+        Err(error) => Err(format!("the state machine panicked: {error}")),
     }
 }

@@ -80,7 +80,7 @@ impl BackupStreams {
             streams.iter_mut().filter(|one| one.position == position && one.offset <= offset);
         let stream = usable
             .max_by_key(|stream| (stream.offset < offset, stream.offset))
-            .ok_or("its stream has expired")?;
+            .ok_or("the backup stream has expired")?;
         (stream.offset, stream.read_at) = (offset, Instant::now());
         stream.content.read_at(offset, bytes_max)
     }
