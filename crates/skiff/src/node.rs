@@ -58,7 +58,6 @@ impl<M: Snapshots> fmt::Debug for Node<M> {
 
 impl Node {
     /// Returns a builder with the default options.
-    #[must_use]
     pub fn builder() -> Builder {
         Builder::new()
     }
@@ -327,7 +326,7 @@ impl<M: Snapshots> Node<M> {
     ///
     /// ```
     /// # use skiff::{CommandError, Fate, Node};
-    /// # async fn check(node: Node, error: CommandError) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn check(node: Node, error: CommandError) -> Result<(), CommandError> {
     /// if let Some(position) = error.position() {
     ///     match node.outcome(position).await? {
     ///         Fate::Applied => println!("it took effect"),

@@ -172,8 +172,8 @@ impl MachineLane {
                             target: "skiff::driver",
                             parent: &span,
                         "the state machine did not finish its final checkpoint within \
-                         {CHECKPOINT_TIMEOUT:?}; the next start reapplies the entries since the previous \
-                         checkpoint"
+                         {CHECKPOINT_TIMEOUT:?}; the next start reapplies the entries since the \
+                         previous checkpoint"
                     );
                     Ok(())
                 }

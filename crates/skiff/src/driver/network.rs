@@ -249,13 +249,15 @@ impl Network {
             Err(NotSent::Full) => {
                 if kept.is_none() {
                     self.queue_full.increment(1);
-                    debug!(target: TARGET, parent: &node.span(), %link, "dropped a message because the send queue is full");
+                    debug!(target: TARGET, parent: &node.span(), %link,
+                        "dropped a message because the send queue is full");
                 }
                 kept
             }
             Err(NotSent::TooLarge) => {
                 self.too_large.increment(1);
-                warn!(target: TARGET, parent: &node.span(), %link, "dropped a message that exceeds the transport's frame limit");
+                warn!(target: TARGET, parent: &node.span(), %link,
+                    "dropped a message that exceeds the transport's frame limit");
                 refuse_response(connection, kept?)
             }
         }

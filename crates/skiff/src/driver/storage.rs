@@ -149,9 +149,10 @@ impl Storage {
         tokio::spawn(async move {
             let result = loading::load(reader, range, bytes_max, || !mailbox.is_closed()).await;
             let result = result.map_err(|error| {
-                warn!(target: "skiff::driver", parent: &span, %error, %from, "cannot read log entries");
-                        load_error(&error)
-                    });
+                warn!(target: "skiff::driver", parent: &span, %error, %from,
+                    "cannot read log entries");
+                load_error(&error)
+            });
             mailbox.input(Input::Loaded { load, result });
         });
     }

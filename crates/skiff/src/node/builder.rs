@@ -25,6 +25,7 @@ use crate::{
 ///
 /// The defaults give a single-node cluster with a generated name, in-memory storage and an
 /// in-process transport.
+#[must_use]
 pub struct Builder<M: Snapshots = KeepsNothing> {
     options: Options,
     machine: MachineSource,
@@ -56,7 +57,6 @@ impl Builder {
 impl<M: Snapshots> Builder<M> {
     /// The state machine to replicate. Default: [`KeepsNothing`], which answers each command with
     /// its index.
-    #[must_use]
     pub fn state_machine<N: Snapshots>(self, machine: N) -> Builder<N> {
         self.with_machine(MachineSource::ready(machine))
     }
@@ -65,7 +65,6 @@ impl<M: Snapshots> Builder<M> {
     /// it stores its files in that directory, under names that begin with `machine-`. When the node
     /// [rejoins](Self::rejoin), those files are quarantined with all others, so the state machine
     /// opens empty. `open` may block; its error becomes [`StartError::Machine`].
-    #[must_use]
     pub fn state_machine_with<N: Snapshots>(
         self,
         open: impl FnOnce() -> Result<N, MachineError> + Send + 'static,
@@ -79,7 +78,6 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// Lets clients and other nodes send [`Queries`] to the state machine.
-    #[must_use]
     pub fn answer_queries(mut self) -> Self
     where
         M: Queries,
@@ -90,14 +88,12 @@ impl<M: Snapshots> Builder<M> {
 
     /// The node's name. It must be unique in the cluster, and is stored with the node's data.
     /// Default: a generated name.
-    #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.options.id = Some(id.into());
         self
     }
 
     /// The cluster's name. Nodes of other clusters are rejected. Default: `skiff`.
-    #[must_use]
     pub fn cluster(mut self, cluster: impl Into<String>) -> Self {
         self.options.cluster = cluster.into();
         self
@@ -105,7 +101,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// Generates the node's name if none is set. Default: a cuid2.
     #[doc(alias = "uuid")]
-    #[must_use]
     pub fn id_generator(mut self, make: impl Fn() -> String + Send + Sync + 'static) -> Self {
         self.options.id_generator = IdGenerator::new(make);
         self
@@ -113,7 +108,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// The transport to other nodes. Default: an in-process network, on which a node's address is
     /// its name.
-    #[must_use]
     pub fn transport(mut self, transport: impl Transport + 'static) -> Self {
         self.transport = Some(Arc::new(transport));
         self
@@ -121,7 +115,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// Uses TCP and listens on this address, such as `127.0.0.1:7001`. Port 0 picks a free port.
     /// There is no TLS, so a non-loopback address requires [`insecure`](Self::insecure).
-    #[must_use]
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.options.listen = Some(address.into());
         self
@@ -129,21 +122,18 @@ impl<M: Snapshots> Builder<M> {
 
     /// The address at which the other members reach this node, for example behind a proxy or in a
     /// container. Default: the [listen](Self::listen) address.
-    #[must_use]
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.options.advertise = Some(address.into());
         self
     }
 
     /// Allows listening on a non-loopback address, without encryption or authentication.
-    #[must_use]
     pub const fn insecure(mut self, insecure: bool) -> Self {
         self.options.insecure = insecure;
         self
     }
 
     /// The storage for the log, term, vote and name. Default: in memory.
-    #[must_use]
     pub fn persistence(mut self, persistence: impl Persistence + 'static) -> Self {
         self.persistence = Some(Provider::new(persistence));
         self
@@ -151,7 +141,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// Stores the data in this directory, so that acknowledged commands survive a crash. Each node
     /// needs its own directory, which is created if it does not exist.
-    #[must_use]
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.options.data_dir = Some(path.into());
         self
@@ -159,7 +148,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// The complete list of nodes to bootstrap the cluster with. It may include this node's
     /// address. All of them must be running at the same time once; after that a majority is enough.
-    #[must_use]
     pub fn peers<P: Into<String>>(mut self, peers: impl IntoIterator<Item = P>) -> Self {
         self.options.peers = Some(peers.into_iter().map(Into::into).collect());
         self
@@ -167,7 +155,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// Never creates a cluster, alone or with the peers. A node whose data is gone then waits for
     /// the existing cluster instead of starting a second one. Set it once the cluster exists.
-    #[must_use]
     pub const fn forbid_bootstrap(mut self) -> Self {
         self.options.forbid_bootstrap = true;
         self
@@ -176,7 +163,6 @@ impl<M: Snapshots> Builder<M> {
     /// Whether new nodes need an invitation ([`Node::add_voter`] and its siblings). Set it on every
     /// member. Default: as the cluster was created, which is [`Admission::Invitation`] for
     /// [`init`](Self::init) and [`Admission::Open`] otherwise.
-    #[must_use]
     pub const fn admission(mut self, admission: Admission) -> Self {
         self.options.admission = Some(admission);
         self
@@ -185,7 +171,6 @@ impl<M: Snapshots> Builder<M> {
     /// The most log that is retained for a slow member. Beyond it, the member starts over with a
     /// newer snapshot. Default: 128 MiB or twice the snapshot, whichever is more. It never exceeds
     /// half of the disk space available to the log.
-    #[must_use]
     pub const fn max_retained_log_bytes(mut self, bytes: u64) -> Self {
         self.options.max_retained_log_bytes = Some(bytes);
         self
@@ -194,7 +179,6 @@ impl<M: Snapshots> Builder<M> {
     /// The memory that unsent answers and waiting requests of all remote clients share. From half
     /// of it, requests with large answers wait; at the limit, the slowest client is disconnected.
     /// Default: 96 MiB.
-    #[must_use]
     pub const fn max_client_queue_bytes(mut self, bytes: usize) -> Self {
         self.options.max_client_queue_bytes = bytes;
         self
@@ -202,14 +186,12 @@ impl<M: Snapshots> Builder<M> {
 
     /// Creates a cluster of one, unless the node is a member already. On an emptied directory this
     /// creates a second cluster, so a deployment should use [`init`](Self::init) instead.
-    #[must_use]
     pub const fn bootstrap(mut self) -> Self {
         self.options.bootstrap = true;
         self
     }
 
     /// Lets a non-empty state machine bootstrap a cluster, with its contents as the initial state.
-    #[must_use]
     pub const fn adopt_state(mut self) -> Self {
         self.options.adopt_state = true;
         self
@@ -224,7 +206,6 @@ impl<M: Snapshots> Builder<M> {
     ///
     /// With [`OnLostData::Refuse`] it fails to start and leaves its data unchanged. On an empty
     /// directory it then does not replace the member of the same name either.
-    #[must_use]
     pub const fn on_lost_data(mut self, what: OnLostData) -> Self {
         self.options.on_lost_data = what;
         self
@@ -232,7 +213,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// Interval between a leader's heartbeats. Default: 50 ms.
     #[doc(alias = "heartbeatInterval")]
-    #[must_use]
     pub const fn heartbeat_interval(mut self, interval: Duration) -> Self {
         self.options.heartbeat_interval = interval;
         self
@@ -240,7 +220,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// The shortest time without a leader before a node starts an election. Default: 150 ms.
     #[doc(alias = "minElectionTimeout")]
-    #[must_use]
     pub const fn min_election_timeout(mut self, timeout: Duration) -> Self {
         self.options.min_election_timeout = timeout;
         self
@@ -248,14 +227,12 @@ impl<M: Snapshots> Builder<M> {
 
     /// The longest time without a leader before a node starts an election. Default: 300 ms.
     #[doc(alias = "maxElectionTimeout")]
-    #[must_use]
     pub const fn max_election_timeout(mut self, timeout: Duration) -> Self {
         self.options.max_election_timeout = timeout;
         self
     }
 
     /// The timeout for commands and reads. Default: 3 s.
-    #[must_use]
     pub const fn command_timeout(mut self, timeout: Duration) -> Self {
         self.options.command_timeout = timeout;
         self
@@ -263,7 +240,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// The idle time after which a [session](Node::session) expires, at most one day. It is
     /// measured in log time, which does not advance while there is no leader. Default: 1 hour.
-    #[must_use]
     pub const fn session_timeout(mut self, timeout: Duration) -> Self {
         self.options.session_timeout = timeout;
         self
@@ -271,7 +247,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// The maximum number of open sessions; further ones are rejected. The leader's value applies
     /// to the whole cluster. Default: 65,536.
-    #[must_use]
     pub const fn max_sessions(mut self, count: u64) -> Self {
         self.options.max_sessions = count;
         self
@@ -280,21 +255,18 @@ impl<M: Snapshots> Builder<M> {
     /// The maximum size of the responses cached for sessions. Beyond it, commands still execute
     /// once, but a retry fails with [`ResponseLost`](crate::CommandError::ResponseLost). The
     /// leader's value applies to the whole cluster. Default: 64 MiB.
-    #[must_use]
     pub const fn max_session_bytes(mut self, bytes: u64) -> Self {
         self.options.max_session_bytes = bytes;
         self
     }
 
     /// The timeout for membership changes. Default: 30 s.
-    #[must_use]
     pub const fn change_timeout(mut self, timeout: Duration) -> Self {
         self.options.change_timeout = timeout;
         self
     }
 
     /// The timeout for a [backup](Node::backup). Default: 1 hour.
-    #[must_use]
     pub const fn backup_timeout(mut self, timeout: Duration) -> Self {
         self.options.backup_timeout = timeout;
         self
@@ -302,7 +274,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// Joins an existing cluster as a learner, which receives the log and is never promoted to
     /// voter.
-    #[must_use]
     pub const fn learner(mut self) -> Self {
         self.options.learner = true;
         self
@@ -310,7 +281,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// If the node was removed from its cluster, quarantines its data, without deleting it, and
     /// rejoins as a new node. Has no effect otherwise, or with [`bootstrap`](Self::bootstrap).
-    #[must_use]
     pub const fn rejoin(mut self) -> Self {
         self.options.rejoin = true;
         self
@@ -318,21 +288,18 @@ impl<M: Snapshots> Builder<M> {
 
     /// Whether a follower forwards commands to the leader. Default: `false`; the follower fails
     /// them with `ENOTLEADER` and names the leader.
-    #[must_use]
     pub const fn forward_commands(mut self, forward: bool) -> Self {
         self.options.forward_commands = forward;
         self
     }
 
     /// The largest command, in bytes. Default: 8 MiB.
-    #[must_use]
     pub const fn max_command_bytes(mut self, bytes: usize) -> Self {
         self.options.max_command_bytes = bytes;
         self
     }
 
     /// The bytes of commands that may be queued before new ones fail with `Busy`. Default: 64 MiB.
-    #[must_use]
     pub const fn max_queue_bytes(mut self, bytes: usize) -> Self {
         self.options.max_queue_bytes = bytes;
         self
@@ -341,7 +308,6 @@ impl<M: Snapshots> Builder<M> {
     /// The disk space reserved for work that is already accepted, in addition to two log segments.
     /// With less free space, a leader rejects commands until space is freed. Default: 64 MiB; never
     /// more than 5% of the disk.
-    #[must_use]
     pub const fn disk_reserve_bytes(mut self, bytes: u64) -> Self {
         self.options.disk_reserve_bytes = bytes;
         self
@@ -351,7 +317,6 @@ impl<M: Snapshots> Builder<M> {
     /// disables a limit. With both disabled, the log grows until a snapshot is requested. If the
     /// last snapshot is larger, the node waits for that many bytes, so that snapshots never cost
     /// more than the log. Default: 1,000,000 entries, 64 MiB.
-    #[must_use]
     pub const fn snapshot_after(mut self, entries: Option<u64>, bytes: Option<u64>) -> Self {
         self.options.snapshot_after_entries = entries;
         self.options.snapshot_after_bytes = bytes;
@@ -359,7 +324,6 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// Limits snapshot transfers to this many bytes per second and member. Default: no limit.
-    #[must_use]
     pub const fn snapshot_rate(mut self, bytes: u64) -> Self {
         self.options.snapshot_rate = Some(bytes);
         self
@@ -367,7 +331,6 @@ impl<M: Snapshots> Builder<M> {
 
     /// The most entries and bytes of log to keep before the newest snapshot, so that a follower
     /// that lags slightly needs no snapshot. Default: 100,000 entries, 16 MiB.
-    #[must_use]
     pub const fn log_keep(mut self, entries: u64, bytes: usize) -> Self {
         self.options.log_keep_entries = entries;
         self.options.log_keep_bytes = bytes;
@@ -377,7 +340,6 @@ impl<M: Snapshots> Builder<M> {
     /// Compares the members' [digests](crate::StateMachine::digest) after this many entries. A node
     /// that has diverged from the majority stops. `None` compares only [on request](Node::compare).
     /// The leader's value applies. Default: 1,048,576.
-    #[must_use]
     pub const fn compare_after(mut self, entries: Option<u64>) -> Self {
         self.options.compare_after_entries = entries;
         self
@@ -386,7 +348,6 @@ impl<M: Snapshots> Builder<M> {
     /// When a durable state machine [checkpoints](Snapshots::checkpoint): after this many entries,
     /// this many bytes of entries, or this idle time. After a crash, later entries are reapplied
     /// from the log. In-memory state machines ignore this. Default: 65,536 entries, 16 MiB, 1 s.
-    #[must_use]
     pub const fn checkpoint_after(mut self, entries: u64, bytes: u64, idle: Duration) -> Self {
         self.options.checkpoint_after_entries = entries;
         self.options.checkpoint_after_bytes = bytes;

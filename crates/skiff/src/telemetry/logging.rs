@@ -33,7 +33,8 @@ pub(crate) fn log(event: &Event) {
             info!(target: TARGET, %term, "no leader is known");
         }
         Event::Formed { instance, members, .. } => {
-            info!(target: TARGET, %instance, members = members.join(", "), "bootstrapped the cluster");
+            info!(target: TARGET, %instance, members = members.join(", "),
+                "bootstrapped the cluster");
         }
         Event::Waiting(waiting) if waiting.is_empty() => {}
         Event::Waiting(waiting) => {
@@ -47,7 +48,8 @@ pub(crate) fn log(event: &Event) {
             info!(target: TARGET, peer = peer.name, address = peer.address, "peer connected");
         }
         Event::PeerDisconnected { peer, reason } => {
-            info!(target: TARGET, peer = peer.name, address = peer.address, reason, "peer disconnected");
+            info!(target: TARGET, peer = peer.name, address = peer.address, reason,
+                "peer disconnected");
         }
         Event::MemberJoined { name, address, voter, .. } => {
             info!(target: TARGET, member = name, address, voter, "member joined the cluster");
@@ -66,7 +68,8 @@ pub(crate) fn log(event: &Event) {
         }
         Event::Detached { reason, .. } => error!(target: TARGET, "refusing writes: {reason}"),
         Event::Remark(remark) => warn!(target: TARGET, "{remark}"),
-        Event::Hole(hole) => warn!(target: TARGET,
+        Event::Hole(hole) => warn!(
+            target: TARGET,
             "log entries {} to {} are corrupt and will be repaired from other members: {} at \
              byte {}: {}",
             hole.first,
@@ -75,7 +78,8 @@ pub(crate) fn log(event: &Event) {
             hole.offset,
             hole.reason
         ),
-        Event::HoleStays(hole) => error!(target: TARGET,
+        Event::HoleStays(hole) => error!(
+            target: TARGET,
             "log entries {} to {} are lost, and every other voter has lost them too; restore \
              {} from a copy on this node or another voter, and restart that node",
             hole.first,
@@ -83,7 +87,8 @@ pub(crate) fn log(event: &Event) {
             hole.path.display()
         ),
         Event::BeganAnew { node: id, .. } => {
-            warn!(target: TARGET, %id, "rejoining as a new node: the other members hold all committed entries");
+            warn!(target: TARGET, %id,
+                "rejoining as a new node: the other members hold all committed entries");
         }
         Event::Full { reason } => {
             warn!(target: TARGET, "rejecting commands while leader: {reason}")
@@ -122,14 +127,16 @@ pub(crate) fn log(event: &Event) {
         Event::TransferAborted { to, why } => {
             warn!(target: TARGET, %to, %why, "leadership transfer failed");
         }
-        Event::ReplicasDiffer(found) if found.equal.is_empty() => error!(target: TARGET,
+        Event::ReplicasDiffer(found) if found.equal.is_empty() => error!(
+            target: TARGET,
             "the state machines of {} diverged at index {}; no majority agrees, so all nodes \
              keep serving; start any stopped members, and check that the state machine is \
              deterministic",
             found.different.join(", "),
             found.index
         ),
-        Event::ReplicasDiffer(found) => error!(target: TARGET,
+        Event::ReplicasDiffer(found) => error!(
+            target: TARGET,
             "state diverged from the majority at index {} on {}; these nodes will stop and \
              must rejoin",
             found.index,

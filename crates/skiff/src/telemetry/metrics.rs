@@ -53,23 +53,14 @@ const SECONDS: Option<Unit> = Some(Unit::Seconds);
 
 /// All metrics. They are registered with the recorder that is installed when the node
 /// [starts](crate::Idle::start).
+#[rustfmt::skip]
 pub const METRICS: &[Metric] = &[
     metric(G, "skiff_term", None, &[], "Current term"),
-    metric(
-        G,
-        "skiff_state",
-        None,
-        &["state"],
-        "1 for the node's current state, 0 for the other states",
-    ),
+    metric(G, "skiff_state", None, &["state"],
+        "1 for the node's current state, 0 for the other states"),
     metric(G, "skiff_voters", None, &[], "Number of voters"),
-    metric(
-        G,
-        "skiff_tolerated_failures",
-        None,
-        &[],
-        "Further voter failures that leave a quorum; leader only",
-    ),
+    metric(G, "skiff_tolerated_failures", None, &[],
+        "Further voter failures that leave a quorum; leader only"),
     metric(G, "skiff_log_first_index", None, &[], "Index of the first log entry"),
     metric(G, "skiff_log_last_index", None, &[], "Index of the last log entry"),
     metric(G, "skiff_log_durable_index", None, &[], "Index of the last locally durable entry"),
@@ -83,91 +74,41 @@ pub const METRICS: &[Metric] = &[
     metric(G, "skiff_disk_total_bytes", BYTES, &[], "Total size of the log's disk"),
     metric(G, "skiff_queue_bytes", BYTES, &[], "Size of the queued local commands"),
     metric(G, "skiff_waiting_calls", None, &[], "Pending requests"),
-    metric(
-        G,
-        "skiff_waiting_bytes",
-        BYTES,
-        &[],
-        "Size of the requests awaiting a leader or its response",
-    ),
+    metric(G, "skiff_waiting_bytes", BYTES, &[],
+        "Size of the requests awaiting a leader or its response"),
     metric(G, "skiff_machine_queue_batches", None, &[], "Batches queued or being applied"),
     metric(G, "skiff_sessions", None, &[], "Sessions, including expired ones not yet removed"),
     metric(G, "skiff_session_bytes", BYTES, &[], "Size of the cached session responses"),
     metric(G, "skiff_peer_connected", None, &["peer"], "1 if the peer is connected, otherwise 0"),
-    metric(
-        G,
-        "skiff_peer_last_contact_seconds",
-        SECONDS,
-        &["peer"],
-        "Time since the peer's last message",
-    ),
-    metric(
-        G,
-        "skiff_peer_match_index",
-        None,
-        &["peer"],
-        "Last index replicated to the peer; leader only",
-    ),
-    metric(
-        G,
-        "skiff_peer_trails_by_entries",
-        None,
-        &["peer"],
-        "Replication lag of the peer in entries; leader only",
-    ),
-    metric(
-        G,
-        "skiff_peer_trails_by_seconds",
-        SECONDS,
-        &["peer"],
-        "Age of the oldest entry that the peer lacks; leader only",
-    ),
-    metric(
-        G,
-        "skiff_peer_snapshot_kept_bytes",
-        BYTES,
-        &["peer"],
-        "Bytes stored so far of the snapshot being sent to or received from the peer",
-    ),
-    metric(
-        G,
-        "skiff_peer_snapshot_size_bytes",
-        BYTES,
-        &["peer"],
-        "Size of the snapshot being sent to or received from the peer",
-    ),
+    metric(G, "skiff_peer_last_contact_seconds", SECONDS, &["peer"],
+        "Time since the peer's last message"),
+    metric(G, "skiff_peer_match_index", None, &["peer"],
+        "Last index replicated to the peer; leader only"),
+    metric(G, "skiff_peer_trails_by_entries", None, &["peer"],
+        "Replication lag of the peer in entries; leader only"),
+    metric(G, "skiff_peer_trails_by_seconds", SECONDS, &["peer"],
+        "Age of the oldest entry that the peer lacks; leader only"),
+    metric(G, "skiff_peer_snapshot_kept_bytes", BYTES, &["peer"],
+        "Bytes stored so far of the snapshot being sent to or received from the peer"),
+    metric(G, "skiff_peer_snapshot_size_bytes", BYTES, &["peer"],
+        "Size of the snapshot being sent to or received from the peer"),
     metric(C, "skiff_leader_changes_total", None, &[], "Leader changes seen by this node"),
     metric(C, "skiff_state_changes_total", None, &["to"], "State transitions, by new state"),
     metric(C, "skiff_election_timeouts_total", None, &[], "Election timeouts"),
-    metric(
-        C,
-        "skiff_calls_total",
-        None,
-        &["from", "outcome"],
-        "Completed requests, by origin and outcome",
-    ),
+    metric(C, "skiff_calls_total", None, &["from", "outcome"],
+        "Completed requests, by origin and outcome"),
     metric(C, "skiff_refused_total", None, &[], "Rejected connections and messages"),
     metric(C, "skiff_send_queue_full_total", None, &[], "Messages dropped at a full send queue"),
     metric(C, "skiff_send_too_large_total", None, &[], "Messages dropped as too large for a frame"),
     metric(C, "skiff_transport_total", None, &["what"], "Transport counters, by name"),
     metric(C, "skiff_storage_trouble_total", None, &[], "Slow, rejected or failed disk operations"),
     metric(C, "skiff_replicas_differ_total", None, &[], "Comparisons that found diverged state"),
-    metric(
-        C,
-        "skiff_snapshots_total",
-        None,
-        &["what"],
-        "Snapshots taken, sent, installed or aborted",
-    ),
+    metric(C, "skiff_snapshots_total", None, &["what"],
+        "Snapshots taken, sent, installed or aborted"),
     metric(C, "skiff_snapshot_bytes_total", BYTES, &["way"], "Snapshot bytes sent and received"),
     metric(H, "skiff_write_seconds", SECONDS, &[], "Time to write and sync a batch of entries"),
-    metric(
-        H,
-        "skiff_replication_seconds",
-        SECONDS,
-        &[],
-        "Time from the start of a batch's write to its commit; leader only",
-    ),
+    metric(H, "skiff_replication_seconds", SECONDS, &[],
+        "Time from the start of a batch's write to its commit; leader only"),
     metric(H, "skiff_apply_seconds", SECONDS, &[], "Time to apply a batch to the state machine"),
 ];
 
@@ -301,7 +242,7 @@ impl NodeMetrics {
         }
     }
 
-    /// The number of sessions, and the size of their cached responses.
+    /// The gauges for the number of sessions and the size of their cached responses.
     pub(crate) fn session_gauges(&self) -> [Gauge; 2] {
         ["skiff_sessions", "skiff_session_bytes"]
             .map(|name| self.gauges.get(name).cloned().unwrap_or_else(Gauge::noop))

@@ -246,7 +246,8 @@ impl MachineTask {
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
         if let Err(reason) = &result {
             // Log it here: during shutdown the replica no longer receives the result.
-            tracing::error!(target: "skiff::machine_task", %reason, %position, "state machine checkpoint failed");
+            tracing::error!(target: "skiff::machine_task", %reason, %position,
+                "state machine checkpoint failed");
         }
         self.mailbox.input(Input::Checkpointed { position, result: result.clone() });
         result

@@ -25,7 +25,8 @@ pub(crate) async fn load(
         let read = spawn_blocking(move || reader.read(from, to, bytes_max)).await;
         match read.unwrap_or_else(|_| Err(StoreError::Other("the store panicked".to_owned()))) {
             Err(error @ StoreError::TooManyFiles { .. }) if is_wanted() => {
-                tracing::warn!(target: "skiff::loading", %error, %from, "out of file descriptors; retrying a log read");
+                tracing::warn!(target: "skiff::loading", %error, %from,
+                    "out of file descriptors; retrying a log read");
                 sleep(RETRY_DELAY).await;
             }
             read => return read,
