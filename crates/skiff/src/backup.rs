@@ -1,4 +1,4 @@
-//! Backups: a snapshot of a node that serves, copied into a file; and a cluster begun anew from one.
+//! Backs up a running cluster to a file, and restores a new cluster from such a file.
 
 use std::{
     future::Future,
@@ -8,8 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, Index, InstanceId, Lineage, MachineFormat, NoSnapshot, Outcome, SnapshotError, Snapshots,
-    Term,
+    Index, InstanceId, Lineage, MachineFormat, NoSnapshot, Outcome, SnapshotError, Snapshots, Term,
     core::NodeId,
     storage::{SnapshotInfo, SnapshotMeta, SnapshotSource, StoreError},
     transport::{Ask, Body, Offer, wire},
@@ -20,28 +19,28 @@ use skiff_wal::{
     disk::files::FileDisk,
 };
 use thiserror::Error;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::task::spawn_blocking;
 
-use crate::Node;
+use crate::random::random_u128;
 
-/// So many bytes are asked for at once.
-const PIECE: u32 = 1 << 20;
-/// How long a node may take for a snapshot of all that is acknowledged.
-pub(crate) const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(600);
+/// The bytes to request at a time.
+const CHUNK_BYTES: u32 = 1 << 20;
+/// How long a node may take to create the snapshot for a backup.
+pub(crate) const CAPTURE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What is in a backup that is complete and verified.
+/// The description of a complete, verified backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackedUp {
-    /// The last entry in it.
+    /// The index of its last entry.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
-    /// The instance of the cluster it is of.
+    /// The cluster instance that it was taken from.
     pub instance: InstanceId,
-    /// How many bytes the machine's state has.
+    /// The size of the state, in bytes.
     pub size: u64,
-    /// The checksum of these.
+    /// The checksum of the state.
     pub checksum: u32,
 }
 
@@ -52,74 +51,74 @@ impl BackedUp {
     }
 }
 
-/// Why there is no backup. Nothing is under its name that was not there before.
+/// Why a backup failed. The target path is unchanged.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// There is a file of this name.
-    #[error("{} is there already", path.display())]
+    /// The target file exists.
+    #[error("{} already exists", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
-    /// No node gave a snapshot.
+    /// No node provided a snapshot.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The file could not be written, or is not what was meant.
+    /// The file could not be written, or failed verification.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl BackupError {
-    /// What is known of the backup: there is none, and will be none, whatever went wrong.
+    /// Always [`Outcome::NotApplied`]: a failed backup never produces a file.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotApplied
     }
 }
 
-/// Whoever gives pieces of a snapshot.
-pub(crate) trait Gives: Sync {
-    /// Asks once.
+/// A local or remote node that serves a snapshot in chunks.
+pub(crate) trait SnapshotProvider: Sync {
+    /// Requests the snapshot's description or a chunk.
     fn ask(
         &self,
         ask: Ask,
-        patience: Duration,
+        chunk_timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, SnapshotError>> + Send;
 }
 
-/// A snapshot that is copied into a file.
-pub(crate) struct Copying<'a, G> {
+/// Copies a snapshot into a file.
+pub(crate) struct Download<'a, G> {
     pub(crate) from: &'a G,
     pub(crate) to: &'a Path,
     pub(crate) cluster: &'a str,
     pub(crate) instance: InstanceId,
     /// Whether to copy the node's own state without consulting a quorum.
     pub(crate) is_local: bool,
-    /// How long the snapshot may take.
-    pub(crate) until_taken: Duration,
-    /// How long to wait for a piece before it counts as lost.
-    pub(crate) patience: Duration,
+    /// The timeout for creating the snapshot.
+    pub(crate) capture_timeout: Duration,
+    /// The timeout for each chunk.
+    pub(crate) chunk_timeout: Duration,
 }
 
-/// A file that is not complete. It is removed with this, also if something that cannot be interrupted still reads it.
-struct Unfinished(PathBuf);
+/// Removes an incomplete file when dropped, even if a blocking task still uses it.
+struct PartialFile(PathBuf);
 
-impl Drop for Unfinished {
+impl Drop for PartialFile {
     fn drop(&mut self) {
-        let _has_its_name = std::fs::remove_file(&self.0);
+        let _already_renamed = std::fs::remove_file(&self.0);
     }
 }
 
-/// A copy that is complete, and has no name yet.
-pub(crate) struct Copied {
+/// A complete backup that still has its temporary name.
+pub(crate) struct Downloaded {
     backup: CompleteBackup,
     info: SnapshotInfo,
-    unfinished: Unfinished,
+    unfinished: PartialFile,
 }
 
-impl Copied {
-    /// Gives it its name, unless something has got that meanwhile.
+impl Downloaded {
+    /// Renames the file to `to`, after checking again that the target may be written.
     pub(crate) async fn place(self, to: &Path, replaces: bool) -> Result<BackedUp, BackupError> {
         check_target(to, replaces)?;
         let Self { backup, info, unfinished } = self;
@@ -129,54 +128,58 @@ impl Copied {
     }
 }
 
-impl<G: Gives> Copying<'_, G> {
-    /// Copies all of it. If this is given up, nothing is left.
+impl<G: SnapshotProvider> Download<'_, G> {
+    /// Copies the whole snapshot. Dropping the future removes the partial file.
     pub(crate) async fn run(
         &self,
         progress: &mut (dyn FnMut(u64, u64) + Send),
-    ) -> Result<Copied, BackupError> {
+    ) -> Result<Downloaded, BackupError> {
         let offset = if self.is_local { Ask::LOCAL_BACKUP } else { 0 };
         let begin = Ask::Backup { position: None, offset, bytes_max: 0 };
-        let told = self.from.ask(begin, self.until_taken).await?;
-        let info = info_of(told, self.instance)?;
-        let (path, cluster, meant) = (self.to.to_owned(), self.cluster.to_owned(), info.clone());
-        let mut writer = blocking(move || BackupWriter::create(&path, &cluster, &meant)).await?;
-        let unfinished = Unfinished(writer.unfinished());
-        let mut piece = self.piece(&info, 0).await?;
-        while !piece.is_empty() {
-            let bytes = piece.clone();
+        let offer_bytes = self.from.ask(begin, self.capture_timeout).await?;
+        let info = decode_offer(offer_bytes, self.instance)?;
+        let (path, cluster, expected) = (self.to.to_owned(), self.cluster.to_owned(), info.clone());
+        let mut writer = blocking(move || BackupWriter::create(&path, &cluster, &expected)).await?;
+        let unfinished = PartialFile(writer.unfinished());
+        let mut chunk = self.chunk(&info, 0).await?;
+        while !chunk.is_empty() {
+            let bytes = chunk.clone();
             let offset = writer.size() + bytes.len() as u64;
-            // The next one comes while this one is written.
+            // Fetch the next chunk while writing this one.
             let (written, next) = tokio::join!(
                 blocking(move || writer.write(&bytes).map(|()| writer)),
-                self.piece(&info, offset)
+                self.chunk(&info, offset)
             );
-            (writer, piece) = (written?, next?);
+            (writer, chunk) = (written?, next?);
             progress(offset, info.size);
         }
         let backup = blocking(move || writer.complete()).await?;
-        Ok(Copied { backup, info, unfinished })
+        Ok(Downloaded { backup, info, unfinished })
     }
 
-    async fn piece(&self, info: &SnapshotInfo, offset: u64) -> Result<Bytes, BackupError> {
+    async fn chunk(&self, info: &SnapshotInfo, offset: u64) -> Result<Bytes, BackupError> {
         if offset >= info.size {
             return Ok(Bytes::new());
         }
         let position = Some(info.meta.position);
-        let piece = Ask::Backup { position, offset, bytes_max: PIECE };
-        let bytes = self.from.ask(piece, self.patience).await?;
+        let chunk = Ask::Backup { position, offset, bytes_max: CHUNK_BYTES };
+        let bytes = self.from.ask(chunk, self.chunk_timeout).await?;
         if bytes.is_empty() || offset + bytes.len() as u64 > info.size {
-            return Err(nonsense("a piece that is too short or too long").into());
+            return Err(invalid_response(
+                "a chunk is empty or extends past the end of the snapshot",
+            )
+            .into());
         }
         Ok(bytes)
     }
 }
 
-/// Fails if there is something that must not be replaced.
+/// Fails if the target exists and must not be replaced.
 pub(crate) fn check_target(to: &Path, replaces: bool) -> Result<(), BackupError> {
-    let Ok(there) = std::fs::symlink_metadata(to) else { return Ok(()) };
-    if !there.is_file() && !there.is_symlink() {
-        let reason = format!("{} is there and no plain file: name another", to.display());
+    let Ok(existing) = std::fs::symlink_metadata(to) else { return Ok(()) };
+    if !existing.is_file() && !existing.is_symlink() {
+        let reason =
+            format!("{} exists and is not a regular file; choose another path", to.display());
         return Err(StoreError::Misuse(reason).into());
     }
     if replaces { Ok(()) } else { Err(BackupError::Exists { path: to.to_owned() }) }
@@ -186,95 +189,42 @@ async fn blocking<T: Send + 'static>(
     run: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, BackupError> {
     let done = spawn_blocking(run).await;
-    Ok(done.map_err(|error| StoreError::Other(format!("writing panicked: {error}")))??)
+    Ok(done.map_err(|error| StoreError::Other(format!("the backup writer panicked: {error}")))??)
 }
 
-/// What a node said of the snapshot that it gives.
-fn info_of(told: Bytes, instance: InstanceId) -> Result<SnapshotInfo, SnapshotError> {
-    let envelope = wire::decode(told).map_err(|error| nonsense(&error.to_string()))?;
-    let Body::Offer(offer) = envelope.body else { return Err(nonsense("something else")) };
+/// Decodes the node's description of its snapshot.
+fn decode_offer(offer_bytes: Bytes, instance: InstanceId) -> Result<SnapshotInfo, SnapshotError> {
+    let envelope =
+        wire::decode(offer_bytes).map_err(|error| invalid_response(&error.to_string()))?;
+    let Body::Offer(offer) = envelope.body else {
+        return Err(invalid_response("expected a snapshot description"));
+    };
     let Offer { position, time, membership, terms, machine_version, codec, size, checksum, .. } =
         *offer;
     let meta = SnapshotMeta { instance, position, time, membership, terms, machine_version, codec };
     Ok(SnapshotInfo { meta, size, checksum })
 }
 
-fn nonsense(what: &str) -> SnapshotError {
+pub(crate) fn invalid_response(what: &str) -> SnapshotError {
     SnapshotError::Refused {
         why: NoSnapshot::Failed,
-        message: format!("asked for a copy of a snapshot, the node gave nonsense: {what}"),
+        message: format!("invalid backup response from the node: {what}"),
     }
 }
 
-impl<M: Snapshots> Gives for Node<M> {
-    async fn ask(&self, ask: Ask, patience: Duration) -> Result<Bytes, SnapshotError> {
-        let Ask::Backup { position, offset, bytes_max } = ask else {
-            return Err(nonsense("another question"));
-        };
-        Ok(self.order(Call::Backup { position, offset, bytes_max }, patience).await?)
-    }
-}
-
-impl<M: Snapshots> Node<M> {
-    /// Writes a backup of the cluster to a file that is not there yet: a snapshot that holds all that was
-    /// acknowledged to anybody when this was called, verified. The node goes on serving. The file appears
-    /// under its name once it is complete, durable, and was read back. Takes at most the
-    /// [backup timeout](crate::Options::backup_timeout).
-    ///
-    /// If the future is dropped before the end, nothing is left behind.
-    ///
-    /// # Errors
-    ///
-    /// If there is such a file; if no leader can be asked what was acknowledged; or if the snapshot cannot be
-    /// taken, read or written.
-    pub async fn backup(&self, to: &Path) -> Result<BackedUp, BackupError> {
-        self.write_backup(to, false).await
-    }
-
-    /// As [`backup`](Self::backup), without a quorum: the file holds the commands that this node has
-    /// applied, and may lack acknowledged ones.
-    ///
-    /// # Errors
-    ///
-    /// As [`backup`](Self::backup). A node that restarted without a quorum has not replayed its log;
-    /// use [`recover::backup`](crate::recover::backup) then.
-    pub async fn backup_local(&self, to: &Path) -> Result<BackedUp, BackupError> {
-        let deadline =
-            tokio::time::Instant::now() + self.options().command_timeout.min(crate::clock::FAR);
-        self.shared().replayed(deadline).await.map_err(SnapshotError::from)?;
-        self.write_backup(to, true).await
-    }
-
-    async fn write_backup(&self, to: &Path, is_local: bool) -> Result<BackedUp, BackupError> {
-        check_target(to, false)?;
-        let instance = self.status().await.instance_id();
-        let copying = Copying {
-            from: self,
-            to,
-            is_local,
-            cluster: self.cluster(),
-            instance,
-            until_taken: self.options().backup_timeout,
-            patience: self.options().command_timeout,
-        };
-        let copied = timeout(self.options().backup_timeout, copying.run(&mut |_, _| {})).await;
-        copied.map_err(|_| SnapshotError::Timeout)??.place(to, false).await
-    }
-}
-
-/// What is to become of a backup.
+/// The options of a [`restore()`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restore {
-    /// The name of the only member. It must not be that of a node which still lives in the old instance if
-    /// people are to tell them apart; to the nodes themselves it is another.
+    /// The name of the only member. Nodes tell it apart from a node of the old instance with the
+    /// same name, but operators may not, so avoid the name of one that still runs.
     pub name: String,
-    /// Where it will listen.
+    /// The address that the member will listen on.
     pub address: String,
-    /// The cluster's name; `None`: that of the cluster that was backed up.
+    /// The cluster's name; `None` keeps the name in the backup.
     pub cluster: Option<String>,
 }
 
-/// What was restored.
+/// A completed restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Restored {
@@ -284,44 +234,46 @@ pub struct Restored {
     pub instance: InstanceId,
     /// The instance that was backed up.
     pub backed_up: InstanceId,
-    /// The last entry that is in the state.
+    /// The index of the last entry in the restored state.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
-    /// How many bytes the state has.
+    /// The size of the state, in bytes.
     pub size: u64,
 }
 
-/// Why nothing was restored.
+/// Why a restore failed.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// There is something in the folder.
-    #[error("{} is not empty: it holds `{found}`; name a folder that is not there", path.display())]
+    /// The target directory is not empty.
+    #[error("{} is not empty: it contains `{found}`; choose a new or empty directory", path.display())]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// One of the files in it.
         found: String,
     },
-    /// The state in the backup is not one that this machine can read.
+    /// This state machine cannot read the state in the backup.
     #[error("{reason}")]
     OtherMachine {
-        /// What it is, and what the machine reads.
+        /// The backup's format, and the format that the state machine reads.
         reason: String,
     },
-    /// The cluster's name stands nowhere.
+    /// Neither the file nor the options contain a cluster name.
     #[error(
-        "the file does not tell the cluster's name: it is no backup but a snapshot; name the cluster"
+        "the file is a snapshot, not a backup, and contains no cluster name; specify the \
+         cluster name"
     )]
     NoCluster,
-    /// The backup is damaged, or it or the folder failed.
+    /// The backup is corrupt, or an I/O operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl RestoreError {
-    /// What is known of the folder. Where a file failed it may hold a part of the backup, or all of it.
+    /// Whether the directory may have changed. After an I/O error it may hold part or all of the
+    /// backup.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
@@ -333,18 +285,18 @@ impl RestoreError {
     }
 }
 
-/// Makes the folder `data_dir`, which must not be there or be empty, that of the only member of a new instance
-/// of a cluster with machine `M`, which begins with what is in the backup: the machine's state, and the
-/// sessions of clients with all they had acknowledged. Start a node on it, then add others.
+/// Restores a backup into `data_dir`, which must be absent or empty. The directory becomes the only
+/// member of a new cluster instance, with the backup's state and client sessions. Start a node with
+/// state machine `M` on it, then add other members.
 ///
-/// Positions of entries of the old instance are [of another instance](crate::Fate::OtherInstance) in the new
-/// one, and nodes of the old one are refused. May block.
+/// The new instance rejects nodes of the old one, and reports its entry positions as
+/// [`OtherInstance`](crate::Fate::OtherInstance). May block.
 ///
-/// A crash on the way leaves a folder that is refused, or that of a fresh node.
+/// After a crash during the restore, a node either refuses the directory or starts as a new node.
 ///
 /// # Errors
 ///
-/// If there is anything in the folder; if the backup is damaged, or of a machine whose state `M` cannot read.
+/// If the directory is not empty, the backup is corrupt, or `M` cannot read its state.
 pub fn restore<M: Snapshots>(
     backup: &Path,
     data_dir: &Path,
@@ -352,58 +304,50 @@ pub fn restore<M: Snapshots>(
 ) -> Result<Restored, RestoreError> {
     let backup = Backup::open(backup)?;
     let info = backup.info().clone();
-    judge_machine(&MachineFormat::of::<M>(), &info.meta)?;
+    check_machine_format(&MachineFormat::of::<M>(), &info.meta)?;
     let cluster = restore.cluster.as_deref().or_else(|| backup.cluster());
     let cluster = cluster.ok_or(RestoreError::NoCluster)?.to_owned();
-    let instance = Lineage::of(info.meta.instance).restored(random()?);
-    let made = skiff_wal::backup::Restore {
+    let instance = Lineage::of(info.meta.instance).restored(random_u128()?);
+    let member = skiff_wal::backup::Restore {
         cluster: cluster.clone(),
         name: restore.name.clone(),
         address: restore.address.clone(),
-        node: NodeId(random()?),
+        node: NodeId(random_u128()?),
         instance,
-        options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random()?) },
+        options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random_u128()?) },
     };
-    skiff_wal::backup::restore(FileDisk::new(data_dir), &backup, &made).map_err(
-        |error| match error {
+    skiff_wal::backup::restore(FileDisk::new(data_dir), &backup, &member).map_err(|error| {
+        match error {
             NotRestored::NotEmpty { path, found } => RestoreError::NotEmpty { path, found },
             NotRestored::Store(error) => error.into(),
             error => StoreError::Other(error.to_string()).into(),
-        },
-    )?;
+        }
+    })?;
     let (position, size) = (info.meta.position, info.size);
     let (index, term) = (position.index, position.term);
     Ok(Restored { cluster, instance, backed_up: info.meta.instance, index, term, size })
 }
 
-pub(crate) fn judge_machine(
+pub(crate) fn check_machine_format(
     known: &MachineFormat,
     meta: &SnapshotMeta,
 ) -> Result<(), RestoreError> {
     let (codec, version) = (&meta.codec, meta.machine_version);
     if *codec != known.codec {
         let reason = format!(
-            "the state in the backup is encoded as `{codec}`, this machine reads `{}`: use the \
-             program that the backup was made with",
+            "the backup is encoded as `{codec}`, but this state machine reads `{}`; use the \
+             program that created the backup",
             known.codec
         );
         return Err(RestoreError::OtherMachine { reason });
     }
     if version > known.version {
         let reason = format!(
-            "the state in the backup has version {version}, this machine knows up to {}: use a \
-             newer program",
+            "the backup has version {version}, but this state machine supports only versions \
+             up to {}; use a newer program",
             known.version
         );
         return Err(RestoreError::OtherMachine { reason });
     }
     Ok(())
-}
-
-pub(crate) fn random() -> Result<u128, StoreError> {
-    let mut random = [0; 16];
-    getrandom::fill(&mut random).map_err(|error| {
-        StoreError::Other(format!("the system gives no random numbers: {error}"))
-    })?;
-    Ok(u128::from_le_bytes(random))
 }

@@ -1,8 +1,8 @@
-//! The machine lane: a task of its own, or a thread, applies commands and answers their callers, so
-//! that a slow machine delays neither heartbeats nor elections.
+//! Applies commands and answers their callers on a separate task or thread, so that a slow state
+//! machine delays neither heartbeats nor elections.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, PoisonError},
     time::Instant,
 };
 
@@ -21,53 +21,29 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::{
-    backup_streams::BackupStreams,
-    inbox::{Mailbox, Note, SessionReply},
-    machine::{Applied, QueryFn, SharedMachine},
-    meters::Since,
-    reply::CommandReply,
-    snapshot_task::SnapshotWork,
+use super::{
+    erased::{Applied, QueryFn, SharedMachine},
     space_guard::guarded,
+};
+use crate::{
+    driver::{
+        callers::{BatchWaiters, Waiter},
+        mailbox::{Mailbox, Message},
+        storage::{BackupStreams, SnapshotWork},
+    },
+    telemetry::Since,
 };
 
 /// After a larger response the task waits until the driver has counted it against the clients'
 /// budget. Otherwise one batch could encode any number of them.
 const LARGE_RESPONSE: usize = 32 << 10;
 
-/// The local callers that a batch answers, in the order of their entries: mostly, but not always, that
-/// of their tokens, as some waited for a leader while others came. The node's task keeps a hand on
-/// them, so that whoever has waited long enough is told so although the machine is not done.
-pub(crate) type Waiting = Arc<Mutex<Vec<(Token, Waiter)>>>;
+/// The state machine's task. Its result is that of the last checkpoint.
+pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
 
-/// A local caller whose entry is committed.
-pub(crate) enum Waiter {
-    Command(CommandReply),
-    Session(SessionReply),
-}
-
-impl Waiter {
-    pub(crate) fn refuse(self, reason: CommandError) {
-        match self {
-            Self::Command(reply) => reply.refuse(reason),
-            Self::Session(reply) => drop(reply.send(Err(reason))),
-        }
-    }
-}
-
-/// Takes a caller out that has waited long enough, if it is among these.
-pub(crate) fn give_up(callers: &Waiting, token: Token) -> Option<Waiter> {
-    let mut callers = callers.lock().unwrap_or_else(PoisonError::into_inner);
-    let at = callers.iter().position(|(one, _)| *one == token)?;
-    Some(callers.remove(at).1)
-}
-
-/// The end of a machine's task: whether what it was to make durable last is so.
-pub(crate) type MachineEnd = JoinHandle<Result<(), String>>;
-
-/// One thing to do on the machine, in order.
+/// A job for the state machine. Jobs run in order.
 pub(crate) enum Work {
-    Apply { apply: Apply, callers: Waiting },
+    Apply { apply: Apply, callers: BatchWaiters },
     Capture,
     Restore { content: Bytes, mark: Box<Mark> },
     RestoreSnapshot { position: Position, node: NodeId },
@@ -80,32 +56,32 @@ pub(crate) enum Work {
 }
 
 pub(crate) struct MachineTask {
-    pub(crate) machine: SharedMachine,
-    pub(crate) own_thread: bool,
-    pub(crate) mailbox: Mailbox,
-    pub(crate) events: broadcast::Sender<Event>,
-    pub(crate) query: Option<QueryFn>,
-    /// Counts the responses that local callers get.
-    pub(crate) done: Counter,
-    /// How long batches take.
-    pub(crate) took: Histogram,
-    /// How many sessions there are, and how many bytes they keep.
-    pub(crate) sessions: [Gauge; 2],
-    pub(crate) store: Arc<dyn SnapshotStore>,
-    pub(crate) snapshots: mpsc::UnboundedSender<SnapshotWork>,
+    pub(super) machine: SharedMachine,
+    pub(super) own_thread: bool,
+    pub(super) mailbox: Mailbox,
+    pub(super) events: broadcast::Sender<Event>,
+    pub(super) query: Option<QueryFn>,
+    /// Counts the responses to local callers.
+    pub(super) done: Counter,
+    /// The time to apply a batch.
+    pub(super) latency: Histogram,
+    /// The number of sessions, and the size of their cached responses.
+    pub(super) sessions: [Gauge; 2],
+    pub(super) store: Arc<dyn SnapshotStore>,
+    pub(super) snapshots: mpsc::UnboundedSender<SnapshotWork>,
 }
 
 impl MachineTask {
-    /// Works until the node's task is gone. If a user's code panics where it is not caught, such as
-    /// in the `Drop` of a response, the node stops: without this task it would apply nothing more.
+    /// Runs until the driver ends. An uncaught panic in application code, such as a response's
+    /// `Drop`, stops the node, which could apply nothing more without this task.
     ///
-    /// Returns whether what the machine was to make durable last is so.
-    pub(crate) fn spawn(self, work: mpsc::UnboundedReceiver<Work>) -> MachineEnd {
+    /// The task's result is that of the last checkpoint.
+    pub(crate) fn spawn(self, work: mpsc::UnboundedReceiver<Work>) -> MachineHandle {
         let (machine, mailbox) = (Arc::clone(&self.machine), self.mailbox.clone());
         let own_thread = self.own_thread;
         let run = self.run(work);
-        // Whatever blocks a worker of the runtime holds up more than its own tasks: also the one that
-        // was woken last there, and at times the runtime's timers.
+        // Blocking a runtime worker would also stall the task that it woke last, and sometimes the
+        // runtime's timers.
         let task = if own_thread {
             let runtime = Handle::current();
             tokio::task::spawn_blocking(move || runtime.block_on(run))
@@ -117,7 +93,8 @@ impl MachineTask {
                 Ok(last) => last,
                 Err(error) if error.is_panic() => {
                     let index = machine.read().await.applied();
-                    let reason = "it panicked while its responses were handed over".to_owned();
+                    let reason =
+                        "the state machine task panicked while delivering responses".to_owned();
                     mailbox.input(Input::MachineFailed { index, reason: reason.clone() });
                     Err(reason)
                 }
@@ -141,11 +118,14 @@ impl MachineTask {
                 Work::Checkpoint { mark } => last = self.checkpoint(*mark).await,
                 Work::TakeSnapshot { meta, log } => self.take_snapshot(meta, log).await,
                 Work::StreamSnapshot { meta, streams } => {
-                    streams.open(&*self.machine.read().await, *meta, self.mailbox.clone());
+                    let machine = self.machine.read().await;
+                    let index = meta.position.index;
+                    let view = || machine.view(index).map_err(|error| error.reason);
+                    streams.open(view, *meta, self.mailbox.clone());
                 }
                 Work::Digest { index } => self.digest(index, &mut scrubbing).await,
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
-                // What comes too late to be answered would only hold up the others.
+                // Skip an expired query, which would only delay the others.
                 Work::Query { token, until, .. } if until < tokio::time::Instant::now() => {
                     let outcome = Outcome::NotApplied;
                     self.respond(token, Err(Refused::Timeout { outcome, position: None })).await;
@@ -153,7 +133,7 @@ impl MachineTask {
                 Work::Query { token, query, .. } => self.answer(token, &query).await,
             }
             if !work.is_empty() {
-                // Those who were answered, and the loop, have their turn before the next.
+                // Let the answered callers and the driver run before the next job.
                 tokio::task::yield_now().await;
             }
         }
@@ -168,13 +148,13 @@ impl MachineTask {
         }));
     }
 
-    async fn apply(&self, apply: &Apply, callers: &Waiting) {
+    async fn apply(&self, apply: &Apply, callers: &BatchWaiters) {
         let mut machine = self.machine.write().await;
         let began = Instant::now();
         let Applied { result, mut responses, answers } = machine.apply(apply);
         self.measure(machine.sessions());
         drop(machine);
-        self.took.record(Since(began));
+        self.latency.record(Since(began));
         let callers = std::mem::take(&mut *callers.lock().unwrap_or_else(PoisonError::into_inner));
         let mut callers = callers.into_iter().peekable();
         let mut answers = answers.into_iter().filter(|one| one.token.is_some()).peekable();
@@ -202,7 +182,7 @@ impl MachineTask {
         }
         match result {
             Ok(index) => {
-                self.tell_applied(apply);
+                self.emit_applied(apply);
                 self.mailbox.input(Input::Applied { index });
             }
             Err(error) => {
@@ -225,14 +205,14 @@ impl MachineTask {
         bytes.set(sessions.bytes() as f64);
     }
 
-    fn tell_applied(&self, apply: &Apply) {
+    fn emit_applied(&self, apply: &Apply) {
         if self.events.receiver_count() == 0 {
             return;
         }
         let is_command =
             |payload: &Payload| matches!(payload, Payload::Command(_) | Payload::Session(_));
         for entry in apply.entries.iter().filter(|entry| is_command(&entry.payload)) {
-            let _nobody = self.events.send(Event::AppliedLog(entry.index));
+            let _no_subscribers = self.events.send(Event::AppliedLog(entry.index));
         }
     }
 
@@ -247,7 +227,7 @@ impl MachineTask {
         self.mailbox.input(Input::Restored { result });
     }
 
-    /// Reads a snapshot, which may be large, elsewhere.
+    /// Restores from the snapshot store on a blocking thread, because a snapshot may be large.
     async fn restore_snapshot(&self, position: Position, node: NodeId) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let store = Arc::clone(&self.store);
@@ -255,24 +235,25 @@ impl MachineTask {
             tokio::task::spawn_blocking(move || machine.restore_snapshot(&*store, position, node));
         let result = match restored.await {
             Ok(result) => result.map_err(|error| error.to_string()),
-            Err(error) => Err(format!("restoring panicked: {error}")),
+            Err(error) => Err(format!("restoring the snapshot panicked: {error}")),
         };
         self.mailbox.input(Input::Restored { result });
     }
 
-    /// The machine makes its data durable: on its own thread, if it asked for one.
+    /// Makes the state machine's data durable. Blocks this task or thread.
     async fn checkpoint(&self, mark: Mark) -> Result<(), String> {
         let position = mark.position;
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
         if let Err(reason) = &result {
-            // At the end nobody takes it in any more.
-            tracing::error!(%reason, %position, "the state machine could not make its data durable");
+            // Log it here: during shutdown the replica no longer receives the result.
+            tracing::error!(target: "skiff::machine_task", %reason, %position,
+                "state machine checkpoint failed");
         }
         self.mailbox.input(Input::Checkpointed { position, result: result.clone() });
         result
     }
 
-    /// Captures the machine's state; it is written elsewhere.
+    /// Captures a view of the state, and passes it to the snapshot task to be written.
     async fn take_snapshot(&self, meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>) {
         let position = meta.position;
         let view = self.machine.read().await.view(position.index);
@@ -288,8 +269,8 @@ impl MachineTask {
         }
     }
 
-    /// Computes a digest on a blocking thread, while reads continue and commands wait. A scrub delays
-    /// only the result. `scrubbing` is the latest scrub, which the next one waits for.
+    /// Computes a digest on a blocking thread, while reads continue and commands wait. A scrub
+    /// delays only the result. `scrubbing` is the latest scrub, which the next one waits for.
     async fn digest(&self, index: Index, scrubbing: &mut Option<JoinHandle<()>>) {
         let machine = Arc::clone(&self.machine).read_owned().await;
         match blocking(move || Ok((machine.digest(index)?, machine.scrub()))).await {
@@ -311,7 +292,7 @@ impl MachineTask {
     }
 
     async fn answer(&self, token: Token, query: &Bytes) {
-        let unsupported = || Refused::Unsupported { what: "a question from elsewhere".to_owned() };
+        let unsupported = || Refused::Unsupported { what: "a remote query".to_owned() };
         let result = match self.query {
             Some(ask) => ask(&*self.machine.read().await, query),
             None => Err(unsupported()),
@@ -324,7 +305,7 @@ impl MachineTask {
         self.mailbox.input(Input::Responded { token, result });
         if is_large {
             let (reply, taken) = oneshot::channel();
-            self.mailbox.put(Note::Barrier(reply));
+            self.mailbox.put(Message::Barrier(reply));
             let _dropped = taken.await;
         }
     }
@@ -335,22 +316,6 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, String> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result.map_err(|error| error.reason),
-        Err(error) => Err(format!("it panicked: {error}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn callers_are_found_in_whatever_order_they_came() {
-        let tokens = [5, 1, 2, 4, 3].map(Token);
-        let callers = tokens.map(|token| (token, Waiter::Session(oneshot::channel().0)));
-        let callers: Waiting = Arc::new(Mutex::new(Vec::from(callers)));
-        for token in tokens {
-            assert!(give_up(&callers, token).is_some(), "{token}");
-            assert!(give_up(&callers, token).is_none());
-        }
+        Err(error) => Err(format!("the state machine panicked: {error}")),
     }
 }

@@ -1,4 +1,4 @@
-//! What is measured, for whichever recorder the program has set up for the `metrics` facade.
+//! A node's metrics, reported to the application's recorder through the `metrics` facade.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -10,30 +10,30 @@ use skiff_replica::{Event, Index, Outcome, State};
 
 use crate::status::{PeerStatus, Status};
 
-/// Something that a node measures.
+/// The description of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metric {
     /// Its name.
     pub name: &'static str,
-    /// What it is.
+    /// Its type.
     pub kind: MetricKind,
-    /// In what it is measured, if not simply counted.
+    /// Its unit; `None` for a plain count.
     pub unit: Option<Unit>,
-    /// Its labels besides `node`, which all have: the node's name.
+    /// Its labels besides `node`, which every metric has and which holds the node's name.
     pub labels: &'static [&'static str],
-    /// What it tells.
+    /// Its help text.
     pub help: &'static str,
 }
 
-/// What kind of a measure it is.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
-    /// It goes up and down.
+    /// A value that can rise and fall.
     Gauge,
-    /// It only grows.
+    /// A value that only increases.
     Counter,
-    /// How its values are spread.
+    /// A distribution of values.
     Histogram,
 }
 
@@ -51,74 +51,69 @@ use MetricKind::{Counter as C, Gauge as G, Histogram as H};
 const BYTES: Option<Unit> = Some(Unit::Bytes);
 const SECONDS: Option<Unit> = Some(Unit::Seconds);
 
-/// Everything that a node measures. The recorder that is set when the node [starts](crate::Idle::start)
-/// is told of it.
+/// All metrics. They are registered with the recorder that is installed when the node
+/// [starts](crate::Idle::start).
+#[rustfmt::skip]
 pub const METRICS: &[Metric] = &[
-    metric(G, "skiff_term", None, &[], "current term"),
-    metric(G, "skiff_state", None, &["state"], "1 for the state the node is in, 0 for the others"),
-    metric(G, "skiff_voters", None, &[], "voters of the cluster"),
-    metric(G, "skiff_tolerated_failures", None, &[], "voters that may still fail; leader only"),
-    metric(G, "skiff_log_first_index", None, &[], "first entry that the log holds"),
-    metric(G, "skiff_log_last_index", None, &[], "last entry of the log"),
-    metric(G, "skiff_log_durable_index", None, &[], "last entry that is durable here"),
-    metric(G, "skiff_commit_index", None, &[], "last entry known to be committed"),
-    metric(G, "skiff_applied_index", None, &[], "last entry that the state machine has applied"),
-    metric(G, "skiff_snapshot_index", None, &[], "last entry that the newest snapshot covers"),
-    metric(G, "skiff_commit_lag_entries", None, &[], "entries that are not committed yet"),
-    metric(G, "skiff_apply_lag_entries", None, &[], "committed entries that are not applied yet"),
-    metric(G, "skiff_log_bytes", BYTES, &[], "what the log takes on its disk"),
-    metric(G, "skiff_disk_free_bytes", BYTES, &[], "what can still be written to the log's disk"),
-    metric(G, "skiff_disk_total_bytes", BYTES, &[], "size of the log's disk"),
-    metric(G, "skiff_queue_bytes", BYTES, &[], "commands that the node's task has not taken yet"),
-    metric(G, "skiff_waiting_calls", None, &[], "calls without an answer so far"),
-    metric(G, "skiff_waiting_bytes", BYTES, &[], "calls that wait for a leader or its answer"),
-    metric(
-        G,
-        "skiff_machine_queue_batches",
-        None,
-        &[],
-        "batches that the machine is not done with",
-    ),
-    metric(G, "skiff_sessions", None, &[], "sessions, with those whose end was not noticed yet"),
-    metric(G, "skiff_session_bytes", BYTES, &[], "responses that are kept for sessions"),
-    metric(G, "skiff_peer_connected", None, &["peer"], "1 if the peer is connected"),
-    metric(G, "skiff_peer_last_contact_seconds", SECONDS, &["peer"], "since it was last heard"),
-    metric(G, "skiff_peer_match_index", None, &["peer"], "its last matching entry; leader only"),
-    metric(G, "skiff_peer_trails_by_entries", None, &["peer"], "entries it lacks; leader only"),
-    metric(G, "skiff_peer_trails_by_seconds", SECONDS, &["peer"], "age of those; leader only"),
-    metric(
-        G,
-        "skiff_peer_snapshot_kept_bytes",
-        BYTES,
-        &["peer"],
-        "kept of the snapshot on its way to it, or from it",
-    ),
-    metric(G, "skiff_peer_snapshot_size_bytes", BYTES, &["peer"], "how large that snapshot is"),
-    metric(C, "skiff_leader_changes_total", None, &[], "times that another leader was followed"),
-    metric(C, "skiff_state_changes_total", None, &["to"], "times that the node came into a state"),
-    metric(C, "skiff_election_timeouts_total", None, &[], "times that no leader was heard in time"),
-    metric(C, "skiff_calls_total", None, &["from", "outcome"], "calls that were answered"),
-    metric(C, "skiff_refused_total", None, &[], "connections and messages that were turned away"),
-    metric(C, "skiff_send_queue_full_total", None, &[], "envelopes dropped: the queue was full"),
-    metric(C, "skiff_send_too_large_total", None, &[], "envelopes dropped: above the frame limit"),
-    metric(C, "skiff_transport_total", None, &["what"], "what the transport has counted, by name"),
-    metric(C, "skiff_storage_trouble_total", None, &[], "slow, refused or failed reads and writes"),
-    metric(C, "skiff_replicas_differ_total", None, &[], "times that machines were found to differ"),
-    metric(C, "skiff_snapshots_total", None, &["what"], "snapshots that were taken and the like"),
-    metric(
-        C,
-        "skiff_snapshot_bytes_total",
-        BYTES,
-        &["way"],
-        "bytes of snapshots sent and received",
-    ),
-    metric(H, "skiff_write_seconds", SECONDS, &[], "from handing a batch to the disk to its sync"),
-    metric(H, "skiff_replication_seconds", SECONDS, &[], "from there to its commit; leader only"),
-    metric(H, "skiff_apply_seconds", SECONDS, &[], "applying a batch to the state machine"),
+    metric(G, "skiff_term", None, &[], "Current term"),
+    metric(G, "skiff_state", None, &["state"],
+        "1 for the node's current state, 0 for the other states"),
+    metric(G, "skiff_voters", None, &[], "Number of voters"),
+    metric(G, "skiff_tolerated_failures", None, &[],
+        "Further voter failures that leave a quorum; leader only"),
+    metric(G, "skiff_log_first_index", None, &[], "Index of the first log entry"),
+    metric(G, "skiff_log_last_index", None, &[], "Index of the last log entry"),
+    metric(G, "skiff_log_durable_index", None, &[], "Index of the last locally durable entry"),
+    metric(G, "skiff_commit_index", None, &[], "Index of the last committed entry"),
+    metric(G, "skiff_applied_index", None, &[], "Index of the last applied entry"),
+    metric(G, "skiff_snapshot_index", None, &[], "Last index in the newest snapshot"),
+    metric(G, "skiff_commit_lag_entries", None, &[], "Log entries not yet committed"),
+    metric(G, "skiff_apply_lag_entries", None, &[], "Committed entries not yet applied"),
+    metric(G, "skiff_log_bytes", BYTES, &[], "Size of the log on disk"),
+    metric(G, "skiff_disk_free_bytes", BYTES, &[], "Free space on the log's disk"),
+    metric(G, "skiff_disk_total_bytes", BYTES, &[], "Total size of the log's disk"),
+    metric(G, "skiff_queue_bytes", BYTES, &[], "Size of the queued local commands"),
+    metric(G, "skiff_waiting_calls", None, &[], "Pending requests"),
+    metric(G, "skiff_waiting_bytes", BYTES, &[],
+        "Size of the requests awaiting a leader or its response"),
+    metric(G, "skiff_machine_queue_batches", None, &[], "Batches queued or being applied"),
+    metric(G, "skiff_sessions", None, &[], "Sessions, including expired ones not yet removed"),
+    metric(G, "skiff_session_bytes", BYTES, &[], "Size of the cached session responses"),
+    metric(G, "skiff_peer_connected", None, &["peer"], "1 if the peer is connected, otherwise 0"),
+    metric(G, "skiff_peer_last_contact_seconds", SECONDS, &["peer"],
+        "Time since the peer's last message"),
+    metric(G, "skiff_peer_match_index", None, &["peer"],
+        "Last index replicated to the peer; leader only"),
+    metric(G, "skiff_peer_trails_by_entries", None, &["peer"],
+        "Replication lag of the peer in entries; leader only"),
+    metric(G, "skiff_peer_trails_by_seconds", SECONDS, &["peer"],
+        "Age of the oldest entry that the peer lacks; leader only"),
+    metric(G, "skiff_peer_snapshot_kept_bytes", BYTES, &["peer"],
+        "Bytes stored so far of the snapshot being sent to or received from the peer"),
+    metric(G, "skiff_peer_snapshot_size_bytes", BYTES, &["peer"],
+        "Size of the snapshot being sent to or received from the peer"),
+    metric(C, "skiff_leader_changes_total", None, &[], "Leader changes seen by this node"),
+    metric(C, "skiff_state_changes_total", None, &["to"], "State transitions, by new state"),
+    metric(C, "skiff_election_timeouts_total", None, &[], "Election timeouts"),
+    metric(C, "skiff_calls_total", None, &["from", "outcome"],
+        "Completed requests, by origin and outcome"),
+    metric(C, "skiff_refused_total", None, &[], "Rejected connections and messages"),
+    metric(C, "skiff_send_queue_full_total", None, &[], "Messages dropped at a full send queue"),
+    metric(C, "skiff_send_too_large_total", None, &[], "Messages dropped as too large for a frame"),
+    metric(C, "skiff_transport_total", None, &["what"], "Transport counters, by name"),
+    metric(C, "skiff_storage_trouble_total", None, &[], "Slow, rejected or failed disk operations"),
+    metric(C, "skiff_replicas_differ_total", None, &[], "Comparisons that found diverged state"),
+    metric(C, "skiff_snapshots_total", None, &["what"],
+        "Snapshots taken, sent, installed or aborted"),
+    metric(C, "skiff_snapshot_bytes_total", BYTES, &["way"], "Snapshot bytes sent and received"),
+    metric(H, "skiff_write_seconds", SECONDS, &[], "Time to write and sync a batch of entries"),
+    metric(H, "skiff_replication_seconds", SECONDS, &[],
+        "Time from the start of a batch's write to its commit; leader only"),
+    metric(H, "skiff_apply_seconds", SECONDS, &[], "Time to apply a batch to the state machine"),
 ];
 
-/// Those of one node.
-pub(crate) struct Meters {
+/// The metric handles of one node.
+pub(crate) struct NodeMetrics {
     node: String,
     gauges: BTreeMap<&'static str, Gauge>,
     states: [(State, Gauge, Counter); 4],
@@ -127,23 +122,23 @@ pub(crate) struct Meters {
     leader_changes: Counter,
     election_timeouts: Counter,
     refused: Counter,
-    trouble: Counter,
-    differences: Counter,
+    storage_faults: Counter,
+    divergences: Counter,
     snapshots: Snapshots,
     pub(crate) snapshot_bytes_in: Counter,
     pub(crate) snapshot_bytes_out: Counter,
     pub(crate) queue_full: Counter,
     pub(crate) too_large: Counter,
-    pub(crate) local: Calls,
-    pub(crate) remote: Calls,
+    pub(crate) local: RequestCounters,
+    pub(crate) remote: RequestCounters,
     pub(crate) write: Histogram,
     pub(crate) apply: Histogram,
     replication: Histogram,
-    /// Batches that are on their way to a quorum: their last entries, and since when.
-    under_way: VecDeque<(Index, Instant)>,
+    /// The last index and the start time of each batch that is being replicated.
+    in_flight: VecDeque<(Index, Instant)>,
 }
 
-/// The seconds since a moment, for a histogram: the clock is read only if there is a recorder.
+/// The seconds since an instant, for a histogram. Reads the clock only if there is a recorder.
 pub(crate) struct Since(pub(crate) Instant);
 
 impl IntoF64 for Since {
@@ -152,7 +147,7 @@ impl IntoF64 for Since {
     }
 }
 
-/// What became of snapshots.
+/// Counts snapshots by result.
 struct Snapshots {
     taken: Counter,
     sent: Counter,
@@ -172,16 +167,16 @@ impl Snapshots {
     }
 }
 
-/// How calls were answered.
+/// Counts requests by outcome.
 #[derive(Clone)]
-pub(crate) struct Calls {
+pub(crate) struct RequestCounters {
     pub(crate) done: Counter,
     not_applied: Counter,
     unknown: Counter,
     response_lost: Counter,
 }
 
-impl Calls {
+impl RequestCounters {
     fn new(node: &str, from: &'static str) -> Self {
         let counter = |outcome: &'static str| {
             let node = node.to_owned();
@@ -195,7 +190,7 @@ impl Calls {
         }
     }
 
-    /// One got no response.
+    /// Counts a failed request.
     pub(crate) fn refused(&self, outcome: Outcome) {
         let counter = match outcome {
             Outcome::NotApplied => &self.not_applied,
@@ -206,7 +201,7 @@ impl Calls {
     }
 }
 
-impl Meters {
+impl NodeMetrics {
     pub(crate) fn new(node: &str) -> Self {
         METRICS.iter().for_each(describe);
         let label = || node.to_owned();
@@ -231,29 +226,29 @@ impl Meters {
             leader_changes: counter("skiff_leader_changes_total"),
             election_timeouts: counter("skiff_election_timeouts_total"),
             refused: counter("skiff_refused_total"),
-            differences: counter("skiff_replicas_differ_total"),
-            trouble: counter("skiff_storage_trouble_total"),
+            divergences: counter("skiff_replicas_differ_total"),
+            storage_faults: counter("skiff_storage_trouble_total"),
             snapshots: Snapshots::new(node),
             snapshot_bytes_in: snapshot_bytes("in"),
             snapshot_bytes_out: snapshot_bytes("out"),
             queue_full: counter("skiff_send_queue_full_total"),
             too_large: counter("skiff_send_too_large_total"),
-            local: Calls::new(node, "this process"),
-            remote: Calls::new(node, "the network"),
+            local: RequestCounters::new(node, "this process"),
+            remote: RequestCounters::new(node, "the network"),
             write: histogram("skiff_write_seconds"),
             apply: histogram("skiff_apply_seconds"),
             replication: histogram("skiff_replication_seconds"),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
         }
     }
 
-    /// How many sessions there are, and how many bytes they keep.
-    pub(crate) fn of_sessions(&self) -> [Gauge; 2] {
+    /// The gauges for the number of sessions and the size of their cached responses.
+    pub(crate) fn session_gauges(&self) -> [Gauge; 2] {
         ["skiff_sessions", "skiff_session_bytes"]
             .map(|name| self.gauges.get(name).cloned().unwrap_or_else(Gauge::noop))
     }
 
-    /// Something happened.
+    /// Counts an event.
     pub(crate) fn count(&self, event: &Event) {
         match event {
             Event::State(state) => {
@@ -268,8 +263,8 @@ impl Meters {
             | Event::LoadFailed { .. }
             | Event::Hole(_)
             | Event::HoleStays(_)
-            | Event::MendRefused { .. } => self.trouble.increment(1),
-            Event::ReplicasDiffer(_) => self.differences.increment(1),
+            | Event::MendRefused { .. } => self.storage_faults.increment(1),
+            Event::ReplicasDiffer(_) => self.divergences.increment(1),
             Event::SnapshotTaken { .. } => self.snapshots.taken.increment(1),
             Event::SnapshotSent { .. } => self.snapshots.sent.increment(1),
             Event::SnapshotInstalled { .. } => self.snapshots.installed.increment(1),
@@ -278,25 +273,25 @@ impl Meters {
         }
     }
 
-    /// A batch that ends with this entry is on its way to the disk and to others.
-    pub(crate) fn sent(&mut self, last: Index, leads: bool) {
-        if leads {
-            self.under_way.push_back((last, Instant::now()));
+    /// Starts timing the replication of a batch that ends at `last`.
+    pub(crate) fn sent(&mut self, last: Index, is_leader: bool) {
+        if is_leader {
+            self.in_flight.push_back((last, Instant::now()));
         } else {
-            self.under_way.clear();
+            self.in_flight.clear();
         }
     }
 
-    /// Everything up to here is committed.
+    /// Records the replication time of the batches up to `index`.
     pub(crate) fn committed(&mut self, index: Index) {
-        while let Some((_, since)) = self.under_way.front().filter(|(last, _)| *last <= index) {
+        while let Some((_, since)) = self.in_flight.front().filter(|(last, _)| *last <= index) {
             self.replication.record(Since(*since));
-            self.under_way.pop_front();
+            self.in_flight.pop_front();
         }
     }
 
-    /// How the node stands, with what its task knows besides.
-    pub(crate) fn measure(&mut self, status: &Status, queue_bytes: usize, in_machine: usize) {
+    /// Updates the gauges from the status and the driver's queue sizes.
+    pub(crate) fn measure(&mut self, status: &Status, queue_bytes: usize, batches: usize) {
         for (state, is, _) in &self.states {
             is.set(u32::from(state.as_str() == status.state));
         }
@@ -323,18 +318,18 @@ impl Meters {
                 "skiff_queue_bytes" => number(queue_bytes as u64),
                 "skiff_waiting_calls" => number(status.waiting_calls as u64),
                 "skiff_waiting_bytes" => number(status.waiting_bytes as u64),
-                "skiff_machine_queue_batches" => number(in_machine as u64),
+                "skiff_machine_queue_batches" => number(batches as u64),
                 _ => continue,
             });
         }
-        // Whoever else is connected may give itself any name, and each would stay.
+        // Only members get series: other peers choose their own names, and a series is never freed.
         let is_member = |peer: &&PeerStatus| {
             status.members.iter().any(|member| peer.id.as_ref() == Some(&member.name))
         };
         self.measure_peers(&status.peers.iter().filter(is_member).collect::<Vec<_>>());
     }
 
-    /// What the transport has counted.
+    /// Updates the transport's counters.
     pub(crate) fn measure_transport(&mut self, counts: &[(&'static str, u64)]) {
         for (what, count) in counts {
             let node = &self.node;

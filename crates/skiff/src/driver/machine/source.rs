@@ -1,4 +1,4 @@
-//! Where a node gets its machine from.
+//! Opens the state machine, and holds it while the node runs.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -8,12 +8,11 @@ use tokio::{
     task::spawn_blocking,
 };
 
-use crate::{
-    error::StartError,
-    inbox::Mailbox,
-    machine::{MachineType, SharedMachine},
-    machine_task::MachineEnd,
+use super::{
+    erased::{MachineType, SharedMachine},
+    task::MachineHandle,
 };
+use crate::{driver::mailbox::Mailbox, error::StartError};
 
 type Open = Box<dyn FnOnce() -> Result<(SharedMachine, Opened), MachineError> + Send>;
 
@@ -45,28 +44,29 @@ impl MachineSource {
         let failed = |reason: String| StartError::Machine { reason };
         let opened =
             if self.may_block { spawn_blocking(self.open).await } else { Ok((self.open)()) };
-        let opened = opened.map_err(|error| failed(format!("opening it panicked: {error}")))?;
+        let opened =
+            opened.map_err(|error| failed(format!("the open function panicked: {error}")))?;
         opened.map_err(|error| failed(error.reason))
     }
 }
 
-/// Where a node's machine is, from when it is opened until the node has ended, if it keeps files open: another node may
-/// need them then, whoever still has a handle of this one.
+/// Holds the open state machine. A durable one is released when the node stops, even if handles
+/// remain, because another node may need its files.
 #[derive(Clone)]
-pub(crate) struct MachinePlace(Arc<Mutex<Place>>);
+pub(crate) struct MachineSlot(Arc<Mutex<Slot>>);
 
-struct Place {
+struct Slot {
     machine: Option<SharedMachine>,
-    /// The node has ended: one that is only opened now does not stay.
-    is_left: bool,
+    /// The node has stopped, so a state machine that opens now is not retained.
+    is_closed: bool,
 }
 
-impl MachinePlace {
+impl MachineSlot {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Place { machine: None, is_left: false })))
+        Self(Arc::new(Mutex::new(Slot { machine: None, is_closed: false })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Place> {
+    fn lock(&self) -> MutexGuard<'_, Slot> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -74,45 +74,45 @@ impl MachinePlace {
         self.lock().machine.clone()
     }
 
-    /// Puts the machine in its place.
+    /// Stores the state machine, unless the slot is closed.
     pub(crate) fn put(&self, machine: SharedMachine) -> SharedMachine {
-        let mut place = self.lock();
-        if !place.is_left {
-            place.machine = Some(Arc::clone(&machine));
+        let mut slot = self.lock();
+        if !slot.is_closed {
+            slot.machine = Some(Arc::clone(&machine));
         }
         machine
     }
 
-    /// The node has ended. To let go of the machine may block.
-    pub(crate) fn leave(&self) {
-        let gone = {
-            let mut place = self.lock();
-            place.is_left = true;
-            place.machine.take()
+    /// Releases the state machine. May block.
+    pub(crate) fn close(&self) {
+        let machine = {
+            let mut slot = self.lock();
+            slot.is_closed = true;
+            slot.machine.take()
         };
-        drop(gone);
+        drop(machine);
     }
 }
 
-/// A machine that is opened when all else in the node's directory was set aside.
-pub(crate) struct Later {
-    /// That has been done, with these remarks.
-    pub(crate) told: oneshot::Receiver<Vec<String>>,
+/// A state machine that is opened after the node's old files have been quarantined.
+pub(crate) struct DeferredOpen {
+    /// Receives the store's warnings once the files are quarantined.
+    pub(crate) quarantined: oneshot::Receiver<Vec<String>>,
     pub(crate) source: MachineSource,
-    pub(crate) place: MachinePlace,
+    pub(crate) slot: MachineSlot,
     pub(crate) mailbox: Mailbox,
 }
 
-impl Later {
-    /// Opens it in its time, and lets it work until the node ends.
+impl DeferredOpen {
+    /// Waits for the quarantine, opens the state machine, and runs its task until the node stops.
     pub(crate) async fn open(
         self,
-        works: impl FnOnce(SharedMachine) -> MachineEnd,
+        spawn_task: impl FnOnce(SharedMachine) -> MachineHandle,
     ) -> Result<(), String> {
-        let Ok(remarks) = self.told.await else { return Ok(()) };
+        let Ok(remarks) = self.quarantined.await else { return Ok(()) };
         match self.source.open().await {
             Ok((machine, opened)) => {
-                let end = works(self.place.put(machine));
+                let end = spawn_task(self.slot.put(machine));
                 self.mailbox.input(Input::BegunAnew { result: Ok((remarks, opened)) });
                 end.await.unwrap_or(Ok(()))
             }

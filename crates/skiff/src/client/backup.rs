@@ -1,4 +1,4 @@
-//! Backing a cluster up from outside.
+//! Downloads a backup from a cluster.
 
 use std::{path::Path, time::Duration};
 
@@ -6,58 +6,64 @@ use bytes::Bytes;
 use skiff_replica::{NoSnapshot, SnapshotError, transport::Ask};
 use tokio::time::Instant;
 
-use super::{Client, Cluster, PAUSE, link::Asked};
-use crate::backup::{BackedUp, BackupError, Copying, Gives, SNAPSHOT_PATIENCE, check_target};
+use super::{
+    Client,
+    cluster::{Cluster, RETRY_DELAY},
+    link::Attempt,
+    retry::{Policy, Route},
+};
+use crate::backup::{
+    BackedUp, BackupError, CAPTURE_TIMEOUT, Download, SnapshotProvider, check_target,
+};
 
-/// So often each node is tried at most.
-const TRIES: usize = 3;
+/// The maximum number of attempts per node.
+const ROUNDS_MAX: usize = 3;
 
-/// One node of the cluster, which is asked until it answers.
-struct Giver<'a> {
+/// The node that a backup is downloaded from.
+struct RemoteNode<'a> {
     cluster: &'a Cluster,
     address: &'a str,
-    /// For how long it may be away.
-    patience: Duration,
+    /// How long the node may be unreachable.
+    timeout: Duration,
 }
 
-impl Gives for Giver<'_> {
-    /// What got no answer is asked again: that is harmless, and goes on where it was.
-    async fn ask(&self, ask: Ask, patience: Duration) -> Result<Bytes, SnapshotError> {
-        let end = Instant::now() + self.patience;
-        loop {
-            let link = self.cluster.link(self.address)?;
-            let error = match link.wait_up(end).await {
-                false => SnapshotError::Disconnected,
-                true => match link.ask(ask.clone(), Instant::now() + patience).await {
-                    Asked::Answered(Ok(bytes)) => return Ok(bytes),
-                    Asked::Answered(Err(refused)) => refused.into(),
-                    Asked::NotSent | Asked::Lost => SnapshotError::Disconnected,
-                    Asked::Late => SnapshotError::Timeout,
-                },
-            };
-            let passes = matches!(
-                error,
-                SnapshotError::Disconnected
+impl SnapshotProvider for RemoteNode<'_> {
+    /// Retries transient failures. Requests carry an offset, so repeating one is safe.
+    async fn ask(&self, ask: Ask, timeout: Duration) -> Result<Bytes, SnapshotError> {
+        let end = Instant::now() + self.timeout;
+        let mut again = |attempt: &Attempt| {
+            let is_transient = matches!(
+                download_result(attempt.clone()),
+                Err(SnapshotError::Disconnected
                     | SnapshotError::Busy { .. }
-                    | SnapshotError::NotLeader { leader: None }
+                    | SnapshotError::NotLeader { leader: None })
             );
-            if !passes || Instant::now() + PAUSE >= end {
-                return Err(error);
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+            is_transient && Instant::now() + RETRY_DELAY < end
+        };
+        let (route, policy) =
+            (Route::Download(self.address, timeout), Policy::IdempotentWhile(&mut again));
+        download_result(self.cluster.retry(&ask, route, policy, end).await.1)
+    }
+}
+
+fn download_result(attempt: Attempt) -> Result<Bytes, SnapshotError> {
+    match attempt {
+        Attempt::Answered(answer) => Ok(answer?),
+        Attempt::NotSent | Attempt::Lost => Err(SnapshotError::Disconnected),
+        Attempt::TimedOut => Err(SnapshotError::Timeout),
     }
 }
 
 impl<M> Client<M> {
-    /// Writes a backup of the cluster to a file, as [`Node::backup`](crate::Node::backup) does, over the
-    /// network: piece by piece, and never more than two in memory. One node after the other is tried until
-    /// one gives all of it; one that was away for less than the time limit is asked to go on where it was.
-    /// `progress` is told how many bytes are written, and of how many.
+    /// Downloads a backup to a file, like [`Node::backup`](crate::Node::backup), with at most two
+    /// chunks in memory. Tries the nodes in turn until one delivers the whole snapshot. A download
+    /// resumes if its node is unreachable for less than the timeout. `progress` receives the bytes
+    /// written and the total.
     ///
     /// # Errors
     ///
-    /// If the file is there and not to be replaced, if no node gives a snapshot, or if it cannot be written.
+    /// If the file exists and `replaces` is false, no node provides a snapshot, or the file cannot
+    /// be written.
     pub async fn backup(
         &self,
         to: &Path,
@@ -70,7 +76,7 @@ impl<M> Client<M> {
             .await
             .map_err(SnapshotError::from)?;
         let mut failed = BackupError::Snapshot(SnapshotError::Disconnected);
-        for _ in 0..TRIES {
+        for _ in 0..ROUNDS_MAX {
             let mut addresses = self.cluster.addresses.clone();
             let mut tried = 0;
             while let Some(address) = addresses.get(tried).cloned() {
@@ -80,7 +86,7 @@ impl<M> Client<M> {
                     Err(error @ (BackupError::Store(_) | BackupError::Exists { .. })) => {
                         return Err(error);
                     }
-                    // A node's own reason says more than another node's silence.
+                    // Keep an earlier node's error, which is more informative.
                     Err(BackupError::Snapshot(SnapshotError::Disconnected)) => {}
                     Err(error) => {
                         if let BackupError::Snapshot(SnapshotError::NotLeader {
@@ -95,11 +101,11 @@ impl<M> Client<M> {
                     }
                 }
             }
-            let is_worth_it = matches!(
+            let should_retry = matches!(
                 failed,
                 BackupError::Snapshot(SnapshotError::Refused { why: NoSnapshot::Gone, .. })
             );
-            if !is_worth_it {
+            if !should_retry {
                 break;
             }
         }
@@ -130,18 +136,25 @@ impl<M> Client<M> {
         is_local: bool,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<BackedUp, BackupError> {
-        let giver = Giver { cluster: &self.cluster, address, patience: self.timeout };
-        // Which instance it is the node says when it is met.
+        let provider = RemoteNode { cluster: &self.cluster, address, timeout: self.timeout };
+        // The handshake reveals the cluster instance.
         let link = self.cluster.link(address).map_err(SnapshotError::from)?;
         if !link.wait_up(Instant::now() + self.timeout).await {
             return Err(SnapshotError::Disconnected.into());
         }
         let instance = self.cluster.instances.first().unwrap_or_default();
         let cluster = &*self.cluster.name;
-        let patience = self.timeout;
-        let until_taken = SNAPSHOT_PATIENCE.max(patience);
-        let copying =
-            Copying { from: &giver, to, cluster, instance, is_local, until_taken, patience };
-        copying.run(progress).await?.place(to, replaces).await
+        let timeout = self.timeout;
+        let capture_timeout = CAPTURE_TIMEOUT.max(timeout);
+        let download = Download {
+            from: &provider,
+            to,
+            cluster,
+            instance,
+            is_local,
+            capture_timeout,
+            chunk_timeout: timeout,
+        };
+        download.run(progress).await?.place(to, replaces).await
     }
 }

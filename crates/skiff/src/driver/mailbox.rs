@@ -1,4 +1,4 @@
-//! What reaches a node's task, from wherever it comes.
+//! The queue through which everything reaches the driver.
 
 use std::sync::{
     Arc,
@@ -12,17 +12,18 @@ use skiff_replica::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{reply::CommandReply, status::Status};
+use super::reply::CommandReply;
+use crate::status::Status;
 
-/// How the caller of something of a session gets its answer.
+/// Returns the encoded result of a session request.
 pub(crate) type SessionReply = oneshot::Sender<Result<bytes::Bytes, CommandError>>;
-/// How whoever wants something of the node itself gets its answer, encoded.
-pub(crate) type OrderReply = oneshot::Sender<Result<bytes::Bytes, Refused>>;
-/// How a reader learns that it may read.
+/// Returns the encoded result of an admin request.
+pub(crate) type AdminReply = oneshot::Sender<Result<bytes::Bytes, Refused>>;
+/// Signals that a read may proceed.
 pub(crate) type ReadReply = oneshot::Sender<Result<(), ReadError>>;
 
-/// One thing for a node's task.
-pub(crate) enum Note {
+/// A message for the driver.
+pub(crate) enum Message {
     Input(Input),
     Command {
         command: bytes::Bytes,
@@ -39,52 +40,51 @@ pub(crate) enum Note {
         deadline: Instant,
         reply: ReadReply,
     },
-    /// Something is wanted of the node itself, not of its machine.
-    Order {
+    /// A request for the node itself rather than its state machine.
+    Admin {
         call: Call,
         deadline: Instant,
-        reply: OrderReply,
+        reply: AdminReply,
     },
     Accepted(Arc<dyn Connection>),
     /// Why the store's files are gone; `None` if they are in place.
     Detached(Option<String>),
-    /// Dropped when the driver has taken all earlier notes.
+    /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
     Status(oneshot::Sender<Status>),
 }
 
-/// The way to a node's task. Cheap to clone; never blocks.
+/// The sending side of the driver's queue. Cheap to clone; never blocks.
 #[derive(Clone)]
 pub(crate) struct Mailbox {
-    notes: mpsc::UnboundedSender<Note>,
-    /// Bytes of commands that the task has not taken yet.
+    sender: mpsc::UnboundedSender<Message>,
+    /// Bytes of commands that the driver has not received yet.
     queued: Arc<AtomicUsize>,
     limit: usize,
 }
 
 impl Mailbox {
-    /// A mailbox that holds up to `limit` bytes of commands, and its other end.
-    pub(crate) fn new(limit: usize) -> (Self, mpsc::UnboundedReceiver<Note>) {
-        let (notes, receiver) = mpsc::unbounded_channel();
-        (Self { notes, queued: Arc::default(), limit }, receiver)
+    /// Creates a mailbox that holds up to `limit` bytes of commands, and its receiver.
+    pub(crate) fn new(limit: usize) -> (Self, mpsc::UnboundedReceiver<Message>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        (Self { sender, queued: Arc::default(), limit }, receiver)
     }
 
-    /// Puts something in. If the task has ended, it is dropped, and whoever waits for its answer
-    /// notices.
-    pub(crate) fn put(&self, note: Note) {
-        let _ended = self.notes.send(note);
+    /// Sends a message. If the driver has ended, the message is dropped with its reply channel.
+    pub(crate) fn put(&self, message: Message) {
+        let _ended = self.sender.send(message);
     }
 
-    /// Whether the node's task has ended.
+    /// Whether the driver has ended.
     pub(crate) fn is_closed(&self) -> bool {
-        self.notes.is_closed()
+        self.sender.is_closed()
     }
 
     pub(crate) fn input(&self, input: Input) {
-        self.put(Note::Input(input));
+        self.put(Message::Input(input));
     }
 
-    /// Puts a command in, unless too much waits already or the task has ended.
+    /// Sends a command, unless the mailbox is full or the driver has ended.
     pub(crate) fn command(
         &self,
         command: bytes::Bytes,
@@ -92,10 +92,10 @@ impl Mailbox {
         reply: CommandReply,
     ) -> Result<(), CommandError> {
         let size = command.len();
-        self.put_sized(size, Note::Command { command, deadline, reply })
+        self.send_sized(size, Message::Command { command, deadline, reply })
     }
 
-    /// Puts something of a session in, likewise.
+    /// Sends a session request, under the same conditions as a command.
     pub(crate) fn session(
         &self,
         ask: SessionAsk,
@@ -103,28 +103,28 @@ impl Mailbox {
         reply: SessionReply,
     ) -> Result<(), CommandError> {
         let size = size_of(&ask);
-        self.put_sized(size, Note::Session { ask, deadline, reply })
+        self.send_sized(size, Message::Session { ask, deadline, reply })
     }
 
-    fn put_sized(&self, size: usize, note: Note) -> Result<(), CommandError> {
+    fn send_sized(&self, size: usize, message: Message) -> Result<(), CommandError> {
         let size = Self::weight(size);
         let before = self.queued.fetch_add(size, Ordering::Relaxed);
         if before > 0 && before + size > self.limit {
             self.queued.fetch_sub(size, Ordering::Relaxed);
             return Err(CommandError::Busy { bytes: before });
         }
-        self.notes.send(note).map_err(|_| {
+        self.sender.send(message).map_err(|_| {
             self.queued.fetch_sub(size, Ordering::Relaxed);
             CommandError::Stopped { outcome: Outcome::NotApplied, position: None }
         })
     }
 
-    /// How many bytes of commands the task has not taken yet.
+    /// Bytes of commands that the driver has not received yet.
     pub(crate) fn queued(&self) -> usize {
         self.queued.load(Ordering::Relaxed)
     }
 
-    /// The task has taken a command of this size.
+    /// Records that the driver has received a command of this size.
     pub(crate) fn taken(&self, size: usize) {
         self.queued.fetch_sub(Self::weight(size), Ordering::Relaxed);
     }
@@ -134,7 +134,7 @@ impl Mailbox {
     }
 }
 
-/// How many bytes a session's command has; nothing else of a session has any.
+/// The size of the command in a session request, or 0 if it has none.
 pub(crate) fn size_of(ask: &SessionAsk) -> usize {
     match ask {
         SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. } => command.len(),

@@ -1,4 +1,4 @@
-//! Reads old entries back from the log, beside the node's own task.
+//! Reads old log entries on a blocking thread.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,11 +9,11 @@ use skiff_replica::{
 };
 use tokio::{task::spawn_blocking, time::sleep};
 
-/// When the process has too many files open, it is tried again after this long.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The delay before a retry when the process is out of file descriptors.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Reads the entries from `from` to before `to`, as [`LogReader::read`] does. That the process has too many files open
-/// passes, and is waited for as long as this `is_wanted`.
+/// Calls [`LogReader::read`]. Running out of file descriptors is transient, so that error is
+/// retried while `is_wanted` returns `true`.
 pub(crate) async fn load(
     reader: Arc<dyn LogReader>,
     (from, to): (Index, Index),
@@ -25,8 +25,9 @@ pub(crate) async fn load(
         let read = spawn_blocking(move || reader.read(from, to, bytes_max)).await;
         match read.unwrap_or_else(|_| Err(StoreError::Other("the store panicked".to_owned()))) {
             Err(error @ StoreError::TooManyFiles { .. }) if is_wanted() => {
-                tracing::warn!(%error, %from, "waits to read old entries back");
-                sleep(PAUSE).await;
+                tracing::warn!(target: "skiff::loading", %error, %from,
+                    "out of file descriptors; retrying a log read");
+                sleep(RETRY_DELAY).await;
             }
             read => return read,
         }
@@ -42,10 +43,10 @@ mod tests {
 
     use super::*;
 
-    /// A log of a process without a file left, until it was asked so often.
-    struct Short(AtomicU32);
+    /// A log whose reads fail this many times for lack of file descriptors.
+    struct OutOfFiles(AtomicU32);
 
-    impl LogReader for Short {
+    impl LogReader for OutOfFiles {
         fn read(&self, _: Index, _: Index, _: usize) -> Result<Vec<Entry>, StoreError> {
             match self.0.fetch_sub(1, Ordering::Relaxed) {
                 0 => Ok(Vec::new()),
@@ -54,11 +55,11 @@ mod tests {
         }
     }
 
-    /// One read without a file left ended a node.
+    /// A failed read stops the node, so a transient error must not reach the replica.
     #[tokio::test]
     async fn a_read_waits_until_there_is_a_file_left() {
         let read = |times, is_wanted| {
-            let reader = Arc::new(Short(AtomicU32::new(times)));
+            let reader = Arc::new(OutOfFiles(AtomicU32::new(times)));
             load(reader, (Index(1), Index(2)), 1, move || is_wanted)
         };
         assert_eq!(read(3, true).await.map_err(|error| error.to_string()), Ok(Vec::new()));

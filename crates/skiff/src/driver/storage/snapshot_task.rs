@@ -1,0 +1,100 @@
+//! Writes snapshots on blocking threads: the chunks of an incoming snapshot in order, and views of
+//! the local state machine concurrently.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use skiff_replica::{
+    Incoming, Input, Piece, SnapshotWriter,
+    storage::{SnapshotMeta, SnapshotStore},
+    write_snapshot,
+};
+use tokio::{
+    sync::mpsc,
+    task::{JoinHandle, JoinSet, spawn_blocking},
+};
+
+use crate::driver::mailbox::Mailbox;
+
+/// A job for the snapshot task.
+pub(crate) enum SnapshotWork {
+    StoreChunk(Piece),
+    DiscardChunks,
+    Write {
+        meta: Box<SnapshotMeta>,
+        view: SnapshotWriter,
+    },
+    /// Ends the task. Closing the queue would not, because the state machine task holds a sender.
+    Stop,
+}
+
+/// A handle to the snapshot task.
+pub(crate) struct SnapshotTask {
+    work: mpsc::UnboundedSender<SnapshotWork>,
+    /// Set at shutdown, to abort the snapshots that are being written.
+    aborted: Arc<AtomicBool>,
+    task: JoinHandle<()>,
+}
+
+impl SnapshotTask {
+    /// Spawns the task, which runs until it is stopped or all senders are dropped.
+    pub(crate) fn spawn(store: Arc<dyn SnapshotStore>, mailbox: Mailbox) -> Self {
+        let (work, queue) = mpsc::unbounded_channel();
+        let aborted = Arc::new(AtomicBool::new(false));
+        let task = tokio::spawn(run(store, mailbox, queue, Arc::clone(&aborted)));
+        Self { work, aborted, task }
+    }
+
+    pub(crate) const fn sender(&self) -> &mpsc::UnboundedSender<SnapshotWork> {
+        &self.work
+    }
+
+    /// Aborts the snapshots that are being written, and returns the task to wait for.
+    pub(crate) fn stop(self) -> JoinHandle<()> {
+        self.aborted.store(true, Ordering::Relaxed);
+        let _ended = self.work.send(SnapshotWork::Stop);
+        self.task
+    }
+}
+
+async fn run(
+    store: Arc<dyn SnapshotStore>,
+    mailbox: Mailbox,
+    mut queue: mpsc::UnboundedReceiver<SnapshotWork>,
+    aborted: Arc<AtomicBool>,
+) {
+    let mut incoming = Incoming::default();
+    let mut writing = JoinSet::new();
+    while let Some(work) = queue.recv().await {
+        match work {
+            SnapshotWork::StoreChunk(chunk) => {
+                let (reception, upto) = (chunk.reception, chunk.offset + chunk.bytes.len() as u64);
+                let store = Arc::clone(&store);
+                let kept = spawn_blocking(move || {
+                    let result = incoming.keep(&*store, &chunk);
+                    (incoming, result)
+                });
+                // If the store panicked, the node finds out with its next write.
+                let Ok((again, result)) = kept.await else { return };
+                incoming = again;
+                mailbox.input(Input::PieceKept { reception, upto, result });
+            }
+            SnapshotWork::DiscardChunks => incoming.forget(),
+            SnapshotWork::Stop => break,
+            SnapshotWork::Write { meta, view } => {
+                while writing.try_join_next().is_some() {}
+                let (store, mailbox) = (Arc::clone(&store), mailbox.clone());
+                let aborted = Arc::clone(&aborted);
+                writing.spawn_blocking(move || {
+                    // Also abort if the runtime is shutting down, because it waits for this thread.
+                    let is_wanted = || !aborted.load(Ordering::Relaxed) && !mailbox.is_closed();
+                    let result = write_snapshot(&*store, &meta, view, &is_wanted);
+                    mailbox.input(Input::SnapshotTaken { position: meta.position, result });
+                });
+            }
+        }
+    }
+    while writing.join_next().await.is_some() {}
+}

@@ -1,0 +1,156 @@
+//! A node's events as log lines.
+
+use skiff_replica::{Event, Replica};
+use tracing::{Span, debug, error, info, warn};
+
+/// The documented log target of events.
+const TARGET: &str = "skiff::story";
+
+/// Returns a span with the node's name, term and last log index. It is enabled at every level, and
+/// created only when there is something to log, so that commands do not pay for it.
+pub(crate) fn node_span(replica: &Replica) -> Span {
+    let raft = replica.raft();
+    tracing::error_span!(
+        target: "skiff::driver",
+        "node",
+        name = replica.identity().name,
+        term = raft.map_or(0, |raft| raft.term().0),
+        index = raft.map_or(0, |raft| raft.last().index.0)
+    )
+}
+
+/// Logs an event at the level that matches its severity.
+pub(crate) fn log(event: &Event) {
+    match event {
+        Event::Error(error) => error!(target: TARGET, %error, "stopping after a fatal error"),
+        Event::State(state) => {
+            info!(target: TARGET, %state, "state changed");
+        }
+        Event::LeaderChanged { leader: Some(leader), term } => {
+            info!(target: TARGET, %leader, %term, "leader changed");
+        }
+        Event::LeaderChanged { leader: None, term } => {
+            info!(target: TARGET, %term, "no leader is known");
+        }
+        Event::Formed { instance, members, .. } => {
+            info!(target: TARGET, %instance, members = members.join(", "),
+                "bootstrapped the cluster");
+        }
+        Event::Waiting(waiting) if waiting.is_empty() => {}
+        Event::Waiting(waiting) => {
+            let words: Vec<String> = waiting.iter().map(ToString::to_string).collect();
+            info!(target: TARGET, "waiting: {}", words.join("; "));
+        }
+        Event::PeerRefused { address, reason } => {
+            warn!(target: TARGET, address, %reason, "rejected a peer");
+        }
+        Event::PeerConnected(peer) => {
+            info!(target: TARGET, peer = peer.name, address = peer.address, "peer connected");
+        }
+        Event::PeerDisconnected { peer, reason } => {
+            info!(target: TARGET, peer = peer.name, address = peer.address, reason,
+                "peer disconnected");
+        }
+        Event::MemberJoined { name, address, voter, .. } => {
+            info!(target: TARGET, member = name, address, voter, "member joined the cluster");
+        }
+        Event::MemberPromoted { name, .. } => {
+            info!(target: TARGET, member = name, "member promoted to voter")
+        }
+        Event::MemberMoved { name, address, .. } => {
+            info!(target: TARGET, member = name, address, "member address changed");
+        }
+        Event::MemberLeft { name, .. } => {
+            info!(target: TARGET, member = name, "member left the cluster")
+        }
+        Event::InstanceConflict { description, .. } => {
+            error!(target: TARGET, description, "two instances of the cluster are running");
+        }
+        Event::Detached { reason, .. } => error!(target: TARGET, "refusing writes: {reason}"),
+        Event::Remark(remark) => warn!(target: TARGET, "{remark}"),
+        Event::Hole(hole) => warn!(
+            target: TARGET,
+            "log entries {} to {} are corrupt and will be repaired from other members: {} at \
+             byte {}: {}",
+            hole.first,
+            hole.last.index,
+            hole.path.display(),
+            hole.offset,
+            hole.reason
+        ),
+        Event::HoleStays(hole) => error!(
+            target: TARGET,
+            "log entries {} to {} are lost, and every other voter has lost them too; restore \
+             {} from a copy on this node or another voter, and restart that node",
+            hole.first,
+            hole.last.index,
+            hole.path.display()
+        ),
+        Event::BeganAnew { node: id, .. } => {
+            warn!(target: TARGET, %id,
+                "rejoining as a new node: the other members hold all committed entries");
+        }
+        Event::Full { reason } => {
+            warn!(target: TARGET, "rejecting commands while leader: {reason}")
+        }
+        Event::WriteRefused { reason, .. } => {
+            warn!(target: TARGET, "log write rejected and will be retried: {reason}");
+        }
+        Event::SnapshotTaken { position, size } => {
+            info!(target: TARGET, %position, size, "took a snapshot");
+        }
+        Event::SnapshotSending { node: to, position } => {
+            info!(target: TARGET, %to, %position, "sending a snapshot");
+        }
+        Event::SnapshotSent { node: to, position } => {
+            info!(target: TARGET, %to, %position, "sent a snapshot");
+        }
+        Event::SnapshotReceiving { from, position, size } => {
+            info!(target: TARGET, %from, %position, size, "receiving a snapshot");
+        }
+        Event::SnapshotInstalled { position } => {
+            info!(target: TARGET, %position, "installed a snapshot");
+        }
+        Event::SnapshotAborted { position, reason } => {
+            warn!(target: TARGET, %position, reason, "aborted a snapshot");
+        }
+        Event::LogCompacted { base } => {
+            info!(target: TARGET, %base, "compacted the log")
+        }
+        Event::RoomAgain => warn!(target: TARGET, "the log has free space again"),
+        Event::TransferStarted { to } => {
+            info!(target: TARGET, %to, "transferring leadership");
+        }
+        Event::TransferDone { to } => {
+            info!(target: TARGET, %to, "transferred leadership");
+        }
+        Event::TransferAborted { to, why } => {
+            warn!(target: TARGET, %to, %why, "leadership transfer failed");
+        }
+        Event::ReplicasDiffer(found) if found.equal.is_empty() => error!(
+            target: TARGET,
+            "the state machines of {} diverged at index {}; no majority agrees, so all nodes \
+             keep serving; start any stopped members, and check that the state machine is \
+             deterministic",
+            found.different.join(", "),
+            found.index
+        ),
+        Event::ReplicasDiffer(found) => error!(
+            target: TARGET,
+            "state diverged from the majority at index {} on {}; these nodes will stop and \
+             must rejoin",
+            found.index,
+            found.different.join(", ")
+        ),
+        Event::Mended => warn!(target: TARGET, "repaired the log"),
+        Event::Reverted { .. }
+        | Event::NeedsSnapshot { .. }
+        | Event::SlowDisk { .. }
+        | Event::SlowMachine { .. }
+        | Event::MendRefused { .. }
+        | Event::LoadFailed { .. }
+        | Event::MachineReplaced { .. }
+        | Event::AdmissionWaits { .. } => warn!(target: TARGET, ?event),
+        event => debug!(target: TARGET, ?event),
+    }
+}
