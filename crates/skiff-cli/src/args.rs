@@ -1,23 +1,12 @@
 //! What can be asked of the program.
 
-use std::{path::PathBuf, time::Duration};
-
-use clap::{ArgGroup, Args, Parser, Subcommand};
-use skiff::core::Position;
+use clap::{Parser, Subcommand};
 
 use crate::{
-    backup::{Backup, Restore},
-    failure::EXIT_CODES,
-    init::Init,
-    log::Log,
-    nodes::Nodes,
-    orders,
-    recover::Recover,
-    serve::args::Serve,
-    sim::args::Sim,
-    sizes,
-    snapshot::Snapshot,
-    spans,
+    commands::{
+        admin, backup, bench, demo, init, keys, log, member, recover, serve, sim, snapshot, status,
+    },
+    error::EXIT_CODES,
 };
 
 /// A replicated key-value store, and the library it is made with, to try out.
@@ -50,7 +39,7 @@ Example:
   skiff serve --data-dir n1 --listen 127.0.0.1:7001 --no-bootstrap
   skiff serve --data-dir n2 --listen 127.0.0.1:7002 --no-bootstrap --id n2
   skiff member add 127.0.0.1:7002")]
-    Init(Init),
+    Init(init::Init),
 
     /// Run one node of the key-value store, until Ctrl-C
     #[command(after_help = "\
@@ -66,7 +55,7 @@ The same with more data than fits into memory:
   skiff serve --data-dir n1 --engine redb
 One node by itself, in memory, to try things out:
   skiff serve --dev")]
-    Serve(Box<Serve>),
+    Serve(Box<serve::Serve>),
 
     /// Give a key a value
     #[command(after_help = "\
@@ -75,7 +64,7 @@ Prints what the key held before, if it was there.
 Example:
   skiff put greeting hello --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   skiff put picture - < picture.png")]
-    Put(Put),
+    Put(keys::Put),
 
     /// Print what a key holds
     #[command(after_help = "\
@@ -84,7 +73,7 @@ Exit code 3 if the key is not there.
 Example:
   skiff get greeting
   skiff get greeting --local --nodes 127.0.0.1:7002")]
-    Get(Get),
+    Get(keys::Get),
 
     /// Take a key away
     #[command(after_help = "\
@@ -92,13 +81,13 @@ Prints what the key held. Exit code 3 if it was not there.
 
 Example:
   skiff delete greeting")]
-    Delete(Delete),
+    Delete(keys::Delete),
 
     /// Print keys and what they hold, in order
     #[command(after_help = "\
 Example:
   skiff list --prefix user/ --limit 20")]
-    List(List),
+    List(keys::List),
 
     /// Show how nodes stand
     #[command(after_help = "\
@@ -106,7 +95,7 @@ Exit code 1 if none of them answers, or if two instances of the cluster are runn
 
 Example:
   skiff status --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
-    Status(Status),
+    Status(status::StatusArgs),
 
     /// Let another node lead
     #[command(after_help = "\
@@ -116,7 +105,7 @@ code 1 if leadership was not handed over; then whoever led goes on.
 Example:
   skiff transfer --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   skiff transfer --to n2")]
-    Transfer(Transfer),
+    Transfer(admin::Transfer),
 
     /// Compare what all members hold
     #[command(after_help = "\
@@ -126,7 +115,7 @@ else.
 
 Example:
   skiff compare --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
-    Compare(Compare),
+    Compare(admin::Compare),
 
     /// Say what became of a write that was not answered
     #[command(after_help = "\
@@ -137,7 +126,7 @@ and its term. Prints `applied`, `never`, `undecided`, `other-instance` or `forgo
 Example:
   skiff outcome 1204/t7
   skiff outcome 1204/t7 --instance 9f86d081")]
-    Outcome(Outcome),
+    Outcome(admin::Outcome),
 
     /// Start three nodes, write while the leader is killed again and again, and check that nothing
     /// is lost
@@ -148,14 +137,14 @@ anything acknowledged is missing or nodes differ.
 Example:
   skiff demo
   skiff demo --commands 50000 --kill 10 --seed 7")]
-    Demo(Demo),
+    Demo(demo::Demo),
 
     /// Measure commands a second, beside what this machine could do at most
     #[command(after_help = "\
 Example:
   skiff bench --memory
   skiff bench --durable --clients 1,64 --seconds 5 --json")]
-    Bench(Bench),
+    Bench(bench::Bench),
 
     /// Run whole clusters in simulated time, with every fault there is a name for, and judge every
     /// step
@@ -168,7 +157,7 @@ Example:
   skiff sim --minutes 30 --mode crash --save failures --shrink
   skiff sim --seed 17 --trace
   skiff sim --plan failures/seed-17.json --trace")]
-    Sim(Sim),
+    Sim(sim::Sim),
 
     /// See who belongs to the cluster, and change it while it serves
     #[command(after_help = "\
@@ -182,14 +171,14 @@ Example:
   skiff member list
   skiff member remove NAME
   skiff member replace NAME 127.0.0.1:7005")]
-    Member(Member),
+    Member(member::Member),
 
     /// Have nodes take snapshots, and look into snapshots and backups
     #[command(after_help = "\
 Example:
   skiff snapshot take --nodes 127.0.0.1:7001
   skiff snapshot inspect n1")]
-    Snapshot(Snapshot),
+    Snapshot(snapshot::Snapshot),
 
     /// Write all that the cluster holds to a file, while it serves
     #[command(after_help = "\
@@ -202,7 +191,7 @@ node may be silent; the backup as a whole may take as long as it needs. Without 
 Example:
   skiff backup orders.backup --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   skiff snapshot inspect orders.backup")]
-    Backup(Backup),
+    Backup(backup::Backup),
 
     /// Begin a new instance of the cluster, of one node, from a backup
     #[command(after_help = "\
@@ -219,7 +208,7 @@ Exit codes:
 Example:
   skiff restore orders.backup --data-dir r1 --id r1 --listen 127.0.0.1:7011
   skiff serve --data-dir r1 --id r1 --listen 127.0.0.1:7011")]
-    Restore(Restore),
+    Restore(backup::Restore),
 
     /// Make a new cluster from one stopped node's data, after the quorum is lost for good
     #[command(after_help = "\
@@ -240,7 +229,7 @@ Example:
   skiff recover n1 --dry-run
   skiff recover n1
   skiff recover n1 --skip 1204 --yes")]
-    Recover(Recover),
+    Recover(recover::Recover),
 
     /// Look into the log of a node that is not running, and change nothing
     #[command(after_help = "\
@@ -249,238 +238,7 @@ Example:
   skiff log repair-plan n1
   skiff log export n1 --json
   skiff log dump n1 --json")]
-    Log(Log),
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Member {
-    #[command(subcommand)]
-    pub(crate) command: MemberCommand,
-}
-
-/// What to do about the members.
-#[derive(Subcommand, Debug)]
-pub(crate) enum MemberCommand {
-    /// Print who belongs to the cluster
-    #[command(after_help = "\
-Example:
-  skiff member list")]
-    List(MemberList),
-    /// Invite the fresh node at an address
-    #[command(after_help = "\
-Example:
-  skiff member add 127.0.0.1:7004")]
-    Add(MemberAdd),
-    /// Remove a member: it keeps its data, and stays out
-    #[command(after_help = "\
-Example:
-  skiff member remove n3")]
-    Remove(MemberRemove),
-    /// Put the fresh node at an address in the place of a member, in one step
-    #[command(after_help = "\
-Example:
-  skiff member replace n3 127.0.0.1:7005")]
-    Replace(MemberReplace),
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct MemberList {
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-    /// Print a JSON array
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct MemberAdd {
-    /// Where it listens
-    pub(crate) address: String,
-    /// As a learner, which receives the log and does not vote
-    #[arg(long)]
-    pub(crate) learner: bool,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct MemberRemove {
-    /// Its name
-    pub(crate) name: String,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct MemberReplace {
-    /// The name of the member that goes
-    pub(crate) name: String,
-    /// Where the node that comes listens
-    pub(crate) address: String,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Put {
-    /// The key
-    pub(crate) key: String,
-    /// Its value from now on; `-` to read it from stdin
-    #[arg(allow_hyphen_values = true)]
-    pub(crate) value: String,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-    /// Print a JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Get {
-    /// The key
-    pub(crate) key: String,
-    /// Ask the first of the nodes for what it has applied, which may be old. Without it the answer
-    /// holds everything that was acknowledged before
-    #[arg(long)]
-    pub(crate) local: bool,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-    /// Print a JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Delete {
-    /// The key
-    pub(crate) key: String,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-    /// Print a JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct List {
-    /// Only keys that begin so
-    #[arg(long, default_value = "", value_name = "TEXT")]
-    pub(crate) prefix: String,
-    /// At most so many
-    #[arg(long, value_name = "COUNT")]
-    pub(crate) limit: Option<usize>,
-    /// Ask the first of the nodes for what it has applied, which may be old
-    #[arg(long)]
-    pub(crate) local: bool,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-    /// Print a JSON object a line
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Status {
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-    /// Print a JSON object for each node, with everything it says
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Compare {
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-    /// Print a JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Transfer {
-    /// The name of the node that is to lead
-    #[arg(long, value_name = "NAME")]
-    pub(crate) to: Option<String>,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-    /// Print a JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Outcome {
-    /// Where the entry stands: its index and its term, as in 1204/t7
-    #[arg(value_parser = orders::parse_position, value_name = "POSITION")]
-    pub(crate) position: Position,
-    /// The first digits of the cluster's instance that the entry was given to; that of the nodes if left
-    /// out
-    #[arg(long, value_name = "DIGITS")]
-    pub(crate) instance: Option<String>,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
-    /// Print a JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Demo {
-    /// How many commands to write
-    #[arg(long, default_value_t = 10_000, value_name = "COUNT")]
-    pub(crate) commands: u64,
-    /// How often to kill the leader
-    #[arg(long, default_value_t = 3, value_name = "COUNT")]
-    pub(crate) kill: u64,
-    /// Decides when it is killed and what is written; any if left out
-    #[arg(long, value_name = "NUMBER")]
-    pub(crate) seed: Option<u64>,
-    /// How many write at the same time
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024), value_name = "COUNT")]
-    pub(crate) clients: u16,
-    /// In which folder to put the temporary one: on a disk
-    #[arg(long, env = "SKIFF_DEMO_DIR", value_name = "DIR")]
-    pub(crate) dir: Option<PathBuf>,
-    /// Leave the data and the logs of the nodes behind
-    #[arg(long)]
-    pub(crate) keep: bool,
-    /// Print the result as a JSON object; the story goes to stderr
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
-#[command(group = ArgGroup::new("mode").required(true).multiple(true).args(["memory", "durable", "reads", "snapshot"]))]
-pub(crate) struct Bench {
-    /// Three nodes in this process, nothing on disk
-    #[arg(long)]
-    pub(crate) memory: bool,
-    /// Three processes with a durable log each, over loopback
-    #[arg(long)]
-    pub(crate) durable: bool,
-    /// Three such processes, and linearizable reads through those that do not lead
-    #[arg(long)]
-    pub(crate) reads: bool,
-    /// Three such processes with a state of this size, as in 1GiB: commands while a snapshot of it is taken and
-    /// sent, and without
-    #[arg(long, value_parser = sizes::parse, value_name = "SIZE")]
-    pub(crate) snapshot: Option<u64>,
-    /// How many callers at a time, separated by commas: each is measured
-    #[arg(long, value_delimiter = ',', default_value = "1,64,256,1024", value_parser = clap::value_parser!(u32).range(1..=65_536), value_name = "COUNTS")]
-    pub(crate) clients: Vec<u32>,
-    /// How long to measure each, after a fifth of it to warm up
-    #[arg(long, default_value = "5s", value_parser = spans::parse, value_name = "SPAN")]
-    pub(crate) seconds: Duration,
-    /// On how many threads callers run, and the nodes too with --memory, instead of on one that they share
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256), value_name = "COUNT")]
-    pub(crate) workers: Option<u16>,
-    /// In which folder to put the data: on a disk
-    #[arg(long, env = "SKIFF_DEMO_DIR", value_name = "DIR")]
-    pub(crate) dir: Option<PathBuf>,
-    /// Print a JSON object a line
-    #[arg(long)]
-    pub(crate) json: bool,
+    Log(log::Log),
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use skiff_wal::disk::{Disk, files::FileDisk};
 
-use crate::{failure::Failure, platform};
+use crate::{error::Failure, platform};
 
 const TMPFS: &str = "tmpfs";
 const RAMFS: &str = "ramfs";

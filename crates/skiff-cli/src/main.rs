@@ -1,30 +1,16 @@
 //! The `skiff` program: a replicated key-value store to run, to ask, to try out and to measure.
 
 mod args;
-mod backup;
-mod bench;
-mod cluster;
-mod demo;
-mod failure;
+mod commands;
+mod connect;
+mod error;
 mod filesystem;
-mod init;
-mod keys;
-mod log;
-mod member;
-mod next_steps;
-mod nodes;
-mod orders;
+mod local_cluster;
+mod output;
+mod parse;
 mod platform;
 mod random;
-mod recover;
-mod say;
-mod serve;
 mod signals;
-mod sim;
-mod sizes;
-mod snapshot;
-mod spans;
-mod status;
 
 use std::{io::IsTerminal, process::ExitCode, time::Duration};
 
@@ -33,7 +19,10 @@ use tokio::runtime::{Builder, Runtime};
 use tracing_subscriber::EnvFilter;
 
 use args::{Cli, Command};
-use failure::Failure;
+use commands::{
+    admin, backup, bench, demo, init, keys, log, member, recover, serve, sim, snapshot, status,
+};
+use error::Failure;
 
 /// So long is waited at the end for what cannot be stopped.
 const HANGS_MAX: Duration = Duration::from_secs(5);
@@ -45,11 +34,11 @@ fn main() -> ExitCode {
         (Command::Sim(_), args::LOG) => "off",
         (_, log) => log,
     };
-    let done = start_log(log).and_then(|()| run(cli.command)).and_then(|()| say::all_printed());
+    let done = start_log(log).and_then(|()| run(cli.command)).and_then(|()| output::all_printed());
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            say::complain(&failure);
+            output::complain(&failure);
             failure.exit.into()
         }
     }
@@ -65,9 +54,9 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Delete(args) => finish(keys::delete(args)),
         Command::List(args) => finish(keys::list(args)),
         Command::Status(args) => finish(status::run(args)),
-        Command::Transfer(args) => finish(orders::transfer(args)),
-        Command::Compare(args) => finish(orders::compare(args)),
-        Command::Outcome(args) => finish(orders::outcome(args)),
+        Command::Transfer(args) => finish(admin::transfer(args)),
+        Command::Compare(args) => finish(admin::compare(args)),
+        Command::Outcome(args) => finish(admin::outcome(args)),
         Command::Demo(args) => finish(demo::run(args)),
         Command::Bench(args) => bench::run(&args),
         Command::Sim(args) => sim::run(&args),
@@ -104,7 +93,7 @@ fn start_log(filter: &str) -> Result<(), Failure> {
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(|| say::Log)
+        .with_writer(|| output::Log)
         .init();
     Ok(())
 }

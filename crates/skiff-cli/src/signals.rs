@@ -10,7 +10,7 @@ use std::{
 
 use tokio::runtime::Builder;
 
-use crate::{failure::Failure, platform};
+use crate::{error::Failure, platform};
 
 /// From now on Ctrl-C and SIGTERM do not end the process but this future.
 pub(crate) fn asked_to_end() -> Result<impl Future<Output = ()>, Failure> {

@@ -1,0 +1,15 @@
+//! The subcommands. Each module defines its own options and runs the command.
+
+pub(crate) mod admin;
+pub(crate) mod backup;
+pub(crate) mod bench;
+pub(crate) mod demo;
+pub(crate) mod init;
+pub(crate) mod keys;
+pub(crate) mod log;
+pub(crate) mod member;
+pub(crate) mod recover;
+pub(crate) mod serve;
+pub(crate) mod sim;
+pub(crate) mod snapshot;
+pub(crate) mod status;

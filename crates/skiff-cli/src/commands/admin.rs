@@ -1,0 +1,193 @@
+//! `skiff transfer`, `skiff compare` and `skiff outcome`: what is asked of the nodes themselves, not of the store.
+
+use clap::Args;
+use serde_json::json;
+use skiff::{Client, EntryPosition, Fate, Index, InstanceId, Term, TransferError, core::Position};
+use skiff_kv::Kv;
+
+use crate::{
+    connect::Nodes,
+    error::{Exit, Failure},
+    output,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Compare {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Transfer {
+    /// The name of the node that is to lead
+    #[arg(long, value_name = "NAME")]
+    to: Option<String>,
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Outcome {
+    /// Where the entry stands: its index and its term, as in 1204/t7
+    #[arg(value_parser = parse_position, value_name = "POSITION")]
+    position: Position,
+    /// The first digits of the cluster's instance that the entry was given to; that of the nodes if left
+    /// out
+    #[arg(long, value_name = "DIGITS")]
+    instance: Option<String>,
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
+    let client = args.nodes.client()?;
+    let asked = client.transfer_leadership(args.to.as_deref()).await;
+    asked.map_err(|error| not_transferred(&args, &error))?;
+    let leader = leader(&client, &args.nodes).await.or_else(|| args.to.clone());
+    if args.json {
+        return output::json(&json!({ "leader": leader }));
+    }
+    match leader {
+        Some(leader) => output::line(format_args!("`{leader}` leads")),
+        None => output::line("another node leads"),
+    }
+    Ok(())
+}
+
+/// Who leads now, as the first node says that knows.
+async fn leader(client: &Client<Kv>, nodes: &Nodes) -> Option<String> {
+    for address in &nodes.nodes {
+        if let Ok(status) = client.status(address).await
+            && status.leader.is_some()
+        {
+            return status.leader;
+        }
+    }
+    None
+}
+
+fn not_transferred(args: &Transfer, error: &TransferError) -> Failure {
+    let names = args.nodes.names();
+    match (error, &args.to) {
+        (TransferError::NotLeader { .. } | TransferError::Timeout, _) => Failure::failed(format!(
+            "no leader did it within {:?}. See how the nodes stand with `skiff status --nodes {names}`",
+            args.nodes.timeout
+        )),
+        (TransferError::NotTransferred { why }, Some(name)) => {
+            Failure::failed(format!("leadership was not handed over to `{name}`: {why}"))
+        }
+        _ => Failure::failed(error),
+    }
+}
+
+pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
+    let found = args.nodes.client()?.compare().await.map_err(Failure::failed)?;
+    let names = |all: &[String]| all.join(", ");
+    if args.json {
+        output::json(&found)?;
+    } else if !found.equal.is_empty() {
+        output::line(format_args!("equal after entry {}: {}", found.index, names(&found.equal)));
+    }
+    if !found.silent.is_empty() && !args.json {
+        output::line(format_args!("not heard of: {}", names(&found.silent)));
+    }
+    if found.equal.is_empty() && found.different.is_empty() {
+        return Err(Failure::failed(
+            "too few members have answered to say whether all hold the same",
+        ));
+    }
+    if found.different.is_empty() {
+        return Ok(());
+    }
+    let (index, who) = (found.index, names(&found.different));
+    Err(Failure::new(
+        Exit::Damaged,
+        match found.equal.is_empty() {
+            true => format!("after entry {index} no majority holds the same: {who} differ"),
+            false => {
+                format!("after entry {index} another state is held by {who}: it stops by itself")
+            }
+        },
+    ))
+}
+
+pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
+    let client = args.nodes.client()?;
+    let Position { term, index } = args.position;
+    let instance = instance(&client, &args.nodes).await?;
+    let other = args.instance.as_ref().is_some_and(|digits| {
+        !format!("{:032x}", instance.0).starts_with(&digits.to_ascii_lowercase())
+    });
+    let fate = match other {
+        true => Fate::OtherInstance,
+        false => client
+            .outcome(EntryPosition { instance, term, index })
+            .await
+            .map_err(|error| Failure::failed(format!("nobody could say: {error}")))?,
+    };
+    match args.json {
+        true => {
+            output::json(&json!({ "index": index.0, "term": term.0, "outcome": fate.as_str() }))?
+        }
+        false => output::line(fate),
+    }
+    match fate {
+        Fate::Applied | Fate::Never => Ok(()),
+        Fate::Undecided => Err(Failure::new(
+            Exit::Unknown,
+            format_args!(
+                "it is decided once a leader has committed something: is a majority up? See `skiff \
+                 status --nodes {}`",
+                args.nodes.names()
+            ),
+        )),
+        Fate::OtherInstance => Err(Failure::new(
+            Exit::Unknown,
+            format_args!("these nodes belong to instance {instance} of the cluster"),
+        )),
+        _ => Err(Failure::new(Exit::Unknown, "it was decided too long ago to be remembered")),
+    }
+}
+
+/// The instance of the cluster, as the first node says that is a member.
+async fn instance(client: &Client<Kv>, nodes: &Nodes) -> Result<InstanceId, Failure> {
+    for address in &nodes.nodes {
+        let status = client.status(address).await.ok();
+        let digits = status.and_then(|status| status.instance);
+        if let Some(number) = digits.and_then(|digits| u128::from_str_radix(&digits, 16).ok()) {
+            return Ok(InstanceId(number));
+        }
+    }
+    Err(Failure::failed(format_args!("no member of a cluster answers at {}", nodes.names())))
+}
+
+/// `1204/t7`.
+fn parse_position(text: &str) -> Result<Position, String> {
+    let parts = text.split_once("/t");
+    let numbers = parts.and_then(|(index, term)| Some((index.parse().ok()?, term.parse().ok()?)));
+    let (index, term) = numbers.ok_or("an index and a term are wanted, as in 1204/t7")?;
+    Ok(Position { term: Term(term), index: Index(index) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_is_read_as_it_is_written() {
+        let position = Position::new(7, 1204);
+        assert_eq!(parse_position(&position.to_string()), Ok(position));
+        for wrong in ["", "7", "1204/7", "1204/t", "/t7", "1204/t7 "] {
+            assert!(parse_position(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! `skiff backup` and `skiff restore`: a copy of the whole cluster in a file, and a cluster begun from it.
+
+use std::{io::IsTerminal, path::PathBuf, time::Duration};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+use skiff::{
+    SnapshotError,
+    backup::{self, BackedUp, BackupError, Restore as Wish, RestoreError},
+    recover::{self, RecoverError},
+    storage::StoreError,
+};
+use skiff_kv::Kv;
+
+use crate::{
+    connect::Nodes,
+    error::{Exit, Failure},
+    output::{self, NextSteps},
+    parse::size,
+    signals,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Backup {
+    /// The file to write
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Replace the file if it is there, once the new one is complete
+    #[arg(long)]
+    force: bool,
+    /// Without a quorum: back up the writes that the first of --nodes has applied
+    #[arg(long, conflicts_with = "data_dir")]
+    local: bool,
+    /// Without a running node: back up the snapshot and log in this data directory. Only for the
+    /// key-value store, whose data must fit in memory
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Restore {
+    /// The backup
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Where the new node is to keep its data: a directory that is empty or not there yet
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The new node's name
+    #[arg(long, value_name = "NAME")]
+    id: String,
+    /// Where it will listen
+    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
+    listen: String,
+    /// The cluster's name, if it is to have another than that which was backed up
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+async fn copy_from_nodes(args: &Backup) -> Result<BackedUp, Failure> {
+    let client = args.nodes.client()?;
+    let mut progress = Progress::new();
+    let interrupted = signals::asked_to_end()?;
+    let copy = async {
+        let progress = |done, of| progress.at(done, of);
+        match args.nodes.nodes.first().filter(|_| args.local) {
+            Some(node) => client.backup_local(node, &args.file, args.force, progress).await,
+            None => client.backup(&args.file, args.force, progress).await,
+        }
+    };
+    let copied = tokio::select! {
+        copied = copy => copied,
+        () = interrupted => {
+            progress.end();
+            return Err(Failure::new(
+                Exit::Interrupted,
+                format_args!("interrupted; {} was not written", args.file.display()),
+            ));
+        }
+    };
+    progress.end();
+    copied.map_err(|error| not_backed_up(args, &error))
+}
+
+pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
+    if args.local {
+        args.nodes.nodes.truncate(1);
+    }
+    let done = match &args.data_dir {
+        Some(dir) => match recover::backup(Kv::new(), dir, &args.file, args.force) {
+            Err(RecoverError::Backup(error)) => return Err(not_backed_up(&args, &error)),
+            Err(error @ RecoverError::Corrupt(_)) => return Err(Failure::damaged(error)),
+            done => done?,
+        },
+        None => copy_from_nodes(&args).await?,
+    };
+    let content = if args.local || args.data_dir.is_some() {
+        "one node's data, which may lack acknowledged writes"
+    } else {
+        "all that was acknowledged"
+    };
+    let name = args.file.display().to_string();
+    if args.json {
+        return output::json(&json!({
+            "path": name, "index": done.index.0, "term": done.term.0, "size": done.size,
+            "instance": format!("{:032x}", done.instance.0),
+            "checksum": format!("{:08x}", done.checksum),
+        }));
+    }
+    output::line(format_args!(
+        "{name}: {content}, up to {}/t{}, {}; read back and found whole",
+        done.index,
+        done.term,
+        size::show(done.size)
+    ));
+    Ok(())
+}
+
+fn not_backed_up(args: &Backup, error: &BackupError) -> Failure {
+    let (name, names) = (args.file.display(), args.nodes.names());
+    match error {
+        BackupError::Exists { .. } => {
+            Failure::usage(format!("{error}; --force replaces it, or choose another name"))
+        }
+        // Each node was tried for all the time there was.
+        BackupError::Snapshot(SnapshotError::Disconnected) => {
+            Failure::failed(format!("{name} was not written: {}", args.nodes.silent()))
+        }
+        BackupError::Snapshot(error) if args.local => Failure::failed(format!(
+            "{name} was not written: {error}. Stop the node and use --data-dir instead of --local"
+        )),
+        BackupError::Snapshot(error) => Failure::failed(format!(
+            "no node gave a snapshot, and {name} was not written: {error}. See how the nodes stand with \
+             `skiff status --nodes {names}`. Without a quorum, use --local, or --data-dir for a node \
+             that is stopped, was restarted or runs an older release"
+        )),
+        BackupError::Store(StoreError::Full { .. }) => {
+            Failure::failed(format!("{name} was not written: there is no room for it on its disk"))
+        }
+        error => Failure::failed(format!("{name} was not written: {error}")),
+    }
+}
+
+pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
+    let wish =
+        Wish { name: args.id.clone(), address: args.listen.clone(), cluster: args.cluster.clone() };
+    let done = backup::restore::<Kv>(&args.file, &args.data_dir, &wish)
+        .map_err(|error| not_restored(args, error))?;
+    let (dir, instance) = (args.data_dir.display(), format!("{:032x}", done.instance.0));
+    if args.json {
+        return output::json(&json!({
+            "data_dir": dir.to_string(), "cluster": done.cluster, "instance": instance,
+            "index": done.index.0, "term": done.term.0, "size": done.size,
+            "backed_up_instance": format!("{:032x}", done.backed_up.0),
+        }));
+    }
+    output::line(format_args!(
+        "{dir}: `{}` is the only member of a new instance of cluster `{}` ({}), with the state of {}/t{} \
+         of instance {}",
+        args.id, done.cluster, done.instance, done.index, done.term, done.backed_up
+    ));
+    output::line(NextSteps { dir: &args.data_dir, address: &args.listen, cluster: &done.cluster });
+    Ok(())
+}
+
+fn not_restored(args: &Restore, error: RestoreError) -> Failure {
+    match error {
+        RestoreError::Store(StoreError::Full { .. }) => {
+            let dir = args.data_dir.display();
+            Failure::failed(format!(
+                "there is no room for the state on the disk of {dir}: make room, remove {dir}, and restore again"
+            ))
+        }
+        RestoreError::Store(error) => Failure::store(error),
+        error @ RestoreError::NotEmpty { .. } => Failure::usage(error),
+        RestoreError::NoCluster => {
+            Failure::usage(format!("{}, with --cluster NAME", RestoreError::NoCluster))
+        }
+        RestoreError::OtherMachine { reason } => Failure::failed(format!(
+            "{reason} (`skiff::backup::restore` in Rust, `Node.restore` in Node.js)"
+        )),
+        error => Failure::failed(error),
+    }
+}
+
+/// A bar on a terminal; nothing where nobody looks.
+struct Progress(Option<ProgressBar>);
+
+impl Progress {
+    fn new() -> Self {
+        Self(std::io::stderr().is_terminal().then(|| {
+            let bar = ProgressBar::new(0);
+            let style = ProgressStyle::with_template(
+                "{msg} {bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left",
+            );
+            bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+            bar.set_message("waiting for a snapshot");
+            bar.enable_steady_tick(Duration::from_millis(200));
+            bar
+        }))
+    }
+
+    fn at(&mut self, done: u64, of: u64) {
+        if let Some(bar) = &self.0 {
+            bar.set_message("copying");
+            bar.set_length(of);
+            bar.set_position(done);
+        }
+    }
+
+    fn end(&self) {
+        if let Some(bar) = &self.0 {
+            bar.finish_and_clear();
+        }
+    }
+}

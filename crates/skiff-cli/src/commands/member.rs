@@ -1,0 +1,169 @@
+//! `skiff member`: who belongs to the cluster, and changing it.
+
+use clap::{Args, Subcommand};
+use comfy_table::{Table, presets};
+use skiff::{ChangeError, Client, MemberChange, ReadError, Status};
+use skiff_kv::Kv;
+
+use crate::{
+    connect::{self, Nodes},
+    error::{Exit, Failure},
+    output,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Member {
+    #[command(subcommand)]
+    command: MemberCommand,
+}
+
+/// What to do about the members.
+#[derive(Subcommand, Debug)]
+enum MemberCommand {
+    /// Print who belongs to the cluster
+    #[command(after_help = "\
+Example:
+  skiff member list")]
+    List(MemberList),
+    /// Invite the fresh node at an address
+    #[command(after_help = "\
+Example:
+  skiff member add 127.0.0.1:7004")]
+    Add(MemberAdd),
+    /// Remove a member: it keeps its data, and stays out
+    #[command(after_help = "\
+Example:
+  skiff member remove n3")]
+    Remove(MemberRemove),
+    /// Put the fresh node at an address in the place of a member, in one step
+    #[command(after_help = "\
+Example:
+  skiff member replace n3 127.0.0.1:7005")]
+    Replace(MemberReplace),
+}
+
+#[derive(Args, Debug)]
+struct MemberList {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON array
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+struct MemberAdd {
+    /// Where it listens
+    address: String,
+    /// As a learner, which receives the log and does not vote
+    #[arg(long)]
+    learner: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+#[derive(Args, Debug)]
+struct MemberRemove {
+    /// Its name
+    name: String,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+#[derive(Args, Debug)]
+struct MemberReplace {
+    /// The name of the member that goes
+    name: String,
+    /// Where the node that comes listens
+    address: String,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+pub(crate) async fn run(member: Member) -> Result<(), Failure> {
+    let (nodes, change, done) = match member.command {
+        MemberCommand::List(args) => return list(&args.nodes, args.json).await,
+        MemberCommand::Add(args) => {
+            let address = args.address;
+            let (change, word) = match args.learner {
+                true => (MemberChange::AddLearner { address: address.clone() }, "learner"),
+                false => (MemberChange::AddVoter { address: address.clone() }, "voter"),
+            };
+            (args.nodes, change, format!("the node at {address} is a {word} of the cluster"))
+        }
+        MemberCommand::Remove(args) => {
+            let done = format!("`{}` is no member any more", args.name);
+            (args.nodes, MemberChange::Remove { name: args.name }, done)
+        }
+        MemberCommand::Replace(args) => {
+            let done =
+                format!("the node at {} has taken the place of `{}`", args.address, args.name);
+            let change = MemberChange::Replace { name: args.name, address: args.address };
+            (args.nodes, change, done)
+        }
+    };
+    let changed = nodes.client()?.change(change).await;
+    changed.map_err(|error| not_changed(&nodes, &error))?;
+    output::line(done);
+    Ok(())
+}
+
+fn not_changed(nodes: &Nodes, error: &ChangeError) -> Failure {
+    let names = nodes.names();
+    match error {
+        ChangeError::Timeout { begun: true } | ChangeError::Disconnected => Failure::new(
+            Exit::Unknown,
+            format!("{error}. See how far it is with `skiff member list --nodes {names}`"),
+        ),
+        ChangeError::NotLeader { .. } | ChangeError::Timeout { .. } => Failure::failed(format!(
+            "no leader was found within {:?}; nothing was changed. See how the nodes stand with \
+             `skiff status --nodes {names}`",
+            nodes.timeout
+        )),
+        _ => Failure::failed(error),
+    }
+}
+
+/// The members as the leader sees them, or whoever answers if none does.
+async fn list(nodes: &Nodes, json: bool) -> Result<(), Failure> {
+    let status = newest(&nodes.client()?, nodes).await?;
+    if json {
+        return output::json(&serde_json::to_value(&status.members).map_err(Failure::failed)?);
+    }
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(["NAME", "ADDRESS", "ROLE"]);
+    for member in &status.members {
+        let leads = status.leader.as_deref() == Some(member.name.as_str());
+        let role = if leads { "leader" } else { member.role.as_str() };
+        table.add_row([member.name.as_str(), member.address.as_str(), role]);
+    }
+    output::line(table.trim_fmt());
+    status.waiting_for.iter().for_each(output::line);
+    Ok(())
+}
+
+async fn newest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure> {
+    let mut newest: Option<Status> = None;
+    let mut failed = None;
+    let answers = connect::ask_all(client, &nodes.nodes).await;
+    connect::check_instances(&answers)?;
+    for (node, answer) in answers {
+        match answer {
+            Ok(status) => {
+                let rank = |one: &Status| (one.state == "leader", one.term, one.committed);
+                if newest.as_ref().is_none_or(|best| rank(&status) > rank(best)) {
+                    newest = Some(status);
+                }
+            }
+            Err(error) => failed = Some((node, error)),
+        }
+    }
+    match (newest, failed) {
+        (Some(status), _) => Ok(status),
+        (None, Some((_, ReadError::Disconnected))) => Err(Failure::failed(nodes.silent())),
+        (None, Some((node, error))) => {
+            Err(Failure::failed(format!("none of the nodes answers; {node}: {error}")))
+        }
+        (None, None) => Err(Failure::usage("no node is named")),
+    }
+}

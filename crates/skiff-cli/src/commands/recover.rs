@@ -1,0 +1,189 @@
+//! `skiff recover`: a new instance from one survivor's data directory.
+
+use std::{io, path::PathBuf, time::Duration};
+
+use clap::Args;
+use serde_json::{Value, json};
+use skiff::{
+    Client, Index,
+    recover::{self, Plan, RecoverError, Recovered, Recovery},
+};
+use skiff_kv::Kv;
+
+use crate::{
+    connect,
+    error::Failure,
+    output::{self, NextSteps},
+};
+
+/// How long to wait for the other members' status.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Args, Debug)]
+pub(crate) struct Recover {
+    /// The data directory of a stopped node
+    dir: PathBuf,
+    /// Print the plan and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Drop the command at this log index, because it stops the state machine; may be repeated
+    #[arg(long, value_delimiter = ',', value_name = "INDEX")]
+    skip: Vec<u64>,
+    /// Do not ask the other members whether the cluster has a leader
+    #[arg(long)]
+    force: bool,
+    /// The node's name afterwards; needed if IDENTITY is unreadable
+    #[arg(long, value_name = "NAME")]
+    id: Option<String>,
+    /// The cluster's name afterwards; needed if IDENTITY is unreadable
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Keep the instance, and only clear the mark of a directory that a peer wrongly reported as a
+    /// stale copy
+    #[arg(long, conflicts_with_all = ["dry_run", "skip", "force", "id", "cluster"])]
+    clear_lost_mark: bool,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
+    if args.clear_lost_mark {
+        return clear_lost_mark(&args);
+    }
+    let plan = match args.recovery().plan() {
+        Err(RecoverError::Interrupted(_)) if !args.dry_run => {
+            output::aside("finishing an interrupted recovery, with the options that it was given");
+            let recovered = recover::finish(&args.dir)?;
+            return report(&args, &Recovery::new(&args.dir).plan()?, Some(&recovered));
+        }
+        plan => plan?,
+    };
+    if !args.json {
+        output::line(&plan);
+    } else if !args.yes && !args.dry_run {
+        output::aside(&plan);
+    }
+    let leader = if args.force { None } else { live_leader(&plan).await? };
+    if args.dry_run {
+        leader.into_iter().for_each(output::aside);
+        return report(&args, &plan, None);
+    }
+    if let Some(leader) = leader {
+        return Err(Failure::failed(format!(
+            "{leader}. Nothing was changed; --force overrides this"
+        )));
+    }
+    confirm(&args, "The old members must never run again with their current data.")?;
+    let recovered = plan.execute()?;
+    report(&args, &plan, Some(&recovered))
+}
+
+impl Recover {
+    fn recovery(&self) -> Recovery {
+        let mut recovery = Recovery::new(&self.dir);
+        if let Some(id) = &self.id {
+            recovery = recovery.id(id);
+        }
+        if let Some(cluster) = &self.cluster {
+            recovery = recovery.cluster(cluster);
+        }
+        self.skip.iter().copied().map(Index).fold(recovery, Recovery::skip)
+    }
+}
+
+/// Describes a member that still has a leader, and warns of other survivors.
+async fn live_leader(plan: &Plan) -> Result<Option<String>, Failure> {
+    let addresses: Vec<_> = plan.other_members.iter().map(|(_, at)| at.clone()).collect();
+    if addresses.is_empty() {
+        return Ok(None);
+    }
+    let client = Client::<Kv>::new(&plan.old_cluster, &addresses).map_err(Failure::start)?;
+    for (address, answer) in connect::ask_all(&client.with_timeout(PROBE_TIMEOUT), &addresses).await
+    {
+        let Ok(status) = answer else { continue };
+        let is_same = status.instance == Some(format!("{:032x}", plan.instance.0));
+        if status.leader.is_some() {
+            let whose = if is_same { "the cluster" } else { "another instance of the cluster" };
+            return Ok(Some(format!(
+                "{whose} has a leader, according to the node at {address}: a recovery would create a second live cluster"
+            )));
+        }
+        if is_same {
+            output::aside(format_args!(
+                "the node at {address} has survived too, with entries up to {}: stop it, and compare the dry runs of both",
+                status.last
+            ));
+        }
+    }
+    Ok(None)
+}
+
+fn confirm(args: &Recover, warning: &str) -> Result<(), Failure> {
+    if args.yes {
+        return Ok(());
+    }
+    output::aside(format_args!("{warning} Type `yes` to continue:"));
+    let mut answer = String::new();
+    io::BufRead::read_line(&mut io::Read::take(io::stdin().lock(), 64), &mut answer)?;
+    if answer.trim().eq_ignore_ascii_case("yes") {
+        return Ok(());
+    }
+    Err(Failure::failed("not confirmed, and nothing was changed; a script confirms with --yes"))
+}
+
+fn report(args: &Recover, plan: &Plan, recovered: Option<&Recovered>) -> Result<(), Failure> {
+    if args.json {
+        let member = |(name, address): &(_, _)| json!({ "name": name, "address": address });
+        return output::json(&json!({
+            "data_dir": args.dir.to_string_lossy(), "cluster": plan.cluster, "id": plan.id,
+            "dry_run": args.dry_run,
+            // The plan of an interrupted recovery is made from the finished directory.
+            "old_instance": recovered.is_none_or(|done| done.instance != plan.instance)
+                .then(|| format!("{:032x}", plan.instance.0)),
+            "instance": recovered.map(|done| format!("{:032x}", done.instance.0)),
+            "originals": recovered.map(|done| &done.originals),
+            "snapshot_index": plan.snapshot.index.0,
+            "index": plan.last.index.0, "term": plan.last.term.0,
+            "skipped": plan.skipped.iter().map(|index| index.0).collect::<Value>(),
+            "fenced_out": plan.other_members.iter().map(member).collect::<Value>(),
+            "warnings": plan.warnings,
+        }));
+    }
+    let Some(Recovered { instance, originals, .. }) = recovered else {
+        output::line("dry run: nothing was changed");
+        return Ok(());
+    };
+    let originals = args.dir.join(originals);
+    output::line(format_args!(
+        "recovered as the only member of instance {instance}; the original files are kept as {}*",
+        originals.display()
+    ));
+    output::line(
+        "(if the directory belongs to your own program, start that in place of `skiff serve`)",
+    );
+    output::line(NextSteps { dir: &args.dir, address: &plan.address, cluster: &plan.cluster });
+    Ok(())
+}
+
+fn clear_lost_mark(args: &Recover) -> Result<(), Failure> {
+    confirm(
+        args,
+        "If this directory really is a stale copy, the cluster may lose acknowledged writes.",
+    )?;
+    let cleared = recover::clear_lost_mark(&args.dir)?;
+    if args.json {
+        return output::json(
+            &json!({ "data_dir": args.dir.to_string_lossy(), "cleared": cleared }),
+        );
+    }
+    output::line(if cleared {
+        "the mark is cleared: start the node"
+    } else {
+        "the directory is not marked as a stale copy; nothing was changed"
+    });
+    Ok(())
+}

@@ -1,0 +1,25 @@
+//! `skiff sim`: whole clusters in virtual time, with faults and judges.
+
+mod args;
+mod campaign;
+mod crash_points;
+mod explore;
+mod mutants;
+mod progress;
+mod single;
+
+pub(crate) use self::args::Sim;
+use crate::error::Failure;
+
+pub(crate) fn run(args: &Sim) -> Result<(), Failure> {
+    // A panic in a run is caught, judged and told; its own words would only be in the way.
+    std::panic::set_hook(Box::new(|_| {}));
+    match (&args.plan, args.seed) {
+        _ if args.crash_points => crash_points::run(args),
+        _ if args.mutants => mutants::run(args),
+        _ if args.explore => explore::run(args),
+        (Some(file), _) => single::plan(args, file),
+        (None, Some(seed)) => single::seed(args, seed),
+        (None, None) => campaign::run(args),
+    }
+}

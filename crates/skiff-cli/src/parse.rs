@@ -1,0 +1,4 @@
+//! Parsers for option values.
+
+pub(crate) mod duration;
+pub(crate) mod size;
