@@ -15,6 +15,7 @@ use std::{
 };
 
 use skiff::{Builder, Node, NodeError, StartError, storage::StoreError};
+use skiff_replica::ReplicaError;
 use skiff_wal::backup::is_in_empty_directory;
 use tokio::{
     sync::{oneshot, watch},
@@ -31,8 +32,7 @@ use crate::{error::Failure, filesystem, output, platform, signals};
 
 /// So often it is looked whether there is room again.
 const ROOM_EVERY: Duration = Duration::from_secs(2);
-/// How a node says that one before it in this process has not let go of the directory yet, and how often it is tried.
-const OWN_LOCK: &str = "in use by this process already";
+/// Interval between attempts to lock the data directory.
 const LET_GO: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(args: Serve) -> Result<(), Failure> {
@@ -76,7 +76,7 @@ async fn serve<M: Store>(args: &Serve, machine: impl Fn() -> Builder<M>) -> Resu
                 Ok(true) => has_run = true,
                 Err(failure) if is_over.get() => return Err(failure),
                 // The node before this one still reads the snapshot that its machine was being given.
-                Err(failure) if has_run && failure.to_string().contains(OWN_LOCK) => {
+                Err(failure) if has_run && is_locked_by_this_process(&failure) => {
                     if !std::mem::replace(&mut has_said, true) {
                         output::line("waits until the node before it has let go of its files");
                     }
@@ -141,10 +141,9 @@ async fn room_comes(
     failure: &Failure,
     ends: Pin<&mut impl Future<Output = ()>>,
 ) -> bool {
-    // Only the engine's: what the log could not make durable is final, and must be seen.
-    let (why, full) = (failure.to_string(), platform::disk_full().to_string());
-    let is_engines = why.starts_with("the state machine") && why.contains(&full);
-    let Some(dir) = args.data_dir.as_ref().filter(|_| is_engines) else { return false };
+    let Some(dir) = args.data_dir.as_ref().filter(|_| is_engine_full(failure)) else {
+        return false;
+    };
     output::line(failure);
     output::line(format_args!(
         "no space left in {}: make room, the node then starts again by itself",
@@ -160,6 +159,26 @@ async fn room_comes(
         () = room => true,
         () = ends => false,
     }
+}
+
+/// Whether the state machine failed on a full disk. Log failures are excluded: they are final and
+/// must be reported. Engines report errors as strings, so the reason is compared as text.
+fn is_engine_full(failure: &Failure) -> bool {
+    use ReplicaError::{Machine, MachineState};
+    match (failure.error.downcast_ref(), failure.error.downcast_ref()) {
+        (Some(StartError::Machine { reason }), _)
+        | (_, Some(NodeError::Fatal(Machine { reason, .. } | MachineState { reason, .. }))) => {
+            reason.contains(&platform::disk_full().to_string())
+        }
+        _ => false,
+    }
+}
+
+fn is_locked_by_this_process(failure: &Failure) -> bool {
+    matches!(
+        failure.error.downcast_ref(),
+        Some(StartError::Store(StoreError::Locked { holder, .. })) if holder.contains("this process")
+    )
 }
 
 /// Why it did not start, and the commands that help where that is not said yet.
@@ -304,4 +323,20 @@ async fn parent_gone(watched: bool) {
         let _ended = gone.send(());
     });
     let _thread_gone = parent.await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_engine_on_a_full_disk_is_retried() {
+        let full = || format!("I/O error: {}", platform::disk_full());
+        let stopped = |error| is_engine_full(&Failure::node(NodeError::Fatal(error)));
+        assert!(is_engine_full(&Failure::start(StartError::Machine { reason: full() })));
+        assert!(stopped(ReplicaError::Machine { index: skiff::Index(1), reason: full() }));
+        assert!(stopped(ReplicaError::MachineState { action: "keep", reason: full() }));
+        assert!(!stopped(ReplicaError::MachineState { action: "keep", reason: "other".into() }));
+        assert!(!stopped(ReplicaError::Store { reason: full(), damaged: false }));
+    }
 }
