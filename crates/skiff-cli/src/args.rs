@@ -1,4 +1,4 @@
-//! What can be asked of the program.
+//! The top-level command line. Each command defines its options in [`crate::commands`].
 
 use clap::{Parser, Subcommand};
 
@@ -17,15 +17,14 @@ use crate::{
 #[command(name = "skiff", version, after_help = EXIT_CODES)]
 pub(crate) struct Cli {
     /// What to log to stderr: error, warn, info, debug, trace, or a filter such as skiff_tcp=debug
-    #[arg(long, global = true, env = "SKIFF_LOG", default_value = LOG, value_name = "LEVEL")]
+    #[arg(long, global = true, env = "SKIFF_LOG", default_value = DEFAULT_LOG, value_name = "LEVEL")]
     pub(crate) log: String,
 
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// What is logged if nobody says otherwise.
-pub(crate) const LOG: &str = "warn";
+pub(crate) const DEFAULT_LOG: &str = "warn";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

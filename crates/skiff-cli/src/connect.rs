@@ -1,4 +1,4 @@
-//! The nodes a command talks to.
+//! Connection options and status queries shared by the client commands.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::{error::Failure, parse::duration};
 
-/// Which cluster to talk to, and how long.
+/// The cluster to contact, and the request timeout.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Nodes {
     /// Addresses of nodes, separated by commas; some of the cluster are enough
@@ -33,37 +33,39 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     pub(crate) fn client(&self) -> Result<Client<Kv>, Failure> {
-        if let Some(wrong) = self.nodes.iter().find(|node| node.is_empty()) {
-            return Err(Failure::usage(format!("an address in --nodes is empty: `{wrong}`")));
+        if let Some(empty) = self.nodes.iter().find(|node| node.is_empty()) {
+            return Err(Failure::usage(format!("an address in --nodes is empty: `{empty}`")));
         }
         let client = Client::new(&*self.cluster, self.nodes.iter().cloned());
         Ok(client.map_err(Failure::start)?.with_timeout(self.timeout))
     }
 
-    /// Nobody answered for all the time there was.
-    pub(crate) fn silent(&self) -> String {
+    /// The error message for when no node responds within the timeout.
+    pub(crate) fn unreachable_message(&self) -> String {
         format!(
             "no node answers at {} within {:?}; are they running, and of cluster `{}`?",
-            self.names(),
+            self.addresses(),
             self.timeout,
             self.cluster
         )
     }
 
-    /// The addresses, to be named in a message.
-    pub(crate) fn names(&self) -> String {
+    /// The addresses in the form that `--nodes` accepts.
+    pub(crate) fn addresses(&self) -> String {
         self.nodes.join(",")
     }
 }
 
-/// What a node said, or why nothing.
-pub(crate) type Answer = (String, Result<Status, ReadError>);
+/// A node's address and the result of asking for its status.
+pub(crate) type StatusReply = (String, Result<Status, ReadError>);
 
-/// Fails if the members that answered belong to different instances, or have met another one.
-pub(crate) fn check_instances(answers: &[Answer]) -> Result<(), Failure> {
+/// Fails if the responding members belong to different instances, or have seen another one.
+pub(crate) fn check_instances(replies: &[StatusReply]) -> Result<(), Failure> {
     let mut instances = BTreeMap::<&str, Vec<&str>>::new();
     let mut conflicts = Vec::new();
-    for (address, status) in answers.iter().filter_map(|(at, one)| Some((at, one.as_ref().ok()?))) {
+    for (address, status) in
+        replies.iter().filter_map(|(address, reply)| Some((address, reply.as_ref().ok()?)))
+    {
         // A node that lost its identity reports instance zero.
         if let Some(instance) = status.instance.as_deref().filter(|id| id.contains(|c| c != '0')) {
             instances.entry(instance).or_default().push(address);
@@ -90,17 +92,17 @@ pub(crate) fn check_instances(answers: &[Answer]) -> Result<(), Failure> {
     )))
 }
 
-/// Asks all nodes at once, so that one that is down delays the others only once.
-pub(crate) async fn ask_all(client: &Client<Kv>, nodes: &[String]) -> Vec<Answer> {
-    let mut asked = JoinSet::new();
-    for (place, address) in nodes.iter().cloned().enumerate() {
+/// Queries all nodes concurrently, so that unreachable nodes cost one timeout in total.
+pub(crate) async fn query_statuses(client: &Client<Kv>, nodes: &[String]) -> Vec<StatusReply> {
+    let mut requests = JoinSet::new();
+    for (position, address) in nodes.iter().cloned().enumerate() {
         let client = client.clone();
-        asked.spawn(async move {
-            let answer = client.status(&address).await;
-            (place, (address, answer))
+        requests.spawn(async move {
+            let reply = client.status(&address).await;
+            (position, (address, reply))
         });
     }
-    let mut answers = asked.join_all().await;
-    answers.sort_by_key(|(place, _)| *place);
-    answers.into_iter().map(|(_, answer)| answer).collect()
+    let mut replies = requests.join_all().await;
+    replies.sort_by_key(|(position, _)| *position);
+    replies.into_iter().map(|(_, reply)| reply).collect()
 }

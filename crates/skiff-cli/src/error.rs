@@ -1,4 +1,4 @@
-//! How a command fails: what to say, and the exit code.
+//! Command failures and their exit codes.
 
 use std::{fmt, process::ExitCode};
 
@@ -7,26 +7,25 @@ use skiff::{
     transport::TransportError,
 };
 
-/// What the exit code says. The numbers are part of the program's interface.
+/// Exit codes. The numbers are a stable interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// It did not work, and had no effect that is not told.
+    /// The command failed, with no effects other than those reported.
     Failed = 1,
-    /// It was asked for in a way that cannot be.
+    /// The command line is invalid.
     Usage = 2,
-    /// The key is not there.
+    /// The key does not exist.
     NotFound = 3,
-    /// Whether the write took effect is not known.
+    /// The outcome of the write is unknown.
     Unknown = 4,
-    /// Data is damaged, lost, or differs.
-    Damaged = 5,
-    /// The address cannot be listened on.
+    /// Data is corrupt, lost or diverged.
+    Corrupt = 5,
+    /// The listen address cannot be bound.
     Listen = 6,
-    /// It was interrupted.
+    /// A signal interrupted the command.
     Interrupted = 130,
 }
 
-/// The exit codes, for the help.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0    done
@@ -44,7 +43,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Why a command failed. No `std::error::Error`, so that every such can become one.
+/// An error and its exit code. It omits `std::error::Error` so that any error can convert into it.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
@@ -64,18 +63,18 @@ impl Failure {
         Self::new(Exit::Usage, error)
     }
 
-    pub(crate) fn damaged(error: impl fmt::Display) -> Self {
-        Self::new(Exit::Damaged, error)
+    pub(crate) fn corrupt(error: impl fmt::Display) -> Self {
+        Self::new(Exit::Corrupt, error)
     }
 
     pub(crate) fn interrupted() -> Self {
         Self::new(Exit::Interrupted, "interrupted")
     }
 
-    /// Why a node did not start.
+    /// Converts an error from starting a node.
     pub(crate) fn start(error: StartError) -> Self {
         let exit = match error {
-            _ if error.is_damage() => Exit::Damaged,
+            _ if error.is_damage() => Exit::Corrupt,
             StartError::Options(_) | StartError::AlreadyInitialised { .. } => Exit::Usage,
             StartError::Transport(TransportError::Listen { .. }) => Exit::Listen,
             _ => Exit::Failed,
@@ -83,16 +82,16 @@ impl Failure {
         Self { exit, error: error.into() }
     }
 
-    /// Why a node that ran has ended by itself.
+    /// Converts the error that stopped a running node.
     pub(crate) fn node(error: NodeError) -> Self {
-        let exit = if error.is_damage() { Exit::Damaged } else { Exit::Failed };
+        let exit = if error.is_damage() { Exit::Corrupt } else { Exit::Failed };
         Self { exit, error: error.into() }
     }
 
-    /// Why a node's data cannot be used. What is damaged or gone has an exit code of its own.
+    /// Converts a storage error. Corrupt or lost data has its own exit code.
     pub(crate) fn store(error: StoreError) -> Self {
         let exit = match &error {
-            error if error.is_damage() => Exit::Damaged,
+            error if error.is_damage() => Exit::Corrupt,
             _ => Exit::Failed,
         };
         Self { exit, error: error.into() }
@@ -140,14 +139,14 @@ impl From<anyhow::Error> for Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut told = self.error.to_string();
+        let mut message = self.error.to_string();
         for cause in self.error.chain().skip(1).map(ToString::to_string) {
-            // Some errors tell their cause themselves.
-            if !told.contains(&cause) {
-                told = format!("{told}: {cause}");
+            // Some errors already include their cause in their message.
+            if !message.contains(&cause) {
+                message = format!("{message}: {cause}");
             }
         }
-        f.write_str(&told)
+        f.write_str(&message)
     }
 }
 
@@ -161,10 +160,10 @@ mod tests {
     fn a_cause_is_told_once() {
         let cause = || io::Error::from_raw_os_error(28);
         let store = StoreError::io("write", "/data/IDENTITY", cause());
-        let told = Failure::store(store.clone()).to_string();
-        assert_eq!(told, format!("cannot write /data/IDENTITY: {}", cause()));
-        assert_eq!(Failure::start(store.into()).to_string(), told);
-        let unsaid = anyhow::Error::from(cause()).context("cannot listen");
-        assert_eq!(Failure::from(unsaid).to_string(), format!("cannot listen: {}", cause()));
+        let message = Failure::store(store.clone()).to_string();
+        assert_eq!(message, format!("cannot write /data/IDENTITY: {}", cause()));
+        assert_eq!(Failure::start(store.into()).to_string(), message);
+        let wrapped = anyhow::Error::from(cause()).context("cannot listen");
+        assert_eq!(Failure::from(wrapped).to_string(), format!("cannot listen: {}", cause()));
     }
 }

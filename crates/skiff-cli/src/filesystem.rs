@@ -10,41 +10,41 @@ use crate::{error::Failure, platform};
 const TMPFS: &str = "tmpfs";
 const RAMFS: &str = "ramfs";
 
-/// The kind of file system that this folder, or the nearest one above that exists, is on.
-pub(crate) fn kind(folder: &Path) -> Result<String, Failure> {
-    let folder = std::path::absolute(folder)?;
-    let found = folder.ancestors().find(|folder| folder.exists()).unwrap_or(&folder);
-    let context = || format!("cannot determine the file system of {}", found.display());
-    Ok(platform::file_system(found).with_context(context)?)
+/// The type of the file system that holds `dir` or its nearest existing ancestor.
+pub(crate) fn kind(dir: &Path) -> Result<String, Failure> {
+    let dir = std::path::absolute(dir)?;
+    let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or(&dir);
+    let context = || format!("cannot determine the file system of {}", existing.display());
+    Ok(platform::file_system(existing).with_context(context)?)
 }
 
-/// A folder to put data in that must survive a crash, and its kind: the one asked for, or else the
-/// first of the system's temporary folder and the current one that is on a disk.
-pub(crate) fn durable_folder(asked: Option<&Path>) -> Result<(PathBuf, String), Failure> {
-    let candidates = match asked {
-        Some(asked) => vec![asked.to_owned()],
+/// Returns a disk-backed directory and its file system type: `requested` if given, otherwise the
+/// system's temporary directory or, if that is in memory, the current directory.
+pub(crate) fn durable_dir(requested: Option<&Path>) -> Result<(PathBuf, String), Failure> {
+    let candidates = match requested {
+        Some(requested) => vec![requested.to_owned()],
         None => vec![std::env::temp_dir(), std::env::current_dir()?],
     };
-    let mut refused = Vec::new();
-    for folder in candidates {
-        let kind = kind(&folder)?;
+    let mut rejected = Vec::new();
+    for dir in candidates {
+        let kind = kind(&dir)?;
         if kind != TMPFS && kind != RAMFS {
-            return Ok((folder, kind));
+            return Ok((dir, kind));
         }
-        refused.push(format!("{} is on {kind}", folder.display()));
+        rejected.push(format!("{} is on {kind}", dir.display()));
     }
     Err(Failure::failed(format!(
         "{}, which lives in memory: nothing there is durable, and nothing measured there means \
          anything. Give a folder on a disk with --dir",
-        refused.join(", and ")
+        rejected.join(", and ")
     )))
 }
 
-/// Whether there is room for a node to go on here: somewhat more than it keeps for itself. Where that cannot be told
-/// it is left to the node.
-pub(crate) fn has_room(folder: &Path) -> bool {
+/// Whether `dir` has somewhat more free space than a node reserves. Returns `true` if the free
+/// space is unknown, which leaves the decision to the node.
+pub(crate) fn has_free_space(dir: &Path) -> bool {
     const RESERVE: u64 = 128 << 20;
-    let space = FileDisk::new(folder).space().ok().flatten();
+    let space = FileDisk::new(dir).space().ok().flatten();
     space.is_none_or(|space| space.free >= RESERVE.min(space.total / 16))
 }
 
@@ -59,10 +59,10 @@ mod tests {
         if !memory.exists() || kind(memory).unwrap() != TMPFS {
             return;
         }
-        let refused = durable_folder(Some(memory)).unwrap_err();
-        assert!(refused.to_string().contains("/dev/shm is on tmpfs"), "{refused}");
-        // Also one below it that is not there yet.
-        assert!(durable_folder(Some(&memory.join("not/there"))).is_err());
+        let rejected = durable_dir(Some(memory)).unwrap_err();
+        assert!(rejected.to_string().contains("/dev/shm is on tmpfs"), "{rejected}");
+        // A subdirectory that does not exist yet is also rejected.
+        assert!(durable_dir(Some(&memory.join("not/there"))).is_err());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Three nodes on this machine: child processes, to be killed at will.
+//! A cluster of three child processes, for the demo and the benchmarks.
 
 mod child;
 
@@ -16,72 +16,69 @@ use crate::{
     filesystem, output, random,
 };
 
-/// How many nodes there are.
 pub(crate) const NODES: usize = 3;
-/// What takes longer than this will not come.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How often to look.
-const PAUSE: Duration = Duration::from_millis(5);
-/// How often other ports are tried.
-const ATTEMPTS: usize = 5;
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How many sets of ports to try.
+const START_ATTEMPTS: usize = 5;
 
-/// Three nodes with their data in a temporary folder. Dropping it kills them and removes the folder.
+/// Three nodes in a temporary directory. Dropping it kills them and removes the directory.
 pub(crate) struct LocalCluster {
-    // In the order of their dropping: first the processes, then their data.
+    // Field order is drop order: the processes must stop before their data is removed.
     nodes: Vec<Child>,
     client: Client<Kv>,
-    folder: TempDir,
+    dir: TempDir,
     file_system: String,
 }
 
 impl LocalCluster {
-    /// Starts the nodes and waits until they are one cluster.
+    /// Starts the nodes and waits until they have formed a cluster.
     pub(crate) async fn start(
-        folder: Option<&Path>,
+        dir: Option<&Path>,
         keep: bool,
         arguments: &[&str],
     ) -> Result<Self, Failure> {
-        for _ in 1..ATTEMPTS {
-            match Self::start_once(folder, keep, arguments).await {
-                // Somebody else has taken a port that was free a moment ago.
+        for _ in 1..START_ATTEMPTS {
+            match Self::start_once(dir, keep, arguments).await {
+                // Another process took a port after it was found free.
                 Err(failure) if failure.exit == Exit::Listen => {}
                 result => return result,
             }
         }
-        Self::start_once(folder, keep, arguments).await
+        Self::start_once(dir, keep, arguments).await
     }
 
     async fn start_once(
-        folder: Option<&Path>,
+        dir: Option<&Path>,
         keep: bool,
         arguments: &[&str],
     ) -> Result<Self, Failure> {
-        let (folder, file_system) = filesystem::durable_folder(folder)?;
-        let mut folder = tempfile::Builder::new()
+        let (dir, file_system) = filesystem::durable_dir(dir)?;
+        let mut dir = tempfile::Builder::new()
             .prefix("skiff-")
-            .tempdir_in(&folder)
-            .with_context(|| format!("cannot make a temporary folder in {}", folder.display()))?;
-        folder.disable_cleanup(keep);
+            .tempdir_in(&dir)
+            .with_context(|| format!("cannot make a temporary folder in {}", dir.display()))?;
+        dir.disable_cleanup(keep);
         let addresses = free_addresses()?;
-        // A name of its own: whoever else runs on this machine is not to meddle.
-        let cluster = format!("{}-{}", folder.path().display(), random::seed());
+        // A unique cluster name keeps out other nodes on this machine.
+        let cluster = format!("{}-{}", dir.path().display(), random::seed());
         let mut nodes = Vec::new();
-        for (number, address) in addresses.iter().enumerate() {
-            let name = format!("n{}", number + 1);
+        for (index, address) in addresses.iter().enumerate() {
+            let name = format!("n{}", index + 1);
             let peers = addresses.join(",");
-            let mut own = vec!["--cluster", &cluster, "--peers", &peers];
-            own.extend(arguments);
-            nodes.push(Child::start(&name, address, folder.path(), &own)?);
+            let mut node_args = vec!["--cluster", &cluster, "--peers", &peers];
+            node_args.extend(arguments);
+            nodes.push(Child::start(&name, address, dir.path(), &node_args)?);
         }
         let client = Client::new(&*cluster, addresses).map_err(Failure::start)?;
-        let mut started = Self { nodes, client, folder, file_system };
-        for number in 0..NODES {
-            started.wait_for(number, Status::is_ready).await?;
+        let mut started = Self { nodes, client, dir, file_system };
+        for index in 0..NODES {
+            started.wait_for(index, Status::is_ready).await?;
         }
         Ok(started)
     }
 
-    /// A client of all nodes. All clones of it share one connection to each node.
+    /// A client for all nodes. Its clones share one connection per node.
     pub(crate) const fn client(&self) -> &Client<Kv> {
         &self.client
     }
@@ -90,93 +87,93 @@ impl LocalCluster {
         self.file_system.as_str()
     }
 
-    pub(crate) fn folder(&self) -> &Path {
-        self.folder.path()
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
-    pub(crate) fn name(&self, number: usize) -> &str {
-        self.nodes[number].name()
+    pub(crate) fn name(&self, index: usize) -> &str {
+        self.nodes[index].name()
     }
 
-    pub(crate) fn address(&self, number: usize) -> &str {
-        self.nodes[number].address()
+    pub(crate) fn address(&self, index: usize) -> &str {
+        self.nodes[index].address()
     }
 
-    /// The processes that run.
+    /// The IDs of the running processes.
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.nodes.iter().filter_map(Child::pid).collect()
     }
 
-    /// Kills a node's process, without a word to it.
-    pub(crate) fn kill(&mut self, number: usize) -> Result<(), Failure> {
-        self.nodes[number].kill()
+    /// Kills a node's process without a graceful shutdown.
+    pub(crate) fn kill(&mut self, index: usize) -> Result<(), Failure> {
+        self.nodes[index].kill()
     }
 
-    /// Starts a killed node's process on its data.
-    pub(crate) fn restart(&mut self, number: usize) -> Result<(), Failure> {
-        self.nodes[number].restart()
+    /// Restarts a killed node on its existing data.
+    pub(crate) fn restart(&mut self, index: usize) -> Result<(), Failure> {
+        self.nodes[index].restart()
     }
 
-    /// Waits until a node says that it stands as wanted.
+    /// Waits until a node's status satisfies `condition`.
     pub(crate) async fn wait_for(
         &mut self,
-        number: usize,
-        mut wanted: impl FnMut(&Status) -> bool,
+        index: usize,
+        mut condition: impl FnMut(&Status) -> bool,
     ) -> Result<Status, Failure> {
-        let until = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let client = self.client.clone().with_timeout(Duration::from_millis(500));
         loop {
-            let answer = client.status(self.nodes[number].address()).await;
+            let answer = client.status(self.nodes[index].address()).await;
             if let Ok(status) = &answer
-                && wanted(status)
+                && condition(status)
             {
                 return Ok(status.clone());
             }
-            self.nodes[number].must_run(until)?;
-            if Instant::now() >= until {
-                let node = &self.nodes[number];
+            self.nodes[index].check_running(deadline)?;
+            if Instant::now() >= deadline {
+                let node = &self.nodes[index];
                 return Err(Failure::failed(format!(
-                    "{} was waited for in vain for {PATIENCE:?}: it says {answer:?}\n{}",
+                    "{} was waited for in vain for {WAIT_TIMEOUT:?}: it says {answer:?}\n{}",
                     node.name(),
-                    node.last_words()
+                    node.log_tail()
                 )));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until one of the nodes that run leads, and is followed; tells which.
+    /// Waits until a running node is leader. Returns the one with the highest term.
     pub(crate) async fn leader(&mut self) -> Result<(usize, Status), Failure> {
-        let until = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let client = self.client.clone().with_timeout(Duration::from_millis(200));
         loop {
             let mut leaders = Vec::new();
-            for number in (0..NODES).filter(|number| self.nodes[*number].pid().is_some()) {
-                if let Ok(status) = client.status(self.nodes[number].address()).await
+            for index in (0..NODES).filter(|index| self.nodes[*index].pid().is_some()) {
+                if let Ok(status) = client.status(self.nodes[index].address()).await
                     && status.state == "leader"
                 {
-                    leaders.push((number, status));
+                    leaders.push((index, status));
                 }
             }
             if let Some(newest) = leaders.into_iter().max_by_key(|(_, status)| status.term) {
                 return Ok(newest);
             }
-            if Instant::now() >= until {
-                return Err(Failure::failed(format!("no node leads after {PATIENCE:?}")));
+            if Instant::now() >= deadline {
+                return Err(Failure::failed(format!("no node leads after {WAIT_TIMEOUT:?}")));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Says where the data stays, if it does.
-    pub(crate) fn say_where(&self, keep: bool) {
+    /// Prints the directory if it will be kept.
+    pub(crate) fn print_location(&self, keep: bool) {
         if keep {
-            output::aside(format_args!("the data and the logs are in {}", self.folder().display()));
+            output::note(format_args!("the data and the logs are in {}", self.dir().display()));
         }
     }
 }
 
-/// Addresses that nobody listens at now.
+/// Loopback addresses that are currently unused.
 fn free_addresses() -> Result<Vec<String>, Failure> {
     let listeners: Vec<TcpListener> =
         (0..NODES).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;

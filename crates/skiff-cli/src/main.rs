@@ -1,4 +1,4 @@
-//! The `skiff` program: a replicated key-value store to run, to ask, to try out and to measure.
+//! The `skiff` program: a replicated key-value server, its client, and related tools.
 
 mod args;
 mod commands;
@@ -24,21 +24,22 @@ use commands::{
 };
 use error::Failure;
 
-/// So long is waited at the end for what cannot be stopped.
-const HANGS_MAX: Duration = Duration::from_secs(5);
+/// How long to wait at exit for blocking tasks that cannot be cancelled.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    // A simulated disk fails many times a second, and that is no news.
+    // Simulated disks fail constantly, so the simulator logs nothing by default.
     let log = match (&cli.command, cli.log.as_str()) {
-        (Command::Sim(_), args::LOG) => "off",
+        (Command::Sim(_), args::DEFAULT_LOG) => "off",
         (_, log) => log,
     };
-    let done = start_log(log).and_then(|()| run(cli.command)).and_then(|()| output::all_printed());
-    match done {
+    let result =
+        init_logging(log).and_then(|()| run(cli.command)).and_then(|()| output::check_written());
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            output::complain(&failure);
+            output::error(&failure);
             failure.exit.into()
         }
     }
@@ -46,44 +47,44 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<(), Failure> {
     match command {
-        Command::Serve(args) => finish(serve::run(*args)),
-        Command::Init(args) => finish(init::run(args)),
-        Command::Recover(args) => finish(recover::run(args)),
-        Command::Put(args) => finish(keys::put(args)),
-        Command::Get(args) => finish(keys::get(args)),
-        Command::Delete(args) => finish(keys::delete(args)),
-        Command::List(args) => finish(keys::list(args)),
-        Command::Status(args) => finish(status::run(args)),
-        Command::Transfer(args) => finish(admin::transfer(args)),
-        Command::Compare(args) => finish(admin::compare(args)),
-        Command::Outcome(args) => finish(admin::outcome(args)),
-        Command::Demo(args) => finish(demo::run(args)),
+        Command::Serve(args) => block_on_command(serve::run(*args)),
+        Command::Init(args) => block_on_command(init::run(args)),
+        Command::Recover(args) => block_on_command(recover::run(args)),
+        Command::Put(args) => block_on_command(keys::put(args)),
+        Command::Get(args) => block_on_command(keys::get(args)),
+        Command::Delete(args) => block_on_command(keys::delete(args)),
+        Command::List(args) => block_on_command(keys::list(args)),
+        Command::Status(args) => block_on_command(status::run(args)),
+        Command::Transfer(args) => block_on_command(admin::transfer(args)),
+        Command::Compare(args) => block_on_command(admin::compare(args)),
+        Command::Outcome(args) => block_on_command(admin::outcome(args)),
+        Command::Demo(args) => block_on_command(demo::run(args)),
         Command::Bench(args) => bench::run(&args),
         Command::Sim(args) => sim::run(&args),
-        Command::Member(args) => finish(member::run(args)),
-        Command::Snapshot(args) => finish(snapshot::run(args)),
-        Command::Backup(args) => finish(backup::run(args)),
+        Command::Member(args) => block_on_command(member::run(args)),
+        Command::Snapshot(args) => block_on_command(snapshot::run(args)),
+        Command::Backup(args) => block_on_command(backup::run(args)),
         Command::Restore(args) => backup::restore(&args),
         Command::Log(args) => log::run(&args),
     }
 }
 
-/// Does `work`, and ends what still runs in the background: it may hang, as looking up a name does.
-fn finish(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+/// Runs `work`, then shuts the runtime down with a timeout: a task such as a DNS lookup may hang.
+fn block_on_command(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = runtime()?;
-    let done = runtime.block_on(work);
-    runtime.shutdown_timeout(HANGS_MAX);
-    done
+    let result = runtime.block_on(work);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    result
 }
 
-/// One thread for everything: what a command waits for is the network and the disk, and the disk has
-/// a thread of its own. Every hand-off between threads costs more than it gains here.
+/// A single-threaded runtime. Commands wait on the network and the disk, and disk I/O has its own
+/// thread, so handing work between more threads would cost more than it gains.
 fn runtime() -> Result<Runtime, Failure> {
     Ok(Builder::new_current_thread().enable_all().build()?)
 }
 
-/// The log goes to stderr, so that results can be piped.
-fn start_log(filter: &str) -> Result<(), Failure> {
+/// Logs to stderr, so that results can be piped.
+fn init_logging(filter: &str) -> Result<(), Failure> {
     let filter = EnvFilter::try_new(filter).map_err(|error| {
         Failure::usage(format!(
             "`{filter}` is no log level: {error}; give error, warn, info, debug or trace, or a \
@@ -93,7 +94,7 @@ fn start_log(filter: &str) -> Result<(), Failure> {
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(|| output::Log)
+        .with_writer(|| output::LogWriter)
         .init();
     Ok(())
 }

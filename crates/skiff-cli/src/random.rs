@@ -1,4 +1,4 @@
-//! Numbers that look random and depend on nothing but a seed: SplitMix64.
+//! A seeded pseudo-random number generator (SplitMix64).
 
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
@@ -16,17 +16,17 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from `low` up to, but not including, `high`; `low` if there is none.
+    /// A number in `low..high`, or `low` if that range is empty.
     pub(crate) const fn between(&mut self, low: u64, high: u64) -> u64 {
         if high <= low { low } else { low + self.next() % (high - low) }
     }
 }
 
-/// A seed nobody chose: the time of day.
+/// A seed derived from the current time.
 pub(crate) fn seed() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(1, |span| {
-        span.as_secs().wrapping_mul(1_000).wrapping_add(u64::from(span.subsec_millis()))
+    since.map_or(1, |elapsed| {
+        elapsed.as_secs().wrapping_mul(1_000).wrapping_add(u64::from(elapsed.subsec_millis()))
     }) % 1_000_000
 }
 

@@ -1,4 +1,4 @@
-//! Being asked to end.
+//! Handling of Ctrl-C and SIGTERM.
 
 use std::{
     sync::{
@@ -12,31 +12,31 @@ use tokio::runtime::Builder;
 
 use crate::{error::Failure, platform};
 
-/// From now on Ctrl-C and SIGTERM do not end the process but this future.
-pub(crate) fn asked_to_end() -> Result<impl Future<Output = ()>, Failure> {
+/// Installs handlers for Ctrl-C and SIGTERM. The future completes when either arrives.
+pub(crate) fn shutdown_requested() -> Result<impl Future<Output = ()>, Failure> {
     Ok(platform::shutdown_signal()?)
 }
 
-/// Does `work`, unless Ctrl-C or SIGTERM come first: then it is dropped, with all it holds.
+/// Runs `work`, but drops it and fails if Ctrl-C or SIGTERM arrives first.
 pub(crate) async fn unless_interrupted<T>(
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    let asked = asked_to_end()?;
+    let signal = shutdown_requested()?;
     tokio::select! {
-        done = work => done,
-        () = asked => Err(Failure::interrupted()),
+        result = work => result,
+        () = signal => Err(Failure::interrupted()),
     }
 }
 
-/// From now on Ctrl-C and SIGTERM do not end the process; what is returned tells whether one has come.
-/// For work without a runtime of its own.
+/// Installs the handlers for synchronous code. The closure returns `true` once a signal has
+/// arrived.
 pub(crate) fn interrupted() -> Result<impl Fn() -> bool + Sync, Failure> {
     let flag = Arc::new(AtomicBool::new(false));
     let raised = Arc::clone(&flag);
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let asked = runtime.block_on(async { asked_to_end() })?;
+    let signal = runtime.block_on(async { shutdown_requested() })?;
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        runtime.block_on(asked);
+        runtime.block_on(signal);
         raised.store(true, Ordering::Relaxed);
     })?;
     Ok(move || flag.load(Ordering::Relaxed))

@@ -1,4 +1,4 @@
-//! `skiff transfer`, `skiff compare` and `skiff outcome`: what is asked of the nodes themselves, not of the store.
+//! `skiff transfer`, `skiff compare` and `skiff outcome`: administrative requests.
 
 use clap::Args;
 use serde_json::json;
@@ -50,8 +50,8 @@ pub(crate) struct Outcome {
 
 pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
     let client = args.nodes.client()?;
-    let asked = client.transfer_leadership(args.to.as_deref()).await;
-    asked.map_err(|error| not_transferred(&args, &error))?;
+    let result = client.transfer_leadership(args.to.as_deref()).await;
+    result.map_err(|error| transfer_error(&args, &error))?;
     let leader = leader(&client, &args.nodes).await.or_else(|| args.to.clone());
     if args.json {
         return output::json(&json!({ "leader": leader }));
@@ -63,7 +63,7 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Who leads now, as the first node says that knows.
+/// The current leader, according to the first node that knows one.
 async fn leader(client: &Client<Kv>, nodes: &Nodes) -> Option<String> {
     for address in &nodes.nodes {
         if let Ok(status) = client.status(address).await
@@ -75,8 +75,8 @@ async fn leader(client: &Client<Kv>, nodes: &Nodes) -> Option<String> {
     None
 }
 
-fn not_transferred(args: &Transfer, error: &TransferError) -> Failure {
-    let names = args.nodes.names();
+fn transfer_error(args: &Transfer, error: &TransferError) -> Failure {
+    let names = args.nodes.addresses();
     match (error, &args.to) {
         (TransferError::NotLeader { .. } | TransferError::Timeout, _) => Failure::failed(format!(
             "no leader did it within {:?}. See how the nodes stand with `skiff status --nodes {names}`",
@@ -90,31 +90,37 @@ fn not_transferred(args: &Transfer, error: &TransferError) -> Failure {
 }
 
 pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
-    let found = args.nodes.client()?.compare().await.map_err(Failure::failed)?;
+    let comparison = args.nodes.client()?.compare().await.map_err(Failure::failed)?;
     let names = |all: &[String]| all.join(", ");
     if args.json {
-        output::json(&found)?;
-    } else if !found.equal.is_empty() {
-        output::line(format_args!("equal after entry {}: {}", found.index, names(&found.equal)));
+        output::json(&comparison)?;
+    } else if !comparison.equal.is_empty() {
+        output::line(format_args!(
+            "equal after entry {}: {}",
+            comparison.index,
+            names(&comparison.equal)
+        ));
     }
-    if !found.silent.is_empty() && !args.json {
-        output::line(format_args!("not heard of: {}", names(&found.silent)));
+    if !comparison.silent.is_empty() && !args.json {
+        output::line(format_args!("not heard of: {}", names(&comparison.silent)));
     }
-    if found.equal.is_empty() && found.different.is_empty() {
+    if comparison.equal.is_empty() && comparison.different.is_empty() {
         return Err(Failure::failed(
             "too few members have answered to say whether all hold the same",
         ));
     }
-    if found.different.is_empty() {
+    if comparison.different.is_empty() {
         return Ok(());
     }
-    let (index, who) = (found.index, names(&found.different));
+    let (index, diverged) = (comparison.index, names(&comparison.different));
     Err(Failure::new(
-        Exit::Damaged,
-        match found.equal.is_empty() {
-            true => format!("after entry {index} no majority holds the same: {who} differ"),
+        Exit::Corrupt,
+        match comparison.equal.is_empty() {
+            true => format!("after entry {index} no majority holds the same: {diverged} differ"),
             false => {
-                format!("after entry {index} another state is held by {who}: it stops by itself")
+                format!(
+                    "after entry {index} another state is held by {diverged}: it stops by itself"
+                )
             }
         },
     ))
@@ -127,7 +133,7 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
     let other = args.instance.as_ref().is_some_and(|digits| {
         !format!("{:032x}", instance.0).starts_with(&digits.to_ascii_lowercase())
     });
-    let fate = match other {
+    let status = match other {
         true => Fate::OtherInstance,
         false => client
             .outcome(EntryPosition { instance, term, index })
@@ -136,18 +142,18 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
     };
     match args.json {
         true => {
-            output::json(&json!({ "index": index.0, "term": term.0, "outcome": fate.as_str() }))?
+            output::json(&json!({ "index": index.0, "term": term.0, "outcome": status.as_str() }))?
         }
-        false => output::line(fate),
+        false => output::line(status),
     }
-    match fate {
+    match status {
         Fate::Applied | Fate::Never => Ok(()),
         Fate::Undecided => Err(Failure::new(
             Exit::Unknown,
             format_args!(
                 "it is decided once a leader has committed something: is a majority up? See `skiff \
                  status --nodes {}`",
-                args.nodes.names()
+                args.nodes.addresses()
             ),
         )),
         Fate::OtherInstance => Err(Failure::new(
@@ -158,7 +164,7 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
     }
 }
 
-/// The instance of the cluster, as the first node says that is a member.
+/// The cluster's instance ID, according to the first member that responds.
 async fn instance(client: &Client<Kv>, nodes: &Nodes) -> Result<InstanceId, Failure> {
     for address in &nodes.nodes {
         let status = client.status(address).await.ok();
@@ -167,10 +173,10 @@ async fn instance(client: &Client<Kv>, nodes: &Nodes) -> Result<InstanceId, Fail
             return Ok(InstanceId(number));
         }
     }
-    Err(Failure::failed(format_args!("no member of a cluster answers at {}", nodes.names())))
+    Err(Failure::failed(format_args!("no member of a cluster answers at {}", nodes.addresses())))
 }
 
-/// `1204/t7`.
+/// Parses `INDEX/tTERM`, as in `1204/t7`.
 fn parse_position(text: &str) -> Result<Position, String> {
     let parts = text.split_once("/t");
     let numbers = parts.and_then(|(index, term)| Some((index.parse().ok()?, term.parse().ok()?)));

@@ -1,4 +1,4 @@
-//! `skiff backup` and `skiff restore`: a copy of the whole cluster in a file, and a cluster begun from it.
+//! `skiff backup` and `skiff restore`.
 
 use std::{io::IsTerminal, path::PathBuf, time::Duration};
 
@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use skiff::{
     SnapshotError,
-    backup::{self, BackedUp, BackupError, Restore as Wish, RestoreError},
+    backup::{self, BackedUp, BackupError, Restore as RestoreOptions, RestoreError},
     recover::{self, RecoverError},
     storage::StoreError,
 };
@@ -68,9 +68,9 @@ pub(crate) struct Restore {
 async fn copy_from_nodes(args: &Backup) -> Result<BackedUp, Failure> {
     let client = args.nodes.client()?;
     let mut progress = Progress::new();
-    let interrupted = signals::asked_to_end()?;
+    let interrupted = signals::shutdown_requested()?;
     let copy = async {
-        let progress = |done, of| progress.at(done, of);
+        let progress = |done, total| progress.update(done, total);
         match args.nodes.nodes.first().filter(|_| args.local) {
             Some(node) => client.backup_local(node, &args.file, args.force, progress).await,
             None => client.backup(&args.file, args.force, progress).await,
@@ -79,15 +79,15 @@ async fn copy_from_nodes(args: &Backup) -> Result<BackedUp, Failure> {
     let copied = tokio::select! {
         copied = copy => copied,
         () = interrupted => {
-            progress.end();
+            progress.finish();
             return Err(Failure::new(
                 Exit::Interrupted,
                 format_args!("interrupted; {} was not written", args.file.display()),
             ));
         }
     };
-    progress.end();
-    copied.map_err(|error| not_backed_up(args, &error))
+    progress.finish();
+    copied.map_err(|error| backup_error(args, &error))
 }
 
 pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
@@ -96,8 +96,8 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     }
     let done = match &args.data_dir {
         Some(dir) => match recover::backup(Kv::new(), dir, &args.file, args.force) {
-            Err(RecoverError::Backup(error)) => return Err(not_backed_up(&args, &error)),
-            Err(error @ RecoverError::Corrupt(_)) => return Err(Failure::damaged(error)),
+            Err(RecoverError::Backup(error)) => return Err(backup_error(&args, &error)),
+            Err(error @ RecoverError::Corrupt(_)) => return Err(Failure::corrupt(error)),
             done => done?,
         },
         None => copy_from_nodes(&args).await?,
@@ -119,20 +119,20 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
         "{name}: {content}, up to {}/t{}, {}; read back and found whole",
         done.index,
         done.term,
-        size::show(done.size)
+        size::format(done.size)
     ));
     Ok(())
 }
 
-fn not_backed_up(args: &Backup, error: &BackupError) -> Failure {
-    let (name, names) = (args.file.display(), args.nodes.names());
+fn backup_error(args: &Backup, error: &BackupError) -> Failure {
+    let (name, names) = (args.file.display(), args.nodes.addresses());
     match error {
         BackupError::Exists { .. } => {
             Failure::usage(format!("{error}; --force replaces it, or choose another name"))
         }
-        // Each node was tried for all the time there was.
+        // The client has retried every node until the timeout.
         BackupError::Snapshot(SnapshotError::Disconnected) => {
-            Failure::failed(format!("{name} was not written: {}", args.nodes.silent()))
+            Failure::failed(format!("{name} was not written: {}", args.nodes.unreachable_message()))
         }
         BackupError::Snapshot(error) if args.local => Failure::failed(format!(
             "{name} was not written: {error}. Stop the node and use --data-dir instead of --local"
@@ -150,10 +150,13 @@ fn not_backed_up(args: &Backup, error: &BackupError) -> Failure {
 }
 
 pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
-    let wish =
-        Wish { name: args.id.clone(), address: args.listen.clone(), cluster: args.cluster.clone() };
-    let done = backup::restore::<Kv>(&args.file, &args.data_dir, &wish)
-        .map_err(|error| not_restored(args, error))?;
+    let options = RestoreOptions {
+        name: args.id.clone(),
+        address: args.listen.clone(),
+        cluster: args.cluster.clone(),
+    };
+    let done = backup::restore::<Kv>(&args.file, &args.data_dir, &options)
+        .map_err(|error| restore_error(args, error))?;
     let (dir, instance) = (args.data_dir.display(), format!("{:032x}", done.instance.0));
     if args.json {
         return output::json(&json!({
@@ -171,7 +174,7 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
     Ok(())
 }
 
-fn not_restored(args: &Restore, error: RestoreError) -> Failure {
+fn restore_error(args: &Restore, error: RestoreError) -> Failure {
     match error {
         RestoreError::Store(StoreError::Full { .. }) => {
             let dir = args.data_dir.display();
@@ -191,7 +194,7 @@ fn not_restored(args: &Restore, error: RestoreError) -> Failure {
     }
 }
 
-/// A bar on a terminal; nothing where nobody looks.
+/// A progress bar, shown only if stderr is a terminal.
 struct Progress(Option<ProgressBar>);
 
 impl Progress {
@@ -208,15 +211,15 @@ impl Progress {
         }))
     }
 
-    fn at(&mut self, done: u64, of: u64) {
+    fn update(&mut self, done: u64, total: u64) {
         if let Some(bar) = &self.0 {
             bar.set_message("copying");
-            bar.set_length(of);
+            bar.set_length(total);
             bar.set_position(done);
         }
     }
 
-    fn end(&self) {
+    fn finish(&self) {
         if let Some(bar) = &self.0 {
             bar.finish_and_clear();
         }

@@ -1,4 +1,4 @@
-//! `skiff bench`: a closed loop against three nodes, beside what this machine could do at most.
+//! `skiff bench`: closed-loop benchmarks of three nodes, compared with a measured latency floor.
 
 mod args;
 mod closed_loop;
@@ -16,7 +16,7 @@ use crate::{error::Failure, output, signals::unless_interrupted};
 
 pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
     let runtime = match args.workers {
-        // One thread: callers, and in memory the nodes too, hand over to each other without a switch.
+        // On a single thread, clients and in-memory nodes interact without context switches.
         None => Builder::new_current_thread().enable_all().build()?,
         Some(workers) => {
             Builder::new_multi_thread().worker_threads(workers.into()).enable_all().build()?
@@ -25,16 +25,16 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
     let mut rows = Vec::new();
     runtime.block_on(unless_interrupted(async {
         if args.memory {
-            memory::measure(args, |row| tell(args, &mut rows, row)).await?;
+            memory::measure(args, |row| report(args, &mut rows, row)).await?;
         }
         if args.durable {
-            durable::measure_writes(args, |row| tell(args, &mut rows, row)).await?;
+            durable::measure_writes(args, |row| report(args, &mut rows, row)).await?;
         }
         if let Some(bytes) = args.snapshot {
-            snapshots::measure(args, bytes, |row| tell(args, &mut rows, row)).await?;
+            snapshots::measure(args, bytes, |row| report(args, &mut rows, row)).await?;
         }
         if args.reads {
-            durable::measure_reads(args, |row| tell(args, &mut rows, row)).await?;
+            durable::measure_reads(args, |row| report(args, &mut rows, row)).await?;
         }
         Ok(())
     }))?;
@@ -44,12 +44,12 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A row is there: in JSON it is printed at once, else with the others in a table.
-fn tell(args: &Bench, rows: &mut Vec<Row>, row: Row) -> Result<(), Failure> {
+/// Prints a row as JSON, or prints a progress line and keeps the row for the final table.
+fn report(args: &Bench, rows: &mut Vec<Row>, row: Row) -> Result<(), Failure> {
     if args.json {
         output::json(&row)?;
     } else {
-        output::aside(format_args!(
+        output::note(format_args!(
             "{}, {} clients: {} commands a second",
             row.mode, row.clients, row.ops_per_second
         ));

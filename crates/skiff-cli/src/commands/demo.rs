@@ -1,5 +1,4 @@
-//! `skiff demo`: three processes, writers, a leader killed again and again, and the proof that nothing
-//! acknowledged is lost.
+//! `skiff demo`: kills the leader repeatedly under load and checks that no write is lost.
 
 mod ledger;
 mod plan;
@@ -15,7 +14,7 @@ use clap::Args;
 use self::{
     ledger::Ledger,
     plan::{Phase, Plan},
-    progress::Story,
+    progress::Progress,
     report::Report,
     writers::Writers,
 };
@@ -51,8 +50,8 @@ pub(crate) struct Demo {
 pub(crate) async fn run(args: Demo) -> Result<(), Failure> {
     let seed = args.seed.unwrap_or_else(random::seed);
     let plan = Plan::new(args.commands, args.kill, seed).map_err(Failure::usage)?;
-    // Whatever ends this, the cluster is dropped, and with it the processes and their data.
-    let report = unless_interrupted(act(&args, plan)).await?;
+    // On any exit the cluster is dropped, which kills the processes and removes their data.
+    let report = unless_interrupted(run_plan(&args, plan)).await?;
     if args.json {
         output::json(&report)?
     } else {
@@ -61,9 +60,9 @@ pub(crate) async fn run(args: Demo) -> Result<(), Failure> {
     report.verdict()
 }
 
-async fn act(args: &Demo, plan: Plan) -> Result<Report, Failure> {
-    let story = Story::new(args.json, plan.commands);
-    story.line(format_args!(
+async fn run_plan(args: &Demo, plan: Plan) -> Result<Report, Failure> {
+    let progress = Progress::new(args.json, plan.commands);
+    progress.line(format_args!(
         "{} commands, {} kills, {} writers, seed {}",
         plan.commands,
         plan.phases.len() - 1,
@@ -71,41 +70,41 @@ async fn act(args: &Demo, plan: Plan) -> Result<Report, Failure> {
         plan.seed
     ));
     let mut cluster = LocalCluster::start(args.dir.as_deref(), args.keep, &[]).await?;
-    story.line(format_args!(
+    progress.line(format_args!(
         "three processes, their data in {} ({})",
-        cluster.folder().display(),
+        cluster.dir().display(),
         cluster.file_system()
     ));
-    cluster.say_where(args.keep);
+    cluster.print_location(args.keep);
     let (leader, status) = cluster.leader().await?;
-    story.line(format_args!("{} leads in term {}", cluster.name(leader), status.term));
+    progress.line(format_args!("{} leads in term {}", cluster.name(leader), status.term));
 
     let ledger = Arc::new(Ledger::new(&plan));
     let mut writers = Writers::start(cluster.client(), &ledger, args.clients);
-    let began = Instant::now();
-    let showing = story.show_progress(&ledger);
+    let started = Instant::now();
+    let progress_guard = progress.show_progress(&ledger);
     let mut failovers = Vec::new();
     for phase in &plan.phases {
-        let part = play(&mut cluster, &story, &ledger, phase);
+        let running = run_phase(&mut cluster, &progress, &ledger, phase);
         tokio::select! {
-            played = part => failovers.extend(played?),
+            result = running => failovers.extend(result?),
             failed = writers.failure() => return Err(failed),
         }
     }
     writers.finish().await?;
-    let took = began.elapsed();
-    drop(showing);
-    story.line(format_args!("all {} commands are acknowledged", plan.commands));
+    let elapsed = started.elapsed();
+    drop(progress_guard);
+    progress.line(format_args!("all {} commands are acknowledged", plan.commands));
 
-    let found = verify::read_back(&mut cluster, &ledger, &story).await?;
-    Ok(Report::new(&plan, args.clients, &cluster, &ledger, took, &failovers, found))
+    let findings = verify::read_back(&mut cluster, &ledger, &progress).await?;
+    Ok(Report::new(&plan, args.clients, &cluster, &ledger, elapsed, &failovers, findings))
 }
 
-/// One phase of the plan: lets the writers go on, and kills the leader in the middle of it. Returns
-/// how long it then took until a command was acknowledged again, unless nothing is killed.
-async fn play(
+/// Releases the writes of one phase and kills the leader partway through. Returns the time from the
+/// kill to the next acknowledged command, or `None` if the phase has no kill.
+async fn run_phase(
     cluster: &mut LocalCluster,
-    story: &Story,
+    progress: &Progress,
     ledger: &Ledger,
     phase: &Phase,
 ) -> Result<Option<std::time::Duration>, Failure> {
@@ -119,7 +118,7 @@ async fn play(
     let killed = Instant::now();
     let resumed = ledger.next_after(killed);
     cluster.kill(victim)?;
-    story.line(format_args!(
+    progress.line(format_args!(
         "{} is killed: it led in term {}, {} were committed, {} acknowledged",
         cluster.name(victim),
         status.term,
@@ -129,31 +128,31 @@ async fn play(
     ledger.allow(phase.until);
     let failover = resumed.await.duration_since(killed);
     let (leader, status) = cluster.leader().await?;
-    story.line(format_args!(
+    progress.line(format_args!(
         "{} leads in term {}; a command was acknowledged again after {} ms",
         cluster.name(leader),
         status.term,
         output::millis(failover)
     ));
-    bring_back(cluster, story, victim).await?;
+    restart_node(cluster, progress, victim).await?;
     Ok(Some(failover))
 }
 
-/// Starts a killed node again and waits until it has what the leader had committed by then.
-async fn bring_back(
+/// Restarts a killed node and waits until it has caught up with the leader's commit index.
+async fn restart_node(
     cluster: &mut LocalCluster,
-    story: &Story,
+    progress: &Progress,
     victim: usize,
 ) -> Result<(), Failure> {
-    let began = Instant::now();
+    let started = Instant::now();
     cluster.restart(victim)?;
     let back = cluster.wait_for(victim, skiff::Status::is_ready).await?;
     let (_, leader) = cluster.leader().await?;
     let caught_up = cluster.wait_for(victim, |status| status.applied >= leader.committed).await?;
-    story.line(format_args!(
+    progress.line(format_args!(
         "{} is back after {} ms: it came with {} entries and has applied {}",
         cluster.name(victim),
-        output::millis(began.elapsed()),
+        output::millis(started.elapsed()),
         back.last,
         caught_up.applied
     ));

@@ -1,4 +1,4 @@
-//! `skiff put`, `get`, `delete` and `list`: the store, asked from outside.
+//! `skiff put`, `get`, `delete` and `list`: the key-value client.
 
 use std::io::{self, Read};
 
@@ -94,12 +94,12 @@ pub(crate) async fn delete(args: Delete) -> Result<(), Failure> {
     } else if let Some(previous) = &previous {
         output::line(format_args!("deleted {}", text(previous)));
     }
-    previous.map(drop).ok_or_else(|| not_there(&args.key))
+    previous.map(drop).ok_or_else(|| not_found(&args.key))
 }
 
 pub(crate) async fn get(args: Get) -> Result<(), Failure> {
     let query = Query::Get { key: args.key.clone() };
-    let answer = ask(&args.nodes.client()?, &args.nodes, args.local, query).await?;
+    let answer = read(&args.nodes.client()?, &args.nodes, args.local, query).await?;
     let Answer::Value(value) = answer else { return Err(unexpected()) };
     if args.json {
         output::json(&object(&args.key, "value", value.as_ref()))?;
@@ -107,17 +107,17 @@ pub(crate) async fn get(args: Get) -> Result<(), Failure> {
         output::raw(value);
         output::raw(b"\n");
     }
-    value.map(drop).ok_or_else(|| not_there(&args.key))
+    value.map(drop).ok_or_else(|| not_found(&args.key))
 }
 
 pub(crate) async fn list(args: List) -> Result<(), Failure> {
     let client = args.nodes.client()?;
-    let mut left = args.limit.unwrap_or(usize::MAX);
+    let mut remaining = args.limit.unwrap_or(usize::MAX);
     let mut after = None;
-    while left > 0 {
-        let (prefix, limit) = (args.prefix.clone(), left.min(MAX_PAGE));
+    while remaining > 0 {
+        let (prefix, limit) = (args.prefix.clone(), remaining.min(MAX_PAGE));
         let query = Query::List { prefix, after, limit };
-        let answer = ask(&client, &args.nodes, args.local, query).await?;
+        let answer = read(&client, &args.nodes, args.local, query).await?;
         let Answer::Page { pairs, more } = answer else { return Err(unexpected()) };
         for (key, value) in &pairs {
             match args.json {
@@ -129,25 +129,25 @@ pub(crate) async fn list(args: List) -> Result<(), Failure> {
         if !more || after.is_none() {
             break;
         }
-        left -= pairs.len();
+        remaining -= pairs.len();
     }
     Ok(())
 }
 
-/// Has a command carried out; returns what the key held before.
+/// Executes a command and returns the key's previous value.
 async fn write(nodes: &Nodes, command: Command) -> Result<Option<Bytes>, Failure> {
     match nodes.client()?.command_once(command).await {
         Ok(Response::Done { previous }) => Ok(previous),
         Ok(Response::Refused(refusal)) => Err(Failure::usage(refusal)),
         Ok(_) => Err(unexpected()),
-        Err(error) => Err(not_written(nodes, &error)),
+        Err(error) => Err(write_error(nodes, &error)),
     }
 }
 
-fn not_written(nodes: &Nodes, error: &CommandError) -> Failure {
-    let (names, timeout) = (nodes.names(), nodes.timeout);
+fn write_error(nodes: &Nodes, error: &CommandError) -> Failure {
+    let (names, timeout) = (nodes.addresses(), nodes.timeout);
     match error.outcome() {
-        // A node that does not lead was asked until the time was up.
+        // `NotLeader` means that the client reached only non-leaders until the timeout.
         Outcome::NotApplied
             if matches!(error, CommandError::Timeout { .. } | CommandError::NotLeader { .. }) =>
         {
@@ -171,8 +171,8 @@ fn not_written(nodes: &Nodes, error: &CommandError) -> Failure {
     }
 }
 
-/// Puts a question to the leader, or to the first of the nodes about what that has applied.
-async fn ask(
+/// Runs a linearizable query or, if `local`, queries the first node's applied state.
+async fn read(
     client: &Client<Kv>,
     nodes: &Nodes,
     local: bool,
@@ -188,7 +188,7 @@ async fn ask(
             "no leader that a majority follows answered within {:?}. See how the nodes stand with \
              `skiff status --nodes {names}`, or read what one node has with --local",
             nodes.timeout,
-            names = nodes.names()
+            names = nodes.addresses()
         )),
         (ReadError::Timeout, true) => Failure::failed(format!(
             "the node at {} does not answer; is it running?",
@@ -200,13 +200,13 @@ async fn ask(
 
 fn read_stdin() -> Result<Bytes, Failure> {
     let mut value = Vec::new();
-    // One byte more than allowed is enough to be told how much is.
+    // One byte over the limit is enough for the store to reject the value and report the limit.
     let limit = MAX_VALUE_BYTES as u64 + 1;
     io::stdin().lock().take(limit).read_to_end(&mut value)?;
     Ok(value.into())
 }
 
-fn not_there(key: &str) -> Failure {
+fn not_found(key: &str) -> Failure {
     Failure::new(Exit::NotFound, format_args!("the key `{key}` is not there"))
 }
 
@@ -214,12 +214,12 @@ fn unexpected() -> Failure {
     Failure::failed("the node answered something else than was asked; is it of another version?")
 }
 
-/// Bytes as text; what is none is shown as such.
+/// Decodes UTF-8, replacing invalid sequences.
 fn text(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(bytes)
 }
 
-/// A key with what it holds. What is no text stands as hexadecimal digits, under another name.
+/// A JSON object with the key and its value. A non-UTF-8 value is hex-encoded as `<name>_hex`.
 fn object(key: &str, name: &str, value: Option<&Bytes>) -> Value {
     let mut object = Map::new();
     object.insert("key".to_owned(), key.into());

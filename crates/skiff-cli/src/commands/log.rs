@@ -1,4 +1,4 @@
-//! `skiff log`: a look into the log of a node, without opening it and without changing anything.
+//! `skiff log`: read-only inspection of a node's data directory.
 
 mod args;
 mod describe;
@@ -11,30 +11,30 @@ mod verify;
 use std::path::Path;
 
 pub(crate) use self::args::Log;
-use self::{args::LogAction, diagnosis::Outlook};
+use self::{args::LogAction, diagnosis::Diagnosis};
 use crate::{error::Failure, output};
 
 pub(crate) fn run(args: &Log) -> Result<(), Failure> {
     match &args.action {
         LogAction::Dump { dir, json } => {
-            let outlook = Outlook::of(dir)?;
-            warn_of_holder(outlook.holder, dir);
-            dump::run(&outlook, *json)
+            let diagnosis = Diagnosis::of(dir)?;
+            warn_if_locked(diagnosis.holder, dir);
+            dump::run(&diagnosis, *json)
         }
-        LogAction::Verify { dir, json } => verify::run(&Outlook::of(dir)?, *json),
-        LogAction::RepairPlan { dir, json } => repair_plan::run(&Outlook::of(dir)?, *json),
+        LogAction::Verify { dir, json } => verify::run(&Diagnosis::of(dir)?, *json),
+        LogAction::RepairPlan { dir, json } => repair_plan::run(&Diagnosis::of(dir)?, *json),
         LogAction::Export { dir, json } => {
-            let outlook = Outlook::of(dir)?;
-            warn_of_holder(outlook.holder, dir);
-            export::run(&outlook, *json)
+            let diagnosis = Diagnosis::of(dir)?;
+            warn_if_locked(diagnosis.holder, dir);
+            export::run(&diagnosis, *json)
         }
     }
 }
 
-/// What is read while it is written may seem to be damaged.
-fn warn_of_holder(holder: Option<u32>, dir: &Path) {
+/// Warns that a log that is being written may appear corrupt.
+fn warn_if_locked(holder: Option<u32>, dir: &Path) {
     if let Some(pid) = holder {
-        output::aside(format_args!(
+        output::note(format_args!(
             "process {pid} uses {}: what it writes meanwhile may be missing or seem damaged; stop it \
              to be sure",
             dir.display()

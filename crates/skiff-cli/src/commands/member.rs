@@ -1,4 +1,4 @@
-//! `skiff member`: who belongs to the cluster, and changing it.
+//! `skiff member`: lists and changes the cluster's membership.
 
 use clap::{Args, Subcommand};
 use comfy_table::{Table, presets};
@@ -17,7 +17,6 @@ pub(crate) struct Member {
     command: MemberCommand,
 }
 
-/// What to do about the members.
 #[derive(Subcommand, Debug)]
 enum MemberCommand {
     /// Print who belongs to the cluster
@@ -81,35 +80,35 @@ struct MemberReplace {
 }
 
 pub(crate) async fn run(member: Member) -> Result<(), Failure> {
-    let (nodes, change, done) = match member.command {
+    let (nodes, change, message) = match member.command {
         MemberCommand::List(args) => return list(&args.nodes, args.json).await,
         MemberCommand::Add(args) => {
             let address = args.address;
-            let (change, word) = match args.learner {
+            let (change, role) = match args.learner {
                 true => (MemberChange::AddLearner { address: address.clone() }, "learner"),
                 false => (MemberChange::AddVoter { address: address.clone() }, "voter"),
             };
-            (args.nodes, change, format!("the node at {address} is a {word} of the cluster"))
+            (args.nodes, change, format!("the node at {address} is a {role} of the cluster"))
         }
         MemberCommand::Remove(args) => {
-            let done = format!("`{}` is no member any more", args.name);
-            (args.nodes, MemberChange::Remove { name: args.name }, done)
+            let message = format!("`{}` is no member any more", args.name);
+            (args.nodes, MemberChange::Remove { name: args.name }, message)
         }
         MemberCommand::Replace(args) => {
-            let done =
+            let message =
                 format!("the node at {} has taken the place of `{}`", args.address, args.name);
             let change = MemberChange::Replace { name: args.name, address: args.address };
-            (args.nodes, change, done)
+            (args.nodes, change, message)
         }
     };
     let changed = nodes.client()?.change(change).await;
-    changed.map_err(|error| not_changed(&nodes, &error))?;
-    output::line(done);
+    changed.map_err(|error| change_error(&nodes, &error))?;
+    output::line(message);
     Ok(())
 }
 
-fn not_changed(nodes: &Nodes, error: &ChangeError) -> Failure {
-    let names = nodes.names();
+fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
+    let names = nodes.addresses();
     match error {
         ChangeError::Timeout { begun: true } | ChangeError::Disconnected => Failure::new(
             Exit::Unknown,
@@ -124,9 +123,9 @@ fn not_changed(nodes: &Nodes, error: &ChangeError) -> Failure {
     }
 }
 
-/// The members as the leader sees them, or whoever answers if none does.
+/// Prints the membership known to the leader or, without one, to the most up-to-date node.
 async fn list(nodes: &Nodes, json: bool) -> Result<(), Failure> {
-    let status = newest(&nodes.client()?, nodes).await?;
+    let status = freshest(&nodes.client()?, nodes).await?;
     if json {
         return output::json(&serde_json::to_value(&status.members).map_err(Failure::failed)?);
     }
@@ -142,25 +141,28 @@ async fn list(nodes: &Nodes, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn newest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure> {
-    let mut newest: Option<Status> = None;
+async fn freshest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure> {
+    let mut freshest: Option<Status> = None;
     let mut failed = None;
-    let answers = connect::ask_all(client, &nodes.nodes).await;
+    let answers = connect::query_statuses(client, &nodes.nodes).await;
     connect::check_instances(&answers)?;
     for (node, answer) in answers {
         match answer {
             Ok(status) => {
-                let rank = |one: &Status| (one.state == "leader", one.term, one.committed);
-                if newest.as_ref().is_none_or(|best| rank(&status) > rank(best)) {
-                    newest = Some(status);
+                let rank =
+                    |status: &Status| (status.state == "leader", status.term, status.committed);
+                if freshest.as_ref().is_none_or(|best| rank(&status) > rank(best)) {
+                    freshest = Some(status);
                 }
             }
             Err(error) => failed = Some((node, error)),
         }
     }
-    match (newest, failed) {
+    match (freshest, failed) {
         (Some(status), _) => Ok(status),
-        (None, Some((_, ReadError::Disconnected))) => Err(Failure::failed(nodes.silent())),
+        (None, Some((_, ReadError::Disconnected))) => {
+            Err(Failure::failed(nodes.unreachable_message()))
+        }
         (None, Some((node, error))) => {
             Err(Failure::failed(format!("none of the nodes answers; {node}: {error}")))
         }

@@ -56,7 +56,7 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     }
     let plan = match args.recovery().plan() {
         Err(RecoverError::Interrupted(_)) if !args.dry_run => {
-            output::aside("finishing an interrupted recovery, with the options that it was given");
+            output::note("finishing an interrupted recovery, with the options that it was given");
             let recovered = recover::finish(&args.dir)?;
             return report(&args, &Recovery::new(&args.dir).plan()?, Some(&recovered));
         }
@@ -65,11 +65,11 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     if !args.json {
         output::line(&plan);
     } else if !args.yes && !args.dry_run {
-        output::aside(&plan);
+        output::note(&plan);
     }
     let leader = if args.force { None } else { live_leader(&plan).await? };
     if args.dry_run {
-        leader.into_iter().for_each(output::aside);
+        leader.into_iter().for_each(output::note);
         return report(&args, &plan, None);
     }
     if let Some(leader) = leader {
@@ -102,7 +102,8 @@ async fn live_leader(plan: &Plan) -> Result<Option<String>, Failure> {
         return Ok(None);
     }
     let client = Client::<Kv>::new(&plan.old_cluster, &addresses).map_err(Failure::start)?;
-    for (address, answer) in connect::ask_all(&client.with_timeout(PROBE_TIMEOUT), &addresses).await
+    for (address, answer) in
+        connect::query_statuses(&client.with_timeout(PROBE_TIMEOUT), &addresses).await
     {
         let Ok(status) = answer else { continue };
         let is_same = status.instance == Some(format!("{:032x}", plan.instance.0));
@@ -113,7 +114,7 @@ async fn live_leader(plan: &Plan) -> Result<Option<String>, Failure> {
             )));
         }
         if is_same {
-            output::aside(format_args!(
+            output::note(format_args!(
                 "the node at {address} has survived too, with entries up to {}: stop it, and compare the dry runs of both",
                 status.last
             ));
@@ -126,7 +127,7 @@ fn confirm(args: &Recover, warning: &str) -> Result<(), Failure> {
     if args.yes {
         return Ok(());
     }
-    output::aside(format_args!("{warning} Type `yes` to continue:"));
+    output::note(format_args!("{warning} Type `yes` to continue:"));
     let mut answer = String::new();
     io::BufRead::read_line(&mut io::Read::take(io::stdin().lock(), 64), &mut answer)?;
     if answer.trim().eq_ignore_ascii_case("yes") {

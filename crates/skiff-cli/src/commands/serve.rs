@@ -1,4 +1,4 @@
-//! `skiff serve`: one node, until it is asked to end.
+//! `skiff serve`: runs one node until shutdown is requested.
 
 mod args;
 mod changes;
@@ -24,16 +24,16 @@ use tokio::{
 
 pub(crate) use self::args::{Admission, Serve};
 use self::{
-    changes::Story,
+    changes::ChangeTracker,
     engine::{Engine, Store},
-    http::Door,
+    http::HttpServer,
 };
 use crate::{error::Failure, filesystem, output, platform, signals};
 
-/// So often it is looked whether there is room again.
-const ROOM_EVERY: Duration = Duration::from_secs(2);
+/// Interval between free-space checks.
+const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between attempts to lock the data directory.
-const LET_GO: Duration = Duration::from_millis(200);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(args: Serve) -> Result<(), Failure> {
     match (args.engine, &args.data_dir) {
@@ -49,76 +49,79 @@ pub(crate) async fn run(args: Serve) -> Result<(), Failure> {
 }
 
 async fn serve<M: Store>(args: &Serve, machine: impl Fn() -> Builder<M>) -> Result<(), Failure> {
-    let (asked_to_end, orphaned) = (signals::asked_to_end()?, parent_gone(args.stop_with_stdin));
-    let is_over = Cell::new(false);
-    let ends = async {
+    let (shutdown_requested, orphaned) =
+        (signals::shutdown_requested()?, stdin_closed(args.stop_with_stdin));
+    let is_shutting_down = Cell::new(false);
+    let shutdown = async {
         tokio::select! {
-            () = asked_to_end => {}
+            () = shutdown_requested => {}
             () = orphaned => {}
         }
-        is_over.set(true);
+        is_shutting_down.set(true);
     };
-    let mut ends = pin!(ends);
-    platform::allow_many_files();
-    let _unhurried = output::Unhurried::begin()?;
-    let door = match &args.metrics {
-        Some(address) => Some(Door::open(address, args.insecure).await?),
+    let mut shutdown = pin!(shutdown);
+    platform::raise_open_file_limit();
+    let _printer = output::BackgroundPrinter::start()?;
+    let http_server = match &args.metrics {
+        Some(address) => Some(HttpServer::bind(address, args.insecure).await?),
         None => None,
     };
-    let (present, node) = watch::channel(None);
-    let lives = async {
-        let (mut has_run, mut has_said) = (false, false);
+    let (current, node) = watch::channel(None);
+    let supervisor = async {
+        let (mut has_run, mut has_reported) = (false, false);
         loop {
-            let again = live(args, machine(), &present, ends.as_mut()).await;
-            present.send_replace(None);
-            match again {
+            let restart = run_node(args, machine(), &current, shutdown.as_mut()).await;
+            current.send_replace(None);
+            match restart {
                 Ok(false) => return Ok(()),
                 Ok(true) => has_run = true,
-                Err(failure) if is_over.get() => return Err(failure),
-                // The node before this one still reads the snapshot that its machine was being given.
+                Err(failure) if is_shutting_down.get() => return Err(failure),
+                // The previous node is still reading a snapshot into its state machine.
                 Err(failure) if has_run && is_locked_by_this_process(&failure) => {
-                    if !std::mem::replace(&mut has_said, true) {
+                    if !std::mem::replace(&mut has_reported, true) {
                         output::line("waits until the node before it has let go of its files");
                     }
-                    sleep(LET_GO).await;
+                    sleep(LOCK_RETRY_INTERVAL).await;
                 }
-                Err(failure) if room_comes(args, &failure, ends.as_mut()).await => has_run = true,
+                Err(failure) if wait_for_free_space(args, &failure, shutdown.as_mut()).await => {
+                    has_run = true
+                }
                 Err(failure) => return Err(failure),
             }
         }
     };
     tokio::select! {
-        done = lives => done,
-        never = show(door, node) => match never {},
+        done = supervisor => done,
+        never = serve_http(http_server, node) => match never {},
     }
 }
 
-/// Runs the node until it ends. Whether it is to be started once more.
-async fn live<M: Store>(
+/// Runs the node until it stops. Returns `true` if it should be restarted.
+async fn run_node<M: Store>(
     args: &Serve,
     machine: Builder<M>,
-    present: &watch::Sender<Option<Node<M>>>,
-    mut ends: Pin<&mut impl Future<Output = ()>>,
+    current: &watch::Sender<Option<Node<M>>>,
+    mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<bool, Failure> {
-    let place = place(args)?;
+    let location = describe_storage(args)?;
     let started = tokio::select! {
         started = builder(args, machine).build()?.start() => started,
-        () = ends.as_mut() => {
+        () = shutdown.as_mut() => {
             output::line("stopped before it had started");
             return Ok(false);
         }
     };
-    let node = started.map_err(|error| not_started(args, error))?;
-    present.send_replace(Some(node.clone()));
+    let node = started.map_err(|error| start_error(args, error))?;
+    current.send_replace(Some(node.clone()));
     output::line(format_args!(
-        "node `{}` of cluster `{}` listens on {}; {place}",
+        "node `{}` of cluster `{}` listens on {}; {location}",
         node.id(),
         node.cluster(),
         node.address().unwrap_or_default(),
     ));
     tokio::select! {
-        () = ends => {}
-        result = tell(&node) => return match result {
+        () = shutdown => {}
+        result = report_changes(&node) => return match result {
             Err(error) if error.may_begin_anew() => {
                 output::line(error);
                 Ok(true)
@@ -126,20 +129,20 @@ async fn live<M: Store>(
             result => result.map(|()| false).map_err(Failure::node),
         },
     }
-    let leads = node.state() == "leader";
-    output::line(if leads { "stops, and hands leadership over" } else { "stops" });
-    // Nothing is lost by a node that ends at once: it only leaves the others less well prepared.
+    let is_leader = node.state() == "leader";
+    output::line(if is_leader { "stops, and hands leadership over" } else { "stops" });
+    // A second signal may skip the graceful shutdown: that loses no data, only the handover.
     signals::unless_interrupted(async { node.stop().await.map_err(Failure::node) }).await?;
     output::line("stopped");
     Ok(false)
 }
 
-/// An engine without room ends its node, which can be started again when there is some. Whether that is so, and comes
-/// before the program is to end.
-async fn room_comes(
+/// If the engine stopped the node because the disk is full, waits for free space. Returns `true` if
+/// the node should restart, and `false` for any other failure or on shutdown.
+async fn wait_for_free_space(
     args: &Serve,
     failure: &Failure,
-    ends: Pin<&mut impl Future<Output = ()>>,
+    shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> bool {
     let Some(dir) = args.data_dir.as_ref().filter(|_| is_engine_full(failure)) else {
         return false;
@@ -149,15 +152,15 @@ async fn room_comes(
         "no space left in {}: make room, the node then starts again by itself",
         dir.display()
     ));
-    let room = async {
-        sleep(ROOM_EVERY).await;
-        while !filesystem::has_room(dir) {
-            sleep(ROOM_EVERY).await;
+    let space_available = async {
+        sleep(FREE_SPACE_INTERVAL).await;
+        while !filesystem::has_free_space(dir) {
+            sleep(FREE_SPACE_INTERVAL).await;
         }
     };
     tokio::select! {
-        () = room => true,
-        () = ends => false,
+        () = space_available => true,
+        () = shutdown => false,
     }
 }
 
@@ -181,17 +184,17 @@ fn is_locked_by_this_process(failure: &Failure) -> bool {
     )
 }
 
-/// Why it did not start, and the commands that help where that is not said yet.
-fn not_started(args: &Serve, error: StartError) -> Failure {
+/// Converts a startup error, adding a remedy where the library's message has none.
+fn start_error(args: &Serve, error: StartError) -> Failure {
     if let StartError::Store(StoreError::Full { path }) = &error {
         return Failure::failed(format!(
             "no space left for {}: free some space, then start the node again",
             path.display()
         ));
     }
-    let is_anothers = error.is_of_another_machine();
+    let is_foreign = error.is_of_another_machine();
     let failure = Failure::start(error);
-    let Some(dir) = args.data_dir.as_ref().filter(|_| is_anothers) else { return failure };
+    let Some(dir) = args.data_dir.as_ref().filter(|_| is_foreign) else { return failure };
     let (file, dir) = (engine::file(dir), dir.display());
     let file = file.display();
     Failure::new(
@@ -261,8 +264,8 @@ fn builder<M: Store>(args: &Serve, machine: Builder<M>) -> Builder<M> {
     if args.bootstrap || args.dev { builder.bootstrap() } else { builder }
 }
 
-/// Where the data is, in words; an error if the node would not know what to do there.
-fn place(args: &Serve) -> Result<String, Failure> {
+/// Describes where the data is stored. Fails if an empty node has no way to get into a cluster.
+fn describe_storage(args: &Serve) -> Result<String, Failure> {
     let Some(dir) = &args.data_dir else {
         return Ok("it keeps its data in memory, and alone".to_owned());
     };
@@ -281,8 +284,7 @@ fn place(args: &Serve) -> Result<String, Failure> {
     Ok(format!("its data is in {} ({})", dir.display(), filesystem::kind(dir)?))
 }
 
-/// Whether nothing was ever kept there. What cannot be looked into is left to the node, which says
-/// why it cannot be used.
+/// Whether `dir` is missing or holds no data. An unreadable one is left for the node to report.
 fn is_empty(dir: &Path) -> bool {
     match fs::read_dir(dir) {
         Ok(mut entries) => entries.all(|entry| {
@@ -292,37 +294,43 @@ fn is_empty(dir: &Path) -> bool {
     }
 }
 
-/// Answers at the door, if there is one.
-async fn show<M: Store>(door: Option<Door>, node: watch::Receiver<Option<Node<M>>>) -> Infallible {
-    let Some(door) = door else { return std::future::pending().await };
-    output::line(format_args!("shows /metrics, /livez and /readyz at http://{}", door.address()));
-    door.serve(node).await
+/// Runs the HTTP server, if one is configured.
+async fn serve_http<M: Store>(
+    http_server: Option<HttpServer>,
+    node: watch::Receiver<Option<Node<M>>>,
+) -> Infallible {
+    let Some(http_server) = http_server else { return std::future::pending().await };
+    output::line(format_args!(
+        "shows /metrics, /livez and /readyz at http://{}",
+        http_server.address()
+    ));
+    http_server.serve(node).await
 }
 
-/// Tells what happens to the node until it ends by itself.
-async fn tell<M: Store>(node: &Node<M>) -> Result<(), NodeError> {
-    let (mut watch, mut story) = (node.watch(), Story::default());
+/// Prints status changes until the node stops by itself.
+async fn report_changes<M: Store>(node: &Node<M>) -> Result<(), NodeError> {
+    let (mut watch, mut tracker) = (node.watch(), ChangeTracker::default());
     loop {
         tokio::select! {
             biased;
-            Some(status) = watch.next() => story.news(&status).iter().for_each(output::line),
+            Some(status) = watch.next() => tracker.update(&status).iter().for_each(output::line),
             ended = node.stopped() => return ended,
         }
     }
 }
 
-/// Ends with the parent that holds the other end of stdin; never if that is not wanted.
-async fn parent_gone(watched: bool) {
+/// Completes when the parent process closes stdin. Never completes unless `watched`.
+async fn stdin_closed(watched: bool) {
     if !watched {
         return std::future::pending().await;
     }
     let (gone, parent) = oneshot::channel();
-    // A thread, since the runtime would wait for a blocking read at the end.
+    // Use a thread, because the runtime would wait for a blocking read at shutdown.
     std::thread::spawn(move || {
         let _closed = io::copy(&mut io::stdin().lock(), &mut io::sink());
         let _ended = gone.send(());
     });
-    let _thread_gone = parent.await;
+    let _ignored = parent.await;
 }
 
 #[cfg(test)]

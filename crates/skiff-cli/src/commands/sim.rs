@@ -1,4 +1,4 @@
-//! `skiff sim`: whole clusters in virtual time, with faults and judges.
+//! `skiff sim`: deterministic simulation of clusters, with fault injection and checkers.
 
 mod args;
 mod campaign;
@@ -12,7 +12,7 @@ pub(crate) use self::args::Sim;
 use crate::error::Failure;
 
 pub(crate) fn run(args: &Sim) -> Result<(), Failure> {
-    // A panic in a run is caught, judged and told; its own words would only be in the way.
+    // The simulator catches panics and reports them as failures, so silence the default hook.
     std::panic::set_hook(Box::new(|_| {}));
     match (&args.plan, args.seed) {
         _ if args.crash_points => crash_points::run(args),

@@ -1,4 +1,4 @@
-//! `skiff snapshot`: have one taken, and look into one.
+//! `skiff snapshot`: takes and inspects snapshots.
 
 mod inspect;
 
@@ -16,7 +16,6 @@ pub(crate) struct Snapshot {
     command: SnapshotCommand,
 }
 
-/// What to do about snapshots.
 #[derive(Subcommand, Debug)]
 enum SnapshotCommand {
     /// Have each of the nodes take a snapshot, and wait until it is durable
@@ -75,10 +74,10 @@ async fn take(args: &Take) -> Result<(), Failure> {
         let taken = match client.snapshot(address).await {
             Ok(taken) => taken,
             Err(error) => {
-                // The others take theirs all the same.
-                let failure = not_taken(address, &args.nodes, &error);
+                // Continue with the remaining nodes.
+                let failure = snapshot_error(address, &args.nodes, &error);
                 if let Some(earlier) = failed.replace(failure) {
-                    output::aside(earlier.error);
+                    output::note(earlier.error);
                 }
                 continue;
             }
@@ -94,20 +93,20 @@ async fn take(args: &Take) -> Result<(), Failure> {
         let was_there = if taken.was_there { ", which was there already" } else { "" };
         output::line(format_args!(
             "{address}: snapshot of {index}/t{term}, {}{was_there}",
-            size::show(size)
+            size::format(size)
         ));
     }
     failed.map_or(Ok(()), Err)
 }
 
-fn not_taken(address: &str, nodes: &Nodes, error: &SnapshotError) -> Failure {
+fn snapshot_error(address: &str, nodes: &Nodes, error: &SnapshotError) -> Failure {
     match error {
         SnapshotError::Timeout => Failure::failed(format!(
             "{address} has no snapshot yet after {:?}; it goes on taking it. Wait longer with \
              --timeout, or see later with the same command",
             nodes.timeout
         )),
-        // It was tried for all the time there was.
+        // The client has retried until the timeout.
         SnapshotError::Disconnected => Failure::failed(format!("{address}: nobody answers there")),
         _ => Failure::failed(format!("{address}: {error}")),
     }

@@ -1,4 +1,4 @@
-//! `skiff status`: how the nodes stand, side by side.
+//! `skiff status`: a table of the nodes' statuses.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use serde_json::json;
 use skiff::{PeerStatus, ReadError, Status};
 
 use crate::{
-    connect::{Answer, Nodes, ask_all, check_instances},
+    connect::{Nodes, StatusReply, check_instances, query_statuses},
     error::Failure,
     output,
 };
@@ -25,25 +25,25 @@ pub(crate) struct StatusArgs {
 
 pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
     let client = args.nodes.client()?;
-    let answers = ask_all(&client, &args.nodes.nodes).await;
+    let replies = query_statuses(&client, &args.nodes.nodes).await;
     if args.json {
-        for (address, answer) in &answers {
-            output::json(&match answer {
+        for (address, reply) in &replies {
+            output::json(&match reply {
                 Ok(status) => json!({ "address": address, "status": status }),
                 Err(error) => json!({ "address": address, "error": error.to_string() }),
             })?;
         }
     } else {
-        output::line(table(&answers).trim_fmt());
-        remarks(&answers).iter().for_each(output::line);
+        output::line(table(&replies).trim_fmt());
+        remarks(&replies).iter().for_each(output::line);
     }
-    if answers.iter().all(|(_, answer)| answer.is_err()) {
-        return Err(Failure::failed(args.nodes.silent()));
+    if replies.iter().all(|(_, reply)| reply.is_err()) {
+        return Err(Failure::failed(args.nodes.unreachable_message()));
     }
-    check_instances(&answers)
+    check_instances(&replies)
 }
 
-fn table(answers: &[Answer]) -> Table {
+fn table(replies: &[StatusReply]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header([
         "ADDRESS",
@@ -60,9 +60,9 @@ fn table(answers: &[Answer]) -> Table {
         "DISK FREE",
         "CONNECTED",
     ]);
-    let leader = leader(answers);
-    for (address, answer) in answers {
-        match answer {
+    let leader = leader(replies);
+    for (address, reply) in replies {
+        match reply {
             Ok(status) => table.add_row(row(address, status, leader)),
             Err(_) => table.add_row([address.as_str(), "-", "no answer"]),
         };
@@ -78,9 +78,9 @@ fn row(address: &str, status: &Status, leader: Option<&Status>) -> [String; 13] 
         "member" => status.state.clone(),
         standing => format!("{} ({standing})", status.state),
     };
-    let seen = leader.and_then(|leader| seen_by(leader, status));
+    let peer = leader.and_then(|leader| peer_status(leader, status));
     let unknown = || "-".to_owned();
-    let heard = seen.and_then(|peer| peer.last_contact_ms);
+    let last_contact = peer.and_then(|peer| peer.last_contact_ms);
     [
         address.to_owned(),
         status.id.clone(),
@@ -91,43 +91,44 @@ fn row(address: &str, status: &Status, leader: Option<&Status>) -> [String; 13] 
         status.committed.to_string(),
         status.applied.to_string(),
         status.snapshot.to_string(),
-        trails_by(status, leader).unwrap_or_else(unknown),
-        heard.map_or_else(unknown, |ms| format!("{} ago", HumanDuration(ms))),
+        lag(status, leader).unwrap_or_else(unknown),
+        last_contact.map_or_else(unknown, |ms| format!("{} ago", HumanDuration(ms))),
         status.disk_free_bytes.map_or_else(unknown, |bytes| HumanBytes(bytes).to_string()),
         format!("{connected}/{}", status.peers.len()),
     ]
 }
 
-/// The one that leads in the highest term: an old leader may not know yet that it is none.
-fn leader(answers: &[Answer]) -> Option<&Status> {
-    let all = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+/// The leader with the highest term. A deposed leader may still report itself as leader.
+fn leader(replies: &[StatusReply]) -> Option<&Status> {
+    let all = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
     all.filter(|status| status.state == "leader").max_by_key(|status| status.term)
 }
 
-/// What the leader knows of this node.
-fn seen_by<'a>(leader: &'a Status, status: &Status) -> Option<&'a PeerStatus> {
+/// The leader's view of the node with this status.
+fn peer_status<'a>(leader: &'a Status, status: &Status) -> Option<&'a PeerStatus> {
     leader.peers.iter().find(|peer| peer.id.as_deref() == Some(&*status.id))
 }
 
-/// What this node lacks, as its leader sees it: entries, bytes at most, and for how long.
-fn trails_by(status: &Status, leader: Option<&Status>) -> Option<String> {
+/// Replication lag as the leader sees it: entries, an upper bound on bytes, and time.
+fn lag(status: &Status, leader: Option<&Status>) -> Option<String> {
     let leader = leader?;
     if leader.id == status.id {
         return Some("0".to_owned());
     }
-    let peer = seen_by(leader, status)?;
+    let peer = peer_status(leader, status)?;
     let entries = peer.trails_by?;
     if entries == 0 {
         return Some("0".to_owned());
     }
     let bytes = peer.trails_by_bytes.map(|bytes| HumanBytes(bytes).to_string());
     let time = peer.trails_by_ms.map(|ms| HumanDuration(ms).to_string());
-    let more: Vec<String> = bytes.into_iter().chain(time).collect();
-    let more = if more.is_empty() { String::new() } else { format!(" ({})", more.join(", ")) };
-    Some(format!("{entries}{more}"))
+    let details: Vec<String> = bytes.into_iter().chain(time).collect();
+    let details =
+        if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
+    Some(format!("{entries}{details}"))
 }
 
-/// Milliseconds, as people say it.
+/// Displays milliseconds in a suitable unit.
 struct HumanDuration(u64);
 
 impl fmt::Display for HumanDuration {
@@ -141,10 +142,10 @@ impl fmt::Display for HumanDuration {
     }
 }
 
-/// What the table has no room for.
-fn remarks(answers: &[Answer]) -> Vec<String> {
+/// The lines that are printed below the table.
+fn remarks(replies: &[StatusReply]) -> Vec<String> {
     let mut remarks = Vec::new();
-    if let Some(leader) = leader(answers) {
+    if let Some(leader) = leader(replies) {
         let tolerates = leader.tolerates.unwrap_or(0);
         remarks.push(format!(
             "`{}` leads {} voter{}; the cluster tolerates {tolerates} more failure{}",
@@ -153,16 +154,16 @@ fn remarks(answers: &[Answer]) -> Vec<String> {
             if leader.voters == 1 { "" } else { "s" },
             if tolerates == 1 { "" } else { "s" }
         ));
-    } else if answers.iter().any(|(_, answer)| answer.is_ok()) {
+    } else if replies.iter().any(|(_, reply)| reply.is_ok()) {
         remarks.push("none of them leads: nothing can be written now".to_owned());
     }
-    let mut all = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let mut all = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
     if let Some((index, ms)) = all.find_map(|status| Some((status.equal?, status.equal_ms?))) {
         let ago = HumanDuration(ms);
         remarks.push(format!("a majority held the same after entry {index}, found {ago} ago"));
     }
-    for (address, answer) in answers {
-        match answer {
+    for (address, reply) in replies {
+        match reply {
             Ok(status) => {
                 let waits = status.waiting_for.iter();
                 remarks.extend(waits.map(|reason| format!("`{}` waits: {reason}", status.id)));
@@ -173,7 +174,7 @@ fn remarks(answers: &[Answer]) -> Vec<String> {
                         .push(format!("`{}` has not replayed its log since it started", status.id));
                 }
             }
-            // It was tried for all the time there was.
+            // The client has retried until the timeout.
             Err(ReadError::Disconnected) => {
                 remarks.push(format!("{address}: nobody answers there"))
             }
@@ -197,22 +198,22 @@ mod tests {
             status(&json!({ "id": "a", "state": "leader", "peers": [peer] }))
         };
         let b = status(&json!({ "id": "b" }));
-        let trails = |peer| trails_by(&b, Some(&leader(peer)));
+        let lag_of = |peer| lag(&b, Some(&leader(peer)));
         let all =
             json!({ "id": "b", "trails_by": 7, "trails_by_bytes": 4096, "trails_by_ms": 1500 });
-        assert_eq!(trails(all).as_deref(), Some("7 (4.00 KiB, 1.5 s)"));
-        assert_eq!(trails(json!({ "id": "b", "trails_by": 7 })).as_deref(), Some("7"));
-        assert_eq!(trails(json!({ "id": "b", "trails_by": 0 })).as_deref(), Some("0"));
-        assert_eq!(trails(json!({ "id": "b" })), None);
-        assert_eq!(trails(json!({ "id": "c", "trails_by": 7 })), None);
-        assert_eq!(trails_by(&b, None), None);
-        assert_eq!(trails_by(&b, Some(&b)).as_deref(), Some("0"), "a leader trails nobody");
+        assert_eq!(lag_of(all).as_deref(), Some("7 (4.00 KiB, 1.5 s)"));
+        assert_eq!(lag_of(json!({ "id": "b", "trails_by": 7 })).as_deref(), Some("7"));
+        assert_eq!(lag_of(json!({ "id": "b", "trails_by": 0 })).as_deref(), Some("0"));
+        assert_eq!(lag_of(json!({ "id": "b" })), None);
+        assert_eq!(lag_of(json!({ "id": "c", "trails_by": 7 })), None);
+        assert_eq!(lag(&b, None), None);
+        assert_eq!(lag(&b, Some(&b)).as_deref(), Some("0"), "a leader trails nobody");
     }
 
     #[test]
     fn spans_are_told_as_people_say_them() {
-        let told = [0, 999, 1_000, 59_999, 60_000, 3_599_999, 7_200_000]
+        let formatted = [0, 999, 1_000, 59_999, 60_000, 3_599_999, 7_200_000]
             .map(|ms| HumanDuration(ms).to_string());
-        assert_eq!(told, ["0 ms", "999 ms", "1.0 s", "59.9 s", "1 min", "59 min", "2 h"]);
+        assert_eq!(formatted, ["0 ms", "999 ms", "1.0 s", "59.9 s", "1 min", "59 min", "2 h"]);
     }
 }

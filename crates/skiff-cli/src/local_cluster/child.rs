@@ -1,4 +1,4 @@
-//! One node in a process of its own.
+//! A node in a child process.
 
 use std::{
     fs::{self, File},
@@ -14,8 +14,8 @@ use crate::{
     platform,
 };
 
-/// How many of a node's last lines are shown when it fails.
-const LAST_LINES: usize = 12;
+/// Number of log lines shown when a node fails.
+const TAIL_LINES: usize = 12;
 
 pub(crate) struct Child {
     name: String,
@@ -26,22 +26,23 @@ pub(crate) struct Child {
 }
 
 impl Child {
-    /// Starts `skiff serve`. Its data and its log are in `folder`, under its name.
+    /// Starts `skiff serve`, with its data in `<dir>/<name>` and its output in `<dir>/<name>.log`.
     pub(crate) fn start(
         name: &str,
         address: &str,
-        folder: &Path,
-        more: &[&str],
+        dir: &Path,
+        extra: &[&str],
     ) -> Result<Self, Failure> {
-        let data = folder.join(name);
-        let own =
+        let data = dir.join(name);
+        let base =
             ["--log", "info", "serve", "--stop-with-stdin", "--id", name, "--listen", address];
-        let mut arguments: Vec<String> = own.iter().chain(more).map(ToString::to_string).collect();
+        let mut arguments: Vec<String> =
+            base.iter().chain(extra).map(ToString::to_string).collect();
         arguments.extend(["--data-dir".to_owned(), data.display().to_string()]);
         let mut child = Self {
             name: name.to_owned(),
             address: address.to_owned(),
-            log: folder.join(format!("{name}.log")),
+            log: dir.join(format!("{name}.log")),
             arguments,
             process: None,
         };
@@ -57,19 +58,19 @@ impl Child {
         &self.address
     }
 
-    /// The process, if it was not killed.
+    /// The process ID, unless the node was killed.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(process::Child::id)
     }
 
-    /// Starts the process anew.
+    /// Spawns the process.
     pub(crate) fn restart(&mut self) -> Result<(), Failure> {
         let log = File::options().create(true).append(true).open(&self.log)?;
         let program = std::env::current_exe().context("cannot find out where this program is")?;
         // On Ctrl-C this process stops its children itself.
         let process = platform::own_process_group(&mut Command::new(program))
             .args(&self.arguments)
-            // Held open by this process: it ends with it, however that ends.
+            // The child exits when this pipe closes, however the parent ends.
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -79,7 +80,7 @@ impl Child {
         Ok(())
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Kills the process and waits for it to exit.
     pub(crate) fn kill(&mut self) -> Result<(), Failure> {
         if let Some(mut process) = self.process.take() {
             process.kill()?;
@@ -88,30 +89,29 @@ impl Child {
         Ok(())
     }
 
-    /// An error if the process has ended by itself. If only its port was taken meanwhile it is
-    /// started again until `until`, unless that was its first start.
-    pub(crate) fn must_run(&mut self, until: Instant) -> Result<(), Failure> {
+    /// Fails if the process has exited. A node that has joined the cluster and then finds its port
+    /// taken is restarted instead, until `deadline`.
+    pub(crate) fn check_running(&mut self, deadline: Instant) -> Result<(), Failure> {
         let Some(process) = &mut self.process else { return Ok(()) };
         let Some(status) = process.try_wait()? else { return Ok(()) };
         let port_taken = status.code() == Some(Exit::Listen as i32);
-        if port_taken && self.has_data() && Instant::now() < until {
+        if port_taken && self.has_joined() && Instant::now() < deadline {
             return self.restart();
         }
         let exit = if port_taken { Exit::Listen } else { Exit::Failed };
-        let (name, words) = (&self.name, self.last_words());
-        Err(Failure::new(exit, format_args!("{name} has ended by itself ({status}):\n{words}")))
+        let (name, tail) = (&self.name, self.log_tail());
+        Err(Failure::new(exit, format_args!("{name} has ended by itself ({status}):\n{tail}")))
     }
 
-    /// Whether it has been a member of a cluster.
-    fn has_data(&self) -> bool {
+    /// Whether the node has ever been a member of the cluster.
+    fn has_joined(&self) -> bool {
         fs::read_to_string(&self.log).is_ok_and(|log| log.contains("\nmember of a cluster"))
     }
 
-    /// The end of its log.
-    pub(crate) fn last_words(&self) -> String {
+    pub(crate) fn log_tail(&self) -> String {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        let last = lines.len().saturating_sub(LAST_LINES);
+        let last = lines.len().saturating_sub(TAIL_LINES);
         lines[last..].iter().map(|line| format!("    {line}\n")).collect()
     }
 }

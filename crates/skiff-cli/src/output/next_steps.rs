@@ -28,7 +28,7 @@ impl fmt::Display for NextSteps<'_> {
     }
 }
 
-/// One shell word, without control characters.
+/// Quotes `word` for a shell, replacing control characters.
 fn quoted(word: &str) -> String {
     if word.chars().all(|c| c.is_alphanumeric() || "_-./:".contains(c)) {
         return word.to_owned();

@@ -1,21 +1,21 @@
-//! Spans of time, as people write and read them.
+//! Durations.
 
 use std::time::Duration;
 
-/// A span such as `500ms`, `3s`, `2m`, or a plain number of seconds.
+/// Parses a positive duration such as `500ms`, `3s` or `2m`. A plain number means seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is no span of time: write it as 500ms, 3s or 2m");
+    let invalid = || format!("`{text}` is no span of time: write it as 500ms, 3s or 2m");
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: f64 = digits.parse().map_err(|_| wrong())?;
+    let number: f64 = digits.parse().map_err(|_| invalid())?;
     let seconds = match &text[digits.len()..] {
         "ms" => number / 1e3,
         "s" | "" => number,
         "m" => number * 60.0,
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
     match Duration::try_from_secs_f64(seconds) {
-        Ok(span) if !span.is_zero() => Ok(span),
-        _ => Err(wrong()),
+        Ok(duration) if !duration.is_zero() => Ok(duration),
+        _ => Err(invalid()),
     }
 }
 
@@ -29,8 +29,8 @@ mod tests {
         assert_eq!(parse("3s"), Ok(Duration::from_secs(3)));
         assert_eq!(parse("2m"), Ok(Duration::from_secs(120)));
         assert_eq!(parse("0.5"), Ok(Duration::from_millis(500)));
-        for wrong in ["", "s", "0", "0ms", "-1s", "3h", "3 s", "nan", "1e400", "ten"] {
-            assert!(parse(wrong).is_err(), "{wrong}");
+        for invalid in ["", "s", "0", "0ms", "-1s", "3h", "3 s", "nan", "1e400", "ten"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

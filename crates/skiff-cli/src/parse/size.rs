@@ -1,4 +1,4 @@
-//! Sizes and counts, as people write them.
+//! Byte sizes and entry counts.
 
 const UNITS: [(&str, u64); 8] = [
     ("kib", 1 << 10),
@@ -11,30 +11,30 @@ const UNITS: [(&str, u64); 8] = [
     ("b", 1),
 ];
 
-/// A size such as `512KiB`, `64MiB` or `1GB`.
+/// Parses a size such as `512KiB`, `64MiB` or `1GB`.
 pub(crate) fn parse(text: &str) -> Result<u64, String> {
-    let wrong = || format!("`{text}` is no size: write it as 512KiB, 64MiB or 2GB");
+    let invalid = || format!("`{text}` is no size: write it as 512KiB, 64MiB or 2GB");
     let lower = text.to_ascii_lowercase();
     let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = UNITS.iter().find(|(name, _)| *name == &lower[digits.len()..]);
-    let (_, unit) = unit.ok_or_else(wrong)?;
-    let number: u64 = digits.parse().map_err(|_| wrong())?;
+    let (_, unit) = unit.ok_or_else(invalid)?;
+    let number: u64 = digits.parse().map_err(|_| invalid())?;
     number.checked_mul(*unit).ok_or_else(|| format!("`{text}` is more than there can be"))
 }
 
-/// So many entries, so many bytes, or both.
+/// An entry count, a byte size, or both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Amount {
     pub(crate) entries: Option<u64>,
     pub(crate) bytes: Option<u64>,
 }
 
-/// `100000`, `64MiB`, or both with a comma between them.
+/// Parses `100000`, `64MiB`, or both separated by a comma.
 pub(crate) fn parse_amount(text: &str) -> Result<Amount, String> {
     let mut amount = Amount::default();
     for part in text.split(',') {
         let is_count = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-        let (place, number) = if is_count {
+        let (slot, number) = if is_count {
             let number = part.parse().map_err(|_| format!("`{part}` is more than there can be"))?;
             (&mut amount.entries, number)
         } else {
@@ -43,7 +43,7 @@ pub(crate) fn parse_amount(text: &str) -> Result<Amount, String> {
             })?;
             (&mut amount.bytes, number)
         };
-        if place.replace(number).is_some() {
+        if slot.replace(number).is_some() {
             return Err(format!(
                 "`{text}` says twice how many: give one number of entries and one size"
             ));
@@ -52,7 +52,7 @@ pub(crate) fn parse_amount(text: &str) -> Result<Amount, String> {
     Ok(amount)
 }
 
-/// When to take snapshots: an amount, none of it zero, or `never`.
+/// Parses a snapshot threshold: a non-zero amount, or `never`.
 pub(crate) fn parse_snapshot_after(text: &str) -> Result<Amount, String> {
     if text == "never" {
         return Ok(Amount::default());
@@ -67,7 +67,7 @@ pub(crate) fn parse_snapshot_after(text: &str) -> Result<Amount, String> {
     Ok(amount)
 }
 
-/// When to compare what all nodes hold: after so many entries, or `never`.
+/// Parses the interval between state comparisons: an entry count, or `never`.
 pub(crate) fn parse_compare_after(text: &str) -> Result<Amount, String> {
     match text.parse() {
         _ if text == "never" => Ok(Amount::default()),
@@ -76,13 +76,13 @@ pub(crate) fn parse_compare_after(text: &str) -> Result<Amount, String> {
     }
 }
 
-/// The lowest rate at which a transfer still makes progress within anybody's patience.
-const RATE_MIN: u64 = 64 << 10;
+/// The lowest rate at which a snapshot transfer progresses before its receiver times out.
+const MIN_RATE: u64 = 64 << 10;
 
-/// How many bytes a second.
+/// Parses a rate in bytes per second.
 pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
     let rate = parse(text)?;
-    if rate < RATE_MIN {
+    if rate < MIN_RATE {
         return Err(format!(
             "{rate} bytes a second are so few that members would give up waiting: give at least 64KiB"
         ));
@@ -90,9 +90,9 @@ pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
     Ok(rate)
 }
 
-/// A size for people.
+/// Formats a size with a binary unit.
 #[expect(clippy::cast_precision_loss, reason = "rounded to tenths anyway")]
-pub(crate) fn show(bytes: u64) -> String {
+pub(crate) fn format(bytes: u64) -> String {
     let unit = UNITS[..4].iter().rev().find(|(_, unit)| bytes >= *unit);
     match unit {
         Some((name, unit)) => {
@@ -113,11 +113,11 @@ mod tests {
         assert_eq!(parse("64mib"), Ok(64 << 20));
         assert_eq!(parse("2GB"), Ok(2_000_000_000));
         assert_eq!(parse("10b"), Ok(10));
-        for wrong in ["", "64", "MiB", "-1MiB", "1.5GiB", "1 MiB", "64MiBs", "99999999999TiB"] {
-            assert!(parse(wrong).is_err(), "{wrong}");
+        for invalid in ["", "64", "MiB", "-1MiB", "1.5GiB", "1 MiB", "64MiBs", "99999999999TiB"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
-        assert_eq!(show(1536), "1.5 KiB");
-        assert_eq!(show(17), "17 bytes");
+        assert_eq!(format(1536), "1.5 KiB");
+        assert_eq!(format(17), "17 bytes");
     }
 
     #[test]
@@ -126,8 +126,8 @@ mod tests {
         assert_eq!(parse_amount("1000"), amount(Some(1000), None));
         assert_eq!(parse_amount("1KiB"), amount(None, Some(1024)));
         assert_eq!(parse_amount("1KiB,7"), amount(Some(7), Some(1024)));
-        for wrong in ["", "1,2", "1KiB,2KiB", "1,2KiB,3", "x", "1,", "never"] {
-            assert!(parse_amount(wrong).is_err(), "{wrong}");
+        for invalid in ["", "1,2", "1KiB,2KiB", "1,2KiB,3", "x", "1,", "never"] {
+            assert!(parse_amount(invalid).is_err(), "{invalid}");
         }
         assert_eq!(parse_snapshot_after("never"), amount(None, None));
         assert!(parse_snapshot_after("0").is_err() && parse_snapshot_after("5,0b").is_err());

@@ -23,7 +23,7 @@ const KINDS: [(u64, &str); 14] = [
 /// The name of the file system that holds `path`.
 pub(crate) fn file_system(path: &Path) -> io::Result<String> {
     let stat = rustix::fs::statfs(path)?;
-    // The kernel's own type for it differs between machines, the number does not.
+    // The type of `f_type` differs between architectures; its value does not.
     #[expect(
         clippy::allow_attributes,
         reason = "whether the cast is lossless depends on the machine"
@@ -43,37 +43,37 @@ pub(crate) fn file_system(path: &Path) -> io::Result<String> {
 /// from starting.
 pub(crate) fn holds_lock(pid: u32, lock: &Path) -> bool {
     let Ok(file) = fs::metadata(lock) else { return false };
-    // Each line: number, kind, manner, reading or writing, process, device:inode, from, to.
+    // Fields: number, class, advisory or mandatory, access, process, device:inode, start, end.
     let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
     locks.lines().any(|line| is_held(line, pid, file.ino()))
 }
 
 fn is_held(line: &str, pid: u32, inode: u64) -> bool {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let [_, "FLOCK", _, _, holder, file, ..] = words[..] else { return false };
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    let [_, "FLOCK", _, _, holder, file, ..] = fields[..] else { return false };
     let file = file.rsplit(':').next().and_then(|inode| inode.parse().ok());
     holder.parse() == Ok(pid) && file == Some(inode)
 }
 
-/// How often the threads of these processes gave up a processor, or had to.
-pub(crate) fn switches(processes: &[u32]) -> u64 {
-    processes.iter().map(|pid| of_process(*pid)).sum()
+/// Voluntary and involuntary context switches of all threads of these processes.
+pub(crate) fn context_switches(processes: &[u32]) -> u64 {
+    processes.iter().map(|pid| process_switches(*pid)).sum()
 }
 
-fn of_process(pid: u32) -> u64 {
+fn process_switches(pid: u32) -> u64 {
     let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else { return 0 };
-    threads.flatten().map(|thread| of_thread(&thread.path().join("status"))).sum()
+    threads.flatten().map(|thread| thread_switches(&thread.path().join("status"))).sum()
 }
 
-/// A thread that has ended meanwhile counts nothing.
-fn of_thread(status: &Path) -> u64 {
+/// A thread that has exited counts as zero.
+fn thread_switches(status: &Path) -> u64 {
     let text = fs::read_to_string(status).unwrap_or_default();
     let lines = text.lines().filter(|line| line.contains("ctxt_switches:"));
     lines.filter_map(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok()).sum()
 }
 
-/// The memory that a process has, in bytes; nothing if it has ended.
-pub(crate) fn resident(process: u32) -> u64 {
+/// The resident memory of a process in bytes; zero if it has exited.
+pub(crate) fn resident_memory(process: u32) -> u64 {
     let text = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kibibytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn a_thread_that_waits_gives_up_its_processor() {
         let me = [std::process::id()];
-        let before = switches(&me);
+        let before = context_switches(&me);
         let (send, receive) = std::sync::mpsc::channel();
         let (back, answer) = std::sync::mpsc::channel();
         let other = std::thread::spawn(move || {
@@ -99,17 +99,17 @@ mod tests {
             send.send(number).unwrap();
             assert_eq!(answer.recv(), Ok(number));
         }
-        let between = switches(&me);
+        let between = context_switches(&me);
         drop(send);
         other.join().unwrap();
         assert!(between > before, "{before} {between}");
-        assert_eq!(switches(&[u32::MAX]), 0, "no such process");
+        assert_eq!(context_switches(&[u32::MAX]), 0, "no such process");
     }
 
     #[test]
     fn a_process_has_memory() {
-        assert!(resident(std::process::id()) > 1 << 16);
-        assert_eq!(resident(u32::MAX), 0, "no such process");
+        assert!(resident_memory(std::process::id()) > 1 << 16);
+        assert_eq!(resident_memory(u32::MAX), 0, "no such process");
     }
 
     #[test]

@@ -24,12 +24,12 @@ pub(crate) fn holds_lock(pid: u32, _lock: &Path) -> bool {
 }
 
 /// Context switches are counted on Linux only.
-pub(crate) const fn switches(_processes: &[u32]) -> u64 {
+pub(crate) const fn context_switches(_processes: &[u32]) -> u64 {
     0
 }
 
 /// The resident memory of a process in bytes; zero if it has exited.
-pub(crate) fn resident(pid: u32) -> u64 {
+pub(crate) fn resident_memory(pid: u32) -> u64 {
     memory(pid).unwrap_or(0)
 }
 

@@ -27,13 +27,13 @@ pub(crate) fn own_process_group(command: &mut Command) -> &mut Command {
 }
 
 /// Raises the limit on open files as far as allowed. If that fails, fewer clients are admitted.
-pub(crate) fn allow_many_files() {
+pub(crate) fn raise_open_file_limit() {
     // macOS reports an unlimited maximum, but rejects a soft limit above `OPEN_MAX`.
     const OPEN_MAX: u64 = 10_240;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
     if raise(maximum).is_err() && current.is_some_and(|current| current < OPEN_MAX) {
-        let _few = raise(Some(OPEN_MAX));
+        let _ignored = raise(Some(OPEN_MAX));
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn own_process_group(command: &mut Command) -> &mut Command {
 }
 
 /// Windows has no adjustable limit on handles.
-pub(crate) const fn allow_many_files() {}
+pub(crate) const fn raise_open_file_limit() {}
 
 /// Whether `path` is a read-only file. Access control lists are not evaluated.
 pub(crate) fn is_write_denied(path: &Path) -> bool {

@@ -1,5 +1,4 @@
-//! Three processes with a log on disk each, and the callers in this one, which write, or read through those
-//! that do not lead.
+//! Benchmarks of three durable child processes: writes, and reads through followers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,34 +12,33 @@ use crate::{
     output, platform,
 };
 
-/// How long one command may take before the measurement is given up.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How many keys are written, again and again.
+/// A command that takes longer than this aborts the benchmark.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of distinct keys that are overwritten.
 const KEYS: u32 = 4096;
-/// With a key of four bytes, and three that say what it is, the command has 64 bytes.
-const VALUE: usize = 57;
+/// Makes a 64-byte command, with a 4-byte key and 3 bytes of framing.
+const VALUE_BYTES: usize = 57;
 
-/// The processes, and who asks them.
 pub(super) struct Setup {
     pub(super) cluster: LocalCluster,
     pub(super) client: Client<Kv>,
     pub(super) leader: usize,
-    /// Those whose context switches count.
+    /// IDs of the processes whose context switches are counted.
     pub(super) processes: Vec<u32>,
 }
 
 impl Setup {
-    /// For what is written before anything is measured: it is tried until it is done, also if a node goes away.
-    pub(super) fn patient(&self) -> Client<Kv> {
-        self.client.clone().exactly_once(PATIENCE)
+    /// A client for loading data before a measurement. It retries across node failures.
+    pub(super) fn retrying_client(&self) -> Client<Kv> {
+        self.client.clone().exactly_once(COMMAND_TIMEOUT)
     }
 
     pub(super) async fn start(args: &Bench, options: &[&str]) -> Result<Self, Failure> {
         let mut cluster = LocalCluster::start(args.dir.as_deref(), false, options).await?;
-        let (folder, kind) = (cluster.folder(), cluster.file_system());
-        output::aside(format_args!("three processes, their data in {} ({kind})", folder.display()));
+        let (dir, kind) = (cluster.dir(), cluster.file_system());
+        output::note(format_args!("three processes, their data in {} ({kind})", dir.display()));
         let (leader, _) = cluster.leader().await?;
-        let client = cluster.client().clone().with_timeout(PATIENCE);
+        let client = cluster.client().clone().with_timeout(COMMAND_TIMEOUT);
         let mut processes = cluster.pids();
         processes.push(std::process::id());
         Ok(Self { cluster, client, leader, processes })
@@ -49,55 +47,58 @@ impl Setup {
 
 pub(crate) async fn measure_writes(
     args: &Bench,
-    mut tell: impl FnMut(Row) -> Result<(), Failure>,
+    mut report: impl FnMut(Row) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut setup = Setup::start(args, &[]).await?;
-    let folder = setup.cluster.folder().to_owned();
+    let dir = setup.cluster.dir().to_owned();
     for clients in &args.clients {
-        let before = floor::of_a_durable_command(&folder)?;
+        let before = floor::durable_command(&dir)?;
         let client = setup.client.clone();
         let call = move |number: u32| put(client.clone(), number);
-        let measured = closed_loop::measure(*clients, args.seconds, &setup.processes, call).await?;
-        // A disk is not equally fast all the time: what it did on both sides counts.
-        let after = floor::of_a_durable_command(&folder)?;
-        tell(Row::new("durable", *clients, (before + after) / 2, &measured))?;
+        let measurement =
+            closed_loop::measure(*clients, args.seconds, &setup.processes, call).await?;
+        // Disk speed varies, so the floor is the mean of a sample before and one after.
+        let after = floor::durable_command(&dir)?;
+        report(Row::new("durable", *clients, (before + after) / 2, &measurement))?;
         let (leader, status) = setup.cluster.leader().await?;
-        let memory = platform::resident(setup.processes[leader]) >> 20;
-        output::aside(format_args!("its log has {} entries, the leader {memory} MiB", status.last));
+        let memory = platform::resident_memory(setup.processes[leader]) >> 20;
+        output::note(format_args!("its log has {} entries, the leader {memory} MiB", status.last));
     }
     Ok(())
 }
 
 pub(super) async fn put(client: Client<Kv>, number: u32) -> Result<(), String> {
-    let command = Command::put(key(number), vec![b'v'; VALUE]);
+    let command = Command::put(key(number), vec![b'v'; VALUE_BYTES]);
     client.command(command).await.map(drop).map_err(|error| error.to_string())
 }
 
 pub(crate) async fn measure_reads(
     args: &Bench,
-    mut tell: impl FnMut(Row) -> Result<(), Failure>,
+    mut report: impl FnMut(Row) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let setup = Setup::start(args, &[]).await?;
-    let patient = setup.patient();
+    let retrying_client = setup.retrying_client();
     for number in 0..KEYS {
-        put(patient.clone(), number).await.map_err(Failure::failed)?;
+        put(retrying_client.clone(), number).await.map_err(Failure::failed)?;
     }
-    let others = (0..NODES).filter(|node| *node != setup.leader);
-    let others: Arc<[String]> = others.map(|node| setup.cluster.address(node).to_owned()).collect();
+    let followers = (0..NODES).filter(|node| *node != setup.leader);
+    let followers: Arc<[String]> =
+        followers.map(|node| setup.cluster.address(node).to_owned()).collect();
     for clients in &args.clients {
-        // To one that does not lead, and from there to the leader.
-        let before = 2 * floor::of_a_round_trip()?;
-        let (client, others) = (setup.client.clone(), Arc::clone(&others));
-        let call = move |number: u32| get(client.clone(), Arc::clone(&others), number);
-        let measured = closed_loop::measure(*clients, args.seconds, &setup.processes, call).await?;
-        let after = 2 * floor::of_a_round_trip()?;
-        tell(Row::new("reads", *clients, (before + after) / 2, &measured))?;
+        // Two round trips: client to follower, and follower to leader.
+        let before = 2 * floor::round_trip()?;
+        let (client, followers) = (setup.client.clone(), Arc::clone(&followers));
+        let call = move |number: u32| get(client.clone(), Arc::clone(&followers), number);
+        let measurement =
+            closed_loop::measure(*clients, args.seconds, &setup.processes, call).await?;
+        let after = 2 * floor::round_trip()?;
+        report(Row::new("reads", *clients, (before + after) / 2, &measurement))?;
     }
     Ok(())
 }
 
-async fn get(client: Client<Kv>, others: Arc<[String]>, number: u32) -> Result<(), String> {
-    let at = &others[number as usize % others.len()];
+async fn get(client: Client<Kv>, followers: Arc<[String]>, number: u32) -> Result<(), String> {
+    let at = &followers[number as usize % followers.len()];
     let query = Query::Get { key: key(number) };
     match client.query_at(Some(at), Consistency::Linearizable, query).await {
         Ok(Answer::Value(Some(_))) => Ok(()),

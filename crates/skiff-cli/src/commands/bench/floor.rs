@@ -1,4 +1,4 @@
-//! What a command costs at least on this machine, measured in the same run.
+//! Lower bounds on command latency on this machine, measured in the same run.
 
 use std::{
     fs::File,
@@ -14,116 +14,115 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::error::Failure;
 
-/// As many files are synced at once as there are nodes.
+/// Files that are synced concurrently: one per node.
 const FILES: usize = 3;
-/// What one small command takes in the log.
-const WRITE: usize = 4096;
-const FILE: usize = 4 << 20;
+/// Size of the log write for one small command.
+const WRITE_BYTES: usize = 4096;
+const FILE_BYTES: usize = 4 << 20;
 const SYNCS: usize = 400;
 const ROUND_TRIPS: usize = 2_000;
-/// What a small command takes on the wire.
-const FRAME: usize = 128;
+/// Size of a small command on the wire.
+const FRAME_BYTES: usize = 128;
 const WAKES: usize = 100_000;
 
-/// One `fdatasync` while three files are synced at once, and one round trip over loopback: what one
-/// caller has to wait for at least.
-pub(crate) fn of_a_durable_command(folder: &Path) -> Result<Duration, Failure> {
-    Ok(of_a_sync(folder)? + of_a_round_trip()?)
+/// The floor of a durable command: one `fdatasync` (of three concurrent ones) and one round trip.
+pub(crate) fn durable_command(dir: &Path) -> Result<Duration, Failure> {
+    Ok(sync(dir)? + round_trip()?)
 }
 
-fn of_a_sync(folder: &Path) -> Result<Duration, Failure> {
-    let folder = tempfile::Builder::new().prefix("floor-").tempdir_in(folder)?;
+fn sync(dir: &Path) -> Result<Duration, Failure> {
+    let dir = tempfile::Builder::new().prefix("floor-").tempdir_in(dir)?;
     let files: Vec<File> = (0..FILES)
-        .map(|number| zeroed(&folder.path().join(number.to_string())))
+        .map(|number| zeroed(&dir.path().join(number.to_string())))
         .collect::<Result<_, _>>()?;
-    let together = Barrier::new(FILES);
-    let spans = thread::scope(|scope| {
+    let barrier = Barrier::new(FILES);
+    let samples = thread::scope(|scope| {
         let writers: Vec<_> =
-            files.iter().map(|file| scope.spawn(|| keep_syncing(file, &together))).collect();
+            files.iter().map(|file| scope.spawn(|| time_syncs(file, &barrier))).collect();
         writers.into_iter().map(thread::ScopedJoinHandle::join).collect::<Vec<_>>()
     });
     let mut all = Vec::new();
-    for of_one in spans {
-        all.extend(of_one.map_err(|_| Failure::failed("a thread that measures syncs panicked"))??);
+    for result in samples {
+        all.extend(result.map_err(|_| Failure::failed("a thread that measures syncs panicked"))??);
     }
     Ok(median(all))
 }
 
-/// A file that is all zeros and all on disk: overwriting it changes nothing but its contents.
+/// Creates a zero-filled, synced file, so that overwriting it needs no allocation.
 fn zeroed(path: &Path) -> io::Result<File> {
     let mut file = File::options().read(true).write(true).create_new(true).open(path)?;
-    file.write_all(&vec![0; FILE])?;
+    file.write_all(&vec![0; FILE_BYTES])?;
     file.sync_all()?;
     file.rewind()?;
     Ok(file)
 }
 
-fn keep_syncing(mut file: &File, together: &Barrier) -> io::Result<Vec<Duration>> {
-    let block = [7; WRITE];
-    let mut spans = Vec::with_capacity(SYNCS);
+fn time_syncs(mut file: &File, barrier: &Barrier) -> io::Result<Vec<Duration>> {
+    let block = [7; WRITE_BYTES];
+    let mut samples = Vec::with_capacity(SYNCS);
     for number in 0..SYNCS {
-        together.wait();
-        let began = Instant::now();
+        barrier.wait();
+        let started = Instant::now();
         let written = file.write_all(&block);
         let synced = written.and_then(|()| file.sync_data());
-        spans.push(began.elapsed());
+        samples.push(started.elapsed());
         if synced.is_err() {
-            // The others would wait for this one at the barrier; let them come to their end.
+            // Keep meeting the barrier, or the other threads would block forever.
             for _ in number + 1..SYNCS {
-                together.wait();
+                barrier.wait();
             }
-            return synced.map(|()| spans);
+            return synced.map(|()| samples);
         }
     }
-    Ok(spans)
+    Ok(samples)
 }
 
-pub(crate) fn of_a_round_trip() -> io::Result<Duration> {
+pub(crate) fn round_trip() -> io::Result<Duration> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let mut near = TcpStream::connect(listener.local_addr()?)?;
-    let (mut far, _) = listener.accept()?;
-    near.set_nodelay(true)?;
-    far.set_nodelay(true)?;
+    let mut client = TcpStream::connect(listener.local_addr()?)?;
+    let (mut server, _) = listener.accept()?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
     let echo = thread::spawn(move || {
-        let mut frame = [0; FRAME];
-        // Ends with the other side.
-        while far.read_exact(&mut frame).and_then(|()| far.write_all(&frame)).is_ok() {}
+        let mut frame = [0; FRAME_BYTES];
+        // Ends when the client disconnects.
+        while server.read_exact(&mut frame).and_then(|()| server.write_all(&frame)).is_ok() {}
     });
-    let mut spans = Vec::with_capacity(ROUND_TRIPS);
-    let mut frame = [7; FRAME];
+    let mut samples = Vec::with_capacity(ROUND_TRIPS);
+    let mut frame = [7; FRAME_BYTES];
     for _ in 0..ROUND_TRIPS {
-        let began = Instant::now();
-        near.write_all(&frame)?;
-        near.read_exact(&mut frame)?;
-        spans.push(began.elapsed());
+        let started = Instant::now();
+        client.write_all(&frame)?;
+        client.read_exact(&mut frame)?;
+        samples.push(started.elapsed());
     }
-    drop(near);
+    drop(client);
     let _ended = echo.join();
-    Ok(median(spans))
+    Ok(median(samples))
 }
 
-/// One task asks another and waits for its answer: what a command in memory costs at least.
-pub(crate) async fn of_a_wake() -> Result<Duration, Failure> {
-    let (ask, mut asked) = mpsc::unbounded_channel::<oneshot::Sender<()>>();
+/// The floor of an in-memory command: one request and response between two tasks.
+pub(crate) async fn task_wakeup() -> Result<Duration, Failure> {
+    let (sender, mut receiver) = mpsc::unbounded_channel::<oneshot::Sender<()>>();
     let echo = tokio::spawn(async move {
-        while let Some(answer) = asked.recv().await {
+        while let Some(answer) = receiver.recv().await {
             let _gone = answer.send(());
         }
     });
-    let mut spans = Vec::with_capacity(WAKES);
+    let mut samples = Vec::with_capacity(WAKES);
     for _ in 0..WAKES {
-        let began = Instant::now();
+        let started = Instant::now();
         let (reply, answer) = oneshot::channel();
-        ask.send(reply).map_err(Failure::failed)?;
+        sender.send(reply).map_err(Failure::failed)?;
         answer.await.map_err(Failure::failed)?;
-        spans.push(began.elapsed());
+        samples.push(started.elapsed());
     }
-    drop(ask);
+    drop(sender);
     echo.await.map_err(Failure::failed)?;
-    Ok(median(spans))
+    Ok(median(samples))
 }
 
-fn median(mut spans: Vec<Duration>) -> Duration {
-    let middle = spans.len() / 2;
-    if spans.is_empty() { Duration::ZERO } else { *spans.select_nth_unstable(middle).1 }
+fn median(mut samples: Vec<Duration>) -> Duration {
+    let middle = samples.len() / 2;
+    if samples.is_empty() { Duration::ZERO } else { *samples.select_nth_unstable(middle).1 }
 }

@@ -1,4 +1,4 @@
-//! Three nodes in this process, and the callers beside them as tasks of the same runtime.
+//! Benchmark of three in-memory nodes that share a runtime with the clients.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,9 @@ use skiff::{At, Node, Raw, StateMachine, transport::MemoryNetwork};
 use super::{args::Bench, closed_loop, floor, row::Row};
 use crate::error::Failure;
 
-/// How large a command is, in bytes.
-const COMMAND: usize = 64;
+const COMMAND_BYTES: usize = 64;
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
-/// What takes longer than this will not come.
-const PATIENCE: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Counts commands.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -33,23 +31,23 @@ impl StateMachine for Counter {
 
 pub(crate) async fn measure(
     args: &Bench,
-    mut tell: impl FnMut(Row) -> Result<(), Failure>,
+    mut report: impl FnMut(Row) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     for clients in &args.clients {
-        let floor = floor::of_a_wake().await?;
-        // Each time new ones, since a log in memory only grows.
+        let floor = floor::task_wakeup().await?;
+        // Use a new cluster for each measurement, because an in-memory log only grows.
         let nodes = start().await?;
         let leader = leader(&nodes).await?;
         let call = move |_| {
             let leader = leader.clone();
             async move {
-                let command = Raw(Bytes::copy_from_slice(&[7; COMMAND]));
+                let command = Raw(Bytes::copy_from_slice(&[7; COMMAND_BYTES]));
                 leader.command(command).await.map(drop).map_err(|error| error.to_string())
             }
         };
         let me = [std::process::id()];
-        let measured = closed_loop::measure(*clients, args.seconds, &me, call).await?;
-        tell(Row::new("memory", *clients, floor, &measured))?;
+        let measurement = closed_loop::measure(*clients, args.seconds, &me, call).await?;
+        report(Row::new("memory", *clients, floor, &measurement))?;
         for node in &nodes {
             node.stop().await.map_err(Failure::failed)?;
         }
@@ -66,15 +64,15 @@ async fn start() -> Result<Vec<Node<Counter>>, Failure> {
         nodes.push(builder.start().await.map_err(Failure::start)?);
     }
     for node in &nodes {
-        let ready = tokio::time::timeout(PATIENCE, node.ready()).await;
+        let ready = tokio::time::timeout(START_TIMEOUT, node.ready()).await;
         ready.map_err(Failure::failed)?.map_err(Failure::failed)?;
     }
     Ok(nodes)
 }
 
 async fn leader(nodes: &[Node<Counter>]) -> Result<Node<Counter>, Failure> {
-    let until = Instant::now() + PATIENCE;
-    while Instant::now() < until {
+    let deadline = Instant::now() + START_TIMEOUT;
+    while Instant::now() < deadline {
         if let Some(leader) = nodes.iter().find(|node| node.state() == "leader") {
             return Ok(leader.clone());
         }

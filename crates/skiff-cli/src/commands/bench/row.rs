@@ -1,4 +1,4 @@
-//! One line of the result.
+//! Benchmark results.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::{local_cluster::NODES, output};
 
-/// What was measured with so many clients. These names are the program's interface.
+/// The result for one client count. The field names are a stable JSON interface.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Row {
     pub(crate) mode: &'static str,
@@ -18,18 +18,18 @@ pub(crate) struct Row {
     pub(crate) p50_us: f64,
     pub(crate) p99_us: f64,
     pub(crate) p999_us: f64,
-    /// Context switches of all threads of all processes that take part.
+    /// Context switches per command, over all threads of the participating processes.
     pub(crate) switches_per_command: f64,
-    /// What one command costs at least on this machine.
+    /// Lower bound on the latency of one command on this machine.
     pub(crate) floor_us: f64,
-    /// The median, as a multiple of that.
+    /// Median latency divided by `floor_us`.
     pub(crate) ratio_to_floor: f64,
 }
 
-/// What a closed loop has measured.
-pub(crate) struct Measured {
+/// The raw result of a closed-loop run.
+pub(crate) struct Measurement {
     pub(crate) commands: u64,
-    pub(crate) took: Duration,
+    pub(crate) elapsed: Duration,
     pub(crate) switches: u64,
     /// In nanoseconds.
     pub(crate) latency: Histogram<u64>,
@@ -37,19 +37,25 @@ pub(crate) struct Measured {
 
 impl Row {
     #[expect(clippy::cast_precision_loss, reason = "counts and nanoseconds of a few minutes")]
-    pub(crate) fn new(mode: &'static str, clients: u32, floor: Duration, of: &Measured) -> Self {
-        let micros = |quantile| of.latency.value_at_quantile(quantile) as f64 / 1e3;
-        let commands = of.commands.max(1) as f64;
+    pub(crate) fn new(
+        mode: &'static str,
+        clients: u32,
+        floor: Duration,
+        measurement: &Measurement,
+    ) -> Self {
+        let micros = |quantile| measurement.latency.value_at_quantile(quantile) as f64 / 1e3;
+        let commands = measurement.commands.max(1) as f64;
         let floor_us = output::micros(floor);
         Self {
             mode,
             nodes: NODES,
             clients,
-            ops_per_second: (of.commands as f64 / of.took.as_secs_f64()).round(),
+            ops_per_second: (measurement.commands as f64 / measurement.elapsed.as_secs_f64())
+                .round(),
             p50_us: hundredths(micros(0.5)),
             p99_us: hundredths(micros(0.99)),
             p999_us: hundredths(micros(0.999)),
-            switches_per_command: thousandths(of.switches as f64 / commands),
+            switches_per_command: thousandths(measurement.switches as f64 / commands),
             floor_us: hundredths(floor_us),
             ratio_to_floor: hundredths(micros(0.5) / floor_us),
         }
@@ -112,9 +118,9 @@ mod tests {
         for nanos in [1_000, 2_000, 3_000] {
             latency.record(nanos).unwrap();
         }
-        let measured =
-            Measured { commands: 3, took: Duration::from_millis(1), switches: 6, latency };
-        let row = Row::new("memory", 4, Duration::from_micros(1), &measured);
+        let measurement =
+            Measurement { commands: 3, elapsed: Duration::from_millis(1), switches: 6, latency };
+        let row = Row::new("memory", 4, Duration::from_micros(1), &measurement);
         let json = serde_json::to_value(&row).unwrap();
         let names: Vec<&str> = json.as_object().unwrap().keys().map(String::as_str).collect();
         assert_eq!(names.len(), 10);

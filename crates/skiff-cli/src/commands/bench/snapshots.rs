@@ -1,4 +1,4 @@
-//! Commands while snapshots of a large state are taken and sent.
+//! Benchmark of writes while a large snapshot is taken and sent.
 
 use std::time::{Duration, Instant};
 
@@ -16,55 +16,54 @@ use super::{
 };
 use crate::{error::Failure, local_cluster::NODES, output};
 
-/// How large the values are that make the state large, and how many of them are written at a time.
-const VALUE: usize = 16 << 10;
-const AT_ONCE: usize = 64;
-/// How long a snapshot may take before the measurement is given up.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// Size of each value that fills the store.
+const VALUE_BYTES: usize = 16 << 10;
+const CONCURRENT_WRITES: usize = 64;
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Fills the store, and has one node need a snapshot. Measures commands while the leader takes a snapshot and
-/// that node is sent it, and afterwards, while nothing else goes on.
+/// Fills the store while one follower is down, so that it needs a snapshot. Measures writes during
+/// the snapshot and its transfer, then again on the otherwise idle cluster.
 pub(crate) async fn measure(
     args: &Bench,
     bytes: u64,
-    mut tell: impl FnMut(Row) -> Result<(), Failure>,
+    mut report: impl FnMut(Row) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let options = ["--snapshot-after", "never", "--log-keep", "1000,1MiB"];
     let mut setup = Setup::start(args, &options).await?;
-    let behind = (setup.leader + 1) % NODES;
+    let lagging = (setup.leader + 1) % NODES;
     let at = setup.cluster.address(setup.leader).to_owned();
     for clients in &args.clients {
-        setup.cluster.kill(behind)?;
-        fill(&setup.patient(), bytes).await?;
-        let folder = setup.cluster.folder().to_owned();
-        let floor = floor::of_a_durable_command(&folder)?;
+        setup.cluster.kill(lagging)?;
+        fill(&setup.retrying_client(), bytes).await?;
+        let dir = setup.cluster.dir().to_owned();
+        let floor = floor::durable_command(&dir)?;
         let client = setup.client.clone();
         let call = move |number: u32| put(client.clone(), number);
-        let (processes, span) = (setup.processes.clone(), args.seconds);
-        let snapshots = snapshots(&mut setup, behind, &at);
-        let measured = closed_loop::measure(*clients, span, &processes, call.clone());
-        let (measured, took) = tokio::join!(measured, snapshots);
-        let took = took?;
-        output::aside(format_args!(
+        let (processes, duration) = (setup.processes.clone(), args.seconds);
+        let transfer = transfer_snapshot(&mut setup, lagging, &at);
+        let measurement = closed_loop::measure(*clients, duration, &processes, call.clone());
+        let (measurement, elapsed) = tokio::join!(measurement, transfer);
+        let elapsed = elapsed?;
+        output::note(format_args!(
             "a snapshot was taken and sent within {:.1} s",
-            took.as_secs_f64()
+            elapsed.as_secs_f64()
         ));
-        if took > span {
-            output::aside("that is longer than was measured: give more --seconds");
+        if elapsed > duration {
+            output::note("that is longer than was measured: give more --seconds");
         }
-        tell(Row::new("snapshot", *clients, floor, &measured?))?;
-        let measured = closed_loop::measure(*clients, span, &processes, call).await?;
-        tell(Row::new("without", *clients, floor, &measured))?;
+        report(Row::new("snapshot", *clients, floor, &measurement?))?;
+        let measurement = closed_loop::measure(*clients, duration, &processes, call).await?;
+        report(Row::new("without", *clients, floor, &measurement))?;
     }
     Ok(())
 }
 
 async fn fill(client: &Client<Kv>, bytes: u64) -> Result<(), Failure> {
-    let value = Bytes::from(vec![b'v'; VALUE]);
-    let count = bytes / VALUE as u64;
-    for first in (0..count).step_by(AT_ONCE) {
+    let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
+    let count = bytes / VALUE_BYTES as u64;
+    for first in (0..count).step_by(CONCURRENT_WRITES) {
         let mut writes = JoinSet::new();
-        for number in first..count.min(first + AT_ONCE as u64) {
+        for number in first..count.min(first + CONCURRENT_WRITES as u64) {
             let (client, value) = (client.clone(), value.clone());
             let write = Command::put(format!("large-{number}"), value);
             writes.spawn(async move { client.command(write).await });
@@ -73,17 +72,21 @@ async fn fill(client: &Client<Kv>, bytes: u64) -> Result<(), Failure> {
             done.map_err(Failure::failed)?;
         }
     }
-    output::aside(format_args!("the store holds {} MiB", bytes >> 20));
+    output::note(format_args!("the store holds {} MiB", bytes >> 20));
     Ok(())
 }
 
-/// Has the leader take a snapshot, so that its log is given up, and starts the node that needs it. How long
-/// it took until that one has it.
-async fn snapshots(setup: &mut Setup, behind: usize, at: &str) -> Result<Duration, Failure> {
-    let began = Instant::now();
-    let client = setup.client.clone().with_timeout(PATIENCE);
+/// Makes the leader take a snapshot, which compacts its log, then restarts the lagging follower.
+/// Returns the time until the follower has installed the snapshot.
+async fn transfer_snapshot(
+    setup: &mut Setup,
+    lagging: usize,
+    at: &str,
+) -> Result<Duration, Failure> {
+    let started = Instant::now();
+    let client = setup.client.clone().with_timeout(SNAPSHOT_TIMEOUT);
     let taken = client.snapshot(at).await.map_err(Failure::failed)?;
-    setup.cluster.restart(behind)?;
-    setup.cluster.wait_for(behind, |status| status.applied >= taken.index.0).await?;
-    Ok(began.elapsed())
+    setup.cluster.restart(lagging)?;
+    setup.cluster.wait_for(lagging, |status| status.applied >= taken.index.0).await?;
+    Ok(started.elapsed())
 }

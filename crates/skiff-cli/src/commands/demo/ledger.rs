@@ -1,4 +1,4 @@
-//! What was acknowledged, to whom, when.
+//! Hands out commands to the writers and records their acknowledgements.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -10,10 +10,9 @@ use tokio::sync::watch;
 
 use super::plan::Plan;
 
-/// The longest latency that is told apart, in microseconds.
-const HOUR: u64 = 3_600_000_000;
+/// Upper bound of the latency histogram: one hour.
+const MAX_LATENCY_MICROS: u64 = 3_600_000_000;
 
-/// Shared by the writers and whoever watches them.
 pub(crate) struct Ledger {
     seed: u64,
     commands: u64,
@@ -26,15 +25,14 @@ pub(crate) struct Ledger {
 #[derive(Clone, Copy, Debug, Default)]
 struct Acknowledged {
     count: u64,
-    /// Among the acknowledged commands, the latest moment at which the attempt began that was
-    /// acknowledged; and when its answer came.
+    /// Start and response time of the most recently started attempt that was acknowledged.
     newest: Option<(Instant, Instant)>,
 }
 
 struct Claims {
     next: u64,
     acknowledged: Vec<bool>,
-    /// In microseconds, from the first attempt to the answer.
+    /// In microseconds, from the first attempt to the response.
     latency: Histogram<u64>,
     retries: u64,
 }
@@ -44,7 +42,8 @@ impl Ledger {
         let claims = Claims {
             next: 0,
             acknowledged: Vec::new(),
-            latency: Histogram::new_with_bounds(1, HOUR, 3).expect("these bounds are valid"),
+            latency: Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, 3)
+                .expect("these bounds are valid"),
             retries: 0,
         };
         Self {
@@ -56,12 +55,12 @@ impl Ledger {
         }
     }
 
-    /// Lets the writers go on up to here.
+    /// Allows the commands numbered below `until` to be written.
     pub(crate) fn allow(&self, until: u64) {
         self.allowed.send_replace(until);
     }
 
-    /// The next command to write, as soon as it may be written; `None` when there is none left.
+    /// Claims the next command and waits until it is allowed. Returns `None` if none is left.
     pub(crate) async fn claim(&self) -> Option<u64> {
         let number = {
             let mut claims = self.claims();
@@ -76,33 +75,33 @@ impl Ledger {
         Some(number)
     }
 
-    /// The pair this command writes.
+    /// The key and value that command `number` writes.
     pub(crate) fn pair(&self, number: u64) -> (String, String) {
         Plan::pair(self.seed, number)
     }
 
-    /// This command was acknowledged now, to an attempt that began then.
+    /// Records an acknowledgement. `first` and `attempt` are when the first and last attempt began.
     pub(crate) fn acknowledge(&self, number: u64, first: Instant, attempt: Instant) {
         let now = Instant::now();
         {
             let mut claims = self.claims();
-            let place = usize::try_from(number).unwrap_or(usize::MAX);
-            if claims.acknowledged.len() <= place {
-                claims.acknowledged.resize(place + 1, false);
+            let index = usize::try_from(number).unwrap_or(usize::MAX);
+            if claims.acknowledged.len() <= index {
+                claims.acknowledged.resize(index + 1, false);
             }
-            claims.acknowledged[place] = true;
+            claims.acknowledged[index] = true;
             let micros = u64::try_from((now - first).as_micros()).unwrap_or(u64::MAX);
             claims.latency.saturating_record(micros);
         }
         self.acknowledged.send_modify(|acknowledged| {
             acknowledged.count += 1;
-            if acknowledged.newest.is_none_or(|(began, _)| attempt > began) {
+            if acknowledged.newest.is_none_or(|(started, _)| attempt > started) {
                 acknowledged.newest = Some((attempt, now));
             }
         });
     }
 
-    /// An attempt had no answer, or was refused, and is made again.
+    /// Counts a retry.
     pub(crate) fn retry(&self) {
         self.claims().retries += 1;
     }
@@ -111,21 +110,21 @@ impl Ledger {
         self.acknowledged.borrow().count
     }
 
-    /// Waits until so many are acknowledged.
+    /// Waits until `count` commands are acknowledged.
     pub(crate) async fn acknowledged(&self, count: u64) {
         let mut acknowledged = self.acknowledged.subscribe();
-        // It cannot fail: the sender is part of this.
+        // Cannot fail, because `self` owns the sender.
         let _alive = acknowledged.wait_for(|acknowledged| acknowledged.count >= count).await;
     }
 
-    /// Waits for the acknowledgement of an attempt that began after `moment`, and tells when it came.
-    /// One that began before may have been answered before, too, and arrived late.
+    /// Waits until an attempt that started after `moment` is acknowledged, and returns that time.
+    /// Earlier attempts do not count: their responses may already have been in flight.
     pub(crate) async fn next_after(&self, moment: Instant) -> Instant {
         let mut acknowledged = self.acknowledged.subscribe();
         loop {
             let newest = acknowledged.borrow_and_update().newest;
-            if let Some((began, answered)) = newest
-                && began > moment
+            if let Some((started, answered)) = newest
+                && started > moment
             {
                 return answered;
             }
@@ -135,7 +134,7 @@ impl Ledger {
         }
     }
 
-    /// The pairs of all acknowledged commands, in the order of their keys.
+    /// The keys and values of all acknowledged commands, in key order.
     pub(crate) fn pairs(&self) -> Vec<(String, String)> {
         let claims = self.claims();
         let numbers = (0..).zip(&claims.acknowledged);
@@ -146,7 +145,6 @@ impl Ledger {
         self.claims().retries
     }
 
-    /// The latency that this share of the commands did not exceed.
     pub(crate) fn latency(&self, quantile: f64) -> Duration {
         Duration::from_micros(self.claims().latency.value_at_quantile(quantile))
     }

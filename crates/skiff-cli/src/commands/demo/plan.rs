@@ -1,37 +1,35 @@
-//! What is to happen, decided by a seed: how many commands there are, and when the leader is killed.
+//! The demo's schedule of writes and leader kills, derived from a seed.
 
 use crate::random::Random;
 
-/// A phase between two kills has at least so many commands.
-const PHASE_MIN: u64 = 8;
+const MIN_PHASE_COMMANDS: u64 = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) commands: u64,
     pub(crate) seed: u64,
-    /// One for each kill, and one more to end with.
+    /// One phase per kill, and a final one without a kill.
     pub(crate) phases: Vec<Phase>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Phase {
-    /// Up to here commands are written in it.
+    /// The phase writes the commands numbered below this.
     pub(crate) until: u64,
     pub(crate) kill: Option<Kill>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kill {
-    /// As soon as so many commands are acknowledged.
+    /// The leader is killed once this many commands are acknowledged.
     pub(crate) after: u64,
-    /// Up to here commands may be written before it. There are always some that have to wait for
-    /// the next leader.
+    /// Commands from this number on wait for the kill, so some always go to the next leader.
     pub(crate) allowed_before: u64,
 }
 
 impl Plan {
     pub(crate) fn new(commands: u64, kills: u64, seed: u64) -> Result<Self, String> {
-        let needed = kills.saturating_add(1).saturating_mul(PHASE_MIN);
+        let needed = kills.saturating_add(1).saturating_mul(MIN_PHASE_COMMANDS);
         if commands < needed {
             return Err(format!(
                 "{commands} commands are too few for {kills} kills: give --commands {needed} or \
@@ -51,7 +49,7 @@ impl Plan {
         Ok(Self { commands, seed, phases })
     }
 
-    /// The pair that the command of this number writes. No two commands write the same key.
+    /// The key and value that command `number` writes. Every command has a distinct key.
     pub(crate) fn pair(seed: u64, number: u64) -> (String, String) {
         let mut random = Random::new(seed ^ number.rotate_left(32));
         let key = format!("demo/{number:08}");

@@ -1,4 +1,4 @@
-//! What happens, told line by line while it happens, with a bar where there is a terminal.
+//! Timestamped progress lines, and a progress bar if stderr is a terminal.
 
 use std::{
     fmt::Display,
@@ -13,51 +13,51 @@ use tokio::task::AbortHandle;
 use super::ledger::Ledger;
 use crate::output;
 
-/// How often the bar moves.
-const BAR_EVERY: Duration = Duration::from_millis(50);
-/// How often a line says how far it is, where there is no bar.
-const LINE_EVERY: Duration = Duration::from_secs(2);
+const BAR_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between progress lines when there is no bar.
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(crate) struct Story {
-    began: Instant,
-    /// The result is for a program: people are told beside it.
-    aside: bool,
+pub(crate) struct Progress {
+    started: Instant,
+    /// Whether lines go to stderr, because stdout carries JSON.
+    to_stderr: bool,
     bar: Option<ProgressBar>,
 }
 
-impl Story {
-    pub(crate) fn new(aside: bool, commands: u64) -> Self {
+impl Progress {
+    pub(crate) fn new(to_stderr: bool, commands: u64) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| bar(commands));
-        Self { began: Instant::now(), aside, bar }
+        Self { started: Instant::now(), to_stderr, bar }
     }
 
     pub(crate) fn line(&self, text: impl Display) {
-        let line = format!("{:>7.3} s  {text}", self.began.elapsed().as_secs_f64());
-        let tell = || if self.aside { output::aside(&line) } else { output::line(&line) };
+        let line = format!("{:>7.3} s  {text}", self.started.elapsed().as_secs_f64());
+        let print = || if self.to_stderr { output::note(&line) } else { output::line(&line) };
         match &self.bar {
-            Some(bar) => bar.suspend(tell),
-            None => tell(),
+            Some(bar) => bar.suspend(print),
+            None => print(),
         }
     }
 
-    /// Shows how many commands are acknowledged until what is returned is dropped.
-    pub(crate) fn show_progress(&self, ledger: &Arc<Ledger>) -> Showing {
-        let (ledger, bar, aside, began) =
-            (Arc::clone(ledger), self.bar.clone(), self.aside, self.began);
+    /// Shows the number of acknowledged commands until the guard is dropped.
+    pub(crate) fn show_progress(&self, ledger: &Arc<Ledger>) -> ProgressGuard {
+        let (ledger, bar, to_stderr, started) =
+            (Arc::clone(ledger), self.bar.clone(), self.to_stderr, self.started);
         let task = tokio::spawn({
             let bar = bar.clone();
             async move {
-                let story = Self { began, aside, bar: None };
+                let progress = Self { started, to_stderr, bar: None };
                 loop {
-                    tokio::time::sleep(if bar.is_some() { BAR_EVERY } else { LINE_EVERY }).await;
+                    tokio::time::sleep(if bar.is_some() { BAR_INTERVAL } else { LINE_INTERVAL })
+                        .await;
                     match &bar {
                         Some(bar) => bar.set_position(ledger.count()),
-                        None => story.line(format_args!("{} acknowledged", ledger.count())),
+                        None => progress.line(format_args!("{} acknowledged", ledger.count())),
                     }
                 }
             }
         });
-        Showing { task: task.abort_handle(), bar }
+        ProgressGuard { task: task.abort_handle(), bar }
     }
 }
 
@@ -69,13 +69,13 @@ fn bar(commands: u64) -> ProgressBar {
     )
 }
 
-/// Progress is shown as long as this lives.
-pub(crate) struct Showing {
+/// Stops the progress display when dropped.
+pub(crate) struct ProgressGuard {
     task: AbortHandle,
     bar: Option<ProgressBar>,
 }
 
-impl Drop for Showing {
+impl Drop for ProgressGuard {
     fn drop(&mut self) {
         self.task.abort();
         if let Some(bar) = &self.bar {

@@ -1,20 +1,19 @@
-//! What came of it.
+//! The demo's final report.
 
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{ledger::Ledger, plan::Plan, verify::Found};
+use super::{ledger::Ledger, plan::Plan, verify::Findings};
 use crate::{
     error::Failure,
     local_cluster::{LocalCluster, NODES},
     output,
 };
 
-/// How many keys are named when some are lost.
-const NAMED: usize = 10;
+const MAX_LISTED_KEYS: usize = 10;
 
-/// The result, as it is printed in JSON.
+/// The field names are a stable JSON interface.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     nodes: usize,
@@ -51,12 +50,12 @@ impl Report {
         clients: u16,
         cluster: &LocalCluster,
         ledger: &Ledger,
-        took: Duration,
+        elapsed: Duration,
         failovers: &[Duration],
-        found: Found,
+        findings: Findings,
     ) -> Self {
         let latency = |quantile| output::millis(ledger.latency(quantile));
-        let seconds = took.as_secs_f64();
+        let seconds = elapsed.as_secs_f64();
         #[expect(clippy::cast_precision_loss, reason = "a count of commands has not 53 bits")]
         let commands_per_second = (ledger.count() as f64 / seconds).round();
         Self {
@@ -79,10 +78,10 @@ impl Report {
             kills: failovers.len(),
             failovers_ms: failovers.iter().copied().map(output::millis).collect(),
             failover_median_ms: median(failovers).map(output::millis),
-            nodes_agree: found.agree(),
-            lost: found.lost.len(),
-            lost_keys: found.lost,
-            unknown_keys: found.unknown,
+            nodes_agree: findings.agree(),
+            lost: findings.lost.len(),
+            lost_keys: findings.lost,
+            unknown_keys: findings.unknown,
         }
     }
 
@@ -111,29 +110,33 @@ impl Report {
         output::line(format_args!("lost {}", self.lost));
     }
 
-    /// An error if anything acknowledged is missing or the nodes differ.
+    /// Fails if an acknowledged write is missing or the nodes have diverged.
     pub(crate) fn verdict(&self) -> Result<(), Failure> {
-        let mut wrong = Vec::new();
+        let mut problems = Vec::new();
         if self.lost > 0 {
-            let named = &self.lost_keys[..self.lost_keys.len().min(NAMED)];
-            wrong.push(format!("{} acknowledged keys are lost: {}", self.lost, named.join(", ")));
+            let listed = &self.lost_keys[..self.lost_keys.len().min(MAX_LISTED_KEYS)];
+            problems.push(format!(
+                "{} acknowledged keys are lost: {}",
+                self.lost,
+                listed.join(", ")
+            ));
         }
         if !self.unknown_keys.is_empty() {
-            let named = &self.unknown_keys[..self.unknown_keys.len().min(NAMED)];
-            wrong.push(format!("there are keys that nobody wrote: {}", named.join(", ")));
+            let listed = &self.unknown_keys[..self.unknown_keys.len().min(MAX_LISTED_KEYS)];
+            problems.push(format!("there are keys that nobody wrote: {}", listed.join(", ")));
         }
         if !self.nodes_agree {
-            wrong.push("the nodes hold different contents".to_owned());
+            problems.push("the nodes hold different contents".to_owned());
         }
         if self.acknowledged != self.commands {
-            wrong.push(format!("{} of {} were acknowledged", self.acknowledged, self.commands));
+            problems.push(format!("{} of {} were acknowledged", self.acknowledged, self.commands));
         }
-        if wrong.is_empty() { Ok(()) } else { Err(Failure::damaged(wrong.join("; "))) }
+        if problems.is_empty() { Ok(()) } else { Err(Failure::corrupt(problems.join("; "))) }
     }
 }
 
-fn median(spans: &[Duration]) -> Option<Duration> {
-    let mut sorted = spans.to_vec();
+fn median(durations: &[Duration]) -> Option<Duration> {
+    let mut sorted = durations.to_vec();
     sorted.sort();
     let middle = sorted.len().checked_sub(1)? / 2;
     sorted.get(middle).copied()

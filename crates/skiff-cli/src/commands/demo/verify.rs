@@ -1,53 +1,52 @@
-//! Reads everything back, from every node.
+//! Verifies the contents of every node against the acknowledged writes.
 
 use skiff::{Client, Consistency};
 use skiff_kv::{Answer, Kv, MAX_PAGE, Query};
 
-use super::{ledger::Ledger, progress::Story};
+use super::{ledger::Ledger, progress::Progress};
 use crate::{
     error::Failure,
     local_cluster::{LocalCluster, NODES},
 };
 
-/// What a reading of all nodes has shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Found {
-    /// Acknowledged commands that are missing, or hold something else, on at least one node.
+pub(crate) struct Findings {
+    /// Acknowledged keys that are missing or have the wrong value on at least one node.
     pub(crate) lost: Vec<String>,
-    /// Keys on at least one node that nobody wrote.
+    /// Keys that were never written but exist on at least one node.
     pub(crate) unknown: Vec<String>,
-    /// What the nodes say of their contents, each.
+    /// Each node's digest of its contents.
     pub(crate) digests: Vec<u64>,
 }
 
-impl Found {
-    /// Whether all nodes hold the same.
+impl Findings {
+    /// Whether all digests are equal.
     pub(crate) fn agree(&self) -> bool {
         self.digests.iter().all(|digest| *digest == self.digests[0])
     }
 
-    /// Takes in what one node holds.
-    fn compare(&mut self, expected: &[(String, String)], held: &[(String, String)]) {
-        let (mut expected, mut held) = (expected.iter().peekable(), held.iter().peekable());
+    /// Records how one node's contents differ from `expected`. Both lists are sorted by key.
+    fn compare(&mut self, expected: &[(String, String)], actual: &[(String, String)]) {
+        let (mut expected, mut actual) = (expected.iter().peekable(), actual.iter().peekable());
         loop {
-            match (expected.peek(), held.peek()) {
+            match (expected.peek(), actual.peek()) {
                 (None, None) => break,
-                (Some(wanted), Some(there)) if wanted.0 == there.0 => {
-                    if wanted.1 != there.1 {
+                (Some(wanted), Some(stored)) if wanted.0 == stored.0 => {
+                    if wanted.1 != stored.1 {
                         self.lost.push(wanted.0.clone());
                     }
                     expected.next();
-                    held.next();
+                    actual.next();
                 }
-                (Some(wanted), there) if there.is_none_or(|there| wanted.0 < there.0) => {
+                (Some(wanted), stored) if stored.is_none_or(|stored| wanted.0 < stored.0) => {
                     self.lost.push(wanted.0.clone());
                     expected.next();
                 }
-                (_, Some(there)) => {
-                    self.unknown.push(there.0.clone());
-                    held.next();
+                (_, Some(stored)) => {
+                    self.unknown.push(stored.0.clone());
+                    actual.next();
                 }
-                // Both are covered: with nothing held, whatever is wanted is lost.
+                // The guarded arm above treats every remaining expected key as lost.
                 (Some(_), None) => unreachable!("the arm before the last takes it"),
             }
         }
@@ -58,30 +57,30 @@ impl Found {
     }
 }
 
-/// Waits until every node has applied what the leader has committed, and compares what each of them
-/// holds, by itself, with what was acknowledged.
+/// Waits until every node has applied the leader's commit index, then compares each node's local
+/// contents with the acknowledged writes.
 pub(crate) async fn read_back(
     cluster: &mut LocalCluster,
     ledger: &Ledger,
-    story: &Story,
-) -> Result<Found, Failure> {
+    progress: &Progress,
+) -> Result<Findings, Failure> {
     let expected = ledger.pairs();
-    let mut found = Found::default();
+    let mut findings = Findings::default();
     let (_, leader) = cluster.leader().await?;
     for number in 0..NODES {
         let status = cluster.wait_for(number, |status| status.applied >= leader.committed).await?;
         let address = cluster.address(number);
-        let held = read_all(cluster.client(), address).await?;
-        found.compare(&expected, &held);
-        found.digests.push(digest(cluster.client(), address).await?);
-        story.line(format_args!(
+        let actual = read_all(cluster.client(), address).await?;
+        findings.compare(&expected, &actual);
+        findings.digests.push(digest(cluster.client(), address).await?);
+        progress.line(format_args!(
             "{} holds {} keys, with {} entries applied",
             cluster.name(number),
-            held.len(),
+            actual.len(),
             status.applied
         ));
     }
-    Ok(found)
+    Ok(findings)
 }
 
 async fn read_all(client: &Client<Kv>, node: &str) -> Result<Vec<(String, String)>, Failure> {
@@ -89,7 +88,7 @@ async fn read_all(client: &Client<Kv>, node: &str) -> Result<Vec<(String, String
     loop {
         let after = all.last().map(|(key, _)| key.clone());
         let query = Query::List { prefix: String::new(), after, limit: MAX_PAGE };
-        match ask(client, node, query).await? {
+        match read_local(client, node, query).await? {
             Answer::Page { pairs, more } => {
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
                 all.extend(pairs.iter().map(|(key, value)| (key.clone(), text(value))));
@@ -103,13 +102,13 @@ async fn read_all(client: &Client<Kv>, node: &str) -> Result<Vec<(String, String
 }
 
 async fn digest(client: &Client<Kv>, node: &str) -> Result<u64, Failure> {
-    match ask(client, node, Query::Digest).await? {
+    match read_local(client, node, Query::Digest).await? {
         Answer::Digest(digest) => Ok(digest),
         answer => Err(Failure::failed(format!("{node} answered {answer:?}"))),
     }
 }
 
-async fn ask(client: &Client<Kv>, node: &str, query: Query) -> Result<Answer, Failure> {
+async fn read_local(client: &Client<Kv>, node: &str, query: Query) -> Result<Answer, Failure> {
     let answer = client.query_at(Some(node), Consistency::Local, query).await;
     answer.map_err(|error| Failure::failed(format!("cannot read from {node}: {error}")))
 }
@@ -125,23 +124,24 @@ mod tests {
     #[test]
     fn what_is_missing_changed_or_unknown_is_found() {
         let expected = pairs(&[("b", "1"), ("c", "2"), ("d", "3"), ("f", "4")]);
-        let mut found = Found::default();
-        found.compare(&expected, &expected);
-        assert_eq!(found, Found::default());
-        found.compare(
+        let mut findings = Findings::default();
+        findings.compare(&expected, &expected);
+        assert_eq!(findings, Findings::default());
+        findings.compare(
             &expected,
             &pairs(&[("a", "0"), ("b", "1"), ("c", "x"), ("f", "4"), ("g", "")]),
         );
-        assert_eq!(found.lost, ["c", "d"]);
-        assert_eq!(found.unknown, ["a", "g"]);
-        found.compare(&expected, &[]);
-        assert_eq!(found.lost, ["b", "c", "d", "f"]);
+        assert_eq!(findings.lost, ["c", "d"]);
+        assert_eq!(findings.unknown, ["a", "g"]);
+        findings.compare(&expected, &[]);
+        assert_eq!(findings.lost, ["b", "c", "d", "f"]);
     }
 
     #[test]
     fn nodes_agree_if_all_say_the_same() {
-        let found = |digests: &[u64]| Found { digests: digests.into(), ..Found::default() };
-        assert!(found(&[4, 4, 4]).agree());
-        assert!(!found(&[4, 4, 5]).agree());
+        let findings =
+            |digests: &[u64]| Findings { digests: digests.into(), ..Findings::default() };
+        assert!(findings(&[4, 4, 4]).agree());
+        assert!(!findings(&[4, 4, 5]).agree());
     }
 }

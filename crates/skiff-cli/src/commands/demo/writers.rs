@@ -1,5 +1,4 @@
-//! Those who write at the same time. A command without an answer is written again: it has a key of
-//! its own, so that twice is as good as once.
+//! Concurrent writers. Each command has its own key, so retrying it is idempotent.
 
 use std::{
     sync::Arc,
@@ -13,12 +12,10 @@ use tokio::task::{JoinError, JoinSet};
 use super::ledger::Ledger;
 use crate::error::Failure;
 
-/// How long one attempt may take.
-const ATTEMPT: Duration = Duration::from_secs(2);
-/// How long a command may take with all its attempts: what takes longer will not come.
-const PATIENCE: Duration = Duration::from_secs(40);
-/// After an attempt that ended at once.
-const PAUSE: Duration = Duration::from_millis(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a command, including all retries.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 pub(crate) struct Writers {
     tasks: JoinSet<Result<(), Failure>>,
@@ -28,7 +25,7 @@ impl Writers {
     pub(crate) fn start(client: &Client<Kv>, ledger: &Arc<Ledger>, count: u16) -> Self {
         let mut tasks = JoinSet::new();
         for _ in 0..count {
-            let client = client.clone().with_timeout(ATTEMPT);
+            let client = client.clone().with_timeout(ATTEMPT_TIMEOUT);
             let ledger = Arc::clone(ledger);
             tasks.spawn(async move {
                 while let Some(number) = ledger.claim().await {
@@ -40,7 +37,7 @@ impl Writers {
         Self { tasks }
     }
 
-    /// Waits until a writer fails; for ever if none does.
+    /// Waits until a writer fails. Never completes if none does.
     pub(crate) async fn failure(&mut self) -> Failure {
         while let Some(ended) = self.tasks.join_next().await {
             if let Err(failure) = result(ended) {
@@ -50,7 +47,7 @@ impl Writers {
         std::future::pending().await
     }
 
-    /// Waits until all have written what they had to.
+    /// Waits until all writers have finished.
     pub(crate) async fn finish(&mut self) -> Result<(), Failure> {
         while let Some(ended) = self.tasks.join_next().await {
             result(ended)?;
@@ -76,12 +73,12 @@ async fn write(client: &Client<Kv>, ledger: &Ledger, number: u64) -> Result<(), 
             Ok(other) => return Err(Failure::failed(format!("{key} was answered {other:?}"))),
             Err(error) => error,
         };
-        if first.elapsed() > PATIENCE {
+        if first.elapsed() > COMMAND_TIMEOUT {
             return Err(Failure::failed(format!(
-                "{key} was not acknowledged within {PATIENCE:?}; the last attempt ended so: {error}"
+                "{key} was not acknowledged within {COMMAND_TIMEOUT:?}; the last attempt ended so: {error}"
             )));
         }
         ledger.retry();
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

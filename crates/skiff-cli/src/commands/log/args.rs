@@ -1,4 +1,4 @@
-//! What can be asked about a log.
+//! Options of `skiff log`.
 
 use std::path::PathBuf;
 

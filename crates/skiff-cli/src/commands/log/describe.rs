@@ -1,4 +1,4 @@
-//! What stands in a log, in words.
+//! Formats log contents for display.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use skiff::{
 };
 use skiff_kv::Command;
 
-/// What an entry holds. Commands are shown as those of the key-value store if they are.
+/// Summarises a payload. Commands are decoded as key-value commands where possible.
 pub(super) fn content(payload: &Payload) -> String {
     match payload {
         Payload::Noop => "a new leader's first entry".to_owned(),
@@ -48,27 +48,26 @@ pub(super) fn entries(first: Index, last: Index) -> String {
     if first == last { format!("entry {first}") } else { format!("entries {first} to {last}") }
 }
 
-/// What is damaged, where, and how it is known that it was well once.
-pub(super) fn hole(hole: &Hole) -> String {
-    let (path, offset, reason) = (hole.path.display(), hole.offset, &hole.reason);
-    let are = if hole.first == hole.last.index { "is" } else { "are" };
-    let entries = entries(hole.first, hole.last.index);
+/// Describes a gap: the lost entries, their location, and the evidence that they were durable.
+pub(super) fn gap(gap: &Hole) -> String {
+    let (path, offset, reason) = (gap.path.display(), gap.offset, &gap.reason);
+    let are = if gap.first == gap.last.index { "is" } else { "are" };
+    let entries = entries(gap.first, gap.last.index);
     format!("{entries} {are} damaged: {path} at byte {offset}: {reason}")
 }
 
 /// "1 file", or "2 files".
-pub(super) fn count(number: usize, one: &str) -> String {
-    if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
+pub(super) fn count(number: usize, noun: &str) -> String {
+    if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
 pub(super) fn standing(identity: &Identity) -> String {
     format!("{:?}", identity.standing).to_lowercase()
 }
 
-/// A hole, for programs.
-pub(super) fn hole_json(hole: &Hole) -> Value {
+pub(super) fn gap_json(gap: &Hole) -> Value {
     json!({
-        "first": hole.first.0, "last": hole.last.index.0, "last_term": hole.last.term.0,
-        "path": hole.path.display().to_string(), "offset": hole.offset, "reason": hole.reason,
+        "first": gap.first.0, "last": gap.last.index.0, "last_term": gap.last.term.0,
+        "path": gap.path.display().to_string(), "offset": gap.offset, "reason": gap.reason,
     })
 }

@@ -1,4 +1,4 @@
-//! `skiff log dump`: everything that stands there, in the order in which it was written.
+//! `skiff log dump`: prints every record in the order in which it was written.
 
 use serde_json::{Value, json};
 use skiff::storage::StoreError;
@@ -7,58 +7,58 @@ use skiff_wal::{
     inspect::{Finding, Inspection},
 };
 
-use super::{describe, diagnosis::Outlook};
+use super::{describe, diagnosis::Diagnosis};
 use crate::{
     error::{Exit, Failure},
     output,
 };
 
-/// One line of the dump: in words, and as an object.
+/// One line of the dump, as text and as JSON.
 struct Line {
-    words: String,
+    text: String,
     object: Value,
 }
 
 impl Line {
     fn print(&self, json: bool) {
-        if json { output::line(&self.object) } else { output::line(&self.words) }
+        if json { output::line(&self.object) } else { output::line(&self.text) }
     }
 }
 
-pub(crate) fn run(outlook: &Outlook, json: bool) -> Result<(), Failure> {
-    let inspection = &outlook.inspection;
-    let mut wrong = Vec::new();
+pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
+    let inspection = &diagnosis.inspection;
+    let mut errors = Vec::new();
     match identity(inspection) {
         Ok(line) => line.print(json),
-        Err(error) => wrong.push(Failure::store(error)),
+        Err(error) => errors.push(Failure::store(error)),
     }
-    files(outlook, &mut wrong).iter().for_each(|line| line.print(json));
+    files(diagnosis, &mut errors).iter().for_each(|line| line.print(json));
     let walked = inspection.walk(|finding| {
         if let Finding::Damage { path, offset, reason } = &finding {
-            wrong.push(Failure::damaged(format!("{} at byte {offset}: {reason}", path.display())));
+            errors.push(Failure::corrupt(format!("{} at byte {offset}: {reason}", path.display())));
         }
         lines(&finding).iter().for_each(|line| line.print(json));
     });
-    wrong.extend(walked.err().map(Failure::store));
-    if wrong.is_empty() {
-        return outlook.check();
+    errors.extend(walked.err().map(Failure::store));
+    if errors.is_empty() {
+        return diagnosis.check();
     }
-    let is_damaged = wrong.iter().any(|failure| failure.exit == Exit::Damaged);
-    let told: Vec<String> = wrong.iter().map(ToString::to_string).collect();
-    let next = format!("`skiff log repair-plan {}` says what to do", outlook.dir.display());
-    let exit = if is_damaged { Exit::Damaged } else { Exit::Failed };
-    Err(Failure::new(exit, format!("{}; {next}", told.join("; "))))
+    let is_corrupt = errors.iter().any(|failure| failure.exit == Exit::Corrupt);
+    let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    let next = format!("`skiff log repair-plan {}` says what to do", diagnosis.dir.display());
+    let exit = if is_corrupt { Exit::Corrupt } else { Exit::Failed };
+    Err(Failure::new(exit, format!("{}; {next}", messages.join("; "))))
 }
 
 fn identity(inspection: &Inspection) -> Result<Line, StoreError> {
     let Some(identity) = inspection.identity()? else {
-        let words = "nobody's directory yet".to_owned();
-        return Ok(Line { words, object: json!({ "what": "identity", "name": null }) });
+        let text = "nobody's directory yet".to_owned();
+        return Ok(Line { text, object: json!({ "what": "identity", "name": null }) });
     };
     let standing = describe::standing(identity);
     let instance = identity.instance.map(|instance| format!("{:032x}", instance.0));
     let node = format!("{:032x}", identity.node.0);
-    let words = format!(
+    let text = format!(
         "node `{}` ({node}) of cluster `{}`, {standing}, instance {}, opened {} times",
         identity.name,
         identity.cluster,
@@ -69,30 +69,30 @@ fn identity(inspection: &Inspection) -> Result<Line, StoreError> {
         "what": "identity", "name": identity.name, "node": node, "cluster": identity.cluster,
         "standing": standing, "instance": instance, "boot": identity.boot,
     });
-    Ok(Line { words, object })
+    Ok(Line { text, object })
 }
 
-/// The snapshots and the files of the log.
-fn files(outlook: &Outlook, wrong: &mut Vec<Failure>) -> Vec<Line> {
+/// Lists the snapshots and log segments, and adds snapshot errors to `errors`.
+fn files(diagnosis: &Diagnosis, errors: &mut Vec<Failure>) -> Vec<Line> {
     let mut lines = Vec::new();
-    for (path, meta) in &outlook.snapshots {
+    for (path, meta) in &diagnosis.snapshots {
         let path = path.display().to_string();
         let error = meta.as_ref().err().map(ToString::to_string);
         let position = meta.as_ref().ok().map(|meta| meta.position.to_string());
-        let stands_for = position.as_deref().or(error.as_deref()).unwrap_or_default();
+        let detail = position.as_deref().or(error.as_deref()).unwrap_or_default();
         lines.push(Line {
-            words: format!("snapshot {path}: {stands_for}"),
+            text: format!("snapshot {path}: {detail}"),
             object: json!({ "what": "snapshot", "path": path, "position": position, "damage": error }),
         });
-        wrong.extend(meta.as_ref().err().cloned().map(Failure::store));
+        errors.extend(meta.as_ref().err().cloned().map(Failure::store));
     }
-    for segment in outlook.inspection.segments() {
+    for segment in diagnosis.inspection.segments() {
         let (path, size) = (segment.path.display().to_string(), segment.size);
-        // One without a header was being made, or is damaged; the walk tells which.
+        // A segment without a header is unfinished or corrupt; the walk determines which.
         let number = segment.header.as_ref().ok().map(|header| header.number);
         let remark = segment.header.as_ref().err().map(|reason| format!(", {reason}"));
         lines.push(Line {
-            words: format!("segment {path}: {size} bytes{}", remark.unwrap_or_default()),
+            text: format!("segment {path}: {size} bytes{}", remark.unwrap_or_default()),
             object: json!({ "what": "segment", "path": path, "size": size, "number": number }),
         });
     }
@@ -109,7 +109,7 @@ fn lines(finding: &Finding<'_>) -> Vec<Line> {
         Finding::Damage { path, offset, reason } => {
             let path = path.display().to_string();
             vec![Line {
-                words: format!("DAMAGE {path} at byte {offset}: {reason}"),
+                text: format!("DAMAGE {path} at byte {offset}: {reason}"),
                 object: json!({ "what": "damage", "path": path, "offset": offset, "reason": reason }),
             }]
         }
@@ -117,7 +117,7 @@ fn lines(finding: &Finding<'_>) -> Vec<Line> {
             let path = path.display().to_string();
             let how = torn.map(|reason| format!(", in a batch that is not whole: {reason}"));
             vec![Line {
-                words: format!("end {path} at byte {offset}{}", how.unwrap_or_default()),
+                text: format!("end {path} at byte {offset}{}", how.unwrap_or_default()),
                 object: json!({ "what": "end", "path": path, "offset": offset, "torn": torn }),
             }]
         }
@@ -129,7 +129,7 @@ fn batch(path: &str, header: &BatchHeader) -> Line {
     let (term, vote) = (header.hard_state.term, header.hard_state.vote);
     let voted = vote.map(|node| format!(", vote for {node}")).unwrap_or_default();
     Line {
-        words: format!(
+        text: format!(
             "batch {number} {path} at byte {offset}: opening {boot}, term {term}{voted}, \
              synced through {}, {} records",
             header.synced, header.records
@@ -143,23 +143,23 @@ fn batch(path: &str, header: &BatchHeader) -> Line {
 }
 
 fn record(offset: u64, record: &Record<'_>) -> Line {
-    let simple = |words: String, object: Value| {
+    let simple = |text: String, object: Value| {
         let mut object = object;
         object["offset"] = offset.into();
-        Line { words: format!("  {offset:>10}  {words}"), object }
+        Line { text: format!("  {offset:>10}  {text}"), object }
     };
     match record {
         Record::Entry(raw) => {
-            let holds = match raw.to_entry() {
+            let content = match raw.to_entry() {
                 Ok(entry) => describe::content(&entry.payload),
                 Err(error) => format!("undecodable: {error}"),
             };
             let (position, time) = (raw.position, raw.time);
             simple(
-                format!("entry {position}  {holds}"),
+                format!("entry {position}  {content}"),
                 json!({
                     "what": "entry", "index": position.index.0, "term": position.term.0,
-                    "time": time.0, "kind": raw.kind, "bytes": raw.payload.len(), "holds": holds,
+                    "time": time.0, "kind": raw.kind, "bytes": raw.payload.len(), "holds": content,
                 }),
             )
         }

@@ -1,4 +1,4 @@
-//! `skiff log export`: every entry that can be read, each once.
+//! `skiff log export`: prints every readable entry once.
 
 use std::fmt::Write as _;
 
@@ -6,24 +6,24 @@ use serde_json::json;
 use skiff::{Index, core::Entry};
 use skiff_wal::inspect::Part;
 
-use super::{describe, diagnosis::Outlook};
+use super::{describe, diagnosis::Diagnosis};
 use crate::{error::Failure, output};
 
-pub(crate) fn run(outlook: &Outlook, json: bool) -> Result<(), Failure> {
-    let survey = outlook.inspection.survey();
-    tell_beginning(outlook, survey.base().index);
-    let (mut missing, mut doubtful) = (0_u32, None);
+pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
+    let survey = diagnosis.inspection.survey();
+    report_log_start(diagnosis, survey.base().index);
+    let (mut missing, mut uncertain) = (0_u32, None);
     survey.parts(|part| match part {
         Part::Entry { entry, is_certain } => {
             if !is_certain {
-                let first = doubtful.map_or(entry.index, |(first, _)| first);
-                doubtful = Some((first, entry.index));
+                let first = uncertain.map_or(entry.index, |(first, _)| first);
+                uncertain = Some((first, entry.index));
             }
             print(&entry, is_certain, json);
         }
         Part::Missing { first, last, last_term, reason } => {
             missing += 1;
-            output::aside(match (last, last_term) {
+            output::note(match (last, last_term) {
                 (Some(last), Some(term)) => {
                     let entries = describe::entries(first, last);
                     format!("missing: {entries}, up to term {term}: {reason}")
@@ -35,37 +35,37 @@ pub(crate) fn run(outlook: &Outlook, json: bool) -> Result<(), Failure> {
             });
         }
     });
-    if let Some((first, last)) = doubtful {
-        output::aside(format_args!(
+    if let Some((first, last)) = uncertain {
+        output::note(format_args!(
             "not certain: {} (marked so): what is missing may have replaced them; compare them with \
              the log of another member",
             describe::entries(first, last)
         ));
     }
-    match outlook.check() {
-        Ok(()) if missing > 0 => Err(Failure::damaged(
+    match diagnosis.check() {
+        Ok(()) if missing > 0 => Err(Failure::corrupt(
             "not all could be read; what could be was written: see to the disk, then try again",
         )),
         checked => checked,
     }
 }
 
-/// Where the entries are that come before the log's.
-fn tell_beginning(outlook: &Outlook, base: Index) {
-    if outlook.is_new() {
-        return output::aside(format_args!("{} holds nothing yet", outlook.dir.display()));
+/// Reports which snapshot, if any, covers the entries before the start of the log.
+fn report_log_start(diagnosis: &Diagnosis, base: Index) {
+    if diagnosis.is_new() {
+        return output::note(format_args!("{} holds nothing yet", diagnosis.dir.display()));
     }
     if base == Index::ZERO {
         return;
     }
-    let covers = outlook.snapshots.iter().rev().find_map(|(path, meta)| {
+    let covers = diagnosis.snapshots.iter().rev().find_map(|(path, meta)| {
         meta.as_ref().ok().filter(|meta| meta.position.index >= base).map(|_| path.display())
     });
     match covers {
-        Some(path) => output::aside(format_args!(
+        Some(path) => output::note(format_args!(
             "the log begins after entry {base}; what came before is in the snapshot {path}"
         )),
-        None => output::aside(format_args!(
+        None => output::note(format_args!(
             "missing: what came before the log, up to entry {base}: no snapshot that can be read \
              holds it"
         )),
@@ -74,15 +74,15 @@ fn tell_beginning(outlook: &Outlook, base: Index) {
 
 fn print(entry: &Entry, is_certain: bool, json: bool) {
     let (position, time, kind) = (entry.position(), entry.time, entry.payload.kind());
-    let holds = describe::content(&entry.payload);
+    let content = describe::content(&entry.payload);
     if json {
         return output::line(json!({
             "index": position.index.0, "term": position.term.0, "time": time.0, "kind": kind,
-            "certain": is_certain, "holds": holds, "payload": hex(&entry.payload.body()),
+            "certain": is_certain, "holds": content, "payload": hex(&entry.payload.body()),
         }));
     }
-    let doubt = if is_certain { "" } else { "  (not certain)" };
-    output::line(format_args!("{position}  time {}  kind {kind}  {holds}{doubt}", time.0));
+    let marker = if is_certain { "" } else { "  (not certain)" };
+    output::line(format_args!("{position}  time {}  kind {kind}  {content}{marker}", time.0));
 }
 
 fn hex(bytes: &[u8]) -> String {

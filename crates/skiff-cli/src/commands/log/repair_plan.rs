@@ -1,30 +1,30 @@
-//! `skiff log repair-plan`: what a start of the node would do, and what its operator can do.
+//! `skiff log repair-plan`: the predicted startup behaviour and the recommended action.
 
 use serde_json::{Value, json};
 use skiff_wal::inspect::Torn;
 
 use super::{
     describe,
-    diagnosis::{Outlook, Start, names},
+    diagnosis::{Diagnosis, Startup, names},
     verify,
 };
 use crate::{error::Failure, output};
 
-pub(crate) fn run(outlook: &Outlook, json: bool) -> Result<(), Failure> {
-    let survey = outlook.inspection.survey();
+pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
+    let survey = diagnosis.inspection.survey();
     let torn = survey.torn();
     if json {
-        output::line(as_json(outlook, torn));
+        output::line(as_json(diagnosis, torn));
     } else {
-        in_words(outlook, torn);
+        print_text(diagnosis, torn);
     }
-    outlook.check()
+    diagnosis.check()
 }
 
-fn in_words(outlook: &Outlook, torn: Option<&Torn>) {
+fn print_text(diagnosis: &Diagnosis, torn: Option<&Torn>) {
     let row = |head: &str, text: String| output::line(format_args!("{head:<10} {text}"));
-    row("directory", outlook.dir.display().to_string());
-    match outlook.inspection.identity() {
+    row("directory", diagnosis.dir.display().to_string());
+    match diagnosis.inspection.identity() {
         Ok(Some(node)) => {
             let standing = describe::standing(node);
             row("node", format!("`{}` of cluster `{}`, {standing}", node.name, node.cluster));
@@ -32,58 +32,58 @@ fn in_words(outlook: &Outlook, torn: Option<&Torn>) {
         Ok(None) => row("node", "nobody's yet".to_owned()),
         Err(error) => row("node", format!("not known: {error}")),
     }
-    match &outlook.examined {
-        Ok(found) => row("log", verify::size(outlook, found)),
+    match &diagnosis.examined {
+        Ok(found) => row("log", verify::size(diagnosis, found)),
         Err(error) => row("log", format!("cannot be opened: {error}")),
     }
-    for hole in outlook.holes() {
-        row("damage", describe::hole(hole));
-        let (entries, term) = (describe::entries(hole.first, hole.last.index), hole.last.term);
-        let others = outlook.others();
+    for gap in diagnosis.gaps() {
+        row("damage", describe::gap(gap));
+        let (entries, term) = (describe::entries(gap.first, gap.last.index), gap.last.term);
+        let others = diagnosis.other_voters();
         if !others.is_empty() {
-            let asked = names(&others);
+            let sources = names(&others);
             row(
                 "",
-                format!("asked of {asked}: {entries}, of which the last one is of term {term}"),
+                format!("asked of {sources}: {entries}, of which the last one is of term {term}"),
             );
         }
     }
     if let Some(torn) = torn {
-        row("dropped", drops(torn));
+        row("dropped", describe_torn_tail(torn));
     }
-    verify::remarks(outlook).into_iter().for_each(|remark| row("remark", remark));
+    verify::remarks(diagnosis).into_iter().for_each(|remark| row("remark", remark));
     row(
         "start",
-        match outlook.start() {
-            Start::New => "makes a new node here".to_owned(),
-            Start::GoesOn => "goes on with what is there".to_owned(),
-            Start::Mends => {
+        match diagnosis.start() {
+            Startup::New => "makes a new node here".to_owned(),
+            Startup::Resume => "goes on with what is there".to_owned(),
+            Startup::Repair => {
                 "mends: asks other members for what is damaged, then goes on".to_owned()
             }
-            Start::Waits { why } => format!(
-                "takes part in nothing until the others have agreed to do without it, then begins anew: {why}"
+            Startup::Rejoin { reason } => format!(
+                "takes part in nothing until the others have agreed to do without it, then begins anew: {reason}"
             ),
-            Start::Refuses { why, .. } => format!("refuses: {why}"),
+            Startup::Refuse { reason, .. } => format!("refuses: {reason}"),
         },
     );
-    row("advice", outlook.advice());
-    if let Some(hint) = skip_hint(outlook) {
+    row("advice", diagnosis.advice());
+    if let Some(hint) = skip_hint(diagnosis) {
         row("hint", hint);
     }
 }
 
-/// A node with a sound log may still fail to start, on an entry that it cannot apply.
-fn skip_hint(outlook: &Outlook) -> Option<String> {
-    (outlook.start() == Start::GoesOn).then(|| {
+/// A node with an intact log may still fail to start, on an entry that it cannot apply.
+fn skip_hint(diagnosis: &Diagnosis) -> Option<String> {
+    (diagnosis.start() == Startup::Resume).then(|| {
         format!(
             "if an entry crashes the state machine on every node, skip it on one of them with \
              `skiff recover {} --skip INDEX`",
-            outlook.dir.display()
+            diagnosis.dir.display()
         )
     })
 }
 
-fn drops(torn: &Torn) -> String {
+fn describe_torn_tail(torn: &Torn) -> String {
     let Torn { path, offset, batch, records, after, reason } = torn;
     let records = describe::count(usize::try_from(*records).unwrap_or(usize::MAX), "record");
     format!(
@@ -93,19 +93,19 @@ fn drops(torn: &Torn) -> String {
     )
 }
 
-fn as_json(outlook: &Outlook, torn: Option<&Torn>) -> Value {
-    let identity = outlook.inspection.identity().ok().flatten();
-    let others: Vec<Value> = outlook
-        .others()
+fn as_json(diagnosis: &Diagnosis, torn: Option<&Torn>) -> Value {
+    let identity = diagnosis.inspection.identity().ok().flatten();
+    let others: Vec<Value> = diagnosis
+        .other_voters()
         .iter()
         .map(|other| json!({ "name": other.name, "address": other.address }))
         .collect();
-    let start = outlook.start();
+    let start = diagnosis.start();
     let refused = match &start {
-        Start::Refuses { why, .. } | Start::Waits { why } => Some(why.clone()),
+        Startup::Refuse { reason, .. } | Startup::Rejoin { reason } => Some(reason.clone()),
         _ => None,
     };
-    let log = outlook.examined.as_ref().ok().map(|found| {
+    let log = diagnosis.examined.as_ref().ok().map(|found| {
         json!({
             "first": found.recovered.base.index.0 + 1,
             "last": found.recovered.last.index.0,
@@ -116,29 +116,29 @@ fn as_json(outlook: &Outlook, torn: Option<&Torn>) -> Value {
         })
     });
     json!({
-        "dir": outlook.dir.display().to_string(),
+        "dir": diagnosis.dir.display().to_string(),
         "node": identity.map(|node| json!({
             "name": node.name, "cluster": node.cluster, "standing": describe::standing(node),
         })),
         "log": log,
-        "cannot_open": outlook.examined.as_ref().err().map(ToString::to_string),
-        "holes": outlook.holes().iter().map(describe::hole_json).collect::<Vec<_>>(),
+        "cannot_open": diagnosis.examined.as_ref().err().map(ToString::to_string),
+        "holes": diagnosis.gaps().iter().map(describe::gap_json).collect::<Vec<_>>(),
         "asked": others,
         "dropped": torn.map(|torn| json!({
             "path": torn.path.display().to_string(), "offset": torn.offset, "batch": torn.batch,
             "records": torn.records, "after": torn.after.index.0, "reason": torn.reason,
         })),
-        "remarks": verify::remarks(outlook),
-        "in_use_by": outlook.holder,
+        "remarks": verify::remarks(diagnosis),
+        "in_use_by": diagnosis.holder,
         "start": match start {
-            Start::New => "new",
-            Start::GoesOn => "goes_on",
-            Start::Mends => "mends",
-            Start::Waits { .. } => "begins_anew",
-            Start::Refuses { .. } => "refuses",
+            Startup::New => "new",
+            Startup::Resume => "goes_on",
+            Startup::Repair => "mends",
+            Startup::Rejoin { .. } => "begins_anew",
+            Startup::Refuse { .. } => "refuses",
         },
         "refused": refused,
-        "advice": outlook.advice(),
-        "hint": skip_hint(outlook),
+        "advice": diagnosis.advice(),
+        "hint": skip_hint(diagnosis),
     })
 }

@@ -1,25 +1,25 @@
-//! `skiff log verify`: whether the next start would find everything.
+//! `skiff log verify`: checks that the data needed for the next start is intact.
 
 use serde_json::json;
 use skiff_wal::inspect::Examined;
 
 use super::{
     describe,
-    diagnosis::{Outlook, Start},
+    diagnosis::{Diagnosis, Startup},
 };
 use crate::{error::Failure, output};
 
-pub(crate) fn run(outlook: &Outlook, json: bool) -> Result<(), Failure> {
-    let checked = outlook.check();
-    let remarks = remarks(outlook);
+pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
+    let checked = diagnosis.check();
+    let remarks = remarks(diagnosis);
     if json {
-        output::line(as_json(outlook, &checked, &remarks));
-    } else if let Ok(found) = &outlook.examined {
-        output::line(in_words(outlook, found, checked.is_ok()));
-        for hole in outlook.holes() {
-            output::line(format_args!("  {}", describe::hole(hole)));
+        output::line(as_json(diagnosis, &checked, &remarks));
+    } else if let Ok(found) = &diagnosis.examined {
+        output::line(as_text(diagnosis, found, checked.is_ok()));
+        for gap in diagnosis.gaps() {
+            output::line(format_args!("  {}", describe::gap(gap)));
         }
-        if outlook.start() == Start::Mends {
+        if diagnosis.start() == Startup::Repair {
             output::line(
                 "  the node gets them back from the other members by itself when it is started",
             );
@@ -29,20 +29,20 @@ pub(crate) fn run(outlook: &Outlook, json: bool) -> Result<(), Failure> {
     checked
 }
 
-/// What is worth knowing and no damage.
-pub(super) fn remarks(outlook: &Outlook) -> Vec<String> {
-    let found = outlook.examined.as_ref();
+/// Findings that do not affect the integrity of the log.
+pub(super) fn remarks(diagnosis: &Diagnosis) -> Vec<String> {
+    let found = diagnosis.examined.as_ref();
     let mut remarks = found.map(|found| found.recovered.remarks.clone()).unwrap_or_default();
-    // Holes are told of by themselves.
-    let is_hole = |remark: &String| {
-        outlook.holes().iter().any(|hole| {
-            remark.contains(&hole.reason) && remark.contains(&*hole.path.to_string_lossy())
+    // Gaps are reported separately.
+    let is_gap = |remark: &String| {
+        diagnosis.gaps().iter().any(|gap| {
+            remark.contains(&gap.reason) && remark.contains(&*gap.path.to_string_lossy())
         })
     };
-    remarks.retain(|remark| !is_hole(remark));
-    let strangers = outlook.inspection.strangers().iter();
+    remarks.retain(|remark| !is_gap(remark));
+    let strangers = diagnosis.inspection.strangers().iter();
     remarks.extend(strangers.map(|name| format!("{name} is no file of a log")));
-    if let Some((_, older)) = outlook.snapshots.split_last() {
+    if let Some((_, older)) = diagnosis.snapshots.split_last() {
         let damaged = older.iter().filter_map(|(_, meta)| meta.as_ref().err());
         remarks.extend(damaged.map(|error| format!("an older snapshot is not needed: {error}")));
     }
@@ -50,13 +50,13 @@ pub(super) fn remarks(outlook: &Outlook) -> Vec<String> {
 }
 
 fn as_json(
-    outlook: &Outlook,
+    diagnosis: &Diagnosis,
     checked: &Result<(), Failure>,
     remarks: &[String],
 ) -> serde_json::Value {
-    let holes: Vec<_> = outlook.holes().iter().map(describe::hole_json).collect();
+    let gaps: Vec<_> = diagnosis.gaps().iter().map(describe::gap_json).collect();
     let reason = checked.as_ref().err().map(ToString::to_string);
-    let mut object = match &outlook.examined {
+    let mut object = match &diagnosis.examined {
         Ok(Examined { recovered: found, mended, left_over }) => json!({
             "term": found.hard_state.term.0,
             "first": found.base.index.0 + 1,
@@ -68,7 +68,7 @@ fn as_json(
         Err(_) => json!({}),
     };
     object["sound"] = checked.is_ok().into();
-    object["holes"] = holes.into();
+    object["holes"] = gaps.into();
     object["remarks"] = remarks.into();
     if let Some(reason) = reason {
         object["reason"] = reason.into();
@@ -76,22 +76,22 @@ fn as_json(
     object
 }
 
-fn in_words(outlook: &Outlook, found: &Examined, is_sound: bool) -> String {
-    let dir = outlook.dir.display();
-    if matches!(outlook.inspection.identity(), Ok(None)) {
+fn as_text(diagnosis: &Diagnosis, found: &Examined, is_sound: bool) -> String {
+    let dir = diagnosis.dir.display();
+    if matches!(diagnosis.inspection.identity(), Ok(None)) {
         return format!("{dir} holds nothing yet");
     }
     let is = if is_sound { "sound" } else { "damaged" };
-    format!("{dir} is {is}: {}", size(outlook, found))
+    format!("{dir} is {is}: {}", size(diagnosis, found))
 }
 
-/// How much a log holds.
-pub(super) fn size(outlook: &Outlook, found: &Examined) -> String {
+/// Summarises the log's entries and files.
+pub(super) fn size(diagnosis: &Diagnosis, found: &Examined) -> String {
     let recovered = &found.recovered;
     let first = recovered.base.index.next();
     let entries = match recovered.last.index.0.checked_sub(first.0) {
         Some(more) => {
-            let lost = recovered.holes.iter().map(|hole| 1 + hole.last.index.0 - hole.first.0);
+            let lost = recovered.holes.iter().map(|gap| 1 + gap.last.index.0 - gap.first.0);
             let lost: u64 = lost.sum();
             let missing =
                 if lost > 0 { format!(", {lost} of them damaged") } else { String::new() };
@@ -100,7 +100,7 @@ pub(super) fn size(outlook: &Outlook, found: &Examined) -> String {
         }
         None => "no entries".to_owned(),
     };
-    let files = describe::count(outlook.inspection.segments().len(), "file");
+    let files = describe::count(diagnosis.inspection.segments().len(), "file");
     let mended = describe::count(found.mended, "mended piece");
     format!("{entries}, term {}, in {files} and {mended}", recovered.hard_state.term)
 }

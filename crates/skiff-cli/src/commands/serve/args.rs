@@ -1,4 +1,4 @@
-//! The options of `skiff serve`.
+//! Options of `skiff serve`.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,6 @@ use clap::{Args, ValueEnum};
 use super::engine::Engine;
 use crate::parse::size::{self, Amount};
 
-/// One node.
 #[derive(Args, Debug)]
 pub(crate) struct Serve {
     /// Where to listen
@@ -139,7 +138,7 @@ pub(crate) struct Serve {
     pub(crate) stop_with_stdin: bool,
 }
 
-/// What a node does whose log has lost entries.
+/// What a node does when its log has lost entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnLostData {
     /// Abstain, and get them back from the other members
@@ -150,8 +149,8 @@ pub(crate) enum OnLostData {
 }
 
 impl From<OnLostData> for skiff::OnLostData {
-    fn from(what: OnLostData) -> Self {
-        match what {
+    fn from(policy: OnLostData) -> Self {
+        match policy {
             OnLostData::Mend => Self::Mend,
             OnLostData::Refuse => Self::Refuse,
         }

@@ -1,48 +1,48 @@
-//! What a node that serves has to tell: the difference between two of its states.
+//! Turns successive statuses of a node into lines that describe the changes.
 
 use skiff::Status;
 
-/// What was told so far.
+/// The state that was last reported.
 #[derive(Debug, Default)]
-pub(crate) struct Story {
+pub(crate) struct ChangeTracker {
     member: bool,
     leader: Option<(Option<String>, u64)>,
     waiting_for: Vec<String>,
     connected: Vec<String>,
 }
 
-impl Story {
-    /// What is new, a line each.
-    pub(crate) fn news(&mut self, status: &Status) -> Vec<String> {
-        let mut news = Vec::new();
-        self.tell_membership(status, &mut news);
-        self.tell_waiting(status, &mut news);
-        self.tell_connections(status, &mut news);
-        self.tell_leader(status, &mut news);
-        news
+impl ChangeTracker {
+    /// Returns one line per change since the previous call.
+    pub(crate) fn update(&mut self, status: &Status) -> Vec<String> {
+        let mut lines = Vec::new();
+        self.diff_membership(status, &mut lines);
+        self.diff_waiting(status, &mut lines);
+        self.diff_connections(status, &mut lines);
+        self.diff_leader(status, &mut lines);
+        lines
     }
 
-    fn tell_membership(&mut self, status: &Status, news: &mut Vec<String>) {
-        // A member that has just started counts no voters yet.
+    fn diff_membership(&mut self, status: &Status, lines: &mut Vec<String>) {
+        // A member that has just started reports no voters yet.
         let member = status.standing == "member" && status.voters > 0;
         if member && !self.member {
             let instance = status.instance.as_deref().unwrap_or_default();
             let short = instance.get(..8).unwrap_or(instance);
             let voters = status.voters;
-            news.push(format!("member of a cluster of {voters}, instance {short}"));
+            lines.push(format!("member of a cluster of {voters}, instance {short}"));
         }
         self.member = member;
     }
 
-    fn tell_waiting(&mut self, status: &Status, news: &mut Vec<String>) {
+    fn diff_waiting(&mut self, status: &Status, lines: &mut Vec<String>) {
         if status.waiting_for != self.waiting_for {
-            let new = status.waiting_for.iter().filter(|one| !self.waiting_for.contains(one));
-            news.extend(new.map(|reason| format!("waits: {reason}")));
+            let new = status.waiting_for.iter().filter(|reason| !self.waiting_for.contains(reason));
+            lines.extend(new.map(|reason| format!("waits: {reason}")));
             self.waiting_for.clone_from(&status.waiting_for);
         }
     }
 
-    fn tell_connections(&mut self, status: &Status, news: &mut Vec<String>) {
+    fn diff_connections(&mut self, status: &Status, lines: &mut Vec<String>) {
         let connected = status.peers.iter().filter(|peer| peer.connected);
         let connected: Vec<String> = connected
             .map(|peer| match &peer.id {
@@ -50,14 +50,14 @@ impl Story {
                 None => peer.address.clone(),
             })
             .collect();
-        let gone = self.connected.iter().filter(|peer| !connected.contains(peer));
-        news.extend(gone.map(|peer| format!("disconnected: {peer}")));
-        let come = connected.iter().filter(|peer| !self.connected.contains(peer));
-        news.extend(come.map(|peer| format!("connected: {peer}")));
+        let removed = self.connected.iter().filter(|peer| !connected.contains(peer));
+        lines.extend(removed.map(|peer| format!("disconnected: {peer}")));
+        let added = connected.iter().filter(|peer| !self.connected.contains(peer));
+        lines.extend(added.map(|peer| format!("connected: {peer}")));
         self.connected = connected;
     }
 
-    fn tell_leader(&mut self, status: &Status, news: &mut Vec<String>) {
+    fn diff_leader(&mut self, status: &Status, lines: &mut Vec<String>) {
         if status.standing != "member" {
             return;
         }
@@ -66,16 +66,16 @@ impl Story {
         match &leader.0 {
             _ if self.leader.as_ref() == Some(&leader) => {}
             Some(_) if status.state == "leader" => {
-                news.push(format!("leads in term {}", status.term));
+                lines.push(format!("leads in term {}", status.term));
             }
-            Some(name) => news.push(format!(
+            Some(name) => lines.push(format!(
                 "follows `{name}` at {} in term {}",
                 status.leader_address.as_deref().unwrap_or("an unknown address"),
                 status.term
             )),
-            // Each attempt at an election has a term; only the loss of the leader is news.
+            // Every election attempt has a new term; report only the loss of the leader.
             None if known_before || self.leader.is_none() => {
-                news.push("knows no leader".to_owned());
+                lines.push("knows no leader".to_owned());
             }
             None => {}
         }
@@ -87,7 +87,7 @@ impl Story {
 mod tests {
     use super::*;
 
-    /// A status, from the JSON that it is written as.
+    /// The default status with these JSON fields replaced.
     fn status(changes: &serde_json::Value) -> Status {
         let mut value = serde_json::to_value(Status::default()).unwrap();
         for (name, changed) in changes.as_object().unwrap() {
@@ -98,12 +98,12 @@ mod tests {
 
     #[test]
     fn each_change_is_told_once() {
-        let mut story = Story::default();
+        let mut tracker = ChangeTracker::default();
         let waiting = serde_json::json!({
             "standing": "fresh", "waiting_for": ["nobody answers at 127.0.0.1:2"],
         });
-        assert_eq!(story.news(&status(&waiting)), ["waits: nobody answers at 127.0.0.1:2"]);
-        assert!(story.news(&status(&waiting)).is_empty());
+        assert_eq!(tracker.update(&status(&waiting)), ["waits: nobody answers at 127.0.0.1:2"]);
+        assert!(tracker.update(&status(&waiting)).is_empty());
         let peer = |connected| {
             serde_json::json!([{
                 "id": "b", "address": "127.0.0.1:2", "connected": connected, "voter": true,
@@ -115,7 +115,7 @@ mod tests {
             "peers": peer(true),
         });
         assert_eq!(
-            story.news(&status(&formed)),
+            tracker.update(&status(&formed)),
             [
                 "member of a cluster of 3, instance 01234567",
                 "connected: `b` at 127.0.0.1:2",
@@ -126,17 +126,17 @@ mod tests {
             "standing": "member", "term": 2, "state": "follower", "leader": "b",
             "leader_address": "127.0.0.1:2", "peers": peer(true),
         });
-        assert_eq!(story.news(&status(&follows)), ["follows `b` at 127.0.0.1:2 in term 2"]);
+        assert_eq!(tracker.update(&status(&follows)), ["follows `b` at 127.0.0.1:2 in term 2"]);
         let alone =
             |term| serde_json::json!({ "standing": "member", "term": term, "peers": peer(false) });
         assert_eq!(
-            story.news(&status(&alone(2))),
+            tracker.update(&status(&alone(2))),
             ["disconnected: `b` at 127.0.0.1:2", "knows no leader"]
         );
-        assert!(story.news(&status(&alone(3))).is_empty(), "a term by itself is no news");
+        assert!(tracker.update(&status(&alone(3))).is_empty(), "a term by itself is no news");
         let leads = serde_json::json!({
             "standing": "member", "term": 3, "state": "leader", "leader": "a", "peers": peer(false),
         });
-        assert_eq!(story.news(&status(&leads)), ["leads in term 3"]);
+        assert_eq!(tracker.update(&status(&leads)), ["leads in term 3"]);
     }
 }

@@ -1,4 +1,4 @@
-//! What keeps the keys and their values of a node that serves.
+//! The storage engines of the key-value store.
 
 use std::path::{Path, PathBuf};
 
@@ -7,11 +7,10 @@ use skiff::{Builder, Node, Queries, Snapshots};
 use skiff_kv::{Answer, Command, Kv, Query, Response};
 use skiff_redb::RedbKv;
 
-/// The file of the database, in the data directory: it is set aside with it.
+/// The database file. It is inside the data directory, so the two are quarantined together.
 const FILE: &str = "machine-kv.redb";
 
-/// What keeps them. Clients and other nodes see no difference: commands, answers, digests and the bytes of
-/// snapshots are the same.
+/// The engines are interchangeable: commands, responses, digests and snapshots are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Engine {
     /// In memory; a restart reads the newest snapshot and the log behind it
@@ -20,7 +19,7 @@ pub(crate) enum Engine {
     Redb,
 }
 
-/// A key-value store, however it keeps its pairs.
+/// A key-value state machine, with either engine.
 pub(crate) trait Store:
     Snapshots<Command = Command, Response = Response> + Queries<Query = Query, Answer = Answer>
 {
@@ -31,17 +30,16 @@ impl<M> Store for M where
 {
 }
 
-/// The database's file in this directory.
+/// The path of the database in the data directory `dir`.
 pub(crate) fn file(dir: &Path) -> PathBuf {
     dir.join(FILE)
 }
 
-/// A node with a store in memory.
 pub(crate) fn memory() -> Builder<Kv> {
     Node::builder().state_machine(Kv::new())
 }
 
-/// A node whose store is a database in this directory, with so many bytes of memory for its cache.
+/// A builder for a node with a database in `dir` and a cache of `cache` bytes.
 pub(crate) fn redb(dir: &Path, cache: usize) -> Builder<RedbKv> {
     let file = file(dir);
     Node::builder().state_machine_with(move || RedbKv::open_with_cache(file, cache))

@@ -1,4 +1,4 @@
-//! What can be asked of `skiff sim`.
+//! Options of `skiff sim`.
 
 use std::{path::PathBuf, thread, time::Duration};
 
@@ -74,13 +74,12 @@ pub(crate) struct Sim {
 }
 
 impl Sim {
-    /// How many threads to use.
     pub(super) fn threads(&self) -> usize {
         let cores = || thread::available_parallelism().map_or(1, usize::from);
         self.jobs.map_or_else(cores, usize::from)
     }
 
-    /// What the seeds of this call are like.
+    /// The campaign that these options describe.
     pub(super) fn campaign(&self) -> skiff_sim::Campaign {
         skiff_sim::Campaign {
             first: self.first,
@@ -92,7 +91,7 @@ impl Sim {
         }
     }
 
-    /// The command that runs this seed again and tells its story.
+    /// The command line that replays a failed seed with a trace.
     pub(super) fn replay_command(&self, failed: &skiff_sim::Failed) -> String {
         let mut command = format!("skiff sim --seed {}", failed.seed);
         if self.mode != ModeArg::Mix {

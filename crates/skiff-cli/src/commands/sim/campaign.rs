@@ -1,4 +1,4 @@
-//! Many seeds, and what they met.
+//! Runs many seeds and reports their failures and coverage.
 
 use std::time::{Duration, Instant};
 
@@ -9,17 +9,16 @@ use skiff_sim::{Coverage, Reached, Registers, Totals};
 use super::{args::Sim, progress::Progress, single};
 use crate::{error::Failure, output};
 
-/// So many failures are told in full.
-const TOLD_MAX: usize = 10;
+const MAX_REPORTED_FAILURES: usize = 10;
 
-/// The last line with `--json`. These names are the program's interface.
+/// The last line of `--json` output. The field names are a stable interface.
 #[derive(Serialize)]
 struct Summary<'t> {
     seeds: u64,
     #[serde(flatten)]
     coverage: Coverage,
     events: u64,
-    /// On one core.
+    /// Per thread.
     events_per_second: f64,
     simulated_seconds: f64,
     seconds: f64,
@@ -34,41 +33,41 @@ struct Summary<'t> {
 pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     let campaign = args.campaign();
     let progress = Progress::new(campaign.count);
-    let began = Instant::now();
-    let until = args.minutes.map(|minutes| Duration::from_secs(60 * minutes));
+    let started = Instant::now();
+    let limit = args.minutes.map(|minutes| Duration::from_secs(60 * minutes));
     let stop = crate::signals::interrupted()?;
-    let go_on = |totals: &Totals| {
+    let should_continue = |totals: &Totals| {
         progress.show(totals);
-        !stop() && until.is_none_or(|until| began.elapsed() < until)
+        !stop() && limit.is_none_or(|limit| started.elapsed() < limit)
     };
     let jobs = args.threads();
-    let (totals, coverage) = campaign.run_with_coverage(&Registers, jobs, go_on);
+    let (totals, coverage) = campaign.run_with_coverage(&Registers, jobs, should_continue);
     progress.end();
-    let seconds = began.elapsed().as_secs_f64();
-    tell_failures(args, &totals)?;
-    let zeros = zeros(&totals, coverage);
+    let seconds = started.elapsed().as_secs_f64();
+    report_failures(args, &totals)?;
+    let unreached = unreached(&totals, coverage);
     if args.json {
         output::json(&summary(&totals, coverage, seconds, jobs))?;
     } else {
-        tell(&totals, coverage, seconds, jobs);
+        print_summary(&totals, coverage, seconds, jobs);
     }
     let (unexpected, missed) = totals.unexpected();
     if !unexpected.is_empty() || missed > 0 {
         let (failed, canaries) = (unexpected.len(), totals.canaries);
-        return Err(Failure::damaged(format!(
+        return Err(Failure::corrupt(format!(
             "{failed} of {} seeds failed, and {missed} of {canaries} that should have did not",
             totals.seeds
         )));
     }
-    if args.all_states && !zeros.is_empty() {
-        return Err(Failure::failed(format!("never met: {}", zeros.join(", "))));
+    if args.all_states && !unreached.is_empty() {
+        return Err(Failure::failed(format!("never met: {}", unreached.join(", "))));
     }
     if stop() { Err(Failure::interrupted()) } else { Ok(()) }
 }
 
-/// Each state worth reaching, and how often it was reached.
+/// Each tracked state, and how often it was reached.
 fn states(totals: &Totals, coverage: Coverage) -> impl Iterator<Item = (&'static str, u64)> {
-    totals.reached.rows().into_iter().map(|(_, words, count)| (words, count)).chain([
+    totals.reached.rows().into_iter().map(|(_, label, count)| (label, count)).chain([
         ("pages destroyed by power cuts", coverage.pages_destroyed),
         ("corruptions of the last batch", coverage.tails_corrupted),
         ("repeated corruptions of one disk", coverage.repeated_corruptions),
@@ -76,17 +75,16 @@ fn states(totals: &Totals, coverage: Coverage) -> impl Iterator<Item = (&'static
     ])
 }
 
-/// What was never met.
-fn zeros(totals: &Totals, coverage: Coverage) -> Vec<&'static str> {
-    states(totals, coverage).filter(|(_, count)| *count == 0).map(|(words, _)| words).collect()
+fn unreached(totals: &Totals, coverage: Coverage) -> Vec<&'static str> {
+    states(totals, coverage).filter(|(_, count)| *count == 0).map(|(label, _)| label).collect()
 }
 
-fn tell_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
+fn report_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
     let (unexpected, _) = totals.unexpected();
-    for failed in unexpected.iter().take(TOLD_MAX) {
+    for failed in unexpected.iter().take(MAX_REPORTED_FAILURES) {
         let (seed, command) = (failed.seed, args.replay_command(failed));
         let commit = env!("SKIFF_COMMIT");
-        output::aside(format_args!(
+        output::note(format_args!(
             "seed {seed} failed: {}\n  {command}  (commit {commit})",
             failed.failure
         ));
@@ -94,7 +92,7 @@ fn tell_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
         if args.shrink {
             single::shrink(args, &plan, &format!("seed-{seed}"))?;
         } else if let Some(dir) = &args.save {
-            single::keep(dir, &plan, &format!("seed-{seed}"))?;
+            single::save(dir, &plan, &format!("seed-{seed}"))?;
         }
     }
     Ok(())
@@ -119,11 +117,11 @@ fn summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) -> Su
     }
 }
 
-fn tell(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) {
+fn print_summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    for (words, count) in states(totals, coverage) {
-        table.add_row([count.to_string(), words.to_owned()]);
+    for (label, count) in states(totals, coverage) {
+        table.add_row([count.to_string(), label.to_owned()]);
     }
     if let Some(column) = table.column_mut(0) {
         column.set_cell_alignment(CellAlignment::Right);

@@ -1,4 +1,4 @@
-//! `skiff sim --crash-points`: a power cut at every place of short runs.
+//! `skiff sim --crash-points`: injects a power failure at every point of short scripts.
 
 use std::time::Instant;
 
@@ -9,7 +9,7 @@ use skiff_sim::crash_points::{self, Case, CrashPoints, ScriptReport, UnknownCase
 use super::{args::Sim, progress};
 use crate::{error::Failure, output};
 
-/// The last line with `--json`. These names are the program's interface.
+/// The last line of `--json` output. The field names are a stable interface.
 #[derive(Serialize)]
 struct Summary<'r> {
     scripts: &'r [ScriptReport],
@@ -20,12 +20,12 @@ struct Summary<'r> {
 
 pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     if let Some(case) = &args.case {
-        return tell(case);
+        return replay_case(case);
     }
     let points = if args.smoke { CrashPoints::SMOKE } else { CrashPoints::FULL };
     let stop = crate::signals::interrupted()?;
     let bar = progress::bar(None);
-    let began = Instant::now();
+    let started = Instant::now();
     let reports = points.run(args.threads(), |progress| {
         bar.set_position(progress.cases);
         bar.set_message(format!(
@@ -35,14 +35,14 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
         !stop()
     });
     bar.finish_and_clear();
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     let cases = reports.iter().map(|report| report.cases).sum();
     let failures = reports.iter().map(|report| report.failed).sum();
     for report in &reports {
         for failed in &report.failures {
             let case = failed.case.as_ref().map(ToString::to_string).unwrap_or_default();
-            output::aside(format_args!("{} {case}: {}", report.script, failed.failure));
-            output::aside(format_args!(
+            output::note(format_args!("{} {case}: {}", report.script, failed.failure));
+            output::note(format_args!(
                 "  skiff sim --crash-points --case {case}  (commit {})",
                 env!("SKIFF_COMMIT")
             ));
@@ -57,20 +57,19 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     match failures {
         _ if stop() => Err(Failure::interrupted()),
         0 => Ok(()),
-        _ => Err(Failure::damaged(format!("{failures} of {cases} power cuts did harm"))),
+        _ => Err(Failure::corrupt(format!("{failures} of {cases} power cuts did harm"))),
     }
 }
 
-/// Runs one case again.
-fn tell(words: &str) -> Result<(), Failure> {
+fn replay_case(name: &str) -> Result<(), Failure> {
     let unknown = |error: UnknownCase| {
         let scripts = crash_points::scripts().join(", ");
         Failure::usage(format!("{error}; the scripts are {scripts}"))
     };
-    let case: Case = words.parse().map_err(unknown)?;
+    let case: Case = name.parse().map_err(unknown)?;
     match crash_points::replay(&case, &mut |line| output::line(line)).map_err(unknown)? {
         None => Ok(()),
-        Some(failure) => Err(Failure::damaged(format!("{case} failed: {failure}"))),
+        Some(failure) => Err(Failure::corrupt(format!("{case} failed: {failure}"))),
     }
 }
 

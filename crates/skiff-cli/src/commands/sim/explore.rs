@@ -1,4 +1,4 @@
-//! `skiff sim --explore`: every order of events in a small cluster, within bounds.
+//! `skiff sim --explore`: bounded exploration of every event ordering in a small cluster.
 
 use std::time::Instant;
 
@@ -10,21 +10,21 @@ use skiff_sim::explore::{Bounds, End, Violation, explore};
 use super::{args::Sim, progress};
 use crate::{error::Failure, output};
 
-/// What was searched within some bounds. These names are the program's interface.
+/// The result for one set of bounds. The field names are a stable JSON interface.
 #[derive(Serialize)]
 struct Line {
     bounds: &'static str,
     end: End,
     distinct: u64,
     transitions: u64,
-    /// How many steps the furthest state is away from the first, by the shortest way.
+    /// Length of the shortest path from the initial state to the most distant one.
     depth: usize,
     seconds: f64,
     states_per_second: f64,
     violation: Option<Violation>,
 }
 
-/// The last line with `--json`. These names are the program's interface.
+/// The last line of `--json` output. The field names are a stable interface.
 #[derive(Serialize)]
 struct Summary<'r> {
     bounds: &'r [Line],
@@ -46,7 +46,7 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
         }
     }
     bar.finish_and_clear();
-    lines.iter().for_each(tell);
+    lines.iter().for_each(print_violation);
     let summary = summary(&lines);
     if args.json {
         output::json(&summary)?;
@@ -60,19 +60,19 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     match summary.violations {
         _ if stop() => Err(Failure::interrupted()),
         0 => Ok(()),
-        _ => Err(Failure::damaged("a rule of the algorithm was broken")),
+        _ => Err(Failure::corrupt("a rule of the algorithm was broken")),
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "for people")]
 fn search(bounds: &Bounds, threads: usize, bar: &ProgressBar, stop: &dyn Fn() -> bool) -> Line {
-    let began = Instant::now();
+    let started = Instant::now();
     let report = explore(bounds, threads, &mut |report| {
         bar.set_position(report.distinct);
         bar.set_message(format!("states; {}, {} steps deep", bounds.name, report.by_depth.len()));
         !stop()
     });
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     Line {
         bounds: bounds.name,
         end: report.end,
@@ -85,12 +85,12 @@ fn search(bounds: &Bounds, threads: usize, bar: &ProgressBar, stop: &dyn Fn() ->
     }
 }
 
-/// The way to what broke, if anything did.
-fn tell(line: &Line) {
+/// Prints the violated invariant, if any, and the steps that lead to it.
+fn print_violation(line: &Line) {
     let Some(violation) = &line.violation else { return };
-    output::aside(format_args!("{}: broken: {}", line.bounds, violation.rule));
+    output::note(format_args!("{}: broken: {}", line.bounds, violation.rule));
     for (number, step) in violation.trace.iter().enumerate() {
-        output::aside(format_args!("{:>4}  {step}", number + 1));
+        output::note(format_args!("{:>4}  {step}", number + 1));
     }
 }
 

@@ -1,9 +1,9 @@
-//! `skiff sim --mutants`: every planted bug must be found.
+//! `skiff sim --mutants`: checks that the simulator detects every mutant (a deliberate bug).
 
 use super::args::Sim;
 use crate::error::Failure;
 
-/// Without the bugs in it the program can only say how to build one with them.
+/// Explains how to get a build that contains the mutants.
 #[cfg(not(feature = "mutants"))]
 pub(super) fn run(_: &Sim) -> Result<(), Failure> {
     Err(Failure::usage(
@@ -13,10 +13,10 @@ pub(super) fn run(_: &Sim) -> Result<(), Failure> {
 }
 
 #[cfg(feature = "mutants")]
-pub(super) use hunting::run;
+pub(super) use enabled::run;
 
 #[cfg(feature = "mutants")]
-mod hunting {
+mod enabled {
     use std::time::Instant;
 
     use serde::Serialize;
@@ -25,12 +25,12 @@ mod hunting {
     use super::{super::progress, Failure, Sim};
     use crate::output;
 
-    /// A bug that so many seeds have not shown is given up.
-    const SEEDS_MAX: u64 = 3_000;
-    /// For a quick look: one bug in so many.
+    /// A mutant counts as a survivor if this many seeds do not detect it.
+    const MAX_SEEDS: u64 = 3_000;
+    /// `--smoke` runs one mutant in this many.
     const SMOKE_EVERY: usize = 8;
 
-    /// One line, with `--json`. These names are the program's interface.
+    /// One line of `--json` output. The field names are a stable interface.
     #[derive(Serialize)]
     struct Line {
         #[serde(flatten)]
@@ -61,22 +61,23 @@ mod hunting {
                 all.join(", ")
             )));
         }
-        let hunt = Hunt { seeds_max: SEEDS_MAX, threads: args.threads() };
+        let hunt = Hunt { seeds_max: MAX_SEEDS, threads: args.threads() };
         let stop = crate::signals::interrupted()?;
         let bar = progress::bar(Some(rows.len() as u64));
         let mut lines = Vec::new();
         if !args.json {
             output::line(head());
         }
-        for bug in rows {
-            bar.set_message(format!("bugs; {}", bug.name));
-            let began = Instant::now();
-            let quarry = hunt.run(bug, || !stop());
+        for mutant in rows {
+            bar.set_message(format!("bugs; {}", mutant.name));
+            let started = Instant::now();
+            let quarry = hunt.run(mutant, || !stop());
             if stop() {
                 return Err(Failure::interrupted());
             }
-            let seconds = began.elapsed().as_secs_f64();
-            let line = Line { quarry, breaks: bug.breaks, expected_judge: bug.judge, seconds };
+            let seconds = started.elapsed().as_secs_f64();
+            let line =
+                Line { quarry, breaks: mutant.breaks, expected_judge: mutant.judge, seconds };
             if args.json {
                 output::json(&line)?;
             } else {
@@ -98,7 +99,7 @@ mod hunting {
         if summary.survivors.is_empty() {
             return Ok(());
         }
-        Err(Failure::damaged(format!("not found: {}", summary.survivors.join(", "))))
+        Err(Failure::corrupt(format!("not found: {}", summary.survivors.join(", "))))
     }
 
     fn summary(lines: &[Line]) -> Summary {
@@ -115,7 +116,7 @@ mod hunting {
         }
     }
 
-    /// What each column of [`row`] is.
+    /// The column headers for [`row`].
     fn head() -> String {
         format!(
             "{:<28} {:>7} {:>7}  {:<22} {:<22} {}",

@@ -1,11 +1,11 @@
-//! How far a campaign is, while somebody looks.
+//! Progress bars for simulations.
 
 use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use skiff_sim::Totals;
 
-/// A bar to so many, or a number that grows.
+/// A bar up to `count`, or a plain counter if the total is unknown.
 pub(super) fn bar(count: Option<u64>) -> ProgressBar {
     let bar = count.map_or_else(ProgressBar::new_spinner, ProgressBar::new);
     let template = if count.is_some() {
@@ -21,19 +21,18 @@ pub(super) fn bar(count: Option<u64>) -> ProgressBar {
 
 pub(super) struct Progress {
     bar: ProgressBar,
-    began: Instant,
+    started: Instant,
 }
 
 impl Progress {
-    /// A bar to so many seeds, or none.
     pub(super) fn new(count: Option<u64>) -> Self {
-        Self { bar: bar(count), began: Instant::now() }
+        Self { bar: bar(count), started: Instant::now() }
     }
 
     #[expect(clippy::cast_precision_loss, reason = "for people")]
     pub(super) fn show(&self, totals: &Totals) {
         self.bar.set_position(totals.seeds);
-        let seconds = self.began.elapsed().as_secs_f64();
+        let seconds = self.started.elapsed().as_secs_f64();
         let events = totals.events as f64 / seconds;
         let simulated = totals.simulated as f64 / 1e9 / seconds;
         let failed = totals.failed.len();

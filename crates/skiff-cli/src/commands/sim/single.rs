@@ -1,4 +1,4 @@
-//! One seed or one plan: told, shrunk, kept.
+//! Runs, shrinks and saves a single seed or plan.
 
 use std::{
     fs,
@@ -12,11 +12,10 @@ use skiff_sim::{Plan, Registers, Report};
 use super::args::Sim;
 use crate::{error::Failure, output};
 
-/// Shrinking ends after this long.
-const SHRINK: Duration = Duration::from_secs(60);
+const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Serialize)]
-struct Told<'r> {
+struct RunResult<'r> {
     seed: u64,
     failed: bool,
     #[serde(flatten)]
@@ -46,11 +45,11 @@ fn run(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure> {
     if report.failure.is_some() && args.shrink {
         shrink(args, plan, name)?;
     } else if let Some(dir) = args.save.as_ref().filter(|_| report.failure.is_some()) {
-        keep(dir, plan, name)?;
+        save(dir, plan, name)?;
     }
     if args.json {
         let failed = report.failure.is_some();
-        output::json(&Told { seed: plan.seed, failed, report: &report })?;
+        output::json(&RunResult { seed: plan.seed, failed, report: &report })?;
     } else {
         let (events, hash) = (report.events, report.hash);
         output::line(format_args!(
@@ -60,18 +59,18 @@ fn run(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure> {
     }
     match report.failure {
         None => Ok(()),
-        Some(failure) => Err(Failure::damaged(format!("{name} failed: {failure}"))),
+        Some(failure) => Err(Failure::corrupt(format!("{name} failed: {failure}"))),
     }
 }
 
-/// Makes a failing plan small, and keeps it.
+/// Minimises a failing plan and saves the result.
 pub(super) fn shrink(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure> {
-    let until = Instant::now() + SHRINK;
-    let Some(shrunk) = skiff_sim::shrink(plan, &Registers, |_| Instant::now() < until) else {
+    let deadline = Instant::now() + SHRINK_TIMEOUT;
+    let Some(shrunk) = skiff_sim::shrink(plan, &Registers, |_| Instant::now() < deadline) else {
         return Ok(());
     };
-    let kept = keep(args.save.as_deref().unwrap_or_else(|| Path::new(".")), &shrunk.plan, name)?;
-    output::aside(format_args!(
+    let saved = save(args.save.as_deref().unwrap_or_else(|| Path::new(".")), &shrunk.plan, name)?;
+    output::note(format_args!(
         "{name}: {} events, {} faults, {} calls and {} nodes are left after {} tries\n  {}\n  \
          skiff sim --plan {} --trace",
         shrunk.events,
@@ -80,13 +79,13 @@ pub(super) fn shrink(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure>
         shrunk.plan.nodes,
         shrunk.tried,
         shrunk.failure,
-        kept.display()
+        saved.display()
     ));
     Ok(())
 }
 
-/// Keeps a plan as a file.
-pub(super) fn keep(dir: &Path, plan: &Plan, name: &str) -> Result<PathBuf, Failure> {
+/// Writes `plan` to `<dir>/<name>.json` and returns that path.
+pub(super) fn save(dir: &Path, plan: &Plan, name: &str) -> Result<PathBuf, Failure> {
     fs::create_dir_all(dir)?;
     let file = dir.join(format!("{name}.json"));
     fs::write(&file, serde_json::to_vec_pretty(plan).map_err(Failure::failed)?)?;

@@ -1,4 +1,4 @@
-//! `skiff snapshot inspect`: what is in a snapshot or a backup.
+//! `skiff snapshot inspect`: describes and verifies a snapshot or backup.
 
 use std::path::{Path, PathBuf};
 
@@ -18,30 +18,30 @@ use crate::{
 
 pub(super) fn run(path: &Path, json: bool) -> Result<(), Failure> {
     let (files, cluster) = files_at(path)?;
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for file in &files {
         if let Err(error) = show(file, cluster.as_deref(), json) {
-            wrong.push(error);
+            errors.push(error);
         }
     }
-    if wrong.is_empty() {
+    if errors.is_empty() {
         return Ok(());
     }
-    let exit = match wrong.iter().any(StoreError::is_damage) {
-        true => Exit::Damaged,
+    let exit = match errors.iter().any(StoreError::is_damage) {
+        true => Exit::Corrupt,
         false => Exit::Failed,
     };
-    let told: Vec<String> = wrong.iter().map(ToString::to_string).collect();
-    Err(Failure::new(exit, told.join("; ")))
+    let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    Err(Failure::new(exit, messages.join("; ")))
 }
 
-/// The files to look at, and the cluster's name if that stands beside them.
+/// The files to inspect, and the cluster name if `path` is a data directory that records one.
 fn files_at(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), Failure> {
     if !path.is_dir() {
         return Ok((vec![path.to_owned()], None));
     }
     let inspection = inspect(path).map_err(Failure::store)?;
-    // Whose it is is not needed to look at the snapshots.
+    // Snapshots can be inspected even if the identity is unreadable.
     let identity = inspection.identity().ok().flatten();
     let cluster = identity.map(|identity| identity.cluster.clone());
     let files = inspection.snapshot_files();
@@ -51,7 +51,7 @@ fn files_at(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), Failure> {
     Ok((files, cluster))
 }
 
-/// Shows one. Its error, if it is not whole, is shown too.
+/// Prints the description of one file, including any corruption, which is also returned.
 fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError> {
     let name = path.display().to_string();
     let backup = match Backup::open(path) {
@@ -64,11 +64,11 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
         }
     };
     let verified = backup.verify();
-    let sessions = verified.is_ok().then(|| sessions_in(&backup)).flatten();
+    let sessions = verified.is_ok().then(|| session_count(&backup)).flatten();
     let info = backup.info();
     let (meta, position) = (&info.meta, info.meta.position);
     let cluster = backup.cluster().or(cluster);
-    let damage = verified.as_ref().err().map(ToString::to_string);
+    let corruption = verified.as_ref().err().map(ToString::to_string);
     let instance = format!("{:032x}", meta.instance.0);
     if json {
         output::line(json!({
@@ -77,7 +77,7 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
             "sessions": sessions, "terms": meta.terms.len(), "time_ns": meta.time.0,
             "machine_version": meta.machine_version, "codec": meta.codec, "size": info.size,
             "checksum": format!("{:08x}", info.checksum), "backup": backup.cluster().is_some(),
-            "whole": damage.is_none(), "damage": damage,
+            "whole": corruption.is_none(), "damage": corruption,
         }));
         return verified;
     }
@@ -86,8 +86,8 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     output::line(format_args!("  position   {position}"));
     output::line(format_args!("  cluster    {}", cluster.unwrap_or("does not stand in it")));
     output::line(format_args!("  instance   {instance}"));
-    for (place, member) in members(&meta.membership).iter().enumerate() {
-        let title = if place == 0 { "members" } else { "" };
+    for (row, member) in members(&meta.membership).iter().enumerate() {
+        let title = if row == 0 { "members" } else { "" };
         let text = |key: &str| member[key].as_str().unwrap_or_default().to_owned();
         let (node, address, role) = (text("name"), text("address"), text("role"));
         output::line(format_args!("  {title:<9}  `{node}` at {address}, {role}"));
@@ -99,18 +99,18 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
         "  machine    version {}, encoded as `{}`",
         meta.machine_version, meta.codec
     ));
-    output::line(format_args!("  size       {} ({} bytes)", size::show(info.size), info.size));
-    let checksum = match &damage {
+    output::line(format_args!("  size       {} ({} bytes)", size::format(info.size), info.size));
+    let checksum = match &corruption {
         None => "right".to_owned(),
-        Some(damage) => format!("DAMAGED: {damage}"),
+        Some(corruption) => format!("DAMAGED: {corruption}"),
     };
     output::line(format_args!("  checksum   {:08x}, {checksum}", info.checksum));
     verified
 }
 
-/// How many sessions of clients are in it; `None` if that cannot be read.
-fn sessions_in(backup: &Backup) -> Option<usize> {
-    // A cluster begins without sessions.
+/// The number of client sessions, or `None` if the session table is unreadable.
+fn session_count(backup: &Backup) -> Option<usize> {
+    // A cluster's initial snapshot has no sessions.
     if backup.info().meta.position.index.0 <= 1 {
         return Some(0);
     }
