@@ -9,14 +9,14 @@ use crate::{
     error::EXIT_CODES,
 };
 
-/// A replicated key-value store, and the library it is made with, to try out.
+/// A replicated key-value store built on the Skiff Raft library.
 ///
-/// Start three nodes with `serve`, write and read with `put` and `get`, look at them with `status`.
-/// Or let `demo` do all of that, and kill nodes meanwhile.
+/// Start three nodes with `serve`, write and read with `put` and `get`, and check them with
+/// `status`. Or run `demo`, which does all of that while killing nodes.
 #[derive(Debug, Parser)]
 #[command(name = "skiff", version, after_help = EXIT_CODES)]
 pub(crate) struct Cli {
-    /// What to log to stderr: error, warn, info, debug, trace, or a filter such as skiff_tcp=debug
+    /// Log level for stderr: error, warn, info, debug, trace, or a filter such as skiff_tcp=debug
     #[arg(long, global = true, env = "SKIFF_LOG", default_value = DEFAULT_LOG, value_name = "LEVEL")]
     pub(crate) log: String,
 
@@ -40,116 +40,113 @@ Example:
   skiff member add 127.0.0.1:7002")]
     Init(init::Init),
 
-    /// Run one node of the key-value store, until Ctrl-C
+    /// Run a node of the key-value store until Ctrl-C
     #[command(after_help = "\
-Example, three nodes on one machine, each in a terminal of its own:
+Example, three nodes on one machine, each in its own terminal:
   skiff serve --data-dir n1 --listen 127.0.0.1:7001 --peers 127.0.0.1:7002,127.0.0.1:7003
   skiff serve --data-dir n2 --listen 127.0.0.1:7002 --peers 127.0.0.1:7001,127.0.0.1:7003
   skiff serve --data-dir n3 --listen 127.0.0.1:7003 --peers 127.0.0.1:7001,127.0.0.1:7002
 
-One node by itself, durable:
+A single durable node:
   skiff init --data-dir n1
   skiff serve --data-dir n1
-The same with more data than fits into memory:
+The same, for data that does not fit in memory:
   skiff serve --data-dir n1 --engine redb
-One node by itself, in memory, to try things out:
+A single in-memory node, for development:
   skiff serve --dev")]
     Serve(Box<serve::Serve>),
 
-    /// Give a key a value
+    /// Set the value of a key
     #[command(after_help = "\
-Prints what the key held before, if it was there.
+Prints the previous value, if there was one.
 
 Example:
   skiff put greeting hello --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   skiff put picture - < picture.png")]
     Put(keys::Put),
 
-    /// Print what a key holds
+    /// Print the value of a key
     #[command(after_help = "\
-Exit code 3 if the key is not there.
+Exit code 3 if the key does not exist.
 
 Example:
   skiff get greeting
   skiff get greeting --local --nodes 127.0.0.1:7002")]
     Get(keys::Get),
 
-    /// Take a key away
+    /// Delete a key
     #[command(after_help = "\
-Prints what the key held. Exit code 3 if it was not there.
+Prints the deleted value. Exit code 3 if the key does not exist.
 
 Example:
   skiff delete greeting")]
     Delete(keys::Delete),
 
-    /// Print keys and what they hold, in order
+    /// List keys and values in key order
     #[command(after_help = "\
 Example:
   skiff list --prefix user/ --limit 20")]
     List(keys::List),
 
-    /// Show how nodes stand
+    /// Show the status of nodes
     #[command(after_help = "\
-Exit code 1 if none of them answers, or if two instances of the cluster are running.
+Exit code 1 if no node responds, or if two instances of the cluster are running.
 
 Example:
   skiff status --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
     Status(status::StatusArgs),
 
-    /// Let another node lead
+    /// Transfer leadership to another node
     #[command(after_help = "\
-Without --to, whoever is best up to date leads. Commands wait meanwhile, and none is lost. Exit
-code 1 if leadership was not handed over; then whoever led goes on.
+Without --to, the most up-to-date voter becomes leader. Writes wait during the transfer, and none is
+lost. Exit code 1 if the transfer fails; the current leader then continues.
 
 Example:
   skiff transfer --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   skiff transfer --to n2")]
     Transfer(admin::Transfer),
 
-    /// Compare what all members hold
+    /// Check that all members have the same state
     #[command(after_help = "\
-Nodes do so by themselves every million entries (`skiff serve --compare-after`). One that holds
-something else than a majority stops, and says since when. Exit code 5 if any holds something
-else.
+Nodes also compare automatically, about every million entries (`skiff serve --compare-after`). A
+node that diverges from the majority stops and reports where. Exit code 5 if any node diverged.
 
 Example:
   skiff compare --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
     Compare(admin::Compare),
 
-    /// Say what became of a write that was not answered
+    /// Look up whether a write with an unknown outcome was applied
     #[command(after_help = "\
-Whoever writes and gets no answer is told where the entry stands, if that is known: its index
-and its term. Prints `applied`, `never`, `undecided`, `other-instance` or `forgotten`. Exit code
-4 if it is none of the first two.
+When a write's outcome is unknown, the error gives the entry's index and term if they are known.
+Prints `applied`, `never`, `undecided`, `other-instance` or `forgotten`. Exit code 4 unless the
+result is `applied` or `never`.
 
 Example:
   skiff outcome 1204/t7
   skiff outcome 1204/t7 --instance 9f86d081")]
     Outcome(admin::Outcome),
 
-    /// Start three nodes, write while the leader is killed again and again, and check that nothing
-    /// is lost
+    /// Run three nodes, kill the leader repeatedly under load, and verify that no write is lost
     #[command(after_help = "\
-Three child processes with a durable log each; all of it is taken away at the end. Exit code 5 if
-anything acknowledged is missing or nodes differ.
+Runs three child processes with durable logs, and removes their data afterwards. Exit code 5 if an
+acknowledged write is missing or the nodes diverge.
 
 Example:
   skiff demo
   skiff demo --commands 50000 --kill 10 --seed 7")]
     Demo(demo::Demo),
 
-    /// Measure commands a second, beside what this machine could do at most
+    /// Measure throughput and latency against this machine's lower bound
     #[command(after_help = "\
 Example:
   skiff bench --memory
   skiff bench --durable --clients 1,64 --seconds 5 --json")]
     Bench(bench::Bench),
 
-    /// Run whole clusters in simulated time, with every fault there is a name for, and judge every
-    /// step
+    /// Simulate clusters with injected faults, checking invariants at every step
     #[command(after_help = "\
-Everything comes from a seed: the cluster, its settings, the faults, the calls. What fails
-prints the command that runs it again. Exit code 5 if anything fails.
+A seed determines the cluster, its settings, the faults and the client requests. Each failure prints
+the command that reproduces it. Exit code 5 if any run fails.
 
 Example:
   skiff sim --seeds 2000 --nodes 5 --span 30s
@@ -158,13 +155,12 @@ Example:
   skiff sim --plan failures/seed-17.json --trace")]
     Sim(sim::Sim),
 
-    /// See who belongs to the cluster, and change it while it serves
+    /// List or change the members of a running cluster
     #[command(after_help = "\
-Whoever is added must run already, on an empty directory, and listen where it is added:
+A new node must already be running, with an empty directory, at the address that is added:
   skiff serve --listen 127.0.0.1:7004 --data-dir n4 --wait
   skiff member add 127.0.0.1:7004
-A node that is started with --peers, some of them members, is added at its own request, unless the
-cluster admits by invitation only.
+A node whose --peers include a member joins by itself, unless admission is by invitation only.
 
 Example:
   skiff member list
@@ -172,44 +168,42 @@ Example:
   skiff member replace NAME 127.0.0.1:7005")]
     Member(member::Member),
 
-    /// Have nodes take snapshots, and look into snapshots and backups
+    /// Take snapshots, or inspect snapshots and backups
     #[command(after_help = "\
 Example:
   skiff snapshot take --nodes 127.0.0.1:7001
   skiff snapshot inspect n1")]
     Snapshot(snapshot::Snapshot),
 
-    /// Write all that the cluster holds to a file, while it serves
+    /// Back up a running cluster to a file
     #[command(after_help = "\
-A node takes a snapshot of everything that was acknowledged until now, and gives a copy of it.
-The file appears under its name once it is complete, durable, and was read back; until then it
-is called FILE.….unfinished, and an interrupted backup takes that away. --timeout is how long a
-node may be silent; the backup as a whole may take as long as it needs. Without a quorum, use
---local or --data-dir.
+A node takes a snapshot that includes every acknowledged write, and sends a copy. The file gets its
+final name once it is complete, synced and verified. Until then it is FILE.….unfinished, which an
+interrupted backup removes. --timeout limits how long a node may be silent, not the whole backup.
+Without a quorum, use --local or --data-dir.
 
 Example:
   skiff backup orders.backup --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   skiff snapshot inspect orders.backup")]
     Backup(backup::Backup),
 
-    /// Begin a new instance of the cluster, of one node, from a backup
+    /// Create a new single-node instance of the cluster from a backup
     #[command(after_help = "\
-The node holds every key, and the sessions of clients with all they had done. Nodes of the old
-instance and positions of its entries are told apart from the new ones. Nothing is started: what
-is printed says how to start the node and how to add others.
+Restores all keys and client sessions. The new instance does not confuse the old one's nodes or
+entry positions with its own. Starts nothing, but prints how to start the node and add others.
 
 Exit codes:
-  0  done
-  1  failed; also if another machine wrote the backup
+  0  success
+  1  failure, including a backup from a different state machine
   2  the directory is not empty
-  5  the backup is damaged
+  5  the backup is corrupt
 
 Example:
   skiff restore orders.backup --data-dir r1 --id r1 --listen 127.0.0.1:7011
   skiff serve --data-dir r1 --id r1 --listen 127.0.0.1:7011")]
     Restore(backup::Restore),
 
-    /// Make a new cluster from one stopped node's data, after the quorum is lost for good
+    /// Create a new cluster from a stopped node's data after permanent loss of quorum
     #[command(after_help = "\
 Prints which data is kept and which may be lost, and asks for confirmation. The node becomes the
 only member of a new instance, which rejects the old members. The original files stay in the
@@ -220,8 +214,8 @@ has the highest term, then the highest index.
 
 Exit codes:
   0  recovered, or a dry run
-  1  failed or not confirmed; also if the node runs or the cluster has a leader
-  2  the directory holds no cluster data, or an option does not fit it
+  1  failed or not confirmed; also if the node is running or the cluster has a leader
+  2  the directory holds no cluster data, or an option does not apply to it
   5  no intact snapshot is left
 
 Example:
@@ -230,7 +224,7 @@ Example:
   skiff recover n1 --skip 1204 --yes")]
     Recover(recover::Recover),
 
-    /// Look into the log of a node that is not running, and change nothing
+    /// Inspect the log of a stopped node without modifying it
     #[command(after_help = "\
 Example:
   skiff log verify n1

@@ -12,7 +12,7 @@ use crate::{error::Failure, parse::duration};
 /// The cluster to contact, and the request timeout.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Nodes {
-    /// Addresses of nodes, separated by commas; some of the cluster are enough
+    /// Comma-separated node addresses; a subset of the cluster is enough
     #[arg(
         long,
         env = "SKIFF_NODES",
@@ -22,12 +22,12 @@ pub(crate) struct Nodes {
     )]
     pub(crate) nodes: Vec<String>,
 
-    /// The cluster's name
+    /// Cluster name
     #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
     pub(crate) cluster: String,
 
-    /// How long to try, as in 500ms, 3s or 2m
-    #[arg(long, default_value = "3s", value_parser = duration::parse, value_name = "SPAN")]
+    /// Request timeout, as in 500ms, 3s or 2m
+    #[arg(long, default_value = "3s", value_parser = duration::parse, value_name = "DURATION")]
     pub(crate) timeout: Duration,
 }
 
@@ -43,7 +43,7 @@ impl Nodes {
     /// The error message for when no node responds within the timeout.
     pub(crate) fn unreachable_message(&self) -> String {
         format!(
-            "no node answers at {} within {:?}; are they running, and of cluster `{}`?",
+            "no response from {} within {:?}; are the nodes running, and in cluster `{}`?",
             self.addresses(),
             self.timeout,
             self.cluster
@@ -86,8 +86,9 @@ pub(crate) fn check_instances(replies: &[StatusReply]) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::failed(format!(
-        "two instances of the cluster are running, with separate data:\n  {}\nStop the nodes of \
-         the wrong one and keep their data directories, which may hold the only copy of some writes",
+        "two instances of the cluster are running, with separate data:\n  \
+         {}\nStop the nodes of the wrong one and keep their data directories, which may hold the \
+         only copy of some writes",
         conflicts.join("\n  ")
     )))
 }

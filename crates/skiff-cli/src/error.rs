@@ -28,13 +28,13 @@ pub(crate) enum Exit {
 
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0    done
-  1    failed; the reason is on stderr
-  2    wrong usage
-  3    the key is not there
-  4    a write was sent and not answered: whether it took effect is not known
-  5    data is damaged, lost, or differs between nodes
-  6    the address cannot be listened on
+  0    success
+  1    failure; the reason is on stderr
+  2    invalid usage
+  3    key not found
+  4    a write was sent, but its outcome is unknown
+  5    data is corrupt, lost, or diverged between nodes
+  6    cannot listen on the address
   130  interrupted";
 
 impl From<Exit> for ExitCode {
@@ -112,7 +112,8 @@ impl From<RecoverError> for Failure {
                 path.display()
             )),
             RecoverError::Store(StoreError::Full { path }) => Self::failed(format!(
-                "no space left for {}: a recovery keeps the original files and writes a copy; copy the directory to a larger volume and recover it there",
+                "no space left for {}: a recovery keeps the original files and writes a copy; \
+                 copy the directory to a larger volume and recover it there",
                 path.display()
             )),
             RecoverError::Store(error) => Self::store(error),

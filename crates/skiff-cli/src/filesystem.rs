@@ -34,8 +34,8 @@ pub(crate) fn durable_dir(requested: Option<&Path>) -> Result<(PathBuf, String),
         rejected.push(format!("{} is on {kind}", dir.display()));
     }
     Err(Failure::failed(format!(
-        "{}, which lives in memory: nothing there is durable, and nothing measured there means \
-         anything. Give a folder on a disk with --dir",
+        "{}, which is in memory, so writes are not durable and measurements are meaningless; use \
+         --dir to choose a directory on a disk",
         rejected.join(", and ")
     )))
 }

@@ -57,7 +57,7 @@ impl LocalCluster {
         let mut dir = tempfile::Builder::new()
             .prefix("skiff-")
             .tempdir_in(&dir)
-            .with_context(|| format!("cannot make a temporary folder in {}", dir.display()))?;
+            .with_context(|| format!("cannot create a temporary directory in {}", dir.display()))?;
         dir.disable_cleanup(keep);
         let addresses = free_addresses()?;
         // A unique cluster name keeps out other nodes on this machine.
@@ -133,7 +133,7 @@ impl LocalCluster {
             if Instant::now() >= deadline {
                 let node = &self.nodes[index];
                 return Err(Failure::failed(format!(
-                    "{} was waited for in vain for {WAIT_TIMEOUT:?}: it says {answer:?}\n{}",
+                    "timed out waiting for {} after {WAIT_TIMEOUT:?}; last status: {answer:?}\n{}",
                     node.name(),
                     node.log_tail()
                 )));
@@ -159,7 +159,7 @@ impl LocalCluster {
                 return Ok(newest);
             }
             if Instant::now() >= deadline {
-                return Err(Failure::failed(format!("no node leads after {WAIT_TIMEOUT:?}")));
+                return Err(Failure::failed(format!("no leader after {WAIT_TIMEOUT:?}")));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -168,7 +168,7 @@ impl LocalCluster {
     /// Prints the directory if it will be kept.
     pub(crate) fn print_location(&self, keep: bool) {
         if keep {
-            output::note(format_args!("the data and the logs are in {}", self.dir().display()));
+            output::note(format_args!("data and logs are kept in {}", self.dir().display()));
         }
     }
 }

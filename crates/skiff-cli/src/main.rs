@@ -87,7 +87,7 @@ fn runtime() -> Result<Runtime, Failure> {
 fn init_logging(filter: &str) -> Result<(), Failure> {
     let filter = EnvFilter::try_new(filter).map_err(|error| {
         Failure::usage(format!(
-            "`{filter}` is no log level: {error}; give error, warn, info, debug or trace, or a \
+            "invalid log level `{filter}`: {error}; use error, warn, info, debug, trace, or a \
              filter such as `skiff_tcp=debug`"
         ))
     })?;

@@ -100,7 +100,7 @@ fn write(stream: Stream, bytes: &[u8]) -> io::Result<()> {
 
 /// Fails if a write to stdout failed, so that scripts do not mistake partial output for complete.
 pub(crate) fn check_written() -> Result<(), Failure> {
-    let failed = |reason| Err(Failure::failed(format!("the result cannot be written: {reason}")));
+    let failed = |reason| Err(Failure::failed(format!("cannot write to stdout: {reason}")));
     WRITE_ERROR.get().map_or(Ok(()), failed)
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct Compare {
 
 #[derive(Args, Debug)]
 pub(crate) struct Transfer {
-    /// The name of the node that is to lead
+    /// Name of the new leader
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
     #[command(flatten)]
@@ -34,12 +34,11 @@ pub(crate) struct Transfer {
 
 #[derive(Args, Debug)]
 pub(crate) struct Outcome {
-    /// Where the entry stands: its index and its term, as in 1204/t7
+    /// Index and term of the entry, as in 1204/t7
     #[arg(value_parser = parse_position, value_name = "POSITION")]
     position: Position,
-    /// The first digits of the cluster's instance that the entry was given to; that of the nodes if left
-    /// out
-    #[arg(long, value_name = "DIGITS")]
+    /// Leading hex digits of the cluster instance that received the write. Default: the current one
+    #[arg(long, value_name = "PREFIX")]
     instance: Option<String>,
     #[command(flatten)]
     nodes: Nodes,
@@ -58,7 +57,7 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
     }
     match leader {
         Some(leader) => output::line(format_args!("`{leader}` leads")),
-        None => output::line("another node leads"),
+        None => output::line("leadership was transferred"),
     }
     Ok(())
 }
@@ -79,11 +78,11 @@ fn transfer_error(args: &Transfer, error: &TransferError) -> Failure {
     let names = args.nodes.addresses();
     match (error, &args.to) {
         (TransferError::NotLeader { .. } | TransferError::Timeout, _) => Failure::failed(format!(
-            "no leader did it within {:?}. See how the nodes stand with `skiff status --nodes {names}`",
+            "no leader completed the transfer within {:?}; check `skiff status --nodes {names}`",
             args.nodes.timeout
         )),
         (TransferError::NotTransferred { why }, Some(name)) => {
-            Failure::failed(format!("leadership was not handed over to `{name}`: {why}"))
+            Failure::failed(format!("cannot transfer leadership to `{name}`: {why}"))
         }
         _ => Failure::failed(error),
     }
@@ -96,18 +95,16 @@ pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
         output::json(&comparison)?;
     } else if !comparison.equal.is_empty() {
         output::line(format_args!(
-            "equal after entry {}: {}",
+            "state is equal at index {}: {}",
             comparison.index,
             names(&comparison.equal)
         ));
     }
     if !comparison.silent.is_empty() && !args.json {
-        output::line(format_args!("not heard of: {}", names(&comparison.silent)));
+        output::line(format_args!("no response from: {}", names(&comparison.silent)));
     }
     if comparison.equal.is_empty() && comparison.different.is_empty() {
-        return Err(Failure::failed(
-            "too few members have answered to say whether all hold the same",
-        ));
+        return Err(Failure::failed("too few members responded to compare their state"));
     }
     if comparison.different.is_empty() {
         return Ok(());
@@ -116,10 +113,11 @@ pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
     Err(Failure::new(
         Exit::Corrupt,
         match comparison.equal.is_empty() {
-            true => format!("after entry {index} no majority holds the same: {diverged} differ"),
+            true => format!("no majority agrees on the state at index {index}: {diverged} differ"),
             false => {
                 format!(
-                    "after entry {index} another state is held by {diverged}: it stops by itself"
+                    "state diverged from the majority at index {index} on {diverged}; these nodes \
+                     will stop"
                 )
             }
         },
@@ -138,7 +136,7 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
         false => client
             .outcome(EntryPosition { instance, term, index })
             .await
-            .map_err(|error| Failure::failed(format!("nobody could say: {error}")))?,
+            .map_err(|error| Failure::failed(format!("cannot look up the outcome: {error}")))?,
     };
     match args.json {
         true => {
@@ -151,8 +149,8 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
         Fate::Undecided => Err(Failure::new(
             Exit::Unknown,
             format_args!(
-                "it is decided once a leader has committed something: is a majority up? See `skiff \
-                 status --nodes {}`",
+                "the outcome is undecided until a leader commits an entry; check that a majority \
+                 is running with `skiff status --nodes {}`",
                 args.nodes.addresses()
             ),
         )),
@@ -160,7 +158,10 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
             Exit::Unknown,
             format_args!("these nodes belong to instance {instance} of the cluster"),
         )),
-        _ => Err(Failure::new(Exit::Unknown, "it was decided too long ago to be remembered")),
+        _ => Err(Failure::new(
+            Exit::Unknown,
+            "the entry is too old: its outcome is no longer recorded",
+        )),
     }
 }
 
@@ -173,14 +174,14 @@ async fn instance(client: &Client<Kv>, nodes: &Nodes) -> Result<InstanceId, Fail
             return Ok(InstanceId(number));
         }
     }
-    Err(Failure::failed(format_args!("no member of a cluster answers at {}", nodes.addresses())))
+    Err(Failure::failed(format_args!("no cluster member responded at {}", nodes.addresses())))
 }
 
 /// Parses `INDEX/tTERM`, as in `1204/t7`.
 fn parse_position(text: &str) -> Result<Position, String> {
     let parts = text.split_once("/t");
     let numbers = parts.and_then(|(index, term)| Some((index.parse().ok()?, term.parse().ok()?)));
-    let (index, term) = numbers.ok_or("an index and a term are wanted, as in 1204/t7")?;
+    let (index, term) = numbers.ok_or("expected an index and a term, as in 1204/t7")?;
     Ok(Position { term: Term(term), index: Index(index) })
 }
 

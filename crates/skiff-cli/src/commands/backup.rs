@@ -23,10 +23,10 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Backup {
-    /// The file to write
+    /// File to write
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Replace the file if it is there, once the new one is complete
+    /// Replace an existing file once the new backup is complete
     #[arg(long)]
     force: bool,
     /// Without a quorum: back up the writes that the first of --nodes has applied
@@ -45,19 +45,19 @@ pub(crate) struct Backup {
 
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// The backup
+    /// Backup file
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Where the new node is to keep its data: a directory that is empty or not there yet
+    /// Data directory of the new node; must be empty or not exist
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// The new node's name
+    /// Name of the new node
     #[arg(long, value_name = "NAME")]
     id: String,
-    /// Where it will listen
+    /// Address that the new node will listen on
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
     listen: String,
-    /// The cluster's name, if it is to have another than that which was backed up
+    /// Cluster name. Default: the name in the backup
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// Print a JSON object
@@ -105,7 +105,7 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     let content = if args.local || args.data_dir.is_some() {
         "one node's data, which may lack acknowledged writes"
     } else {
-        "all that was acknowledged"
+        "all acknowledged writes"
     };
     let name = args.file.display().to_string();
     if args.json {
@@ -116,7 +116,7 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
         }));
     }
     output::line(format_args!(
-        "{name}: {content}, up to {}/t{}, {}; read back and found whole",
+        "{name}: {content}, up to {}/t{}, {}; verified",
         done.index,
         done.term,
         size::format(done.size)
@@ -128,7 +128,7 @@ fn backup_error(args: &Backup, error: &BackupError) -> Failure {
     let (name, names) = (args.file.display(), args.nodes.addresses());
     match error {
         BackupError::Exists { .. } => {
-            Failure::usage(format!("{error}; --force replaces it, or choose another name"))
+            Failure::usage(format!("{error}; use --force to replace it, or choose another name"))
         }
         // The client has retried every node until the timeout.
         BackupError::Snapshot(SnapshotError::Disconnected) => {
@@ -138,12 +138,12 @@ fn backup_error(args: &Backup, error: &BackupError) -> Failure {
             "{name} was not written: {error}. Stop the node and use --data-dir instead of --local"
         )),
         BackupError::Snapshot(error) => Failure::failed(format!(
-            "no node gave a snapshot, and {name} was not written: {error}. See how the nodes stand with \
-             `skiff status --nodes {names}`. Without a quorum, use --local, or --data-dir for a node \
+            "{name} was not written because no node provided a snapshot: {error}. Check `skiff \
+             status --nodes {names}`. Without a quorum, use --local, or --data-dir for a node \
              that is stopped, was restarted or runs an older release"
         )),
         BackupError::Store(StoreError::Full { .. }) => {
-            Failure::failed(format!("{name} was not written: there is no room for it on its disk"))
+            Failure::failed(format!("{name} was not written: no space left on its disk"))
         }
         error => Failure::failed(format!("{name} was not written: {error}")),
     }
@@ -166,8 +166,8 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
         }));
     }
     output::line(format_args!(
-        "{dir}: `{}` is the only member of a new instance of cluster `{}` ({}), with the state of {}/t{} \
-         of instance {}",
+        "{dir}: `{}` is the only member of a new instance of cluster `{}` ({}), restored from \
+         {}/t{} of instance {}",
         args.id, done.cluster, done.instance, done.index, done.term, done.backed_up
     ));
     output::line(NextSteps { dir: &args.data_dir, address: &args.listen, cluster: &done.cluster });
@@ -179,7 +179,8 @@ fn restore_error(args: &Restore, error: RestoreError) -> Failure {
         RestoreError::Store(StoreError::Full { .. }) => {
             let dir = args.data_dir.display();
             Failure::failed(format!(
-                "there is no room for the state on the disk of {dir}: make room, remove {dir}, and restore again"
+                "no space left for {dir}: free some space, remove the partial {dir}, and restore \
+                 again"
             ))
         }
         RestoreError::Store(error) => Failure::store(error),

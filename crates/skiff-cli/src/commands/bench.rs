@@ -50,7 +50,7 @@ fn report(args: &Bench, rows: &mut Vec<Row>, row: Row) -> Result<(), Failure> {
         output::json(&row)?;
     } else {
         output::note(format_args!(
-            "{}, {} clients: {} commands a second",
+            "{}, {} clients: {} commands/s",
             row.mode, row.clients, row.ops_per_second
         ));
     }

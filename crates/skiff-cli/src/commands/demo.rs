@@ -24,25 +24,25 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Demo {
-    /// How many commands to write
+    /// Number of commands to write
     #[arg(long, default_value_t = 10_000, value_name = "COUNT")]
     commands: u64,
-    /// How often to kill the leader
+    /// Number of times to kill the leader
     #[arg(long, default_value_t = 3, value_name = "COUNT")]
     kill: u64,
-    /// Decides when it is killed and what is written; any if left out
+    /// Seed for the kill points and the data. Default: random
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// How many write at the same time
+    /// Number of concurrent writers
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024), value_name = "COUNT")]
     clients: u16,
-    /// In which folder to put the temporary one: on a disk
+    /// Parent of the temporary data directory; must be on a disk
     #[arg(long, env = "SKIFF_DEMO_DIR", value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Leave the data and the logs of the nodes behind
+    /// Keep the nodes' data and logs afterwards
     #[arg(long)]
     keep: bool,
-    /// Print the result as a JSON object; the story goes to stderr
+    /// Print the result as a JSON object, and progress to stderr
     #[arg(long)]
     json: bool,
 }
@@ -71,7 +71,7 @@ async fn run_plan(args: &Demo, plan: Plan) -> Result<Report, Failure> {
     ));
     let mut cluster = LocalCluster::start(args.dir.as_deref(), args.keep, &[]).await?;
     progress.line(format_args!(
-        "three processes, their data in {} ({})",
+        "started three nodes in {} ({})",
         cluster.dir().display(),
         cluster.file_system()
     ));
@@ -94,7 +94,7 @@ async fn run_plan(args: &Demo, plan: Plan) -> Result<Report, Failure> {
     writers.finish().await?;
     let elapsed = started.elapsed();
     drop(progress_guard);
-    progress.line(format_args!("all {} commands are acknowledged", plan.commands));
+    progress.line(format_args!("all {} commands acknowledged", plan.commands));
 
     let findings = verify::read_back(&mut cluster, &ledger, &progress).await?;
     Ok(Report::new(&plan, args.clients, &cluster, &ledger, elapsed, &failovers, findings))
@@ -119,7 +119,7 @@ async fn run_phase(
     let resumed = ledger.next_after(killed);
     cluster.kill(victim)?;
     progress.line(format_args!(
-        "{} is killed: it led in term {}, {} were committed, {} acknowledged",
+        "killed leader {} in term {}: commit index {}, {} commands acknowledged",
         cluster.name(victim),
         status.term,
         status.committed,
@@ -129,7 +129,7 @@ async fn run_phase(
     let failover = resumed.await.duration_since(killed);
     let (leader, status) = cluster.leader().await?;
     progress.line(format_args!(
-        "{} leads in term {}; a command was acknowledged again after {} ms",
+        "{} leads in term {}; writes resumed after {} ms",
         cluster.name(leader),
         status.term,
         output::millis(failover)
@@ -150,7 +150,7 @@ async fn restart_node(
     let (_, leader) = cluster.leader().await?;
     let caught_up = cluster.wait_for(victim, |status| status.applied >= leader.committed).await?;
     progress.line(format_args!(
-        "{} is back after {} ms: it came with {} entries and has applied {}",
+        "{} caught up {} ms after its restart: last index {} when ready, applied index now {}",
         cluster.name(victim),
         output::millis(started.elapsed()),
         back.last,

@@ -14,16 +14,16 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Init {
-    /// The first node's data directory; created if it does not exist
+    /// Data directory of the first node; created if it does not exist
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// The node's name; generated if left out
+    /// Node name. Default: generated
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
-    /// Where the node will listen; `skiff serve` may give another address
+    /// Address that the node will listen on; `skiff serve` may use another
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
     listen: String,
-    /// The cluster's name
+    /// Cluster name
     #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
     cluster: String,
     /// How further nodes join
@@ -40,7 +40,7 @@ pub(crate) async fn run(args: Init) -> Result<(), Failure> {
     let has_name = |(host, port): (&str, &str)| is_name(host) && port.parse::<u16>().is_ok();
     if address.parse::<SocketAddr>().is_err() && !address.rsplit_once(':').is_some_and(has_name) {
         return Err(Failure::usage(format!(
-            "invalid --listen `{}`: give a host and a port, as in 127.0.0.1:7001",
+            "invalid --listen `{}`: expected a host and a port, as in 127.0.0.1:7001",
             address.escape_debug()
         )));
     }

@@ -16,9 +16,9 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Put {
-    /// The key
+    /// Key to set
     key: String,
-    /// Its value from now on; `-` to read it from stdin
+    /// New value, or `-` to read it from stdin
     #[arg(allow_hyphen_values = true)]
     value: String,
     #[command(flatten)]
@@ -30,10 +30,9 @@ pub(crate) struct Put {
 
 #[derive(Args, Debug)]
 pub(crate) struct Get {
-    /// The key
+    /// Key to read
     key: String,
-    /// Ask the first of the nodes for what it has applied, which may be old. Without it the answer
-    /// holds everything that was acknowledged before
+    /// Read the first node's local state, which may be stale. Default: a linearizable read
     #[arg(long)]
     local: bool,
     #[command(flatten)]
@@ -45,7 +44,7 @@ pub(crate) struct Get {
 
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
-    /// The key
+    /// Key to delete
     key: String,
     #[command(flatten)]
     nodes: Nodes,
@@ -56,18 +55,18 @@ pub(crate) struct Delete {
 
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Only keys that begin so
+    /// List only keys with this prefix
     #[arg(long, default_value = "", value_name = "TEXT")]
     prefix: String,
-    /// At most so many
+    /// Maximum number of keys
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
-    /// Ask the first of the nodes for what it has applied, which may be old
+    /// Read the first node's local state, which may be stale
     #[arg(long)]
     local: bool,
     #[command(flatten)]
     nodes: Nodes,
-    /// Print a JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
@@ -152,21 +151,21 @@ fn write_error(nodes: &Nodes, error: &CommandError) -> Failure {
             if matches!(error, CommandError::Timeout { .. } | CommandError::NotLeader { .. }) =>
         {
             Failure::failed(format!(
-                "no leader was found within {timeout:?}; nothing was written. See how the nodes \
-                 stand with `skiff status --nodes {names}`"
+                "no leader was found within {timeout:?}; nothing was written. Check `skiff status \
+                 --nodes {names}`"
             ))
         }
         Outcome::NotApplied => Failure::failed(format!("{error}; nothing was written")),
         Outcome::Unknown => Failure::new(
             Exit::Unknown,
             format!(
-                "{error}. Look with `skiff get` before trying again, and with `skiff status \
-                 --nodes {names}` at whether a majority is up"
+                "{error}. Before retrying, check the key with `skiff get`, and that a majority is \
+                 running with `skiff status --nodes {names}`"
             ),
         ),
         Outcome::AppliedResponseLost => Failure::new(
             Exit::Unknown,
-            format!("it was written, but the answer cannot be used: {error}"),
+            format!("the write was applied, but its response is unavailable: {error}"),
         ),
     }
 }
@@ -185,13 +184,13 @@ async fn read(
     let answer = client.query_at(at, consistency, query).await;
     answer.map_err(|error| match (&error, local) {
         (ReadError::Timeout | ReadError::NotLeader { .. }, false) => Failure::failed(format!(
-            "no leader that a majority follows answered within {:?}. See how the nodes stand with \
-             `skiff status --nodes {names}`, or read what one node has with --local",
+            "no leader with a quorum responded within {:?}. Check `skiff status --nodes {names}`, \
+             or use --local for a possibly stale read",
             nodes.timeout,
             names = nodes.addresses()
         )),
         (ReadError::Timeout, true) => Failure::failed(format!(
-            "the node at {} does not answer; is it running?",
+            "no response from {}; is the node running?",
             at.unwrap_or_default()
         )),
         _ => Failure::failed(error),
@@ -207,11 +206,11 @@ fn read_stdin() -> Result<Bytes, Failure> {
 }
 
 fn not_found(key: &str) -> Failure {
-    Failure::new(Exit::NotFound, format_args!("the key `{key}` is not there"))
+    Failure::new(Exit::NotFound, format_args!("key `{key}` not found"))
 }
 
 fn unexpected() -> Failure {
-    Failure::failed("the node answered something else than was asked; is it of another version?")
+    Failure::failed("unexpected response type; is the node running a different version?")
 }
 
 /// Decodes UTF-8, replacing invalid sequences.

@@ -35,8 +35,8 @@ pub(crate) fn run(args: &Log) -> Result<(), Failure> {
 fn warn_if_locked(holder: Option<u32>, dir: &Path) {
     if let Some(pid) = holder {
         output::note(format_args!(
-            "process {pid} uses {}: what it writes meanwhile may be missing or seem damaged; stop it \
-             to be sure",
+            "{} is in use by process {pid}, so recent writes may be missing or look corrupt; stop \
+             the process for a reliable result",
             dir.display()
         ));
     }

@@ -19,22 +19,22 @@ pub(crate) struct Member {
 
 #[derive(Subcommand, Debug)]
 enum MemberCommand {
-    /// Print who belongs to the cluster
+    /// List the members
     #[command(after_help = "\
 Example:
   skiff member list")]
     List(MemberList),
-    /// Invite the fresh node at an address
+    /// Add a new, empty node by its address
     #[command(after_help = "\
 Example:
   skiff member add 127.0.0.1:7004")]
     Add(MemberAdd),
-    /// Remove a member: it keeps its data, and stays out
+    /// Remove a member; it keeps its data and does not rejoin by itself
     #[command(after_help = "\
 Example:
   skiff member remove n3")]
     Remove(MemberRemove),
-    /// Put the fresh node at an address in the place of a member, in one step
+    /// Replace a member with a new, empty node in one step
     #[command(after_help = "\
 Example:
   skiff member replace n3 127.0.0.1:7005")]
@@ -52,9 +52,9 @@ struct MemberList {
 
 #[derive(Args, Debug)]
 struct MemberAdd {
-    /// Where it listens
+    /// Address of the new node
     address: String,
-    /// As a learner, which receives the log and does not vote
+    /// Add it as a learner, which replicates the log but does not vote
     #[arg(long)]
     learner: bool,
     #[command(flatten)]
@@ -63,7 +63,7 @@ struct MemberAdd {
 
 #[derive(Args, Debug)]
 struct MemberRemove {
-    /// Its name
+    /// Name of the member to remove
     name: String,
     #[command(flatten)]
     nodes: Nodes,
@@ -71,9 +71,9 @@ struct MemberRemove {
 
 #[derive(Args, Debug)]
 struct MemberReplace {
-    /// The name of the member that goes
+    /// Name of the member to replace
     name: String,
-    /// Where the node that comes listens
+    /// Address of the new node
     address: String,
     #[command(flatten)]
     nodes: Nodes,
@@ -88,15 +88,14 @@ pub(crate) async fn run(member: Member) -> Result<(), Failure> {
                 true => (MemberChange::AddLearner { address: address.clone() }, "learner"),
                 false => (MemberChange::AddVoter { address: address.clone() }, "voter"),
             };
-            (args.nodes, change, format!("the node at {address} is a {role} of the cluster"))
+            (args.nodes, change, format!("the node at {address} is now a {role}"))
         }
         MemberCommand::Remove(args) => {
-            let message = format!("`{}` is no member any more", args.name);
+            let message = format!("removed `{}` from the cluster", args.name);
             (args.nodes, MemberChange::Remove { name: args.name }, message)
         }
         MemberCommand::Replace(args) => {
-            let message =
-                format!("the node at {} has taken the place of `{}`", args.address, args.name);
+            let message = format!("the node at {} replaced `{}`", args.address, args.name);
             let change = MemberChange::Replace { name: args.name, address: args.address };
             (args.nodes, change, message)
         }
@@ -112,11 +111,11 @@ fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
     match error {
         ChangeError::Timeout { begun: true } | ChangeError::Disconnected => Failure::new(
             Exit::Unknown,
-            format!("{error}. See how far it is with `skiff member list --nodes {names}`"),
+            format!("{error}. Check its progress with `skiff member list --nodes {names}`"),
         ),
         ChangeError::NotLeader { .. } | ChangeError::Timeout { .. } => Failure::failed(format!(
-            "no leader was found within {:?}; nothing was changed. See how the nodes stand with \
-             `skiff status --nodes {names}`",
+            "no leader was found within {:?}; nothing was changed. Check `skiff status --nodes \
+             {names}`",
             nodes.timeout
         )),
         _ => Failure::failed(error),
@@ -164,8 +163,8 @@ async fn freshest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure>
             Err(Failure::failed(nodes.unreachable_message()))
         }
         (None, Some((node, error))) => {
-            Err(Failure::failed(format!("none of the nodes answers; {node}: {error}")))
+            Err(Failure::failed(format!("no node responded; {node}: {error}")))
         }
-        (None, None) => Err(Failure::usage("no node is named")),
+        (None, None) => Err(Failure::usage("--nodes is empty")),
     }
 }

@@ -56,7 +56,7 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     }
     let plan = match args.recovery().plan() {
         Err(RecoverError::Interrupted(_)) if !args.dry_run => {
-            output::note("finishing an interrupted recovery, with the options that it was given");
+            output::note("finishing an interrupted recovery with its original options");
             let recovered = recover::finish(&args.dir)?;
             return report(&args, &Recovery::new(&args.dir).plan()?, Some(&recovered));
         }
@@ -110,12 +110,14 @@ async fn live_leader(plan: &Plan) -> Result<Option<String>, Failure> {
         if status.leader.is_some() {
             let whose = if is_same { "the cluster" } else { "another instance of the cluster" };
             return Ok(Some(format!(
-                "{whose} has a leader, according to the node at {address}: a recovery would create a second live cluster"
+                "{whose} has a leader, according to the node at {address}: a recovery would \
+                 create a second live cluster"
             )));
         }
         if is_same {
             output::note(format_args!(
-                "the node at {address} has survived too, with entries up to {}: stop it, and compare the dry runs of both",
+                "the node at {address} also survived, with entries up to {}: stop it and compare \
+                 the dry runs of both nodes",
                 status.last
             ));
         }
@@ -133,7 +135,7 @@ fn confirm(args: &Recover, warning: &str) -> Result<(), Failure> {
     if answer.trim().eq_ignore_ascii_case("yes") {
         return Ok(());
     }
-    Err(Failure::failed("not confirmed, and nothing was changed; a script confirms with --yes"))
+    Err(Failure::failed("not confirmed, so nothing was changed; use --yes in scripts"))
 }
 
 fn report(args: &Recover, plan: &Plan, recovered: Option<&Recovered>) -> Result<(), Failure> {
@@ -164,7 +166,7 @@ fn report(args: &Recover, plan: &Plan, recovered: Option<&Recovered>) -> Result<
         originals.display()
     ));
     output::line(
-        "(if the directory belongs to your own program, start that in place of `skiff serve`)",
+        "(if the directory belongs to your own program, start that instead of `skiff serve`)",
     );
     output::line(NextSteps { dir: &args.dir, address: &plan.address, cluster: &plan.cluster });
     Ok(())
@@ -182,7 +184,7 @@ fn clear_lost_mark(args: &Recover) -> Result<(), Failure> {
         );
     }
     output::line(if cleared {
-        "the mark is cleared: start the node"
+        "cleared the stale-copy mark; the node can be started"
     } else {
         "the directory is not marked as a stale copy; nothing was changed"
     });

@@ -42,9 +42,7 @@ pub(crate) async fn run(args: Serve) -> Result<(), Failure> {
             let cache = usize::try_from(args.engine_cache).unwrap_or(usize::MAX);
             serve(&args, || engine::redb(dir, cache)).await
         }
-        (Engine::Redb, None) => {
-            Err(Failure::usage("--engine redb keeps a file: give it a --data-dir, or leave it out"))
-        }
+        (Engine::Redb, None) => Err(Failure::usage("--engine redb requires --data-dir")),
     }
 }
 
@@ -79,7 +77,7 @@ async fn serve<M: Store>(args: &Serve, machine: impl Fn() -> Builder<M>) -> Resu
                 // The previous node is still reading a snapshot into its state machine.
                 Err(failure) if has_run && is_locked_by_this_process(&failure) => {
                     if !std::mem::replace(&mut has_reported, true) {
-                        output::line("waits until the node before it has let go of its files");
+                        output::line("waiting for the previous node to release the data directory");
                     }
                     sleep(LOCK_RETRY_INTERVAL).await;
                 }
@@ -107,7 +105,7 @@ async fn run_node<M: Store>(
     let started = tokio::select! {
         started = builder(args, machine).build()?.start() => started,
         () = shutdown.as_mut() => {
-            output::line("stopped before it had started");
+            output::line("stopped during startup");
             return Ok(false);
         }
     };
@@ -130,7 +128,7 @@ async fn run_node<M: Store>(
         },
     }
     let is_leader = node.state() == "leader";
-    output::line(if is_leader { "stops, and hands leadership over" } else { "stops" });
+    output::line(if is_leader { "stopping and transferring leadership" } else { "stopping" });
     // A second signal may skip the graceful shutdown: that loses no data, only the handover.
     signals::unless_interrupted(async { node.stop().await.map_err(Failure::node) }).await?;
     output::line("stopped");
@@ -149,7 +147,7 @@ async fn wait_for_free_space(
     };
     output::line(failure);
     output::line(format_args!(
-        "no space left in {}: make room, the node then starts again by itself",
+        "no space left in {}; free some space and the node will restart automatically",
         dir.display()
     ));
     let space_available = async {
@@ -200,9 +198,9 @@ fn start_error(args: &Serve, error: StartError) -> Failure {
     Failure::new(
         failure.exit,
         format_args!(
-            "{failure}. To set the engine's file aside, so that the node fills a new one:\n  \
+            "{failure}. To move the engine's file aside so that the node rebuilds it:\n  \
              mv {file} {file}.old\n  \
-             skiff serve --engine redb --data-dir {dir} ... (all else as before)"
+             skiff serve --engine redb --data-dir {dir} ... (other options as before)"
         ),
     )
 }
@@ -267,21 +265,21 @@ fn builder<M: Store>(args: &Serve, machine: Builder<M>) -> Builder<M> {
 /// Describes where the data is stored. Fails if an empty node has no way to get into a cluster.
 fn describe_storage(args: &Serve) -> Result<String, Failure> {
     let Some(dir) = &args.data_dir else {
-        return Ok("it keeps its data in memory, and alone".to_owned());
+        return Ok("standalone, with data in memory only".to_owned());
     };
     let alone = args.peers.as_ref().is_none_or(Vec::is_empty);
     if alone && !args.bootstrap && !args.wait && !args.no_bootstrap && is_empty(dir) {
         return Err(Failure::usage(format!(
-            "{} is empty, and no peers are named: there is nobody to form a cluster with. If this \
-             node had data, check that its volume is mounted. Otherwise\n  \
-             name the nodes of the cluster:    --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003\n  \
-             or create one of this node alone: `skiff init` once, or --bootstrap\n  \
-             or wait until a cluster invites it:  --wait\n  \
-             or keep everything in memory:     --dev, without --data-dir",
+            "{} is empty and no peers are given, so this node cannot form a cluster. If it had \
+             data, check that its volume is mounted. Otherwise:\n  \
+             list the cluster's nodes:     --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003\n  \
+             create a single-node cluster: `skiff init` once, or --bootstrap\n  \
+             wait to be added to one:      --wait\n  \
+             or keep all data in memory:   --dev, without --data-dir",
             dir.display()
         )));
     }
-    Ok(format!("its data is in {} ({})", dir.display(), filesystem::kind(dir)?))
+    Ok(format!("data in {} ({})", dir.display(), filesystem::kind(dir)?))
 }
 
 /// Whether `dir` is missing or holds no data. An unreadable one is left for the node to report.
@@ -301,7 +299,7 @@ async fn serve_http<M: Store>(
 ) -> Infallible {
     let Some(http_server) = http_server else { return std::future::pending().await };
     output::line(format_args!(
-        "shows /metrics, /livez and /readyz at http://{}",
+        "serving /metrics, /livez and /readyz at http://{}",
         http_server.address()
     ));
     http_server.serve(node).await

@@ -18,23 +18,23 @@ pub(crate) struct Snapshot {
 
 #[derive(Subcommand, Debug)]
 enum SnapshotCommand {
-    /// Have each of the nodes take a snapshot, and wait until it is durable
+    /// Take a snapshot on each node and wait until it is durable
     #[command(after_help = "\
-Nodes take snapshots by themselves; see --snapshot-after of `skiff serve`. If a node has applied
-nothing since its newest snapshot, that is told.
+Nodes also take snapshots automatically (`skiff serve --snapshot-after`). A node that has applied
+nothing since its latest snapshot reports that snapshot instead.
 
 Example:
   skiff snapshot take --nodes 127.0.0.1:7001
   skiff snapshot take --nodes 127.0.0.1:7001,127.0.0.1:7002 --timeout 5m")]
     Take(Take),
-    /// Say what is in a snapshot or a backup, and whether it is whole; change nothing
+    /// Describe and verify a snapshot or backup without modifying it
     #[command(after_help = "\
-Of a directory, every snapshot is looked at; the node may run meanwhile.
+Given a directory, inspects every snapshot in it. The node may be running.
 
 Exit codes:
-  0  all of it is whole
-  1  there is nothing to look at, or a newer version of skiff wrote it
-  5  something is damaged
+  0  intact
+  1  no snapshot was found, or a newer version of skiff wrote it
+  5  corruption was found
 
 Example:
   skiff snapshot inspect n1
@@ -46,16 +46,16 @@ Example:
 struct Take {
     #[command(flatten)]
     nodes: Nodes,
-    /// Print a JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Args, Debug)]
 pub(super) struct Inspect {
-    /// A snapshot's file, a backup, or a node's data directory
+    /// Snapshot file, backup file or data directory
     path: PathBuf,
-    /// Print a JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
@@ -90,9 +90,9 @@ async fn take(args: &Take) -> Result<(), Failure> {
             }))?;
             continue;
         }
-        let was_there = if taken.was_there { ", which was there already" } else { "" };
+        let was_there = if taken.was_there { " (already existed)" } else { "" };
         output::line(format_args!(
-            "{address}: snapshot of {index}/t{term}, {}{was_there}",
+            "{address}: snapshot at {index}/t{term}, {}{was_there}",
             size::format(size)
         ));
     }
@@ -102,12 +102,12 @@ async fn take(args: &Take) -> Result<(), Failure> {
 fn snapshot_error(address: &str, nodes: &Nodes, error: &SnapshotError) -> Failure {
     match error {
         SnapshotError::Timeout => Failure::failed(format!(
-            "{address} has no snapshot yet after {:?}; it goes on taking it. Wait longer with \
-             --timeout, or see later with the same command",
+            "{address} is still taking the snapshot after {:?}; increase --timeout, or repeat the \
+             command later",
             nodes.timeout
         )),
         // The client has retried until the timeout.
-        SnapshotError::Disconnected => Failure::failed(format!("{address}: nobody answers there")),
+        SnapshotError::Disconnected => Failure::failed(format!("{address}: no response")),
         _ => Failure::failed(format!("{address}: {error}")),
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     nodes: Nodes,
-    /// Print a JSON object for each node, with everything it says
+    /// Print each node's full status as a JSON object
     #[arg(long)]
     json: bool,
 }
@@ -55,8 +55,8 @@ fn table(replies: &[StatusReply]) -> Table {
         "COMMITTED",
         "APPLIED",
         "SNAPSHOT",
-        "TRAILS BY",
-        "LAST HEARD",
+        "LAG",
+        "LAST CONTACT",
         "DISK FREE",
         "CONNECTED",
     ]);
@@ -64,7 +64,7 @@ fn table(replies: &[StatusReply]) -> Table {
     for (address, reply) in replies {
         match reply {
             Ok(status) => table.add_row(row(address, status, leader)),
-            Err(_) => table.add_row([address.as_str(), "-", "no answer"]),
+            Err(_) => table.add_row([address.as_str(), "-", "no response"]),
         };
     }
     table
@@ -155,18 +155,18 @@ fn remarks(replies: &[StatusReply]) -> Vec<String> {
             if tolerates == 1 { "" } else { "s" }
         ));
     } else if replies.iter().any(|(_, reply)| reply.is_ok()) {
-        remarks.push("none of them leads: nothing can be written now".to_owned());
+        remarks.push("no leader among these nodes: writes are unavailable".to_owned());
     }
     let mut all = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
     if let Some((index, ms)) = all.find_map(|status| Some((status.equal?, status.equal_ms?))) {
         let ago = HumanDuration(ms);
-        remarks.push(format!("a majority held the same after entry {index}, found {ago} ago"));
+        remarks.push(format!("a majority had equal state at index {index}, checked {ago} ago"));
     }
     for (address, reply) in replies {
         match reply {
             Ok(status) => {
                 let waits = status.waiting_for.iter();
-                remarks.extend(waits.map(|reason| format!("`{}` waits: {reason}", status.id)));
+                remarks.extend(waits.map(|reason| format!("`{}` is waiting: {reason}", status.id)));
                 let refused = status.writes_refused.iter();
                 remarks.extend(refused.map(|why| format!("`{}` refuses writes: {why}", status.id)));
                 if status.replaying && status.standing == "member" {
@@ -175,9 +175,7 @@ fn remarks(replies: &[StatusReply]) -> Vec<String> {
                 }
             }
             // The client has retried until the timeout.
-            Err(ReadError::Disconnected) => {
-                remarks.push(format!("{address}: nobody answers there"))
-            }
+            Err(ReadError::Disconnected) => remarks.push(format!("{address}: no response")),
             Err(error) => remarks.push(format!("{address}: {error}")),
         }
     }
@@ -207,7 +205,7 @@ mod tests {
         assert_eq!(lag_of(json!({ "id": "b" })), None);
         assert_eq!(lag_of(json!({ "id": "c", "trails_by": 7 })), None);
         assert_eq!(lag(&b, None), None);
-        assert_eq!(lag(&b, Some(&b)).as_deref(), Some("0"), "a leader trails nobody");
+        assert_eq!(lag(&b, Some(&b)).as_deref(), Some("0"), "a leader has no lag");
     }
 
     #[test]

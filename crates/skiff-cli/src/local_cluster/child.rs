@@ -66,7 +66,7 @@ impl Child {
     /// Spawns the process.
     pub(crate) fn restart(&mut self) -> Result<(), Failure> {
         let log = File::options().create(true).append(true).open(&self.log)?;
-        let program = std::env::current_exe().context("cannot find out where this program is")?;
+        let program = std::env::current_exe().context("cannot locate the skiff executable")?;
         // On Ctrl-C this process stops its children itself.
         let process = platform::own_process_group(&mut Command::new(program))
             .args(&self.arguments)
@@ -100,7 +100,7 @@ impl Child {
         }
         let exit = if port_taken { Exit::Listen } else { Exit::Failed };
         let (name, tail) = (&self.name, self.log_tail());
-        Err(Failure::new(exit, format_args!("{name} has ended by itself ({status}):\n{tail}")))
+        Err(Failure::new(exit, format_args!("{name} exited unexpectedly ({status}):\n{tail}")))
     }
 
     /// Whether the node has ever been a member of the cluster.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Parses a positive duration such as `500ms`, `3s` or `2m`. A plain number means seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("`{text}` is no span of time: write it as 500ms, 3s or 2m");
+    let invalid = || format!("invalid duration `{text}`: use a form such as 500ms, 3s or 2m");
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: f64 = digits.parse().map_err(|_| invalid())?;
     let seconds = match &text[digits.len()..] {

@@ -13,13 +13,13 @@ const UNITS: [(&str, u64); 8] = [
 
 /// Parses a size such as `512KiB`, `64MiB` or `1GB`.
 pub(crate) fn parse(text: &str) -> Result<u64, String> {
-    let invalid = || format!("`{text}` is no size: write it as 512KiB, 64MiB or 2GB");
+    let invalid = || format!("invalid size `{text}`: use a form such as 512KiB, 64MiB or 2GB");
     let lower = text.to_ascii_lowercase();
     let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = UNITS.iter().find(|(name, _)| *name == &lower[digits.len()..]);
     let (_, unit) = unit.ok_or_else(invalid)?;
     let number: u64 = digits.parse().map_err(|_| invalid())?;
-    number.checked_mul(*unit).ok_or_else(|| format!("`{text}` is more than there can be"))
+    number.checked_mul(*unit).ok_or_else(|| format!("size `{text}` is too large"))
 }
 
 /// An entry count, a byte size, or both.
@@ -35,18 +35,16 @@ pub(crate) fn parse_amount(text: &str) -> Result<Amount, String> {
     for part in text.split(',') {
         let is_count = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
         let (slot, number) = if is_count {
-            let number = part.parse().map_err(|_| format!("`{part}` is more than there can be"))?;
+            let number = part.parse().map_err(|_| format!("count `{part}` is too large"))?;
             (&mut amount.entries, number)
         } else {
             let number = parse(part).map_err(|error| {
-                format!("{error}; or a plain number of entries, or both: 100000,64MiB")
+                format!("{error}; an entry count is also accepted, or both, as in 100000,64MiB")
             })?;
             (&mut amount.bytes, number)
         };
         if slot.replace(number).is_some() {
-            return Err(format!(
-                "`{text}` says twice how many: give one number of entries and one size"
-            ));
+            return Err(format!("invalid amount `{text}`: use at most one count and one size"));
         }
     }
     Ok(amount)
@@ -59,10 +57,7 @@ pub(crate) fn parse_snapshot_after(text: &str) -> Result<Amount, String> {
     }
     let amount = parse_amount(text)?;
     if [amount.entries, amount.bytes].contains(&Some(0)) {
-        return Err(
-            "a snapshot after nothing would be taken without end; say `never` to take none"
-                .to_owned(),
-        );
+        return Err("the threshold must not be zero; use `never` to disable snapshots".to_owned());
     }
     Ok(amount)
 }
@@ -72,7 +67,7 @@ pub(crate) fn parse_compare_after(text: &str) -> Result<Amount, String> {
     match text.parse() {
         _ if text == "never" => Ok(Amount::default()),
         Ok(entries) if entries > 0 => Ok(Amount { entries: Some(entries), bytes: None }),
-        _ => Err("a number of entries is wanted, as in 1000000, or `never`".to_owned()),
+        _ => Err("expected an entry count such as 1000000, or `never`".to_owned()),
     }
 }
 
@@ -84,7 +79,7 @@ pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
     let rate = parse(text)?;
     if rate < MIN_RATE {
         return Err(format!(
-            "{rate} bytes a second are so few that members would give up waiting: give at least 64KiB"
+            "{rate} bytes per second would make transfers time out; use at least 64KiB"
         ));
     }
     Ok(rate)

@@ -26,7 +26,7 @@ pub(crate) fn file_system(path: &Path) -> io::Result<String> {
     // The type of `f_type` differs between architectures; its value does not.
     #[expect(
         clippy::allow_attributes,
-        reason = "whether the cast is lossless depends on the machine"
+        reason = "whether the cast is lossless depends on the architecture"
     )]
     #[allow(
         clippy::unnecessary_cast,

@@ -54,8 +54,8 @@ fn a_snapshot_is_taken_on_request_and_looked_into() {
     let nodes = format!("127.0.0.1:1,{}", cluster.addresses[0]);
     let output = skiff(&["snapshot", "take", "--nodes", &nodes, "--timeout", "2s"]);
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-    assert!(said(&output).contains("127.0.0.1:1: nobody answers there"), "{}", said(&output));
-    let other = format!("{}: snapshot of", cluster.addresses[0]);
+    assert!(said(&output).contains("127.0.0.1:1: no response"), "{}", said(&output));
+    let other = format!("{}: snapshot at", cluster.addresses[0]);
     assert!(said(&output).contains(&other), "{}", said(&output));
 
     let dir = cluster.dir(0);
@@ -250,7 +250,7 @@ fn a_backup_of_nobody_says_that_nobody_answers() {
     let nobody = free_address();
     let output = skiff(&["backup", path(&file), "--nodes", &nobody, "--timeout", "200ms"]);
     let told = said(&output);
-    assert!(!output.status.success() && told.contains("no node answers"), "{told}");
+    assert!(!output.status.success() && told.contains("no response from"), "{told}");
     assert!(!file.exists());
 }
 

@@ -148,7 +148,7 @@ fn it_lives_without_the_others_and_is_ready_only_with_them() {
     cluster.kill(2);
     let (code, text) = ask(&door, "GET", "/readyz");
     assert_eq!(code, 503, "{text}");
-    assert!(text.contains("no linearizable read"), "{text}");
+    assert!(text.contains("linearizable read"), "{text}");
     assert_eq!(ask(&door, "GET", "/livez"), (200, "ok\n".to_owned()));
 }
 
@@ -157,7 +157,7 @@ fn whatever_else_is_asked_is_answered_and_changes_nothing() {
     let (listen, door) = (free_address(), free_address());
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &door]);
     server.hear("leads in term");
-    server.hear(&format!("shows /metrics, /livez and /readyz at http://{door}"));
+    server.hear(&format!("serving /metrics, /livez and /readyz at http://{door}"));
     assert_eq!(ask(&door, "GET", "/").0, 404);
     assert_eq!(ask(&door, "GET", "/metrics/x").0, 404);
     assert_eq!(ask(&door, "POST", "/metrics").0, 405);
@@ -189,7 +189,7 @@ fn more_connections_than_there_are_places_for_are_closed() {
     let (listen, door) = (free_address(), free_address());
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &door]);
     server.hear("leads in term");
-    server.hear("shows /metrics");
+    server.hear("serving /metrics");
     let open = || {
         let stream = TcpStream::connect(&door).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();

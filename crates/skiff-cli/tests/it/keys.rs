@@ -46,7 +46,7 @@ fn commands_print_what_was_there_as_text_and_as_json() {
     for gone in [&["get", "a"][..], &["delete", "a"]] {
         let output = node.run(gone);
         assert_eq!(output.status.code(), Some(3), "{}", said(&output));
-        assert!(said(&output).contains("the key `a` is not there"), "{}", said(&output));
+        assert!(said(&output).contains("key `a` not found"), "{}", said(&output));
     }
 }
 
@@ -123,7 +123,7 @@ fn a_status_shows_who_leads_and_who_does_not_answer() {
     assert!(output.status.success(), "{text}");
     let row = |address: &str| text.lines().find(|line| line.contains(address)).unwrap().to_owned();
     assert!(row(&node.address).contains("leader"), "{text}");
-    assert!(row(&silent).contains("no answer"), "{text}");
+    assert!(row(&silent).contains("no response"), "{text}");
     assert!(text.contains("tolerates 0 more failures"), "{text}");
     let none = skiff(&["status", "--nodes", &silent, "--timeout", "300ms"]);
     assert_eq!(none.status.code(), Some(1), "{}", said(&none));
@@ -141,6 +141,6 @@ fn a_result_that_cannot_be_written_is_a_failure() {
     };
     let full = get(Stdio::from(std::fs::File::options().write(true).open("/dev/full").unwrap()));
     assert_eq!(full.status.code(), Some(1));
-    assert!(said(&full).contains("the result cannot be written: "), "{}", said(&full));
+    assert!(said(&full).contains("cannot write to stdout: "), "{}", said(&full));
     assert!(get(Stdio::null()).status.success());
 }

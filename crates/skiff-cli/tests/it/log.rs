@@ -92,7 +92,7 @@ fn a_torn_last_record_is_dropped_and_told() {
     server.hear("looks torn");
     let get = |key| said(&skiff(&["get", key, "--nodes", &written.listen]));
     assert_eq!(get("first"), "one\n");
-    assert!(get("second").contains("is not there"));
+    assert!(get("second").contains("key `second` not found"));
     server.kill();
     let (code, text) = written.verify();
     assert!(code == Some(0) && !text.contains("torn"), "{text}");
@@ -139,9 +139,9 @@ fn a_directory_that_is_none_is_named() {
     for action in ["dump", "verify"] {
         let output = skiff(&["log", action, "/no/such/directory"]);
         assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-        assert!(said(&output).contains("/no/such/directory is no directory"));
+        assert!(said(&output).contains("/no/such/directory is not a directory"));
     }
     let empty = tempfile::tempdir().unwrap();
     let output = skiff(&["log", "verify", path(empty.path())]);
-    assert!(output.status.success() && said(&output).contains("holds nothing yet"));
+    assert!(output.status.success() && said(&output).contains("contains no data yet"));
 }

@@ -238,7 +238,7 @@ fn a_sound_directory_is_shown_in_every_way() {
     let kept = Kept::of_cluster(3);
     assert_eq!(look_in_every_way(&kept.dir()), [SOUND; 7]);
     let verified = kept.out(&["verify"], SOUND);
-    says(&verified, &["is sound: 12 entries, from 2 to 13, term 2, in ", "0 mended pieces"]);
+    says(&verified, &["is intact: 12 entries, from 2 to 13, term 2, in ", "0 repair chunks"]);
     let plan = kept.plan(SOUND);
     assert_eq!((&plan["start"], &plan["refused"]), (&"goes_on".into(), &serde_json::Value::Null));
     let exported = kept.export(SOUND);
@@ -277,22 +277,22 @@ fn a_hole_is_told_with_what_a_start_does_about_it() {
     says(
         &verified,
         &[
-            "is damaged: 12 entries, from 2 to 13, 3 of them damaged",
+            "is damaged: 12 entries, from 2 to 13, 3 of them corrupt",
             "entries 6 to 8 are damaged: ",
             "at byte ",
             "was written after it was synced",
-            "the node gets them back from the other members by itself when it is started",
+            "the node will fetch these entries from other members when it starts",
         ],
     );
     let plan = kept.out(&["repair-plan"], DAMAGED);
     says(
         &plan,
         &[
-            "asked of `b` at 127.0.0.1:7002 and `c` at 127.0.0.1:7003: entries 6 to 8, of which the \
-             last one is of term 1",
-            "start      mends: ",
-            "advice     start the node and see that `b` at 127.0.0.1:7002 and `c` at \
-             127.0.0.1:7003 run",
+            "would fetch entries 6 to 8 (ending in term 1) from `b` at 127.0.0.1:7002 and `c` at \
+             127.0.0.1:7003",
+            "start      repairs the log",
+            "advice     start the node with `b` at 127.0.0.1:7002 and `c` at \
+             127.0.0.1:7003 running",
         ],
     );
     assert!(plan.lines().last().unwrap().starts_with("advice "), "{plan}");
@@ -312,7 +312,7 @@ fn a_hole_is_told_with_what_a_start_does_about_it() {
     let expected: Vec<_> = before.chain((9..14).map(|index| (index, true))).collect();
     assert_eq!(exported.iter().map(shown).collect::<Vec<_>>(), expected);
     let aside = String::from_utf8(kept.look(&["export"]).stderr).unwrap();
-    says(&aside, &["missing: entries 6 to 8, up to term 1: ", "not certain: entries 2 to 5"]);
+    says(&aside, &["missing: entries 6 to 8, up to term 1: ", "uncertain: entries 2 to 5"]);
     assert!(file.starts_with(kept.dir()));
 }
 
@@ -336,7 +336,7 @@ fn what_was_mended_is_counted() {
     let mut store = kept.open();
     store.log.mend(Position::new(1, 5), &[entry(1, 6)]).unwrap();
     drop(store);
-    says(&kept.out(&["verify"], SOUND), &["and 1 mended piece\n"]);
+    says(&kept.out(&["verify"], SOUND), &["and 1 repair chunk\n"]);
     assert_eq!(kept.plan(SOUND)["log"]["mended"], 1);
     assert_eq!(kept.export(SOUND).len(), 12);
 }
@@ -348,7 +348,7 @@ fn a_voter_without_others_is_told_that_nobody_has_it() {
     let plan = kept.plan(DAMAGED);
     assert_eq!(plan["start"], "refuses");
     says(plan["refused"].as_str().unwrap(), &["the only voter"]);
-    says(plan["advice"].as_str().unwrap(), &["put ", path(&file), "skiff log export"]);
+    says(plan["advice"].as_str().unwrap(), &["restore ", path(&file), "skiff log export"]);
     assert_eq!(kept.export(DAMAGED).len(), 11);
 }
 
@@ -375,8 +375,8 @@ fn a_torn_write_is_told_and_is_no_damage() {
     fs::write(&file, bytes).unwrap();
     assert_eq!(look_in_every_way(copy.path()), [SOUND; 7]);
     let plan = said(&look(copy.path(), &["repair-plan"]));
-    says(&plan, &["dropped    the last write, batch ", "nothing shows that it was synced"]);
-    says(&plan, &["goes on", "--skip INDEX"]);
+    says(&plan, &["dropped    the last write (batch ", "no evidence that it was synced"]);
+    says(&plan, &["starts normally", "--skip INDEX"]);
 }
 
 #[test]
@@ -402,7 +402,7 @@ fn what_is_refused_is_told_with_what_to_do() {
             spoil,
             DAMAGED,
             why,
-            &["start the node and see that `b`", "begins anew"],
+            &["start the node with `b`", "rejoins as a new node"],
         );
     };
     let remove = |path: PathBuf| fs::remove_file(path).unwrap();
@@ -411,20 +411,20 @@ fn what_is_refused_is_told_with_what_to_do() {
         &|kept| remove(kept.file("IDENTITY")),
         DAMAGED,
         &["IDENTITY is missing"],
-        &["start the node and see that `a`", "begins anew"],
+        &["start the node with `a`", "rejoins as a new node"],
     );
     told(
         "begins_anew",
         &|kept| fs::write(kept.file("IDENTITY"), "nothing like it").unwrap(),
         DAMAGED,
         &["IDENTITY is damaged"],
-        &["start the node and see that `a`", "begins anew"],
+        &["start the node with `a`", "rejoins as a new node"],
     );
     refusal(
         &|kept| newer(&kept.file("IDENTITY")),
         CANNOT,
         &["format 7"],
-        &["the version of skiff that wrote this"],
+        &["the version of skiff that wrote it"],
     );
     return_of(&|kept| remove(segments(&kept.dir()).pop().unwrap()), &["is missing, in which"]);
     return_of(
@@ -435,13 +435,13 @@ fn what_is_refused_is_told_with_what_to_do() {
         &|kept| fs::write(kept.snapshot(), "not at all").unwrap(),
         DAMAGED,
         &["snapshot-", "is damaged"],
-        &["back from any copy of it"],
+        &["restore ", "from any copy of it"],
     );
     refusal(
         &|kept| remove(kept.snapshot()),
         DAMAGED,
         &["no snapshot reaches that far"],
-        &["put what is missing"],
+        &["restore the missing data"],
     );
     refusal(
         &|kept| {
@@ -451,7 +451,7 @@ fn what_is_refused_is_told_with_what_to_do() {
         },
         CANNOT,
         &["cannot read", "directory"],
-        &["see to it that", "can be read"],
+        &["make ", " readable, or restore it"],
     );
     refusal(
         &|kept| {
@@ -459,8 +459,8 @@ fn what_is_refused_is_told_with_what_to_do() {
             fs::create_dir(kept.file("LOCK")).unwrap();
         },
         SOUND,
-        &["LOCK cannot be written to"],
-        &["a file must be a plain one"],
+        &["LOCK is not writable"],
+        &["a file must be a regular file"],
     );
 }
 
@@ -493,8 +493,8 @@ fn a_removed_node_and_a_new_one_are_told() {
     let empty = tempfile::tempdir().unwrap();
     assert_eq!(look_in_every_way(empty.path()), [SOUND; 7]);
     let plan = said(&look(empty.path(), &["repair-plan"]));
-    says(&plan, &["start      makes a new node here", "if it was a member before"]);
-    says(&said(&look(empty.path(), &["export"])), &["holds nothing yet"]);
+    says(&plan, &["start      creates a new node", "If it was a member before"]);
+    says(&said(&look(empty.path(), &["export"])), &["contains no data yet"]);
 }
 
 #[test]

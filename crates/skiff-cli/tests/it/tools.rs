@@ -7,7 +7,7 @@ fn the_demonstration_loses_nothing() {
     let output = skiff(&["demo", "--commands", "300", "--kill", "1", "--seed", "7"]);
     let text = said(&output);
     assert!(output.status.success() && text.contains("lost 0"), "{text}");
-    assert!(text.contains("is killed"), "{text}");
+    assert!(text.contains("killed leader"), "{text}");
 }
 
 #[test]

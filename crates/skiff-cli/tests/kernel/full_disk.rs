@@ -156,7 +156,7 @@ fn a_node_whose_engine_had_no_room_starts_again_when_there_is_some() {
     }
     // Within the time after which what was put is made durable in the engine.
     let ballast = disk.fill_but(0);
-    server.hear("make room, the node then starts again by itself");
+    server.hear("free some space and the node will restart automatically");
     ballast.remove();
     server.hear("leads in term 3");
     for number in 0..8 {

@@ -9,32 +9,31 @@ use crate::parse::{duration, size};
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("mode").required(true).multiple(true).args(["memory", "durable", "reads", "snapshot"]))]
 pub(crate) struct Bench {
-    /// Three nodes in this process, nothing on disk
+    /// Measure writes to three in-memory nodes in this process
     #[arg(long)]
     pub(crate) memory: bool,
-    /// Three processes with a durable log each, over loopback
+    /// Measure writes to three processes with durable logs, over loopback
     #[arg(long)]
     pub(crate) durable: bool,
-    /// Three such processes, and linearizable reads through those that do not lead
+    /// Measure linearizable reads through the followers of three durable nodes
     #[arg(long)]
     pub(crate) reads: bool,
-    /// Three such processes with a state of this size, as in 1GiB: commands while a snapshot of it is taken and
-    /// sent, and without
+    /// Measure writes with and without a concurrent snapshot transfer of this size, as in 1GiB
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
     pub(crate) snapshot: Option<u64>,
-    /// How many callers at a time, separated by commas: each is measured
+    /// Comma-separated numbers of concurrent clients; each is measured separately
     #[arg(long, value_delimiter = ',', default_value = "1,64,256,1024", value_parser = clap::value_parser!(u32).range(1..=65_536), value_name = "COUNTS")]
     pub(crate) clients: Vec<u32>,
-    /// How long to measure each, after a fifth of it to warm up
+    /// Duration of each measurement; a warm-up of one fifth of it comes first
     #[arg(long, default_value = "5s", value_parser = duration::parse, value_name = "SPAN")]
     pub(crate) seconds: Duration,
-    /// On how many threads callers run, and the nodes too with --memory, instead of on one that they share
+    /// Threads for the clients and, with --memory, the nodes. Default: one shared thread
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256), value_name = "COUNT")]
     pub(crate) workers: Option<u16>,
-    /// In which folder to put the data: on a disk
+    /// Directory for the data; must be on a disk
     #[arg(long, env = "SKIFF_DEMO_DIR", value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
-    /// Print a JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     pub(crate) json: bool,
 }

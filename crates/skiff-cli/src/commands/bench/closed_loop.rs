@@ -56,7 +56,7 @@ where
         }
         Some(ended) = tasks.join_next() => {
             check_exit(ended)?;
-            Err(Failure::failed("a caller ended before its time"))
+            Err(Failure::failed("a client task exited early"))
         }
     }
 }
@@ -93,7 +93,7 @@ where
 }
 
 fn check_exit(ended: Result<Result<(), String>, tokio::task::JoinError>) -> Result<(), Failure> {
-    ended.map_err(|error| Failure::failed(format!("a caller ended: {error}")))?.map_err(|error| {
-        Failure::failed(format!("a command failed, so nothing can be said of the speed: {error}"))
-    })
+    ended.map_err(|error| Failure::failed(format!("a client task failed: {error}")))?.map_err(
+        |error| Failure::failed(format!("benchmark aborted because a command failed: {error}")),
+    )
 }

@@ -36,7 +36,7 @@ impl Setup {
     pub(super) async fn start(args: &Bench, options: &[&str]) -> Result<Self, Failure> {
         let mut cluster = LocalCluster::start(args.dir.as_deref(), false, options).await?;
         let (dir, kind) = (cluster.dir(), cluster.file_system());
-        output::note(format_args!("three processes, their data in {} ({kind})", dir.display()));
+        output::note(format_args!("started three nodes in {} ({kind})", dir.display()));
         let (leader, _) = cluster.leader().await?;
         let client = cluster.client().clone().with_timeout(COMMAND_TIMEOUT);
         let mut processes = cluster.pids();
@@ -62,7 +62,7 @@ pub(crate) async fn measure_writes(
         report(Row::new("durable", *clients, (before + after) / 2, &measurement))?;
         let (leader, status) = setup.cluster.leader().await?;
         let memory = platform::resident_memory(setup.processes[leader]) >> 20;
-        output::note(format_args!("its log has {} entries, the leader {memory} MiB", status.last));
+        output::note(format_args!("leader: last index {}, {memory} MiB resident", status.last));
     }
     Ok(())
 }
@@ -102,7 +102,7 @@ async fn get(client: Client<Kv>, followers: Arc<[String]>, number: u32) -> Resul
     let query = Query::Get { key: key(number) };
     match client.query_at(Some(at), Consistency::Linearizable, query).await {
         Ok(Answer::Value(Some(_))) => Ok(()),
-        Ok(answer) => Err(format!("a key that was written is not there: {answer:?}")),
+        Ok(answer) => Err(format!("a written key is missing: {answer:?}")),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -43,7 +43,7 @@ fn sync(dir: &Path) -> Result<Duration, Failure> {
     });
     let mut all = Vec::new();
     for result in samples {
-        all.extend(result.map_err(|_| Failure::failed("a thread that measures syncs panicked"))??);
+        all.extend(result.map_err(|_| Failure::failed("a sync benchmark thread panicked"))??);
     }
     Ok(median(all))
 }

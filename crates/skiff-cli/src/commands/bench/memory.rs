@@ -78,5 +78,5 @@ async fn leader(nodes: &[Node<Counter>]) -> Result<Node<Counter>, Failure> {
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    Err(Failure::failed("no node leads"))
+    Err(Failure::failed("no leader was elected"))
 }

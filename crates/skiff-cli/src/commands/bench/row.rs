@@ -36,7 +36,7 @@ pub(crate) struct Measurement {
 }
 
 impl Row {
-    #[expect(clippy::cast_precision_loss, reason = "counts and nanoseconds of a few minutes")]
+    #[expect(clippy::cast_precision_loss, reason = "the values are far below 2^53")]
     pub(crate) fn new(
         mode: &'static str,
         clients: u32,

@@ -44,12 +44,9 @@ pub(crate) async fn measure(
         let measurement = closed_loop::measure(*clients, duration, &processes, call.clone());
         let (measurement, elapsed) = tokio::join!(measurement, transfer);
         let elapsed = elapsed?;
-        output::note(format_args!(
-            "a snapshot was taken and sent within {:.1} s",
-            elapsed.as_secs_f64()
-        ));
+        output::note(format_args!("snapshot taken and sent in {:.1} s", elapsed.as_secs_f64()));
         if elapsed > duration {
-            output::note("that is longer than was measured: give more --seconds");
+            output::note("the transfer outlasted the measurement; increase --seconds");
         }
         report(Row::new("snapshot", *clients, floor, &measurement?))?;
         let measurement = closed_loop::measure(*clients, duration, &processes, call).await?;
@@ -72,7 +69,7 @@ async fn fill(client: &Client<Kv>, bytes: u64) -> Result<(), Failure> {
             done.map_err(Failure::failed)?;
         }
     }
-    output::note(format_args!("the store holds {} MiB", bytes >> 20));
+    output::note(format_args!("loaded {} MiB into the store", bytes >> 20));
     Ok(())
 }
 

@@ -32,7 +32,7 @@ impl Plan {
         let needed = kills.saturating_add(1).saturating_mul(MIN_PHASE_COMMANDS);
         if commands < needed {
             return Err(format!(
-                "{commands} commands are too few for {kills} kills: give --commands {needed} or \
+                "{commands} commands are too few for {kills} kills; use --commands {needed} or \
                  more, or a smaller --kill"
             ));
         }

@@ -56,7 +56,7 @@ impl Report {
     ) -> Self {
         let latency = |quantile| output::millis(ledger.latency(quantile));
         let seconds = elapsed.as_secs_f64();
-        #[expect(clippy::cast_precision_loss, reason = "a count of commands has not 53 bits")]
+        #[expect(clippy::cast_precision_loss, reason = "the count is far below 2^53")]
         let commands_per_second = (ledger.count() as f64 / seconds).round();
         Self {
             nodes: NODES,
@@ -88,24 +88,24 @@ impl Report {
     pub(crate) fn print(&self) {
         let latency = &self.latency_ms;
         output::line(format_args!(
-            "\n{} commands acknowledged in {} s: {} a second, on {}",
+            "\n{} commands acknowledged in {} s: {} per second, on {}",
             self.acknowledged, self.seconds, self.commands_per_second, self.file_system
         ));
         output::line(format_args!(
-            "latency in ms: p50 {}, p90 {}, p99 {}, p99.9 {}, most {}",
+            "latency in ms: p50 {}, p90 {}, p99 {}, p99.9 {}, max {}",
             latency.p50, latency.p90, latency.p99, latency.p999, latency.max
         ));
         if let Some(median) = self.failover_median_ms {
             let all: Vec<String> = self.failovers_ms.iter().map(ToString::to_string).collect();
             output::line(format_args!(
-                "leader killed to next acknowledged command, in ms: {}; median {median}",
+                "failover (kill to next acknowledgement) in ms: {}; median {median}",
                 all.join(", ")
             ));
         }
-        output::line(format_args!("{} attempts were made again", self.retries));
+        output::line(format_args!("{} retries", self.retries));
         output::line(match self.nodes_agree {
-            true => "all nodes hold the same",
-            false => "the nodes DIFFER",
+            true => "all nodes have the same state",
+            false => "the nodes have DIVERGED",
         });
         output::line(format_args!("lost {}", self.lost));
     }
@@ -123,13 +123,16 @@ impl Report {
         }
         if !self.unknown_keys.is_empty() {
             let listed = &self.unknown_keys[..self.unknown_keys.len().min(MAX_LISTED_KEYS)];
-            problems.push(format!("there are keys that nobody wrote: {}", listed.join(", ")));
+            problems.push(format!("found keys that were never written: {}", listed.join(", ")));
         }
         if !self.nodes_agree {
-            problems.push("the nodes hold different contents".to_owned());
+            problems.push("the nodes have diverged".to_owned());
         }
         if self.acknowledged != self.commands {
-            problems.push(format!("{} of {} were acknowledged", self.acknowledged, self.commands));
+            problems.push(format!(
+                "only {} of {} commands were acknowledged",
+                self.acknowledged, self.commands
+            ));
         }
         if problems.is_empty() { Ok(()) } else { Err(Failure::corrupt(problems.join("; "))) }
     }

@@ -47,7 +47,7 @@ impl Findings {
                     actual.next();
                 }
                 // The guarded arm above treats every remaining expected key as lost.
-                (Some(_), None) => unreachable!("the arm before the last takes it"),
+                (Some(_), None) => unreachable!("handled by the guarded arm"),
             }
         }
         for keys in [&mut self.lost, &mut self.unknown] {
@@ -74,7 +74,7 @@ pub(crate) async fn read_back(
         findings.compare(&expected, &actual);
         findings.digests.push(digest(cluster.client(), address).await?);
         progress.line(format_args!(
-            "{} holds {} keys, with {} entries applied",
+            "{} has {} keys at applied index {}",
             cluster.name(number),
             actual.len(),
             status.applied
@@ -96,7 +96,9 @@ async fn read_all(client: &Client<Kv>, node: &str) -> Result<Vec<(String, String
                     return Ok(all);
                 }
             }
-            answer => return Err(Failure::failed(format!("{node} answered {answer:?}"))),
+            answer => {
+                return Err(Failure::failed(format!("unexpected reply from {node}: {answer:?}")));
+            }
         }
     }
 }
@@ -104,7 +106,7 @@ async fn read_all(client: &Client<Kv>, node: &str) -> Result<Vec<(String, String
 async fn digest(client: &Client<Kv>, node: &str) -> Result<u64, Failure> {
     match read_local(client, node, Query::Digest).await? {
         Answer::Digest(digest) => Ok(digest),
-        answer => Err(Failure::failed(format!("{node} answered {answer:?}"))),
+        answer => Err(Failure::failed(format!("unexpected reply from {node}: {answer:?}"))),
     }
 }
 

@@ -57,7 +57,7 @@ impl Writers {
 }
 
 fn result(ended: Result<Result<(), Failure>, JoinError>) -> Result<(), Failure> {
-    ended.map_err(|error| Failure::failed(format!("a writer ended: {error}")))?
+    ended.map_err(|error| Failure::failed(format!("a writer task failed: {error}")))?
 }
 
 async fn write(client: &Client<Kv>, ledger: &Ledger, number: u64) -> Result<(), Failure> {
@@ -70,12 +70,14 @@ async fn write(client: &Client<Kv>, ledger: &Ledger, number: u64) -> Result<(), 
                 ledger.acknowledge(number, first, attempt);
                 return Ok(());
             }
-            Ok(other) => return Err(Failure::failed(format!("{key} was answered {other:?}"))),
+            Ok(other) => {
+                return Err(Failure::failed(format!("unexpected reply for {key}: {other:?}")));
+            }
             Err(error) => error,
         };
         if first.elapsed() > COMMAND_TIMEOUT {
             return Err(Failure::failed(format!(
-                "{key} was not acknowledged within {COMMAND_TIMEOUT:?}; the last attempt ended so: {error}"
+                "{key} was not acknowledged within {COMMAND_TIMEOUT:?}; last error: {error}"
             )));
         }
         ledger.retry();

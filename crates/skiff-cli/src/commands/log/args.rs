@@ -12,30 +12,29 @@ pub(crate) struct Log {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogAction {
-    /// Print whose data it is and every record
+    /// Print the node's identity and every log record
     #[command(after_help = "\
-Exit codes, after everything that can be read:
-  0  all of it is well
-  1  the directory cannot be looked at
-  5  something is damaged or missing
+Exit codes (readable data is printed in every case):
+  0  intact
+  1  the directory cannot be read
+  5  data is corrupt or missing
 
 Example:
   skiff log dump n1")]
     Dump {
         /// The node's data directory
         dir: PathBuf,
-        /// Print a JSON object a line
+        /// Print one JSON object per line
         #[arg(long)]
         json: bool,
     },
-    /// Check every record, and change nothing
+    /// Check the integrity of every record
     #[command(after_help = "\
 Exit codes:
-  0  sound; also with a torn tail, which a crash in the middle of a write leaves behind and the next
-     start cuts off. If the disk also lost the last 250 ms of writes before the crash, that loss
-     cannot be told from a torn tail
-  1  the directory cannot be looked at, or a newer version of skiff wrote it
-  5  something is damaged or missing; `skiff log repair-plan` says what to do
+  0  intact, or only a torn tail: a write cut short by a crash, which the next start truncates.
+     If the disk also lost the last 250 ms of writes before the crash, that looks the same
+  1  the directory cannot be read, or a newer version of skiff wrote it
+  5  data is corrupt or missing; run `skiff log repair-plan` for advice
 
 Example:
   skiff log verify n1")]
@@ -46,15 +45,15 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Say what a start of the node would do with the directory, and what you can do; change nothing
+    /// Show what the node would do at startup, and recommend an action
     #[command(after_help = "\
-Says which entries would be asked of which other members, what would be dropped, whether the
-node would mend, go on or refuse, and ends with an advice.
+Shows which entries would be fetched from which members, what would be truncated, and whether the
+node would start normally, repair its log, rejoin or refuse to start.
 
 Exit codes:
-  0  sound, whether the node would start or not
-  1  the directory cannot be looked at, or a newer version of skiff wrote it
-  5  something is damaged or missing
+  0  intact, whether or not the node would start
+  1  the directory cannot be read, or a newer version of skiff wrote it
+  5  data is corrupt or missing
 
 Example:
   skiff log repair-plan n1
@@ -66,16 +65,16 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Write out every entry that can be read, each once, in the order of the log
+    /// Print every readable entry once, in index order
     #[command(after_help = "\
-Whatever is damaged, what can be read is written; what is missing is said on stderr. An entry
-that is marked as not certain was in the log once, and what is missing may have replaced it. The
-last entries of a log are perhaps not committed: the log of one node does not say.
+Prints the readable entries despite any corruption, and reports missing ones on stderr. An entry
+marked uncertain was once in the log, but a missing record may have overwritten it. The last
+entries may be uncommitted; one node's log cannot show that.
 
-Exit codes, after everything that can be read:
-  0  all of it is there
-  1  the directory cannot be looked at, or a newer version of skiff wrote it
-  5  something is damaged or missing
+Exit codes (readable data is printed in every case):
+  0  the export is complete
+  1  the directory cannot be read, or a newer version of skiff wrote it
+  5  data is corrupt or missing
 
 Example:
   skiff log export n1
@@ -83,7 +82,7 @@ Example:
     Export {
         /// The node's data directory
         dir: PathBuf,
-        /// Print a JSON object a line, with the payload in hexadecimal digits
+        /// Print one JSON object per line, with the payload in hexadecimal
         #[arg(long)]
         json: bool,
     },

@@ -12,25 +12,25 @@ use skiff_kv::Command;
 /// Summarises a payload. Commands are decoded as key-value commands where possible.
 pub(super) fn content(payload: &Payload) -> String {
     match payload {
-        Payload::Noop => "a new leader's first entry".to_owned(),
+        Payload::Noop => "no-op from a new leader".to_owned(),
         Payload::Membership(membership) => {
             let voters: Vec<String> = membership.voters.iter().map(ToString::to_string).collect();
             format!("members {}", voters.join(", "))
         }
-        Payload::Digest => "all compare what they hold".to_owned(),
+        Payload::Digest => "state comparison".to_owned(),
         Payload::Command(bytes) => command(bytes),
         Payload::Session(bytes) => match SessionEntry::decode(bytes) {
-            Ok(SessionEntry::Begin { .. }) => "begins a session".to_owned(),
+            Ok(SessionEntry::Begin { .. }) => "begin session".to_owned(),
             Ok(SessionEntry::Command { session, number, command: bytes }) => {
                 format!("{}, command {number} of session {}", command(&bytes), session.0)
             }
-            Ok(SessionEntry::End { session }) => format!("ends session {}", session.0),
+            Ok(SessionEntry::End { session }) => format!("end session {}", session.0),
             Ok(SessionEntry::Single { command: bytes, .. }) => {
-                format!("{}, a session by itself", command(&bytes))
+                format!("{}, in a single-command session", command(&bytes))
             }
-            Err(_) => format!("something of a session, {} bytes", bytes.len()),
+            Err(_) => format!("undecodable session entry, {} bytes", bytes.len()),
         },
-        Payload::Unknown { kind, body } => format!("an unknown kind {kind}, {} bytes", body.len()),
+        Payload::Unknown { kind, body } => format!("unknown kind {kind}, {} bytes", body.len()),
     }
 }
 
@@ -39,7 +39,7 @@ fn command(bytes: &Bytes) -> String {
         Ok(Command::Put { key, value }) => format!("put {key:?}, {} bytes", value.len()),
         Ok(Command::Delete { key }) => format!("delete {key:?}"),
         Ok(Command::CompareAndSet { key, .. }) => format!("compare and set {key:?}"),
-        _ => format!("a command of {} bytes", bytes.len()),
+        _ => format!("command, {} bytes", bytes.len()),
     }
 }
 

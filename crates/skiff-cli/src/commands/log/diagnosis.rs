@@ -90,7 +90,7 @@ impl Diagnosis {
             let dir = self.dir.display();
             let more = match gaps.len() {
                 1 => String::new(),
-                all => format!(" (and {} more stretches of the log)", all - 1),
+                all => format!(" (and {} more gaps)", all - 1),
             };
             let damaged = describe::entries(first.first, first.last.index);
             let advice = self.advice();
@@ -109,14 +109,14 @@ impl Diagnosis {
         let is_member = identity.standing == Standing::Member;
         match self.snapshots.last() {
             Some((_, Err(error))) => Err(error.clone()),
-            None if is_member => lost("the snapshot that the log follows is missing".to_owned()),
+            None if is_member => lost("the snapshot that precedes the log is missing".to_owned()),
             // The log may start before the snapshot, for lagging followers, but not after it.
             Some((_, Ok(meta)))
                 if is_member && meta.position.index < examined.recovered.base.index =>
             {
                 let (log, snapshot) = (examined.recovered.base, meta.position);
                 lost(format!(
-                    "the log begins after {log}, but the newest snapshot is of {snapshot}"
+                    "the log starts after {log}, but the newest snapshot is at {snapshot}"
                 ))
             }
             _ => Ok(()),
@@ -149,24 +149,23 @@ impl Diagnosis {
         let refuse = |reason: String, advice: String| Startup::Refuse { reason, advice };
         if let Some(pid) = self.holder {
             let advice = if self.check().is_ok() {
-                format!(
-                    "do nothing: process {pid} works with this directory, and all is well with it"
-                )
+                format!("do nothing: process {pid} is using this directory, which is intact")
             } else {
                 format!(
                     "take a backup first, since process {pid} may hold the only intact copy in \
-                     memory; then stop process {pid} and look again: repairs happen only at a start"
+                     memory; then stop process {pid} and check again: repairs happen only at \
+                     startup"
                 )
             };
-            return refuse(format!("it is in use by process {pid}"), advice);
+            return refuse(format!("the directory is in use by process {pid}"), advice);
         }
         if let Some(path) = self.unwritable_path() {
             let path = path.display();
             let advice = format!(
-                "see to it that {path} can be written to by the user that the node runs as (a file \
-                 must be a plain one), then start the node"
+                "make {path} writable by the node's user (a file must be a regular file), then \
+                 start the node"
             );
-            return refuse(format!("{path} cannot be written to"), advice);
+            return refuse(format!("{path} is not writable"), advice);
         }
         let checked = self.examined.as_ref().map(drop).map_err(Clone::clone);
         if let Err(error) = checked.and_then(|()| self.check_snapshot()) {
@@ -184,18 +183,18 @@ impl Diagnosis {
             Some(Standing::Removed) => {
                 let reason = format!("node `{name}` was removed from its cluster");
                 let advice =
-                    "start it with --rejoin to belong to it again; this directory is set aside";
+                    "start the node with --rejoin, which quarantines its data and joins again";
                 return refuse(reason, advice.to_owned());
             }
             Some(Standing::Differs) => {
-                let reason = format!("what node `{name}` held was not what the others held");
+                let reason = format!("the state of node `{name}` diverged from the other members");
                 let advice =
-                    "start it with --rejoin: this directory is set aside, and it gets their state";
+                    "start the node with --rejoin, which quarantines its data and fetches a copy";
                 return refuse(reason, advice.to_owned());
             }
             Some(Standing::Lost) => {
                 return Startup::Rejoin {
-                    reason: "others have seen more of it than there is".to_owned(),
+                    reason: "another member reported this directory as stale".to_owned(),
                 };
             }
             Some(Standing::Fresh | Standing::Member) | None => {}
@@ -204,11 +203,13 @@ impl Diagnosis {
             None => Startup::Resume,
             Some(_) if !self.other_voters().is_empty() => Startup::Repair,
             Some(gap) => refuse(
-                "this node is the only voter of its cluster, so that nobody else has what is damaged"
+                "this node is the only voter of its cluster, so the corrupt entries cannot be \
+                 fetched"
                     .to_owned(),
                 format!(
-                    "put {} back as it was when the node last ran; {}",
-                    gap.path.display(), self.salvage_advice()
+                    "restore {} as it was when the node last ran; {}",
+                    gap.path.display(),
+                    self.salvage_advice()
                 ),
             ),
         }
@@ -216,26 +217,27 @@ impl Diagnosis {
 
     /// The recommended action for the operator.
     pub(super) fn advice(&self) -> String {
-        let no_quorum = "If a majority is lost for good, run `skiff recover DIR` on the most \
-                         complete directory that is left";
+        let no_quorum = "If a majority is permanently lost, run `skiff recover DIR` on the most \
+                         complete remaining directory";
         match self.start() {
             Startup::Refuse { advice, .. } => advice,
             Startup::New => {
-                "start the node if it is a new one; if it was a member before, this is not its \
-                 directory, or its data is gone: then do not start it here, but put the data back"
+                "start the node if it is new. If it was a member before, this is the wrong \
+                 directory or its data is lost: restore the data before starting it"
                     .to_owned()
             }
             Startup::Repair => format!(
-                "start the node and see that {} run: it gets back by itself what is damaged, and \
-                 neither votes nor acknowledges anything until then; remove nothing. {no_quorum}",
+                "start the node with {} running: it fetches the corrupt entries, and neither \
+                 votes nor acknowledges writes until then; delete nothing. {no_quorum}",
                 names(&self.other_voters())
             ),
             Startup::Rejoin { .. } => format!(
-                "start the node and see that {} run: once a majority has all that this node had, it sets what \
-                 is here aside, under other names in the same directory, and begins anew; remove nothing. {no_quorum}",
+                "start the node with {} running: once a majority has everything this node had, it \
+                 quarantines its files in the same directory and rejoins as a new node; delete \
+                 nothing. {no_quorum}",
                 names(&self.other_voters())
             ),
-            Startup::Resume => "start the node: there is nothing else to do".to_owned(),
+            Startup::Resume => "start the node; no repair is needed".to_owned(),
         }
     }
 
@@ -243,38 +245,37 @@ impl Diagnosis {
     fn salvage_advice(&self) -> String {
         let dir = self.dir.display();
         format!(
-            "`skiff log export {dir}` writes what can still be read, and `skiff recover {dir} \
-             --dry-run` shows whether a new cluster can be made from it"
+            "`skiff log export {dir}` prints the readable entries, and `skiff recover {dir} \
+             --dry-run` shows whether a new cluster can be created from them"
         )
     }
 
     /// The remedy for an error that prevents the log from opening.
     fn remedy(&self, error: &StoreError) -> String {
-        const FROM_LATEST_COPY: &str = "as it was when the node last ran, and leave the node off until then \
-                                 (an older copy lacks what was acknowledged since)";
+        const FROM_LATEST_COPY: &str = "as it was when the node last ran, and keep the node stopped \
+                                        until then (an older copy lacks acknowledged writes)";
         let dir = self.dir.display();
         let export = self.salvage_advice();
         match error {
             StoreError::NewerFormat { .. } => {
-                "start the node with the version of skiff that wrote this, or a newer one: nothing is \
-                 wrong with the directory"
+                "the directory is intact; start the node with the version of skiff that wrote it, \
+                 or a newer one"
                     .to_owned()
             }
             StoreError::Io { path, .. } => format!(
-                "see to it that {} can be read, or put it back {FROM_LATEST_COPY}; {export}",
+                "make {} readable, or restore it {FROM_LATEST_COPY}; {export}",
                 path.display()
             ),
-            StoreError::Corrupt { path, .. } if is_named(path, "snapshot-") => format!(
-                "put {} back from any copy of it: a snapshot never changes once it is written",
-                path.display()
-            ),
+            StoreError::Corrupt { path, .. } if is_named(path, "snapshot-") => {
+                format!("restore {} from any copy of it: snapshots are immutable", path.display())
+            }
             StoreError::Corrupt { path, .. } => {
-                format!("put {} back {FROM_LATEST_COPY}; {export}", path.display())
+                format!("restore {} {FROM_LATEST_COPY}; {export}", path.display())
             }
             StoreError::Lost { .. } => {
-                format!("put what is missing in {dir} back {FROM_LATEST_COPY}; {export}")
+                format!("restore the missing data in {dir} {FROM_LATEST_COPY}; {export}")
             }
-            _ => format!("see to what is said there, then look again; {export}"),
+            _ => format!("fix the reported error, then check again; {export}"),
         }
     }
 
@@ -297,14 +298,14 @@ fn lock_holder(dir: &Path) -> Option<u32> {
 }
 
 fn inspect_dir(dir: &Path) -> Result<Inspection, Failure> {
-    const HINT: &str = "give the one that was given to `skiff serve --data-dir`";
+    const HINT: &str = "use the path given to `skiff serve --data-dir`";
     let name = dir.display();
     match fs::metadata(dir) {
         Ok(metadata) if metadata.is_dir() => Ok(inspect(dir).map_err(anyhow::Error::from)?),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Failure::failed(format!(
-            "cannot look at {name}: {error}; {HINT}, and its owner's rights"
+            "cannot access {name}: {error}; {HINT}, and run as its owner"
         ))),
-        _ => Err(Failure::failed(format!("{name} is no directory: {HINT}"))),
+        _ => Err(Failure::failed(format!("{name} is not a directory; {HINT}"))),
     }
 }
 

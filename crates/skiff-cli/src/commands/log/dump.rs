@@ -45,14 +45,14 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
     }
     let is_corrupt = errors.iter().any(|failure| failure.exit == Exit::Corrupt);
     let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
-    let next = format!("`skiff log repair-plan {}` says what to do", diagnosis.dir.display());
+    let next = format!("run `skiff log repair-plan {}` for advice", diagnosis.dir.display());
     let exit = if is_corrupt { Exit::Corrupt } else { Exit::Failed };
     Err(Failure::new(exit, format!("{}; {next}", messages.join("; "))))
 }
 
 fn identity(inspection: &Inspection) -> Result<Line, StoreError> {
     let Some(identity) = inspection.identity()? else {
-        let text = "nobody's directory yet".to_owned();
+        let text = "no node identity yet".to_owned();
         return Ok(Line { text, object: json!({ "what": "identity", "name": null }) });
     };
     let standing = describe::standing(identity);
@@ -115,7 +115,7 @@ fn lines(finding: &Finding<'_>) -> Vec<Line> {
         }
         Finding::End { path, offset, torn } => {
             let path = path.display().to_string();
-            let how = torn.map(|reason| format!(", in a batch that is not whole: {reason}"));
+            let how = torn.map(|reason| format!(", in an incomplete batch: {reason}"));
             vec![Line {
                 text: format!("end {path} at byte {offset}{}", how.unwrap_or_default()),
                 object: json!({ "what": "end", "path": path, "offset": offset, "torn": torn }),
@@ -130,8 +130,8 @@ fn batch(path: &str, header: &BatchHeader) -> Line {
     let voted = vote.map(|node| format!(", vote for {node}")).unwrap_or_default();
     Line {
         text: format!(
-            "batch {number} {path} at byte {offset}: opening {boot}, term {term}{voted}, \
-             synced through {}, {} records",
+            "batch {number} {path} at byte {offset}: boot {boot}, term {term}{voted}, synced \
+             through {}, {} records",
             header.synced, header.records
         ),
         object: json!({
@@ -164,19 +164,19 @@ fn record(offset: u64, record: &Record<'_>) -> Line {
             )
         }
         Record::TruncateFrom(index) => simple(
-            format!("the entries from {index} on are dropped"),
+            format!("truncate from index {index}"),
             json!({ "what": "truncate_from", "index": index.0 }),
         ),
         Record::BeginAfter(position) => simple(
-            format!("the log begins after {position}"),
+            format!("start the log after {position}"),
             json!({ "what": "begin_after", "index": position.index.0, "term": position.term.0 }),
         ),
         Record::CompactTo(position) => simple(
-            format!("gives up what comes before {position} and that"),
+            format!("compact through {position}"),
             json!({ "what": "compact_to", "index": position.index.0, "term": position.term.0 }),
         ),
         Record::NextSegment(number) => simple(
-            format!("the log goes on in segment {number}"),
+            format!("continue in segment {number}"),
             json!({ "what": "next_segment", "number": number }),
         ),
         Record::Opened { highest } => simple(

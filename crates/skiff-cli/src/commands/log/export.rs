@@ -31,20 +31,21 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
                 (Some(last), None) => {
                     format!("missing: {}: {reason}", describe::entries(first, last))
                 }
-                (None, _) => format!("missing: whatever followed, from entry {first} on: {reason}"),
+                (None, _) => format!("missing: any entries from {first} onward: {reason}"),
             });
         }
     });
     if let Some((first, last)) = uncertain {
         output::note(format_args!(
-            "not certain: {} (marked so): what is missing may have replaced them; compare them with \
-             the log of another member",
+            "uncertain: {}: the missing records may have overwritten them; compare them with \
+             another member's log",
             describe::entries(first, last)
         ));
     }
     match diagnosis.check() {
         Ok(()) if missing > 0 => Err(Failure::corrupt(
-            "not all could be read; what could be was written: see to the disk, then try again",
+            "the export is incomplete because some entries are unreadable; check the disk and \
+             retry",
         )),
         checked => checked,
     }
@@ -53,7 +54,7 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
 /// Reports which snapshot, if any, covers the entries before the start of the log.
 fn report_log_start(diagnosis: &Diagnosis, base: Index) {
     if diagnosis.is_new() {
-        return output::note(format_args!("{} holds nothing yet", diagnosis.dir.display()));
+        return output::note(format_args!("{} contains no data yet", diagnosis.dir.display()));
     }
     if base == Index::ZERO {
         return;
@@ -63,11 +64,10 @@ fn report_log_start(diagnosis: &Diagnosis, base: Index) {
     });
     match covers {
         Some(path) => output::note(format_args!(
-            "the log begins after entry {base}; what came before is in the snapshot {path}"
+            "the log starts after entry {base}; earlier entries are in the snapshot {path}"
         )),
         None => output::note(format_args!(
-            "missing: what came before the log, up to entry {base}: no snapshot that can be read \
-             holds it"
+            "missing: entries up to {base}, which precede the log and are in no readable snapshot"
         )),
     }
 }
@@ -81,7 +81,7 @@ fn print(entry: &Entry, is_certain: bool, json: bool) {
             "certain": is_certain, "holds": content, "payload": hex(&entry.payload.body()),
         }));
     }
-    let marker = if is_certain { "" } else { "  (not certain)" };
+    let marker = if is_certain { "" } else { "  (uncertain)" };
     output::line(format_args!("{position}  time {}  kind {kind}  {content}{marker}", time.0));
 }
 

@@ -29,23 +29,20 @@ fn print_text(diagnosis: &Diagnosis, torn: Option<&Torn>) {
             let standing = describe::standing(node);
             row("node", format!("`{}` of cluster `{}`, {standing}", node.name, node.cluster));
         }
-        Ok(None) => row("node", "nobody's yet".to_owned()),
-        Err(error) => row("node", format!("not known: {error}")),
+        Ok(None) => row("node", "no identity yet".to_owned()),
+        Err(error) => row("node", format!("unknown: {error}")),
     }
     match &diagnosis.examined {
         Ok(found) => row("log", verify::size(diagnosis, found)),
         Err(error) => row("log", format!("cannot be opened: {error}")),
     }
     for gap in diagnosis.gaps() {
-        row("damage", describe::gap(gap));
+        row("corrupt", describe::gap(gap));
         let (entries, term) = (describe::entries(gap.first, gap.last.index), gap.last.term);
         let others = diagnosis.other_voters();
         if !others.is_empty() {
             let sources = names(&others);
-            row(
-                "",
-                format!("asked of {sources}: {entries}, of which the last one is of term {term}"),
-            );
+            row("", format!("would fetch {entries} (ending in term {term}) from {sources}"));
         }
     }
     if let Some(torn) = torn {
@@ -55,13 +52,12 @@ fn print_text(diagnosis: &Diagnosis, torn: Option<&Torn>) {
     row(
         "start",
         match diagnosis.start() {
-            Startup::New => "makes a new node here".to_owned(),
-            Startup::Resume => "goes on with what is there".to_owned(),
-            Startup::Repair => {
-                "mends: asks other members for what is damaged, then goes on".to_owned()
-            }
+            Startup::New => "creates a new node".to_owned(),
+            Startup::Resume => "starts normally".to_owned(),
+            Startup::Repair => "repairs the log from other members, then starts".to_owned(),
             Startup::Rejoin { reason } => format!(
-                "takes part in nothing until the others have agreed to do without it, then begins anew: {reason}"
+                "waits until the cluster no longer needs its data, then rejoins as a new node: \
+                 {reason}"
             ),
             Startup::Refuse { reason, .. } => format!("refuses: {reason}"),
         },
@@ -87,8 +83,8 @@ fn describe_torn_tail(torn: &Torn) -> String {
     let Torn { path, offset, batch, records, after, reason } = torn;
     let records = describe::count(usize::try_from(*records).unwrap_or(usize::MAX), "record");
     format!(
-        "the last write, batch {batch} at byte {offset} of {}, of {records} behind entry {after}, is \
-         not whole ({reason}): nothing shows that it was synced",
+        "the last write (batch {batch} at byte {offset} of {}, {records} after entry {after}) is \
+         incomplete ({reason}); there is no evidence that it was synced",
         path.display()
     )
 }

@@ -20,9 +20,7 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
             output::line(format_args!("  {}", describe::gap(gap)));
         }
         if diagnosis.start() == Startup::Repair {
-            output::line(
-                "  the node gets them back from the other members by itself when it is started",
-            );
+            output::line("  the node will fetch these entries from other members when it starts");
         }
         remarks.iter().for_each(|remark| output::line(format_args!("  {remark}")));
     }
@@ -41,10 +39,12 @@ pub(super) fn remarks(diagnosis: &Diagnosis) -> Vec<String> {
     };
     remarks.retain(|remark| !is_gap(remark));
     let strangers = diagnosis.inspection.strangers().iter();
-    remarks.extend(strangers.map(|name| format!("{name} is no file of a log")));
+    remarks.extend(strangers.map(|name| format!("{name} is not a log file")));
     if let Some((_, older)) = diagnosis.snapshots.split_last() {
         let damaged = older.iter().filter_map(|(_, meta)| meta.as_ref().err());
-        remarks.extend(damaged.map(|error| format!("an older snapshot is not needed: {error}")));
+        remarks.extend(
+            damaged.map(|error| format!("an older, unneeded snapshot is unusable: {error}")),
+        );
     }
     remarks
 }
@@ -79,9 +79,9 @@ fn as_json(
 fn as_text(diagnosis: &Diagnosis, found: &Examined, is_sound: bool) -> String {
     let dir = diagnosis.dir.display();
     if matches!(diagnosis.inspection.identity(), Ok(None)) {
-        return format!("{dir} holds nothing yet");
+        return format!("{dir} contains no data yet");
     }
-    let is = if is_sound { "sound" } else { "damaged" };
+    let is = if is_sound { "intact" } else { "damaged" };
     format!("{dir} is {is}: {}", size(diagnosis, found))
 }
 
@@ -94,13 +94,13 @@ pub(super) fn size(diagnosis: &Diagnosis, found: &Examined) -> String {
             let lost = recovered.holes.iter().map(|gap| 1 + gap.last.index.0 - gap.first.0);
             let lost: u64 = lost.sum();
             let missing =
-                if lost > 0 { format!(", {lost} of them damaged") } else { String::new() };
+                if lost > 0 { format!(", {lost} of them corrupt") } else { String::new() };
             let last = recovered.last.index;
             format!("{} entries, from {first} to {last}{missing}", more.saturating_add(1))
         }
         None => "no entries".to_owned(),
     };
     let files = describe::count(diagnosis.inspection.segments().len(), "file");
-    let mended = describe::count(found.mended, "mended piece");
+    let mended = describe::count(found.mended, "repair chunk");
     format!("{entries}, term {}, in {files} and {mended}", recovered.hard_state.term)
 }

@@ -9,27 +9,27 @@ use crate::parse::size::{self, Amount};
 
 #[derive(Args, Debug)]
 pub(crate) struct Serve {
-    /// Where to listen
+    /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
     pub(crate) listen: String,
 
-    /// Where others reach this node, if that is not where it listens: behind a proxy, say
+    /// Address at which peers reach this node, if it differs from --listen (as behind a proxy)
     #[arg(long, conflicts_with = "dev", value_name = "ADDRESS")]
     pub(crate) advertise: Option<String>,
 
-    /// Where to keep the data; made if it is not there
+    /// Data directory; created if it does not exist
     #[arg(long, required_unless_present = "dev", conflicts_with = "dev", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// All nodes of the cluster, separated by commas; the own address may be among them
+    /// Comma-separated addresses of all nodes in the cluster; may include this node's
     #[arg(long, value_delimiter = ',', conflicts_with = "dev", value_name = "ADDRESSES")]
     pub(crate) peers: Option<Vec<String>>,
 
-    /// The node's name; one is made if it is left out, and kept with the data
+    /// Node name, stored with the data. Default: generated
     #[arg(long, value_name = "NAME")]
     pub(crate) id: Option<String>,
 
-    /// The cluster's name
+    /// Cluster name
     #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
     pub(crate) cluster: String,
 
@@ -38,102 +38,102 @@ pub(crate) struct Serve {
     #[arg(long, conflicts_with_all = ["bootstrap", "dev"])]
     pub(crate) no_bootstrap: bool,
 
-    /// How new nodes join; give it to every member. Default: `invitation` for a cluster created by
+    /// How new nodes join; set it on every member. Default: `invitation` for a cluster created by
     /// `skiff init`, otherwise `open`
     #[arg(long, value_enum, value_name = "POLICY")]
     pub(crate) admission: Option<Admission>,
 
-    /// Create a cluster of this one node if the directory is empty. After a lost disk that makes a
-    /// second cluster: prefer `skiff init`
+    /// Create a single-node cluster if the directory is empty. After the loss of a disk this
+    /// creates a second cluster, so prefer `skiff init`
     #[arg(long, conflicts_with_all = ["peers", "dev"])]
     pub(crate) bootstrap: bool,
 
-    /// One node by itself that keeps everything in memory
+    /// Run a single in-memory node, for development
     #[arg(long)]
     pub(crate) dev: bool,
 
-    /// Belong to no cluster until `skiff member add` invites this node
+    /// Wait to be added to a cluster by `skiff member add`
     #[arg(long, conflicts_with_all = ["peers", "bootstrap", "dev"])]
     pub(crate) wait: bool,
 
-    /// In a cluster that exists, only receive the log: be no voter, ever
+    /// Join an existing cluster as a learner, which replicates the log but never votes
     #[arg(long)]
     pub(crate) learner: bool,
 
-    /// If this node was removed from its cluster, set its data aside and begin anew
+    /// If this node was removed from its cluster, quarantine its data and rejoin as a new node
     #[arg(long)]
     pub(crate) rejoin: bool,
 
-    /// Allow listening where other machines can connect, without encryption or passwords
+    /// Allow listening on non-loopback addresses, without encryption or authentication
     #[arg(long)]
     pub(crate) insecure: bool,
 
-    /// What to do if damage has taken entries from the log
+    /// What to do if log entries were lost to corruption
     #[arg(long, value_enum, default_value_t = OnLostData::Mend, value_name = "WHAT")]
     pub(crate) on_lost_data: OnLostData,
 
-    /// Where to show metrics for Prometheus at /metrics, and health at /livez and /readyz, over HTTP
+    /// Address of the HTTP server for Prometheus /metrics and the /livez and /readyz probes
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) metrics: Option<String>,
 
-    /// After how much in the log to take a snapshot: a number of entries, a size of them, or both with a
-    /// comma between, whichever comes first; `never` for only on request. The log grows until then
+    /// Take a snapshot after this much log: an entry count, a size, or both separated by a comma
+    /// (whichever comes first). With `never`, the log grows until a snapshot is requested
     #[arg(long, default_value = "1000000,64MiB", value_parser = size::parse_snapshot_after, value_name = "AMOUNT")]
     pub(crate) snapshot_after: Amount,
 
-    /// How much of the log to keep behind a snapshot, so that nodes that are a little behind need none: at
-    /// most so many entries, so large a part, or both
+    /// Maximum log to keep after compaction, so that slightly lagging followers need no snapshot:
+    /// an entry count, a size, or both
     #[arg(long, default_value = "100000,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]
     pub(crate) log_keep: Amount,
 
-    /// How much of a snapshot to send to one node in a second, as in 20MiB; as much as it takes if left out
+    /// Limit on snapshot bytes sent per second to each node, as in 20MiB. Default: unlimited
     #[arg(long, value_parser = size::parse_rate, value_name = "SIZE")]
     pub(crate) snapshot_rate: Option<u64>,
 
-    /// The most log to retain for a slow member, which then starts over with a newer snapshot.
-    /// Default: 128MiB or twice the snapshot, whichever is more
+    /// Maximum log to retain for a slow member; beyond it, the member starts over with a newer
+    /// snapshot. Default: 128MiB or twice the snapshot size, whichever is larger
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
     pub(crate) max_retained_log: Option<u64>,
 
-    /// Memory for the unsent answers and waiting requests of all clients
+    /// Memory limit for the queued requests and unsent responses of all clients
     #[arg(long, default_value = "96MiB", value_parser = size::parse, value_name = "SIZE")]
     pub(crate) max_client_queue: u64,
 
-    /// After how many entries all nodes compare what they hold; `never` for only by `skiff compare`. What the
-    /// leader was given counts
+    /// Entries between comparisons of all nodes' state, or `never` to compare only on `skiff
+    /// compare`. The leader's setting applies
     #[arg(long, default_value = "1048576", value_parser = size::parse_compare_after, value_name = "ENTRIES")]
     pub(crate) compare_after: Amount,
 
-    /// What keeps the keys and their values
+    /// Storage engine for keys and values
     #[arg(long, value_enum, default_value_t = Engine::Memory, value_name = "ENGINE")]
     pub(crate) engine: Engine,
 
-    /// How much memory the engine on disk may use for its cache
+    /// Cache size of the on-disk engine
     #[arg(long, default_value = "64MiB", value_parser = size::parse, value_name = "SIZE")]
     pub(crate) engine_cache: u64,
 
-    /// After how much the engine on disk makes its data durable: a number of entries, a size of them, or
-    /// both. As much is applied again after a crash
+    /// Checkpoint the on-disk engine after this much log: an entry count, a size, or both. Up to
+    /// this much is reapplied after a crash
     #[arg(long, default_value = "65536,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]
     pub(crate) checkpoint_after: Amount,
 
-    /// It does so too when nothing has come for so long, in milliseconds
+    /// Also checkpoint after this many milliseconds without a write
     #[arg(long, default_value_t = 1000, value_name = "MS")]
     pub(crate) checkpoint_idle_ms: u64,
 
-    /// How often a leader gives a sign of life, in milliseconds
+    /// Interval between the leader's heartbeats, in milliseconds
     #[arg(long, default_value_t = 50, value_name = "MS")]
     pub(crate) heartbeat_ms: u64,
 
-    /// The shortest time without a leader after which a node campaigns, in milliseconds
+    /// Minimum election timeout, in milliseconds
     #[arg(long, default_value_t = 150, value_name = "MS")]
     pub(crate) min_election_timeout_ms: u64,
 
-    /// The longest such time, in milliseconds
+    /// Maximum election timeout, in milliseconds
     #[arg(long, default_value_t = 300, value_name = "MS")]
     pub(crate) max_election_timeout_ms: u64,
 
-    /// End when stdin ends: for a parent that must not leave its children behind
+    /// Stop when stdin closes, so that the node does not outlive its parent process
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
 }
@@ -141,10 +141,10 @@ pub(crate) struct Serve {
 /// What a node does when its log has lost entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnLostData {
-    /// Abstain, and get them back from the other members
+    /// Fetch the entries from other members, and do not vote until the log is repaired
     Mend,
-    /// End with exit code 5, and leave the data as it is; with an empty directory, do not replace
-    /// the member of the same name
+    /// Exit with code 5 and leave the data unchanged; with an empty directory, do not replace the
+    /// member of the same name
     Refuse,
 }
 

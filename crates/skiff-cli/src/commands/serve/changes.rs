@@ -37,7 +37,7 @@ impl ChangeTracker {
     fn diff_waiting(&mut self, status: &Status, lines: &mut Vec<String>) {
         if status.waiting_for != self.waiting_for {
             let new = status.waiting_for.iter().filter(|reason| !self.waiting_for.contains(reason));
-            lines.extend(new.map(|reason| format!("waits: {reason}")));
+            lines.extend(new.map(|reason| format!("waiting: {reason}")));
             self.waiting_for.clone_from(&status.waiting_for);
         }
     }
@@ -75,7 +75,7 @@ impl ChangeTracker {
             )),
             // Every election attempt has a new term; report only the loss of the leader.
             None if known_before || self.leader.is_none() => {
-                lines.push("knows no leader".to_owned());
+                lines.push("no known leader".to_owned());
             }
             None => {}
         }
@@ -100,9 +100,9 @@ mod tests {
     fn each_change_is_told_once() {
         let mut tracker = ChangeTracker::default();
         let waiting = serde_json::json!({
-            "standing": "fresh", "waiting_for": ["nobody answers at 127.0.0.1:2"],
+            "standing": "fresh", "waiting_for": ["no response from 127.0.0.1:2"],
         });
-        assert_eq!(tracker.update(&status(&waiting)), ["waits: nobody answers at 127.0.0.1:2"]);
+        assert_eq!(tracker.update(&status(&waiting)), ["waiting: no response from 127.0.0.1:2"]);
         assert!(tracker.update(&status(&waiting)).is_empty());
         let peer = |connected| {
             serde_json::json!([{
@@ -119,7 +119,7 @@ mod tests {
             [
                 "member of a cluster of 3, instance 01234567",
                 "connected: `b` at 127.0.0.1:2",
-                "knows no leader"
+                "no known leader"
             ]
         );
         let follows = serde_json::json!({
@@ -131,9 +131,9 @@ mod tests {
             |term| serde_json::json!({ "standing": "member", "term": term, "peers": peer(false) });
         assert_eq!(
             tracker.update(&status(&alone(2))),
-            ["disconnected: `b` at 127.0.0.1:2", "knows no leader"]
+            ["disconnected: `b` at 127.0.0.1:2", "no known leader"]
         );
-        assert!(tracker.update(&status(&alone(3))).is_empty(), "a term by itself is no news");
+        assert!(tracker.update(&status(&alone(3))).is_empty(), "a new term alone is not reported");
         let leads = serde_json::json!({
             "standing": "member", "term": 3, "state": "leader", "leader": "a", "peers": peer(false),
         });

@@ -13,9 +13,10 @@ const FILE: &str = "machine-kv.redb";
 /// The engines are interchangeable: commands, responses, digests and snapshots are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Engine {
-    /// In memory; a restart reads the newest snapshot and the log behind it
+    /// In memory; a restart loads the newest snapshot and replays the log after it
     Memory,
-    /// In a database in the data directory; a restart applies only what came since its last mark
+    /// In a database in the data directory; a restart replays only the log since the last
+    /// checkpoint
     Redb,
 }
 

@@ -61,16 +61,16 @@ impl HttpServer {
     /// Binds to `address` and installs the process-wide metrics recorder.
     pub(crate) async fn bind(address: &str, insecure: bool) -> Result<Self, Failure> {
         let listen_error = |reason: String| {
-            Failure::new(Exit::Listen, format!("cannot show metrics at {address}: {reason}"))
+            Failure::new(Exit::Listen, format!("cannot serve metrics at {address}: {reason}"))
         };
         let mut resolved =
             address.to_socket_addrs().map_err(|error| listen_error(error.to_string()))?;
         let at =
-            resolved.next().ok_or_else(|| listen_error("the name stands for no address".into()))?;
+            resolved.next().ok_or_else(|| listen_error("the host name has no address".into()))?;
         if !at.ip().is_loopback() && !insecure {
             return Err(listen_error(
-                "others than this machine can reach it, and nobody has to prove who they are: \
-                 name a loopback address, or accept the risk with `--insecure`"
+                "other machines could connect without authentication; use a loopback address, or \
+                 accept the risk with `--insecure`"
                     .into(),
             ));
         }
@@ -133,7 +133,7 @@ async fn handle_connection<M: Store>(
         .serve_connection(TokioIo::new(stream), service);
     match timeout(MAX_CONNECTION_AGE, connection).await {
         Ok(Ok(())) | Err(_) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "a connection for metrics ended"),
+        Ok(Err(error)) => tracing::debug!(%error, "a metrics connection failed"),
     }
 }
 
@@ -147,13 +147,13 @@ async fn handle_request<M: Store>(
         "/metrics" | "/livez" | "/readyz"
             if !matches!(*request.method(), Method::GET | Method::HEAD) =>
         {
-            (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET is answered here\n".to_owned())
+            (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are allowed\n".to_owned())
         }
         "/metrics" => (StatusCode::OK, PROMETHEUS, metrics.render()),
         "/livez" => health(check_liveness(node).await),
         "/readyz" => health(check_readiness(node).await),
         _ => {
-            let text = "there are /metrics, /livez and /readyz here\n".to_owned();
+            let text = "not found; try /metrics, /livez or /readyz\n".to_owned();
             (StatusCode::NOT_FOUND, TEXT, text)
         }
     };
@@ -182,11 +182,11 @@ async fn check_liveness<M: Store>(node: Option<Node<M>>) -> Result<(), String> {
         biased;
         ended = node.stopped() => Err(match ended {
             Ok(()) => "the node has stopped".to_owned(),
-            Err(error) => format!("the node has ended: {error}"),
+            Err(error) => format!("the node has failed: {error}"),
         }),
         status = timeout(PROBE_TIMEOUT, node.status()) => match status {
             Ok(_) => Ok(()),
-            Err(_) => Err(format!("the node did not answer within {PROBE_TIMEOUT:?}")),
+            Err(_) => Err(format!("the node did not respond within {PROBE_TIMEOUT:?}")),
         },
     }
 }
@@ -197,7 +197,7 @@ async fn check_readiness<M: Store>(node: Option<Node<M>>) -> Result<(), String> 
     let read = node.read(Consistency::Linearizable, |_| ());
     match timeout(PROBE_TIMEOUT, read).await {
         Ok(Ok(())) => node.status().await.unready.map_or(Ok(()), Err),
-        Ok(Err(error)) => Err(format!("no linearizable read is served: {error}")),
-        Err(_) => Err(format!("no linearizable read was served within {PROBE_TIMEOUT:?}")),
+        Ok(Err(error)) => Err(format!("linearizable read failed: {error}")),
+        Err(_) => Err(format!("linearizable read timed out after {PROBE_TIMEOUT:?}")),
     }
 }

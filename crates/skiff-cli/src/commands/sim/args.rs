@@ -8,64 +8,64 @@ use crate::parse::duration;
 
 #[derive(Args, Debug)]
 pub(crate) struct Sim {
-    /// How many seeds to run
+    /// Number of seeds to run
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..), value_name = "COUNT")]
     pub(crate) seeds: u64,
-    /// The first of them
+    /// First seed
     #[arg(long, default_value_t = 0, value_name = "NUMBER")]
     pub(crate) first: u64,
-    /// Run seeds for so long, however many that are
+    /// Run seeds for this many minutes instead of a fixed number
     #[arg(long, conflicts_with_all = ["seeds", "seed"], value_parser = clap::value_parser!(u64).range(1..), value_name = "COUNT")]
     pub(crate) minutes: Option<u64>,
-    /// Run this one seed
+    /// Run a single seed
     #[arg(long, conflicts_with_all = ["seeds", "first"], value_name = "NUMBER")]
     pub(crate) seed: Option<u64>,
-    /// Run a plan that was kept, instead of a seed
+    /// Run a saved plan instead of a seed
     #[arg(long, conflicts_with_all = ["seeds", "first", "seed", "minutes"], value_name = "FILE")]
     pub(crate) plan: Option<PathBuf>,
-    /// How bad it may get; `mix` is seven seeds of ten crash, two recoverable, one unlimited
+    /// Fault model
     #[arg(long, default_value = "mix", value_enum, value_name = "MODE")]
     pub(crate) mode: ModeArg,
-    /// How many nodes a cluster has; one to seven if left out
+    /// Nodes per cluster. Default: one to seven, depending on the seed
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "COUNT")]
     pub(crate) nodes: Option<u8>,
-    /// For how long there are faults in each seed, in simulated time
+    /// Simulated time during which faults are injected in each seed
     #[arg(long, default_value = "10s", value_parser = duration::parse, value_name = "SPAN")]
     pub(crate) span: Duration,
-    /// How many threads to use; all cores if left out
+    /// Number of threads. Default: one per core
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..), value_name = "COUNT")]
     pub(crate) jobs: Option<u16>,
-    /// Tell the story of the seed or the plan, line by line
+    /// Print a trace of the seed or plan
     #[arg(long)]
     pub(crate) trace: bool,
-    /// Make what fails small, and keep it as a plan
+    /// Minimise each failure and save it as a plan
     #[arg(long)]
     pub(crate) shrink: bool,
-    /// Where to keep the plans of what fails; the name tells the seed
+    /// Directory for the plans of failed seeds, which are named after the seed
     #[arg(long, value_name = "DIR")]
     pub(crate) save: Option<PathBuf>,
-    /// Test the alarm: one seed in a hundred fails by design, and must be seen
+    /// Test the checkers: one seed in a hundred fails by design and must be detected
     #[arg(long)]
     pub(crate) canary: bool,
-    /// Fail also if anything worth meeting was never met
+    /// Also fail if any tracked state is never reached
     #[arg(long)]
     pub(crate) all_states: bool,
-    /// Try every planted bug, and see that it is found (in a build with `--features mutants`)
+    /// Check that every mutant (a deliberate bug) is detected; needs `--features mutants`
     #[arg(long, group = "kind")]
     pub(crate) mutants: bool,
-    /// Only planted bugs whose names contain this
+    /// Run only the mutants whose names contain this text
     #[arg(long, requires = "mutants", value_name = "NAME")]
     pub(crate) only: Option<String>,
-    /// Cut the power at every output and every operation of the disk of short runs
+    /// Inject a power failure at every output and disk operation of short scripts
     #[arg(long, group = "kind")]
     pub(crate) crash_points: bool,
-    /// Run one of these power cuts again and tell its story, by the name it was printed with
+    /// Replay one crash point with a trace, given the name that its failure printed
     #[arg(long, requires = "crash_points", value_name = "SCRIPT/NODE/PLACE/LEFT/TIME")]
     pub(crate) case: Option<String>,
-    /// Try every order of events in a cluster of three, within bounds
+    /// Explore every ordering of events in a three-node cluster, within bounds
     #[arg(long, group = "kind")]
     pub(crate) explore: bool,
-    /// With one of these: only a small part, for a quick look
+    /// Run only a small subset of --mutants, --crash-points or --explore
     #[arg(long, requires = "kind")]
     pub(crate) smoke: bool,
     /// Print the result as a JSON object, on the last line
@@ -110,13 +110,13 @@ impl Sim {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ModeArg {
-    /// Everything must survive, and go on
+    /// No synced data is corrupted; the cluster must keep all data and make progress
     Crash,
-    /// A minority of the disks is damaged too
+    /// A minority of the disks is also corrupted
     Recoverable,
-    /// Any number is damaged, wiped or rolled back
+    /// Any number of disks is corrupted, wiped or rolled back
     Unlimited,
-    /// All of them
+    /// 70% crash, 20% recoverable and 10% unlimited
     Mix,
 }
 

@@ -55,12 +55,12 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     if !unexpected.is_empty() || missed > 0 {
         let (failed, canaries) = (unexpected.len(), totals.canaries);
         return Err(Failure::corrupt(format!(
-            "{failed} of {} seeds failed, and {missed} of {canaries} that should have did not",
+            "{failed} of {} seeds failed, and {missed} of {canaries} canaries went undetected",
             totals.seeds
         )));
     }
     if args.all_states && !unreached.is_empty() {
-        return Err(Failure::failed(format!("never met: {}", unreached.join(", "))));
+        return Err(Failure::failed(format!("states never reached: {}", unreached.join(", "))));
     }
     if stop() { Err(Failure::interrupted()) } else { Ok(()) }
 }
@@ -98,7 +98,7 @@ fn report_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
     Ok(())
 }
 
-#[expect(clippy::cast_precision_loss, reason = "for people")]
+#[expect(clippy::cast_precision_loss, reason = "only for display")]
 fn summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) -> Summary<'_> {
     let (unexpected, missed) = totals.unexpected();
     Summary {
@@ -130,7 +130,8 @@ fn print_summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize)
     output::line(table);
     let summary = summary(totals, coverage, seconds, jobs);
     output::line(format_args!(
-        "{} seeds, {} events, {:.0} a second on each of {jobs} threads, {:.0} s simulated in {seconds:.1} s ({:.0} times real time)",
+        "{} seeds, {} events, {:.0} per second on each of {jobs} threads, {:.0} s simulated in \
+         {seconds:.1} s ({:.0} times real time)",
         summary.seeds,
         summary.events,
         summary.events_per_second,
@@ -144,7 +145,7 @@ fn print_summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize)
     ));
     if summary.canaries > 0 {
         output::line(format_args!(
-            "{} seeds were to fail, {} of them did not",
+            "{} canaries, {} undetected",
             summary.canaries, summary.canaries_missed
         ));
     }

@@ -29,7 +29,7 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     let reports = points.run(args.threads(), |progress| {
         bar.set_position(progress.cases);
         bar.set_message(format!(
-            "runs; {}: {} of {} places, {} failed",
+            "runs; {}: {} of {} crash points, {} failed",
             progress.script, progress.done, progress.places, progress.failed
         ));
         !stop()
@@ -57,7 +57,7 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     match failures {
         _ if stop() => Err(Failure::interrupted()),
         0 => Ok(()),
-        _ => Err(Failure::corrupt(format!("{failures} of {cases} power cuts did harm"))),
+        _ => Err(Failure::corrupt(format!("{failures} of {cases} crash-point runs failed"))),
     }
 }
 
@@ -79,7 +79,7 @@ fn table(reports: &[ScriptReport]) -> Table {
         "script",
         "outputs",
         "disk operations",
-        "places tried",
+        "points tried",
         "runs",
         "failed",
     ]);

@@ -60,11 +60,11 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     match summary.violations {
         _ if stop() => Err(Failure::interrupted()),
         0 => Ok(()),
-        _ => Err(Failure::corrupt("a rule of the algorithm was broken")),
+        _ => Err(Failure::corrupt("a Raft invariant was violated")),
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "for people")]
+#[expect(clippy::cast_precision_loss, reason = "only for display")]
 fn search(bounds: &Bounds, threads: usize, bar: &ProgressBar, stop: &dyn Fn() -> bool) -> Line {
     let started = Instant::now();
     let report = explore(bounds, threads, &mut |report| {
@@ -88,7 +88,7 @@ fn search(bounds: &Bounds, threads: usize, bar: &ProgressBar, stop: &dyn Fn() ->
 /// Prints the violated invariant, if any, and the steps that lead to it.
 fn print_violation(line: &Line) {
     let Some(violation) = &line.violation else { return };
-    output::note(format_args!("{}: broken: {}", line.bounds, violation.rule));
+    output::note(format_args!("{}: violated: {}", line.bounds, violation.rule));
     for (number, step) in violation.trace.iter().enumerate() {
         output::note(format_args!("{:>4}  {step}", number + 1));
     }

@@ -7,7 +7,7 @@ use crate::error::Failure;
 #[cfg(not(feature = "mutants"))]
 pub(super) fn run(_: &Sim) -> Result<(), Failure> {
     Err(Failure::usage(
-        "there are no planted bugs in this program, and none belong there; build another one:\n  \
+        "this build contains no mutants; run them with:\n  \
          cargo run --release --features mutants -- sim --mutants",
     ))
 }
@@ -57,7 +57,7 @@ mod enabled {
         if rows.is_empty() {
             let all: Vec<&str> = TABLE.iter().map(|row| row.name).collect();
             return Err(Failure::usage(format!(
-                "no planted bug has `{name}` in its name; there are {}",
+                "no mutant name contains `{name}`; the mutants are {}",
                 all.join(", ")
             )));
         }
@@ -69,7 +69,7 @@ mod enabled {
             output::line(head());
         }
         for mutant in rows {
-            bar.set_message(format!("bugs; {}", mutant.name));
+            bar.set_message(format!("mutants; {}", mutant.name));
             let started = Instant::now();
             let quarry = hunt.run(mutant, || !stop());
             if stop() {
@@ -92,14 +92,14 @@ mod enabled {
             output::json(&summary)?;
         } else {
             output::line(format_args!(
-                "{} of {} found, median {:.2} s, worst {:.2} s",
+                "{} of {} detected, median {:.2} s, worst {:.2} s",
                 summary.killed, summary.mutants, summary.median_seconds, summary.worst_seconds
             ));
         }
         if summary.survivors.is_empty() {
             return Ok(());
         }
-        Err(Failure::corrupt(format!("not found: {}", summary.survivors.join(", "))))
+        Err(Failure::corrupt(format!("undetected mutants: {}", summary.survivors.join(", "))))
     }
 
     fn summary(lines: &[Line]) -> Summary {
@@ -120,14 +120,14 @@ mod enabled {
     fn head() -> String {
         format!(
             "{:<28} {:>7} {:>7}  {:<22} {:<22} {}",
-            "bug", "tried", "seconds", "where", "seen by", "what it breaks"
+            "mutant", "tried", "seconds", "where", "detected by", "breaks"
         )
     }
 
     fn row(line: &Line) -> String {
         let (place, judge) = match &line.quarry.seen {
             Some(seen) => (seen.place.as_str(), seen.failure.judge.as_str()),
-            None => ("nowhere", "nobody"),
+            None => ("-", "-"),
         };
         format!(
             "{:<28} {:>7} {:>7.2}  {place:<22} {judge:<22} {}",

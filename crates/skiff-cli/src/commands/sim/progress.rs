@@ -29,7 +29,7 @@ impl Progress {
         Self { bar: bar(count), started: Instant::now() }
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "for people")]
+    #[expect(clippy::cast_precision_loss, reason = "only for display")]
     pub(super) fn show(&self, totals: &Totals) {
         self.bar.set_position(totals.seeds);
         let seconds = self.started.elapsed().as_secs_f64();

@@ -30,7 +30,7 @@ pub(super) fn plan(args: &Sim, file: &Path) -> Result<(), Failure> {
     let text = fs::read_to_string(file)
         .map_err(|error| Failure::failed(format!("cannot read {}: {error}", file.display())))?;
     let plan: Plan = serde_json::from_str(&text).map_err(|error| {
-        Failure::usage(format!("{} is no plan of `skiff sim`: {error}", file.display()))
+        Failure::usage(format!("{} is not a valid plan: {error}", file.display()))
     })?;
     let name = file.file_stem().map(|stem| stem.to_string_lossy().into_owned());
     run(args, &plan, &name.unwrap_or_default())
@@ -71,7 +71,8 @@ pub(super) fn shrink(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure>
     };
     let saved = save(args.save.as_deref().unwrap_or_else(|| Path::new(".")), &shrunk.plan, name)?;
     output::note(format_args!(
-        "{name}: {} events, {} faults, {} calls and {} nodes are left after {} tries\n  {}\n  \
+        "{name}: shrunk to {} events, {} faults, {} requests and {} nodes in {} attempts\n  \
+         {}\n  \
          skiff sim --plan {} --trace",
         shrunk.events,
         shrunk.plan.faults.len(),

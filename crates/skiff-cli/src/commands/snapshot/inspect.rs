@@ -46,7 +46,7 @@ fn files_at(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), Failure> {
     let cluster = identity.map(|identity| identity.cluster.clone());
     let files = inspection.snapshot_files();
     if files.is_empty() {
-        return Err(Failure::failed(format!("there is no snapshot in {}", path.display())));
+        return Err(Failure::failed(format!("no snapshot found in {}", path.display())));
     }
     Ok((files, cluster))
 }
@@ -84,7 +84,7 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     let kind = if backup.cluster().is_some() { "backup" } else { "snapshot" };
     output::line(format_args!("{kind} {name}"));
     output::line(format_args!("  position   {position}"));
-    output::line(format_args!("  cluster    {}", cluster.unwrap_or("does not stand in it")));
+    output::line(format_args!("  cluster    {}", cluster.unwrap_or("not recorded")));
     output::line(format_args!("  instance   {instance}"));
     for (row, member) in members(&meta.membership).iter().enumerate() {
         let title = if row == 0 { "members" } else { "" };
@@ -94,14 +94,14 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     }
     let sessions = sessions.map_or_else(|| "unknown".to_owned(), |count| count.to_string());
     output::line(format_args!("  sessions   {sessions}"));
-    output::line(format_args!("  terms      {} remembered", meta.terms.len()));
+    output::line(format_args!("  terms      {} recorded", meta.terms.len()));
     output::line(format_args!(
         "  machine    version {}, encoded as `{}`",
         meta.machine_version, meta.codec
     ));
     output::line(format_args!("  size       {} ({} bytes)", size::format(info.size), info.size));
     let checksum = match &corruption {
-        None => "right".to_owned(),
+        None => "ok".to_owned(),
         Some(corruption) => format!("DAMAGED: {corruption}"),
     };
     output::line(format_args!("  checksum   {:08x}, {checksum}", info.checksum));

@@ -13,7 +13,7 @@ fn a_directory_that_is_read_only_is_shown_and_not_started() {
     // Root may write everywhere.
     if !geteuid().is_root() {
         assert_eq!(plan["start"], "refuses");
-        says(plan["refused"].as_str().unwrap(), &["cannot be written to"]);
+        says(plan["refused"].as_str().unwrap(), &["is not writable"]);
     }
 }
 
