@@ -21,11 +21,9 @@ pub(crate) struct Nodes {
         value_name = "ADDRESSES"
     )]
     pub(crate) nodes: Vec<String>,
-
     /// Cluster name
     #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
     pub(crate) cluster: String,
-
     /// Request timeout, as in 500ms, 3s or 2m
     #[arg(long, default_value = "3s", value_parser = duration::parse, value_name = "DURATION")]
     pub(crate) timeout: Duration,

@@ -15,7 +15,7 @@ mod signals;
 use std::{io::IsTerminal, process::ExitCode, time::Duration};
 
 use clap::Parser;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Builder;
 use tracing_subscriber::EnvFilter;
 
 use args::{Cli, Command};
@@ -71,16 +71,12 @@ fn run(command: Command) -> Result<(), Failure> {
 
 /// Runs `work`, then shuts the runtime down with a timeout: a task such as a DNS lookup may hang.
 fn block_on_command(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let runtime = runtime()?;
+    // Commands wait on the network and the disk, and disk I/O has its own thread, so handing work
+    // between more threads would cost more than it gains.
+    let runtime = Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(work);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
-}
-
-/// A single-threaded runtime. Commands wait on the network and the disk, and disk I/O has its own
-/// thread, so handing work between more threads would cost more than it gains.
-fn runtime() -> Result<Runtime, Failure> {
-    Ok(Builder::new_current_thread().enable_all().build()?)
 }
 
 /// Logs to stderr, so that results can be piped.

@@ -5,6 +5,7 @@ mod next_steps;
 use std::{
     fmt::Display,
     io::{self, ErrorKind, Write},
+    ops::Range,
     sync::{
         Mutex, OnceLock, PoisonError,
         mpsc::{Receiver, SyncSender, sync_channel},
@@ -13,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 
 pub(crate) use self::next_steps::NextSteps;
@@ -128,6 +130,20 @@ pub(crate) fn note(text: impl Display) {
 /// Prints the error that ends the program.
 pub(crate) fn error(reason: &impl Display) {
     note(format_args!("skiff: {reason}"));
+}
+
+/// A borderless table whose columns in `numeric` are right-aligned.
+pub(crate) fn table<const N: usize>(
+    header: [&str; N],
+    numeric: Range<usize>,
+    rows: impl Iterator<Item = [String; N]>,
+) -> Table {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(header).add_rows(rows);
+    for column in table.column_iter_mut().take(numeric.end).skip(numeric.start) {
+        column.set_cell_alignment(CellAlignment::Right);
+    }
+    table
 }
 
 /// Converts to fractional microseconds.

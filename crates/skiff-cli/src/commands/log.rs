@@ -15,19 +15,17 @@ use self::{args::LogAction, diagnosis::Diagnosis};
 use crate::{error::Failure, output};
 
 pub(crate) fn run(args: &Log) -> Result<(), Failure> {
-    match &args.action {
-        LogAction::Dump { dir, json } => {
-            let diagnosis = Diagnosis::of(dir)?;
-            warn_if_locked(diagnosis.holder, dir);
-            dump::run(&diagnosis, *json)
-        }
-        LogAction::Verify { dir, json } => verify::run(&Diagnosis::of(dir)?, *json),
-        LogAction::RepairPlan { dir, json } => repair_plan::run(&Diagnosis::of(dir)?, *json),
-        LogAction::Export { dir, json } => {
-            let diagnosis = Diagnosis::of(dir)?;
-            warn_if_locked(diagnosis.holder, dir);
-            export::run(&diagnosis, *json)
-        }
+    use LogAction::{Dump, Export, RepairPlan, Verify};
+    let (Dump(target) | Verify(target) | RepairPlan(target) | Export(target)) = &args.action;
+    let diagnosis = Diagnosis::of(&target.dir)?;
+    if matches!(args.action, Dump(_) | Export(_)) {
+        warn_if_locked(diagnosis.holder, &target.dir);
+    }
+    match args.action {
+        Dump(_) => dump::run(&diagnosis, target.json),
+        Verify(_) => verify::run(&diagnosis, target.json),
+        RepairPlan(_) => repair_plan::run(&diagnosis, target.json),
+        Export(_) => export::run(&diagnosis, target.json),
     }
 }
 

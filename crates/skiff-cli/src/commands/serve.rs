@@ -47,12 +47,11 @@ pub(crate) async fn run(args: Serve) -> Result<(), Failure> {
 }
 
 async fn serve<M: Store>(args: &Serve, machine: impl Fn() -> Builder<M>) -> Result<(), Failure> {
-    let (shutdown_requested, orphaned) =
-        (signals::shutdown_requested()?, stdin_closed(args.stop_with_stdin));
+    let (signal, orphaned) = (signals::shutdown_requested()?, stdin_closed(args.stop_with_stdin));
     let is_shutting_down = Cell::new(false);
     let shutdown = async {
         tokio::select! {
-            () = shutdown_requested => {}
+            () = signal => {}
             () = orphaned => {}
         }
         is_shutting_down.set(true);
@@ -176,10 +175,8 @@ fn is_engine_full(failure: &Failure) -> bool {
 }
 
 fn is_locked_by_this_process(failure: &Failure) -> bool {
-    matches!(
-        failure.error.downcast_ref(),
-        Some(StartError::Store(StoreError::Locked { holder, .. })) if holder.contains("this process")
-    )
+    let Some(StartError::Store(error)) = failure.error.downcast_ref() else { return false };
+    matches!(error, StoreError::Locked { holder, .. } if holder.contains("this process"))
 }
 
 /// Converts a startup error, adding a remedy where the library's message has none.

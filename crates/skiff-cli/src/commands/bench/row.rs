@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use comfy_table::{CellAlignment, Table, presets};
+use comfy_table::Table;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
@@ -86,8 +86,7 @@ fn thousandths(value: f64) -> f64 {
 }
 
 pub(crate) fn table(rows: &[Row]) -> Table {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header([
+    let header = [
         "MODE",
         "NODES",
         "CLIENTS",
@@ -98,14 +97,8 @@ pub(crate) fn table(rows: &[Row]) -> Table {
         "SWITCHES/CMD",
         "FLOOR US",
         "RATIO",
-    ]);
-    rows.iter().for_each(|row| {
-        table.add_row(row.cells());
-    });
-    for column in table.column_iter_mut().skip(1) {
-        column.set_cell_alignment(CellAlignment::Right);
-    }
-    table
+    ];
+    output::table(header, 1..10, rows.iter().map(Row::cells))
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Verifies the contents of every node against the acknowledged writes.
 
+use std::collections::BTreeMap;
+
 use skiff::{Client, Consistency};
 use skiff_kv::{Answer, Kv, MAX_PAGE, Query};
 
@@ -25,31 +27,12 @@ impl Findings {
         self.digests.iter().all(|digest| *digest == self.digests[0])
     }
 
-    /// Records how one node's contents differ from `expected`. Both lists are sorted by key.
+    /// Records how one node's contents differ from `expected`.
     fn compare(&mut self, expected: &[(String, String)], actual: &[(String, String)]) {
-        let (mut expected, mut actual) = (expected.iter().peekable(), actual.iter().peekable());
-        loop {
-            match (expected.peek(), actual.peek()) {
-                (None, None) => break,
-                (Some(wanted), Some(stored)) if wanted.0 == stored.0 => {
-                    if wanted.1 != stored.1 {
-                        self.lost.push(wanted.0.clone());
-                    }
-                    expected.next();
-                    actual.next();
-                }
-                (Some(wanted), stored) if stored.is_none_or(|stored| wanted.0 < stored.0) => {
-                    self.lost.push(wanted.0.clone());
-                    expected.next();
-                }
-                (_, Some(stored)) => {
-                    self.unknown.push(stored.0.clone());
-                    actual.next();
-                }
-                // The guarded arm above treats every remaining expected key as lost.
-                (Some(_), None) => unreachable!("handled by the guarded arm"),
-            }
-        }
+        let mut actual: BTreeMap<_, _> = actual.iter().map(|(key, value)| (key, value)).collect();
+        let lost = expected.iter().filter(|(key, value)| actual.remove(key) != Some(value));
+        self.lost.extend(lost.map(|(key, _)| key.clone()));
+        self.unknown.extend(actual.into_keys().cloned());
         for keys in [&mut self.lost, &mut self.unknown] {
             keys.sort();
             keys.dedup();

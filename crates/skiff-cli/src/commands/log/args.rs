@@ -21,13 +21,7 @@ Exit codes (readable data is printed in every case):
 
 Example:
   skiff log dump n1")]
-    Dump {
-        /// The node's data directory
-        dir: PathBuf,
-        /// Print one JSON object per line
-        #[arg(long)]
-        json: bool,
-    },
+    Dump(Target),
     /// Check the integrity of every record
     #[command(after_help = "\
 Exit codes:
@@ -38,13 +32,7 @@ Exit codes:
 
 Example:
   skiff log verify n1")]
-    Verify {
-        /// The node's data directory
-        dir: PathBuf,
-        /// Print a JSON object
-        #[arg(long)]
-        json: bool,
-    },
+    Verify(Target),
     /// Show what the node would do at startup, and recommend an action
     #[command(after_help = "\
 Shows which entries would be fetched from which members, what would be truncated, and whether the
@@ -58,18 +46,12 @@ Exit codes:
 Example:
   skiff log repair-plan n1
   skiff log repair-plan n1 --json")]
-    RepairPlan {
-        /// The node's data directory
-        dir: PathBuf,
-        /// Print a JSON object
-        #[arg(long)]
-        json: bool,
-    },
+    RepairPlan(Target),
     /// Print every readable entry once, in index order
     #[command(after_help = "\
 Prints the readable entries despite any corruption, and reports missing ones on stderr. An entry
 marked uncertain was once in the log, but a missing record may have overwritten it. The last
-entries may be uncommitted; one node's log cannot show that.
+entries may be uncommitted; one node's log cannot show that. JSON payloads are in hexadecimal.
 
 Exit codes (readable data is printed in every case):
   0  the export is complete
@@ -79,11 +61,14 @@ Exit codes (readable data is printed in every case):
 Example:
   skiff log export n1
   skiff log export n1 --json > entries.jsonl")]
-    Export {
-        /// The node's data directory
-        dir: PathBuf,
-        /// Print one JSON object per line, with the payload in hexadecimal
-        #[arg(long)]
-        json: bool,
-    },
+    Export(Target),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Target {
+    /// The node's data directory
+    pub(crate) dir: PathBuf,
+    /// Print JSON, one object per line
+    #[arg(long)]
+    pub(crate) json: bool,
 }

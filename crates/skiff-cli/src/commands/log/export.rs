@@ -1,7 +1,5 @@
 //! `skiff log export`: prints every readable entry once.
 
-use std::fmt::Write as _;
-
 use serde_json::json;
 use skiff::{Index, core::Entry};
 use skiff_wal::inspect::Part;
@@ -78,16 +76,10 @@ fn print(entry: &Entry, is_certain: bool, json: bool) {
     if json {
         return output::line(json!({
             "index": position.index.0, "term": position.term.0, "time": time.0, "kind": kind,
-            "certain": is_certain, "holds": content, "payload": hex(&entry.payload.body()),
+            "certain": is_certain, "holds": content,
+            "payload": format!("{:x}", entry.payload.body()),
         }));
     }
     let marker = if is_certain { "" } else { "  (uncertain)" };
     output::line(format_args!("{position}  time {}  kind {kind}  {content}{marker}", time.0));
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut out, byte| {
-        let _infallible = write!(out, "{byte:02x}");
-        out
-    })
 }

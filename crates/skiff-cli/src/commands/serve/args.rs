@@ -12,127 +12,98 @@ pub(crate) struct Serve {
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
     pub(crate) listen: String,
-
     /// Address at which peers reach this node, if it differs from --listen (as behind a proxy)
     #[arg(long, conflicts_with = "dev", value_name = "ADDRESS")]
     pub(crate) advertise: Option<String>,
-
     /// Data directory; created if it does not exist
     #[arg(long, required_unless_present = "dev", conflicts_with = "dev", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-
     /// Comma-separated addresses of all nodes in the cluster; may include this node's
     #[arg(long, value_delimiter = ',', conflicts_with = "dev", value_name = "ADDRESSES")]
     pub(crate) peers: Option<Vec<String>>,
-
     /// Node name, stored with the data. Default: generated
     #[arg(long, value_name = "NAME")]
     pub(crate) id: Option<String>,
-
     /// Cluster name
     #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
     pub(crate) cluster: String,
-
     /// Never create a cluster, alone or with the peers; with an empty directory, wait for the
     /// existing one. Recommended in service files
     #[arg(long, conflicts_with_all = ["bootstrap", "dev"])]
     pub(crate) no_bootstrap: bool,
-
     /// How new nodes join; set it on every member. Default: `invitation` for a cluster created by
     /// `skiff init`, otherwise `open`
     #[arg(long, value_enum, value_name = "POLICY")]
     pub(crate) admission: Option<Admission>,
-
     /// Create a single-node cluster if the directory is empty. After the loss of a disk this
     /// creates a second cluster, so prefer `skiff init`
     #[arg(long, conflicts_with_all = ["peers", "dev"])]
     pub(crate) bootstrap: bool,
-
     /// Run a single in-memory node, for development
     #[arg(long)]
     pub(crate) dev: bool,
-
     /// Wait to be added to a cluster by `skiff member add`
     #[arg(long, conflicts_with_all = ["peers", "bootstrap", "dev"])]
     pub(crate) wait: bool,
-
     /// Join an existing cluster as a learner, which replicates the log but never votes
     #[arg(long)]
     pub(crate) learner: bool,
-
     /// If this node was removed from its cluster, quarantine its data and rejoin as a new node
     #[arg(long)]
     pub(crate) rejoin: bool,
-
     /// Allow listening on non-loopback addresses, without encryption or authentication
     #[arg(long)]
     pub(crate) insecure: bool,
-
     /// What to do if log entries were lost to corruption
     #[arg(long, value_enum, default_value_t = OnLostData::Mend, value_name = "WHAT")]
     pub(crate) on_lost_data: OnLostData,
-
     /// Address of the HTTP server for Prometheus /metrics and the /livez and /readyz probes
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) metrics: Option<String>,
-
     /// Take a snapshot after this much log: an entry count, a size, or both separated by a comma
     /// (whichever comes first). With `never`, the log grows until a snapshot is requested
     #[arg(long, default_value = "1000000,64MiB", value_parser = size::parse_snapshot_after, value_name = "AMOUNT")]
     pub(crate) snapshot_after: Amount,
-
     /// Maximum log to keep after compaction, so that slightly lagging followers need no snapshot:
     /// an entry count, a size, or both
     #[arg(long, default_value = "100000,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]
     pub(crate) log_keep: Amount,
-
     /// Limit on snapshot bytes sent per second to each node, as in 20MiB. Default: unlimited
     #[arg(long, value_parser = size::parse_rate, value_name = "SIZE")]
     pub(crate) snapshot_rate: Option<u64>,
-
     /// Maximum log to retain for a slow member; beyond it, the member starts over with a newer
     /// snapshot. Default: 128MiB or twice the snapshot size, whichever is larger
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
     pub(crate) max_retained_log: Option<u64>,
-
     /// Memory limit for the queued requests and unsent responses of all clients
     #[arg(long, default_value = "96MiB", value_parser = size::parse, value_name = "SIZE")]
     pub(crate) max_client_queue: u64,
-
     /// Entries between comparisons of all nodes' state, or `never` to compare only on `skiff
     /// compare`. The leader's setting applies
     #[arg(long, default_value = "1048576", value_parser = size::parse_compare_after, value_name = "ENTRIES")]
     pub(crate) compare_after: Amount,
-
     /// Storage engine for keys and values
     #[arg(long, value_enum, default_value_t = Engine::Memory, value_name = "ENGINE")]
     pub(crate) engine: Engine,
-
     /// Cache size of the on-disk engine
     #[arg(long, default_value = "64MiB", value_parser = size::parse, value_name = "SIZE")]
     pub(crate) engine_cache: u64,
-
     /// Checkpoint the on-disk engine after this much log: an entry count, a size, or both. Up to
     /// this much is reapplied after a crash
     #[arg(long, default_value = "65536,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]
     pub(crate) checkpoint_after: Amount,
-
     /// Also checkpoint after this many milliseconds without a write
     #[arg(long, default_value_t = 1000, value_name = "MS")]
     pub(crate) checkpoint_idle_ms: u64,
-
     /// Interval between the leader's heartbeats, in milliseconds
     #[arg(long, default_value_t = 50, value_name = "MS")]
     pub(crate) heartbeat_ms: u64,
-
     /// Minimum election timeout, in milliseconds
     #[arg(long, default_value_t = 150, value_name = "MS")]
     pub(crate) min_election_timeout_ms: u64,
-
     /// Maximum election timeout, in milliseconds
     #[arg(long, default_value_t = 300, value_name = "MS")]
     pub(crate) max_election_timeout_ms: u64,
-
     /// Stop when stdin closes, so that the node does not outlive its parent process
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,

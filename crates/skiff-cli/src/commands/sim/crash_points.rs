@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use comfy_table::{CellAlignment, Table, presets};
+use comfy_table::Table;
 use serde::Serialize;
 use skiff_sim::crash_points::{self, Case, CrashPoints, ScriptReport, UnknownCase};
 
@@ -74,29 +74,16 @@ fn replay_case(name: &str) -> Result<(), Failure> {
 }
 
 fn table(reports: &[ScriptReport]) -> Table {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header([
-        "script",
-        "outputs",
-        "disk operations",
-        "points tried",
-        "runs",
-        "failed",
-    ]);
-    for report in reports {
-        table.add_row([
+    let header = ["script", "outputs", "disk operations", "points tried", "runs", "failed"];
+    let rows = reports.iter().map(|report| {
+        [
             report.script.to_owned(),
             report.positions.to_string(),
             report.operations.to_string(),
             report.tried.to_string(),
             report.cases.to_string(),
             report.failed.to_string(),
-        ]);
-    }
-    for column in 1..6 {
-        if let Some(column) = table.column_mut(column) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table
+        ]
+    });
+    output::table(header, 1..6, rows)
 }

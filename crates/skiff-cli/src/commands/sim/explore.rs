@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use comfy_table::{CellAlignment, Table, presets};
+use comfy_table::Table;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use skiff_sim::explore::{Bounds, End, Violation, explore};
@@ -105,18 +105,9 @@ fn summary(lines: &[Line]) -> Summary<'_> {
 }
 
 fn table(lines: &[Line]) -> Table {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header([
-        "bounds",
-        "states",
-        "transitions",
-        "depth",
-        "seconds",
-        "states/s",
-        "end",
-    ]);
-    for line in lines {
-        table.add_row([
+    let header = ["bounds", "states", "transitions", "depth", "seconds", "states/s", "end"];
+    let rows = lines.iter().map(|line| {
+        [
             line.bounds.to_owned(),
             line.distinct.to_string(),
             line.transitions.to_string(),
@@ -124,12 +115,7 @@ fn table(lines: &[Line]) -> Table {
             format!("{:.1}", line.seconds),
             format!("{:.0}", line.states_per_second),
             line.end.to_string(),
-        ]);
-    }
-    for column in 1..6 {
-        if let Some(column) = table.column_mut(column) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table
+        ]
+    });
+    output::table(header, 1..6, rows)
 }
