@@ -1,0 +1,200 @@
+//! `skiff transfer`, `skiff compare` and `skiff outcome`: administrative requests.
+
+use clap::Args;
+use serde_json::json;
+use skiff::{Client, EntryPosition, Fate, Index, InstanceId, Term, TransferError, core::Position};
+use skiff_kv::Kv;
+
+use crate::{
+    connect::Nodes,
+    error::{Exit, Failure},
+    output,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Compare {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Transfer {
+    /// Name of the new leader
+    #[arg(long, value_name = "NAME")]
+    to: Option<String>,
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Outcome {
+    /// Index and term of the entry, as in 1204/t7
+    #[arg(value_parser = parse_position, value_name = "POSITION")]
+    position: Position,
+    /// Leading hex digits of the cluster instance that received the write. Default: the current one
+    #[arg(long, value_name = "PREFIX")]
+    instance: Option<String>,
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
+    let client = args.nodes.client()?;
+    let result = client.transfer_leadership(args.to.as_deref()).await;
+    result.map_err(|error| transfer_error(&args, &error))?;
+    let leader = leader(&client, &args.nodes).await.or_else(|| args.to.clone());
+    if args.json {
+        return output::json(&json!({ "leader": leader }));
+    }
+    match leader {
+        Some(leader) => output::line(format_args!("`{leader}` leads")),
+        None => output::line("leadership was transferred"),
+    }
+    Ok(())
+}
+
+/// The current leader, according to the first node that knows one.
+async fn leader(client: &Client<Kv>, nodes: &Nodes) -> Option<String> {
+    for address in &nodes.nodes {
+        if let Ok(status) = client.status(address).await
+            && status.leader.is_some()
+        {
+            return status.leader;
+        }
+    }
+    None
+}
+
+fn transfer_error(args: &Transfer, error: &TransferError) -> Failure {
+    let names = args.nodes.addresses();
+    match (error, &args.to) {
+        (TransferError::NotLeader { .. } | TransferError::Timeout, _) => Failure::failed(format!(
+            "no leader completed the transfer within {:?}; check `skiff status --nodes {names}`",
+            args.nodes.timeout
+        )),
+        (TransferError::NotTransferred { why }, Some(name)) => {
+            Failure::failed(format!("cannot transfer leadership to `{name}`: {why}"))
+        }
+        _ => Failure::failed(error),
+    }
+}
+
+pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
+    let comparison = args.nodes.client()?.compare().await.map_err(Failure::failed)?;
+    let names = |all: &[String]| all.join(", ");
+    if args.json {
+        output::json(&comparison)?;
+    } else if !comparison.equal.is_empty() {
+        output::line(format_args!(
+            "state is equal at index {}: {}",
+            comparison.index,
+            names(&comparison.equal)
+        ));
+    }
+    if !comparison.silent.is_empty() && !args.json {
+        output::line(format_args!("no response from: {}", names(&comparison.silent)));
+    }
+    if comparison.equal.is_empty() && comparison.different.is_empty() {
+        return Err(Failure::failed("too few members responded to compare their state"));
+    }
+    if comparison.different.is_empty() {
+        return Ok(());
+    }
+    let (index, diverged) = (comparison.index, names(&comparison.different));
+    Err(Failure::new(
+        Exit::Corrupt,
+        match comparison.equal.is_empty() {
+            true => format!("no majority agrees on the state at index {index}: {diverged} differ"),
+            false => {
+                format!(
+                    "state diverged from the majority at index {index} on {diverged}; these nodes \
+                     will stop"
+                )
+            }
+        },
+    ))
+}
+
+pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
+    let client = args.nodes.client()?;
+    let Position { term, index } = args.position;
+    let instance = instance(&client, &args.nodes).await?;
+    let other = args.instance.as_ref().is_some_and(|digits| {
+        !format!("{:032x}", instance.0).starts_with(&digits.to_ascii_lowercase())
+    });
+    let status = match other {
+        true => Fate::OtherInstance,
+        false => client
+            .outcome(EntryPosition { instance, term, index })
+            .await
+            .map_err(|error| Failure::failed(format!("cannot look up the outcome: {error}")))?,
+    };
+    match args.json {
+        true => {
+            output::json(&json!({ "index": index.0, "term": term.0, "outcome": status.as_str() }))?
+        }
+        false => output::line(status),
+    }
+    match status {
+        Fate::Applied | Fate::Never => Ok(()),
+        Fate::Undecided => Err(Failure::new(
+            Exit::Unknown,
+            format_args!(
+                "the outcome is undecided until a leader commits an entry; check that a majority \
+                 is running with `skiff status --nodes {}`",
+                args.nodes.addresses()
+            ),
+        )),
+        Fate::OtherInstance => Err(Failure::new(
+            Exit::Unknown,
+            format_args!("these nodes belong to instance {instance} of the cluster"),
+        )),
+        _ => Err(Failure::new(
+            Exit::Unknown,
+            "the entry is too old: its outcome is no longer recorded",
+        )),
+    }
+}
+
+/// The cluster's instance ID, according to the first member that responds.
+async fn instance(client: &Client<Kv>, nodes: &Nodes) -> Result<InstanceId, Failure> {
+    for address in &nodes.nodes {
+        let status = client.status(address).await.ok();
+        let digits = status.and_then(|status| status.instance);
+        if let Some(number) = digits.and_then(|digits| u128::from_str_radix(&digits, 16).ok()) {
+            return Ok(InstanceId(number));
+        }
+    }
+    Err(Failure::failed(format_args!("no cluster member responded at {}", nodes.addresses())))
+}
+
+/// Parses `INDEX/tTERM`, as in `1204/t7`.
+fn parse_position(text: &str) -> Result<Position, String> {
+    let parts = text.split_once("/t");
+    let numbers = parts.and_then(|(index, term)| Some((index.parse().ok()?, term.parse().ok()?)));
+    let (index, term) = numbers.ok_or("expected an index and a term, as in 1204/t7")?;
+    Ok(Position { term: Term(term), index: Index(index) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_is_read_as_it_is_written() {
+        let position = Position::new(7, 1204);
+        assert_eq!(parse_position(&position.to_string()), Ok(position));
+        for wrong in ["", "7", "1204/7", "1204/t", "/t7", "1204/t7 "] {
+            assert!(parse_position(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! `skiff bench`: closed-loop benchmarks of three nodes, compared with a measured latency floor.
+
+mod args;
+mod closed_loop;
+mod durable;
+mod floor;
+mod memory;
+mod row;
+mod snapshots;
+
+use tokio::runtime::Builder;
+
+pub(crate) use self::args::Bench;
+use self::row::Row;
+use crate::{error::Failure, output, signals::unless_interrupted};
+
+pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
+    let runtime = match args.workers {
+        // On a single thread, clients and in-memory nodes interact without context switches.
+        None => Builder::new_current_thread().enable_all().build()?,
+        Some(workers) => {
+            Builder::new_multi_thread().worker_threads(workers.into()).enable_all().build()?
+        }
+    };
+    let mut rows = Vec::new();
+    runtime.block_on(unless_interrupted(async {
+        if args.memory {
+            memory::measure(args, |row| report(args, &mut rows, row)).await?;
+        }
+        if args.durable {
+            durable::measure_writes(args, |row| report(args, &mut rows, row)).await?;
+        }
+        if let Some(bytes) = args.snapshot {
+            snapshots::measure(args, bytes, |row| report(args, &mut rows, row)).await?;
+        }
+        if args.reads {
+            durable::measure_reads(args, |row| report(args, &mut rows, row)).await?;
+        }
+        Ok(())
+    }))?;
+    if !args.json {
+        output::line(row::table(&rows).trim_fmt());
+    }
+    Ok(())
+}
+
+/// Prints a row as JSON, or prints a progress line and keeps the row for the final table.
+fn report(args: &Bench, rows: &mut Vec<Row>, row: Row) -> Result<(), Failure> {
+    if args.json {
+        output::json(&row)?;
+    } else {
+        output::note(format_args!(
+            "{}, {} clients: {} commands/s",
+            row.mode, row.clients, row.ops_per_second
+        ));
+    }
+    rows.push(row);
+    Ok(())
+}

@@ -1,0 +1,85 @@
+//! Timestamped progress lines, and a progress bar if stderr is a terminal.
+
+use std::{
+    fmt::Display,
+    io::IsTerminal,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use tokio::task::AbortHandle;
+
+use super::ledger::Ledger;
+use crate::output;
+
+const BAR_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between progress lines when there is no bar.
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(crate) struct Progress {
+    started: Instant,
+    /// Whether lines go to stderr, because stdout carries JSON.
+    to_stderr: bool,
+    bar: Option<ProgressBar>,
+}
+
+impl Progress {
+    pub(crate) fn new(to_stderr: bool, commands: u64) -> Self {
+        let bar = std::io::stderr().is_terminal().then(|| bar(commands));
+        Self { started: Instant::now(), to_stderr, bar }
+    }
+
+    pub(crate) fn line(&self, text: impl Display) {
+        let line = format!("{:>7.3} s  {text}", self.started.elapsed().as_secs_f64());
+        let print = || if self.to_stderr { output::note(&line) } else { output::line(&line) };
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
+
+    /// Shows the number of acknowledged commands until the guard is dropped.
+    pub(crate) fn show_progress(&self, ledger: &Arc<Ledger>) -> ProgressGuard {
+        let (ledger, bar, to_stderr, started) =
+            (Arc::clone(ledger), self.bar.clone(), self.to_stderr, self.started);
+        let task = tokio::spawn({
+            let bar = bar.clone();
+            async move {
+                let progress = Self { started, to_stderr, bar: None };
+                loop {
+                    tokio::time::sleep(if bar.is_some() { BAR_INTERVAL } else { LINE_INTERVAL })
+                        .await;
+                    match &bar {
+                        Some(bar) => bar.set_position(ledger.count()),
+                        None => progress.line(format_args!("{} acknowledged", ledger.count())),
+                    }
+                }
+            }
+        });
+        ProgressGuard { task: task.abort_handle(), bar }
+    }
+}
+
+fn bar(commands: u64) -> ProgressBar {
+    let bar = ProgressBar::with_draw_target(Some(commands), ProgressDrawTarget::stderr());
+    let template = "{bar:40} {pos}/{len} acknowledged, {per_sec}";
+    bar.with_style(
+        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()),
+    )
+}
+
+/// Stops the progress display when dropped.
+pub(crate) struct ProgressGuard {
+    task: AbortHandle,
+    bar: Option<ProgressBar>,
+}
+
+impl Drop for ProgressGuard {
+    fn drop(&mut self) {
+        self.task.abort();
+        if let Some(bar) = &self.bar {
+            bar.finish_and_clear();
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! `skiff put`, `get`, `delete` and `list`: the key-value client.
+
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use clap::Args;
+use serde_json::{Map, Value};
+use skiff::{Client, CommandError, Consistency, Outcome, ReadError};
+use skiff_kv::{Answer, Command, Kv, MAX_PAGE, MAX_VALUE_BYTES, Query, Response};
+
+use crate::{
+    connect::Nodes,
+    error::{Exit, Failure},
+    output,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Put {
+    /// Key to set
+    key: String,
+    /// New value, or `-` to read it from stdin
+    #[arg(allow_hyphen_values = true)]
+    value: String,
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Get {
+    /// Key to read
+    key: String,
+    /// Read the first node's local state, which may be stale. Default: a linearizable read
+    #[arg(long)]
+    local: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Delete {
+    /// Key to delete
+    key: String,
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct List {
+    /// List only keys with this prefix
+    #[arg(long, default_value = "", value_name = "TEXT")]
+    prefix: String,
+    /// Maximum number of keys
+    #[arg(long, value_name = "COUNT")]
+    limit: Option<usize>,
+    /// Read the first node's local state, which may be stale
+    #[arg(long)]
+    local: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn put(args: Put) -> Result<(), Failure> {
+    let value = match &*args.value {
+        "-" => read_stdin()?,
+        value => Bytes::copy_from_slice(value.as_bytes()),
+    };
+    let previous = write(&args.nodes, Command::put(&args.key, value)).await?;
+    if args.json {
+        return output::json(&object(&args.key, "previous", previous.as_ref()));
+    }
+    if let Some(previous) = previous {
+        output::line(format_args!("replaced {}", text(&previous)));
+    }
+    Ok(())
+}
+
+pub(crate) async fn delete(args: Delete) -> Result<(), Failure> {
+    let previous = write(&args.nodes, Command::delete(&args.key)).await?;
+    if args.json {
+        output::json(&object(&args.key, "previous", previous.as_ref()))?;
+    } else if let Some(previous) = &previous {
+        output::line(format_args!("deleted {}", text(previous)));
+    }
+    previous.map(drop).ok_or_else(|| not_found(&args.key))
+}
+
+pub(crate) async fn get(args: Get) -> Result<(), Failure> {
+    let query = Query::Get { key: args.key.clone() };
+    let answer = read(&args.nodes.client()?, &args.nodes, args.local, query).await?;
+    let Answer::Value(value) = answer else { return Err(unexpected()) };
+    if args.json {
+        output::json(&object(&args.key, "value", value.as_ref()))?;
+    } else if let Some(value) = &value {
+        output::raw(value);
+        output::raw(b"\n");
+    }
+    value.map(drop).ok_or_else(|| not_found(&args.key))
+}
+
+pub(crate) async fn list(args: List) -> Result<(), Failure> {
+    let client = args.nodes.client()?;
+    let mut remaining = args.limit.unwrap_or(usize::MAX);
+    let mut after = None;
+    while remaining > 0 {
+        let (prefix, limit) = (args.prefix.clone(), remaining.min(MAX_PAGE));
+        let query = Query::List { prefix, after, limit };
+        let answer = read(&client, &args.nodes, args.local, query).await?;
+        let Answer::Page { pairs, more } = answer else { return Err(unexpected()) };
+        for (key, value) in &pairs {
+            match args.json {
+                true => output::json(&object(key, "value", Some(value)))?,
+                false => output::line(format_args!("{key}\t{}", text(value))),
+            }
+        }
+        after = pairs.last().map(|(key, _)| key.clone());
+        if !more || after.is_none() {
+            break;
+        }
+        remaining -= pairs.len();
+    }
+    Ok(())
+}
+
+/// Executes a command and returns the key's previous value.
+async fn write(nodes: &Nodes, command: Command) -> Result<Option<Bytes>, Failure> {
+    match nodes.client()?.command_once(command).await {
+        Ok(Response::Done { previous }) => Ok(previous),
+        Ok(Response::Refused(refusal)) => Err(Failure::usage(refusal)),
+        Ok(_) => Err(unexpected()),
+        Err(error) => Err(write_error(nodes, &error)),
+    }
+}
+
+fn write_error(nodes: &Nodes, error: &CommandError) -> Failure {
+    let (names, timeout) = (nodes.addresses(), nodes.timeout);
+    match error.outcome() {
+        // `NotLeader` means that the client reached only non-leaders until the timeout.
+        Outcome::NotApplied
+            if matches!(error, CommandError::Timeout { .. } | CommandError::NotLeader { .. }) =>
+        {
+            Failure::failed(format!(
+                "no leader was found within {timeout:?}; nothing was written. Check `skiff status \
+                 --nodes {names}`"
+            ))
+        }
+        Outcome::NotApplied => Failure::failed(format!("{error}; nothing was written")),
+        Outcome::Unknown => Failure::new(
+            Exit::Unknown,
+            format!(
+                "{error}. Before retrying, check the key with `skiff get`, and that a majority is \
+                 running with `skiff status --nodes {names}`"
+            ),
+        ),
+        Outcome::AppliedResponseLost => Failure::new(
+            Exit::Unknown,
+            format!("the write was applied, but its response is unavailable: {error}"),
+        ),
+    }
+}
+
+/// Runs a linearizable query or, if `local`, queries the first node's applied state.
+async fn read(
+    client: &Client<Kv>,
+    nodes: &Nodes,
+    local: bool,
+    query: Query,
+) -> Result<Answer, Failure> {
+    let (at, consistency) = match local {
+        true => (nodes.nodes.first().map(String::as_str), Consistency::Local),
+        false => (None, Consistency::Linearizable),
+    };
+    let answer = client.query_at(at, consistency, query).await;
+    answer.map_err(|error| match (&error, local) {
+        (ReadError::Timeout | ReadError::NotLeader { .. }, false) => Failure::failed(format!(
+            "no leader with a quorum responded within {:?}. Check `skiff status --nodes {names}`, \
+             or use --local for a possibly stale read",
+            nodes.timeout,
+            names = nodes.addresses()
+        )),
+        (ReadError::Timeout, true) => Failure::failed(format!(
+            "no response from {}; is the node running?",
+            at.unwrap_or_default()
+        )),
+        _ => Failure::failed(error),
+    })
+}
+
+fn read_stdin() -> Result<Bytes, Failure> {
+    let mut value = Vec::new();
+    // One byte over the limit is enough for the store to reject the value and report the limit.
+    let limit = MAX_VALUE_BYTES as u64 + 1;
+    io::stdin().lock().take(limit).read_to_end(&mut value)?;
+    Ok(value.into())
+}
+
+fn not_found(key: &str) -> Failure {
+    Failure::new(Exit::NotFound, format_args!("key `{key}` not found"))
+}
+
+fn unexpected() -> Failure {
+    Failure::failed("unexpected response type; is the node running a different version?")
+}
+
+/// Decodes UTF-8, replacing invalid sequences.
+fn text(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(bytes)
+}
+
+/// A JSON object with the key and its value. A non-UTF-8 value is hex-encoded as `<name>_hex`.
+fn object(key: &str, name: &str, value: Option<&Bytes>) -> Value {
+    let mut object = Map::new();
+    object.insert("key".to_owned(), key.into());
+    match value.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
+        None => object.insert(name.to_owned(), Value::Null),
+        Some(Ok(text)) => object.insert(name.to_owned(), text.into()),
+        Some(Err(bytes)) => object.insert(format!("{name}_hex"), format!("{bytes:x}").into()),
+    };
+    Value::Object(object)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_text_in_json_or_else_hexadecimal() {
+        let value = Bytes::from_static(b"v\"");
+        assert_eq!(object("k", "value", Some(&value)).to_string(), r#"{"key":"k","value":"v\""}"#);
+        let value = Bytes::from_static(b"\xff\x00");
+        assert_eq!(
+            object("k", "value", Some(&value)).to_string(),
+            r#"{"key":"k","value_hex":"ff00"}"#
+        );
+        assert_eq!(object("k", "value", None).to_string(), r#"{"key":"k","value":null}"#);
+    }
+}

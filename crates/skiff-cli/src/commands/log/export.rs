@@ -1,0 +1,85 @@
+//! `skiff log export`: prints every readable entry once.
+
+use serde_json::json;
+use skiff::{Index, core::Entry};
+use skiff_wal::inspect::Part;
+
+use super::{describe, diagnosis::Diagnosis};
+use crate::{error::Failure, output};
+
+pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
+    let survey = diagnosis.inspection.survey();
+    report_log_start(diagnosis, survey.base().index);
+    let (mut missing, mut uncertain) = (0_u32, None);
+    survey.parts(|part| match part {
+        Part::Entry { entry, is_certain } => {
+            if !is_certain {
+                let first = uncertain.map_or(entry.index, |(first, _)| first);
+                uncertain = Some((first, entry.index));
+            }
+            print(&entry, is_certain, json);
+        }
+        Part::Missing { first, last, last_term, reason } => {
+            missing += 1;
+            output::note(match (last, last_term) {
+                (Some(last), Some(term)) => {
+                    let entries = describe::entries(first, last);
+                    format!("missing: {entries}, up to term {term}: {reason}")
+                }
+                (Some(last), None) => {
+                    format!("missing: {}: {reason}", describe::entries(first, last))
+                }
+                (None, _) => format!("missing: any entries from {first} onward: {reason}"),
+            });
+        }
+    });
+    if let Some((first, last)) = uncertain {
+        output::note(format_args!(
+            "uncertain: {}: the missing records may have overwritten them; compare them with \
+             another member's log",
+            describe::entries(first, last)
+        ));
+    }
+    match diagnosis.check() {
+        Ok(()) if missing > 0 => Err(Failure::corrupt(
+            "the export is incomplete because some entries are unreadable; check the disk and \
+             retry",
+        )),
+        checked => checked,
+    }
+}
+
+/// Reports which snapshot, if any, covers the entries before the start of the log.
+fn report_log_start(diagnosis: &Diagnosis, base: Index) {
+    if diagnosis.is_new() {
+        return output::note(format_args!("{} contains no data yet", diagnosis.dir.display()));
+    }
+    if base == Index::ZERO {
+        return;
+    }
+    let covers = diagnosis.snapshots.iter().rev().find_map(|(path, meta)| {
+        meta.as_ref().ok().filter(|meta| meta.position.index >= base).map(|_| path.display())
+    });
+    match covers {
+        Some(path) => output::note(format_args!(
+            "the log starts after entry {base}; earlier entries are in the snapshot {path}"
+        )),
+        None => output::note(format_args!(
+            "missing: entries up to {base}, which precede the log and are in no readable snapshot"
+        )),
+    }
+}
+
+fn print(entry: &Entry, is_certain: bool, json: bool) {
+    let (position, time, kind) = (entry.position(), entry.time, entry.payload.kind());
+    let content = describe::content(&entry.payload);
+    if json {
+        return output::line(json!({
+            "index": position.index.0, "term": position.term.0, "time": time.0, "kind": kind,
+            "certain": is_certain, "holds": content,
+            "payload": format!("{:x}", entry.payload.body()),
+        }));
+    }
+    let marker = if is_certain { "" } else { "  (uncertain)" };
+    output::line(format_args!("{position}  time {}  kind {kind}  {content}{marker}", time.0));
+}

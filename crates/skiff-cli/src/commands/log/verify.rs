@@ -1,0 +1,106 @@
+//! `skiff log verify`: checks that the data needed for the next start is intact.
+
+use serde_json::json;
+use skiff_wal::inspect::Examined;
+
+use super::{
+    describe,
+    diagnosis::{Diagnosis, Startup},
+};
+use crate::{error::Failure, output};
+
+pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
+    let checked = diagnosis.check();
+    let remarks = remarks(diagnosis);
+    if json {
+        output::line(as_json(diagnosis, &checked, &remarks));
+    } else if let Ok(found) = &diagnosis.examined {
+        output::line(as_text(diagnosis, found, checked.is_ok()));
+        for gap in diagnosis.gaps() {
+            output::line(format_args!("  {}", describe::gap(gap)));
+        }
+        if diagnosis.start() == Startup::Repair {
+            output::line("  the node will fetch these entries from other members when it starts");
+        }
+        remarks.iter().for_each(|remark| output::line(format_args!("  {remark}")));
+    }
+    checked
+}
+
+/// Findings that do not affect the integrity of the log.
+pub(super) fn remarks(diagnosis: &Diagnosis) -> Vec<String> {
+    let found = diagnosis.examined.as_ref();
+    let mut remarks = found.map(|found| found.recovered.remarks.clone()).unwrap_or_default();
+    // Gaps are reported separately.
+    let is_gap = |remark: &String| {
+        diagnosis.gaps().iter().any(|gap| {
+            remark.contains(&gap.reason) && remark.contains(&*gap.path.to_string_lossy())
+        })
+    };
+    remarks.retain(|remark| !is_gap(remark));
+    let strangers = diagnosis.inspection.strangers().iter();
+    remarks.extend(strangers.map(|name| format!("{name} is not a log file")));
+    if let Some((_, older)) = diagnosis.snapshots.split_last() {
+        let damaged = older.iter().filter_map(|(_, meta)| meta.as_ref().err());
+        remarks.extend(
+            damaged.map(|error| format!("an older, unneeded snapshot is unusable: {error}")),
+        );
+    }
+    remarks
+}
+
+fn as_json(
+    diagnosis: &Diagnosis,
+    checked: &Result<(), Failure>,
+    remarks: &[String],
+) -> serde_json::Value {
+    let gaps: Vec<_> = diagnosis.gaps().iter().map(describe::gap_json).collect();
+    let reason = checked.as_ref().err().map(ToString::to_string);
+    let mut object = match &diagnosis.examined {
+        Ok(Examined { recovered: found, mended, left_over }) => json!({
+            "term": found.hard_state.term.0,
+            "first": found.base.index.0 + 1,
+            "last": found.last.index.0,
+            "last_term": found.last.term.0,
+            "mended": mended,
+            "left_over": left_over,
+        }),
+        Err(_) => json!({}),
+    };
+    object["sound"] = checked.is_ok().into();
+    object["holes"] = gaps.into();
+    object["remarks"] = remarks.into();
+    if let Some(reason) = reason {
+        object["reason"] = reason.into();
+    }
+    object
+}
+
+fn as_text(diagnosis: &Diagnosis, found: &Examined, is_sound: bool) -> String {
+    let dir = diagnosis.dir.display();
+    if matches!(diagnosis.inspection.identity(), Ok(None)) {
+        return format!("{dir} contains no data yet");
+    }
+    let is = if is_sound { "intact" } else { "damaged" };
+    format!("{dir} is {is}: {}", size(diagnosis, found))
+}
+
+/// Summarises the log's entries and files.
+pub(super) fn size(diagnosis: &Diagnosis, found: &Examined) -> String {
+    let recovered = &found.recovered;
+    let first = recovered.base.index.next();
+    let entries = match recovered.last.index.0.checked_sub(first.0) {
+        Some(more) => {
+            let lost = recovered.holes.iter().map(|gap| 1 + gap.last.index.0 - gap.first.0);
+            let lost: u64 = lost.sum();
+            let missing =
+                if lost > 0 { format!(", {lost} of them corrupt") } else { String::new() };
+            let last = recovered.last.index;
+            format!("{} entries, from {first} to {last}{missing}", more.saturating_add(1))
+        }
+        None => "no entries".to_owned(),
+    };
+    let files = describe::count(diagnosis.inspection.segments().len(), "file");
+    let mended = describe::count(found.mended, "repair chunk");
+    format!("{entries}, term {}, in {files} and {mended}", recovered.hard_state.term)
+}

@@ -1,0 +1,129 @@
+//! `skiff snapshot inspect`: describes and verifies a snapshot or backup.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use skiff::{
+    Sessions,
+    core::Membership,
+    storage::{SnapshotSource, SnapshotStream, StoreError},
+};
+use skiff_wal::{backup::Backup, inspect::inspect};
+
+use crate::{
+    error::{Exit, Failure},
+    output,
+    parse::size,
+};
+
+pub(super) fn run(path: &Path, json: bool) -> Result<(), Failure> {
+    let (files, cluster) = files_at(path)?;
+    let mut errors = Vec::new();
+    for file in &files {
+        if let Err(error) = show(file, cluster.as_deref(), json) {
+            errors.push(error);
+        }
+    }
+    if errors.is_empty() {
+        return Ok(());
+    }
+    let exit = match errors.iter().any(StoreError::is_damage) {
+        true => Exit::Corrupt,
+        false => Exit::Failed,
+    };
+    let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    Err(Failure::new(exit, messages.join("; ")))
+}
+
+/// The files to inspect, and the cluster name if `path` is a data directory that records one.
+fn files_at(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), Failure> {
+    if !path.is_dir() {
+        return Ok((vec![path.to_owned()], None));
+    }
+    let inspection = inspect(path).map_err(Failure::store)?;
+    // Snapshots can be inspected even if the identity is unreadable.
+    let identity = inspection.identity().ok().flatten();
+    let cluster = identity.map(|identity| identity.cluster.clone());
+    let files = inspection.snapshot_files();
+    if files.is_empty() {
+        return Err(Failure::failed(format!("no snapshot found in {}", path.display())));
+    }
+    Ok((files, cluster))
+}
+
+/// Prints the description of one file, including any corruption, which is also returned.
+fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError> {
+    let name = path.display().to_string();
+    let backup = match Backup::open(path) {
+        Ok(backup) => backup,
+        Err(error) => {
+            if json {
+                output::line(json!({ "path": name, "whole": false, "damage": error.to_string() }));
+            }
+            return Err(error);
+        }
+    };
+    let verified = backup.verify();
+    let sessions = verified.is_ok().then(|| session_count(&backup)).flatten();
+    let info = backup.info();
+    let (meta, position) = (&info.meta, info.meta.position);
+    let cluster = backup.cluster().or(cluster);
+    let corruption = verified.as_ref().err().map(ToString::to_string);
+    let instance = format!("{:032x}", meta.instance.0);
+    if json {
+        output::line(json!({
+            "path": name, "index": position.index.0, "term": position.term.0,
+            "cluster": cluster, "instance": instance, "members": members(&meta.membership),
+            "sessions": sessions, "terms": meta.terms.len(), "time_ns": meta.time.0,
+            "machine_version": meta.machine_version, "codec": meta.codec, "size": info.size,
+            "checksum": format!("{:08x}", info.checksum), "backup": backup.cluster().is_some(),
+            "whole": corruption.is_none(), "damage": corruption,
+        }));
+        return verified;
+    }
+    let kind = if backup.cluster().is_some() { "backup" } else { "snapshot" };
+    output::line(format_args!("{kind} {name}"));
+    output::line(format_args!("  position   {position}"));
+    output::line(format_args!("  cluster    {}", cluster.unwrap_or("not recorded")));
+    output::line(format_args!("  instance   {instance}"));
+    for (row, member) in members(&meta.membership).iter().enumerate() {
+        let title = if row == 0 { "members" } else { "" };
+        let text = |key: &str| member[key].as_str().unwrap_or_default().to_owned();
+        let (node, address, role) = (text("name"), text("address"), text("role"));
+        output::line(format_args!("  {title:<9}  `{node}` at {address}, {role}"));
+    }
+    let sessions = sessions.map_or_else(|| "unknown".to_owned(), |count| count.to_string());
+    output::line(format_args!("  sessions   {sessions}"));
+    output::line(format_args!("  terms      {} recorded", meta.terms.len()));
+    output::line(format_args!(
+        "  machine    version {}, encoded as `{}`",
+        meta.machine_version, meta.codec
+    ));
+    output::line(format_args!("  size       {} ({} bytes)", size::format(info.size), info.size));
+    let checksum = match &corruption {
+        None => "ok".to_owned(),
+        Some(corruption) => format!("DAMAGED: {corruption}"),
+    };
+    output::line(format_args!("  checksum   {:08x}, {checksum}", info.checksum));
+    verified
+}
+
+/// The number of client sessions, or `None` if the session table is unreadable.
+fn session_count(backup: &Backup) -> Option<usize> {
+    // A cluster's initial snapshot has no sessions.
+    if backup.info().meta.position.index.0 <= 1 {
+        return Some(0);
+    }
+    Some(Sessions::read_head(&mut SnapshotStream::new(backup)).ok()?.len())
+}
+
+fn members(membership: &Membership) -> Vec<Value> {
+    let member = |(id, node): (&skiff::core::NodeId, &skiff::core::Node)| {
+        let role = if membership.is_voter(*id) { "voter" } else { "learner" };
+        json!({
+            "name": node.name, "address": node.address, "node": format!("{:032x}", id.0),
+            "role": role,
+        })
+    };
+    membership.nodes.iter().map(member).collect()
+}

@@ -1,0 +1,170 @@
+//! Command failures and their exit codes.
+
+use std::{fmt, process::ExitCode};
+
+use skiff::{
+    NodeError, OptionsError, StartError, recover::RecoverError, storage::StoreError,
+    transport::TransportError,
+};
+
+/// Exit codes. The numbers are a stable interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exit {
+    /// The command failed, with no effects other than those reported.
+    Failed = 1,
+    /// The command line is invalid.
+    Usage = 2,
+    /// The key does not exist.
+    NotFound = 3,
+    /// The outcome of the write is unknown.
+    Unknown = 4,
+    /// Data is corrupt, lost or diverged.
+    Corrupt = 5,
+    /// The listen address cannot be bound.
+    Listen = 6,
+    /// A signal interrupted the command.
+    Interrupted = 130,
+}
+
+pub(crate) const EXIT_CODES: &str = "\
+Exit codes:
+  0    success
+  1    failure; the reason is on stderr
+  2    invalid usage
+  3    key not found
+  4    a write was sent, but its outcome is unknown
+  5    data is corrupt, lost, or diverged between nodes
+  6    cannot listen on the address
+  130  interrupted";
+
+impl From<Exit> for ExitCode {
+    fn from(exit: Exit) -> Self {
+        Self::from(exit as u8)
+    }
+}
+
+/// An error and its exit code. It omits `std::error::Error` so that any error can convert into it.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) exit: Exit,
+    pub(crate) error: anyhow::Error,
+}
+
+impl Failure {
+    pub(crate) fn new(exit: Exit, error: impl fmt::Display) -> Self {
+        Self { exit, error: anyhow::anyhow!("{error}") }
+    }
+
+    pub(crate) fn failed(error: impl fmt::Display) -> Self {
+        Self::new(Exit::Failed, error)
+    }
+
+    pub(crate) fn usage(error: impl fmt::Display) -> Self {
+        Self::new(Exit::Usage, error)
+    }
+
+    pub(crate) fn corrupt(error: impl fmt::Display) -> Self {
+        Self::new(Exit::Corrupt, error)
+    }
+
+    pub(crate) fn interrupted() -> Self {
+        Self::new(Exit::Interrupted, "interrupted")
+    }
+
+    /// Converts an error from starting a node.
+    pub(crate) fn start(error: StartError) -> Self {
+        let exit = match error {
+            _ if error.is_damage() => Exit::Corrupt,
+            StartError::Options(_) | StartError::AlreadyInitialised { .. } => Exit::Usage,
+            StartError::Transport(TransportError::Listen { .. }) => Exit::Listen,
+            _ => Exit::Failed,
+        };
+        Self { exit, error: error.into() }
+    }
+
+    /// Converts the error that stopped a running node.
+    pub(crate) fn node(error: NodeError) -> Self {
+        let exit = if error.is_damage() { Exit::Corrupt } else { Exit::Failed };
+        Self { exit, error: error.into() }
+    }
+
+    /// Converts a storage error. Corrupt or lost data has its own exit code.
+    pub(crate) fn store(error: StoreError) -> Self {
+        let exit = match &error {
+            error if error.is_damage() => Exit::Corrupt,
+            _ => Exit::Failed,
+        };
+        Self { exit, error: error.into() }
+    }
+}
+
+impl From<OptionsError> for Failure {
+    fn from(error: OptionsError) -> Self {
+        Self { exit: Exit::Usage, error: error.into() }
+    }
+}
+
+impl From<RecoverError> for Failure {
+    fn from(error: RecoverError) -> Self {
+        match error {
+            RecoverError::Store(StoreError::Locked { path, holder }) => Self::failed(format!(
+                "{} is in use by {holder}: stop that node first",
+                path.display()
+            )),
+            RecoverError::Store(StoreError::Full { path }) => Self::failed(format!(
+                "no space left for {}: a recovery keeps the original files and writes a copy; \
+                 copy the directory to a larger volume and recover it there",
+                path.display()
+            )),
+            RecoverError::Store(error) => Self::store(error),
+            RecoverError::NoName(_) => {
+                Self::usage(format!("{error}, with --id and --cluster of `skiff recover`"))
+            }
+            RecoverError::NoData(_) | RecoverError::NotSkippable { .. } => Self::usage(error),
+            error => Self::failed(error),
+        }
+    }
+}
+
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        Self { exit: Exit::Failed, error: error.into() }
+    }
+}
+
+impl From<anyhow::Error> for Failure {
+    fn from(error: anyhow::Error) -> Self {
+        Self { exit: Exit::Failed, error }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut message = self.error.to_string();
+        for cause in self.error.chain().skip(1).map(ToString::to_string) {
+            // Some errors already include their cause in their message.
+            if !message.contains(&cause) {
+                message = format!("{message}: {cause}");
+            }
+        }
+        f.write_str(&message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn a_cause_is_told_once() {
+        let cause = || io::Error::from_raw_os_error(28);
+        let store = StoreError::io("write", "/data/IDENTITY", cause());
+        let message = Failure::store(store.clone()).to_string();
+        assert_eq!(message, format!("cannot write /data/IDENTITY: {}", cause()));
+        assert_eq!(Failure::start(store.into()).to_string(), message);
+        let wrapped = anyhow::Error::from(cause()).context("cannot listen");
+        assert_eq!(Failure::from(wrapped).to_string(), format!("cannot listen: {}", cause()));
+    }
+}

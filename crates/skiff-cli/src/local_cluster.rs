@@ -1,0 +1,182 @@
+//! A cluster of three child processes, for the demo and the benchmarks.
+
+mod child;
+
+use std::{net::TcpListener, path::Path, time::Duration};
+
+use anyhow::Context;
+use skiff::{Client, Status};
+use skiff_kv::Kv;
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+use self::child::Child;
+use crate::{
+    error::{Exit, Failure},
+    filesystem, output, random,
+};
+
+pub(crate) const NODES: usize = 3;
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How many sets of ports to try.
+const START_ATTEMPTS: usize = 5;
+
+/// Three nodes in a temporary directory. Dropping it kills them and removes the directory.
+pub(crate) struct LocalCluster {
+    // Field order is drop order: the processes must stop before their data is removed.
+    nodes: Vec<Child>,
+    client: Client<Kv>,
+    dir: TempDir,
+    file_system: String,
+}
+
+impl LocalCluster {
+    /// Starts the nodes and waits until they have formed a cluster.
+    pub(crate) async fn start(
+        dir: Option<&Path>,
+        keep: bool,
+        arguments: &[&str],
+    ) -> Result<Self, Failure> {
+        for _ in 1..START_ATTEMPTS {
+            match Self::start_once(dir, keep, arguments).await {
+                // Another process took a port after it was found free.
+                Err(failure) if failure.exit == Exit::Listen => {}
+                result => return result,
+            }
+        }
+        Self::start_once(dir, keep, arguments).await
+    }
+
+    async fn start_once(
+        dir: Option<&Path>,
+        keep: bool,
+        arguments: &[&str],
+    ) -> Result<Self, Failure> {
+        let (dir, file_system) = filesystem::durable_dir(dir)?;
+        let mut dir = tempfile::Builder::new()
+            .prefix("skiff-")
+            .tempdir_in(&dir)
+            .with_context(|| format!("cannot create a temporary directory in {}", dir.display()))?;
+        dir.disable_cleanup(keep);
+        let addresses = free_addresses()?;
+        // A unique cluster name keeps out other nodes on this machine.
+        let cluster = format!("{}-{}", dir.path().display(), random::seed());
+        let mut nodes = Vec::new();
+        for (index, address) in addresses.iter().enumerate() {
+            let name = format!("n{}", index + 1);
+            let peers = addresses.join(",");
+            let mut node_args = vec!["--cluster", &cluster, "--peers", &peers];
+            node_args.extend(arguments);
+            nodes.push(Child::start(&name, address, dir.path(), &node_args)?);
+        }
+        let client = Client::new(&*cluster, addresses).map_err(Failure::start)?;
+        let mut started = Self { nodes, client, dir, file_system };
+        for index in 0..NODES {
+            started.wait_for(index, Status::is_ready).await?;
+        }
+        Ok(started)
+    }
+
+    /// A client for all nodes. Its clones share one connection per node.
+    pub(crate) const fn client(&self) -> &Client<Kv> {
+        &self.client
+    }
+
+    pub(crate) const fn file_system(&self) -> &str {
+        self.file_system.as_str()
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    pub(crate) fn name(&self, index: usize) -> &str {
+        self.nodes[index].name()
+    }
+
+    pub(crate) fn address(&self, index: usize) -> &str {
+        self.nodes[index].address()
+    }
+
+    /// The IDs of the running processes.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().filter_map(Child::pid).collect()
+    }
+
+    /// Kills a node's process without a graceful shutdown.
+    pub(crate) fn kill(&mut self, index: usize) -> Result<(), Failure> {
+        self.nodes[index].kill()
+    }
+
+    /// Restarts a killed node on its existing data.
+    pub(crate) fn restart(&mut self, index: usize) -> Result<(), Failure> {
+        self.nodes[index].restart()
+    }
+
+    /// Waits until a node's status satisfies `condition`.
+    pub(crate) async fn wait_for(
+        &mut self,
+        index: usize,
+        mut condition: impl FnMut(&Status) -> bool,
+    ) -> Result<Status, Failure> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let client = self.client.clone().with_timeout(Duration::from_millis(500));
+        loop {
+            let answer = client.status(self.nodes[index].address()).await;
+            if let Ok(status) = &answer
+                && condition(status)
+            {
+                return Ok(status.clone());
+            }
+            self.nodes[index].check_running(deadline)?;
+            if Instant::now() >= deadline {
+                let node = &self.nodes[index];
+                return Err(Failure::failed(format!(
+                    "timed out waiting for {} after {WAIT_TIMEOUT:?}; last status: {answer:?}\n{}",
+                    node.name(),
+                    node.log_tail()
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until a running node is leader. Returns the one with the highest term.
+    pub(crate) async fn leader(&mut self) -> Result<(usize, Status), Failure> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let client = self.client.clone().with_timeout(Duration::from_millis(200));
+        loop {
+            let mut leaders = Vec::new();
+            for index in (0..NODES).filter(|index| self.nodes[*index].pid().is_some()) {
+                if let Ok(status) = client.status(self.nodes[index].address()).await
+                    && status.state == "leader"
+                {
+                    leaders.push((index, status));
+                }
+            }
+            if let Some(newest) = leaders.into_iter().max_by_key(|(_, status)| status.term) {
+                return Ok(newest);
+            }
+            if Instant::now() >= deadline {
+                return Err(Failure::failed(format!("no leader after {WAIT_TIMEOUT:?}")));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Prints the directory if it will be kept.
+    pub(crate) fn print_location(&self, keep: bool) {
+        if keep {
+            output::note(format_args!("data and logs are kept in {}", self.dir().display()));
+        }
+    }
+}
+
+/// Loopback addresses that are currently unused.
+fn free_addresses() -> Result<Vec<String>, Failure> {
+    let listeners: Vec<TcpListener> =
+        (0..NODES).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
+    let addresses = listeners.iter().map(|one| one.local_addr().map(|address| address.to_string()));
+    Ok(addresses.collect::<Result<_, _>>()?)
+}

@@ -1,0 +1,123 @@
+//! A node in a child process.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::{self, Command, Stdio},
+};
+
+use anyhow::Context;
+use tokio::time::Instant;
+
+use crate::{
+    error::{Exit, Failure},
+    platform,
+};
+
+/// Number of log lines shown when a node fails.
+const TAIL_LINES: usize = 12;
+
+pub(crate) struct Child {
+    name: String,
+    address: String,
+    log: PathBuf,
+    arguments: Vec<String>,
+    process: Option<process::Child>,
+}
+
+impl Child {
+    /// Starts `skiff serve`, with its data in `<dir>/<name>` and its output in `<dir>/<name>.log`.
+    pub(crate) fn start(
+        name: &str,
+        address: &str,
+        dir: &Path,
+        extra: &[&str],
+    ) -> Result<Self, Failure> {
+        let data = dir.join(name);
+        let base =
+            ["--log", "info", "serve", "--stop-with-stdin", "--id", name, "--listen", address];
+        let mut arguments: Vec<String> =
+            base.iter().chain(extra).map(ToString::to_string).collect();
+        arguments.extend(["--data-dir".to_owned(), data.display().to_string()]);
+        let mut child = Self {
+            name: name.to_owned(),
+            address: address.to_owned(),
+            log: dir.join(format!("{name}.log")),
+            arguments,
+            process: None,
+        };
+        child.restart()?;
+        Ok(child)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The process ID, unless the node was killed.
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.process.as_ref().map(process::Child::id)
+    }
+
+    /// Spawns the process.
+    pub(crate) fn restart(&mut self) -> Result<(), Failure> {
+        let log = File::options().create(true).append(true).open(&self.log)?;
+        let program = std::env::current_exe().context("cannot locate the skiff executable")?;
+        // On Ctrl-C this process stops its children itself.
+        let process = platform::own_process_group(&mut Command::new(program))
+            .args(&self.arguments)
+            // The child exits when this pipe closes, however the parent ends.
+            .stdin(Stdio::piped())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn()
+            .context("cannot start a node")?;
+        self.process = Some(process);
+        Ok(())
+    }
+
+    /// Kills the process and waits for it to exit.
+    pub(crate) fn kill(&mut self) -> Result<(), Failure> {
+        if let Some(mut process) = self.process.take() {
+            process.kill()?;
+            process.wait()?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the process has exited. A node that has joined the cluster and then finds its port
+    /// taken is restarted instead, until `deadline`.
+    pub(crate) fn check_running(&mut self, deadline: Instant) -> Result<(), Failure> {
+        let Some(process) = &mut self.process else { return Ok(()) };
+        let Some(status) = process.try_wait()? else { return Ok(()) };
+        let port_taken = status.code() == Some(Exit::Listen as i32);
+        if port_taken && self.has_joined() && Instant::now() < deadline {
+            return self.restart();
+        }
+        let exit = if port_taken { Exit::Listen } else { Exit::Failed };
+        let (name, tail) = (&self.name, self.log_tail());
+        Err(Failure::new(exit, format_args!("{name} exited unexpectedly ({status}):\n{tail}")))
+    }
+
+    /// Whether the node has ever been a member of the cluster.
+    fn has_joined(&self) -> bool {
+        fs::read_to_string(&self.log).is_ok_and(|log| log.contains("\nmember of a cluster"))
+    }
+
+    pub(crate) fn log_tail(&self) -> String {
+        let log = fs::read_to_string(&self.log).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        let last = lines.len().saturating_sub(TAIL_LINES);
+        lines[last..].iter().map(|line| format!("    {line}\n")).collect()
+    }
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        let _dead_already = self.kill();
+    }
+}
