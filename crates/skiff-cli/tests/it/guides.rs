@@ -1,4 +1,4 @@
-//! The commands of the guides, as they stand there.
+//! Runs the shell commands in the manual, and checks the commands and flags that it mentions.
 
 use std::{
     fs::{self, File},
@@ -104,17 +104,12 @@ fn the_front_page() {
 
 #[test]
 fn the_life_of_a_cluster() {
-    run("docs/cluster-life.md");
+    run("docs/operating.md");
 }
 
 #[test]
 fn recovering_from_outages() {
     run("docs/recovery.md");
-}
-
-#[test]
-fn what_a_node_shows() {
-    run("docs/operating.md");
 }
 
 /// What the program says if it is asked for help after these words: it has looked at them by then.
@@ -170,7 +165,7 @@ fn every_command_that_a_page_names_is_known() {
 /// The options that the guides name are those of `skiff serve`, with values that it takes.
 #[test]
 fn every_option_that_a_guide_names_is_known() {
-    let guides = ["docs/options.md", "docs/operating.md", "docs/cluster-life.md"];
+    let guides = ["docs/options.md", "docs/operating.md"];
     let mut count = 0;
     for (page, option) in guides
         .iter()

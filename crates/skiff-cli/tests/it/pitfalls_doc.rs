@@ -1,7 +1,5 @@
-//! `docs/pitfalls.md` lists the mistakes of others and the tests that guard against them, and
-//! `docs/storage-faults.md` what disks do and the tests that show what becomes of it; `docs/live.md` what is
-//! done to real processes. Here the pages are compared with the tests there are; and `docs/guarantees.md`, on what
-//! calls promise, with the calls there are.
+//! Checks that the tests named in `docs/pitfalls.md` and `docs/testing.md` exist, and that
+//! `docs/guarantees.md` covers every asynchronous method of `Node` and `Client`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,48 +40,50 @@ fn a_page_that_is_wrong_is_noticed() {
     }
 }
 
-const FAULTS: &str = "| fault | what Skiff does | what the operator sees and does | test |";
-
 #[test]
 fn every_storage_fault_has_its_tests() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
-    let page = fs::read_to_string(root.join("docs/storage-faults.md")).unwrap();
-    let (_, table) = page.split_once(FAULTS).expect("the table has its header");
+    let page = fs::read_to_string(root.join("docs/testing.md")).unwrap();
+    let section = page.split("\n## ").find(|section| section.starts_with("Storage faults\n"));
+    let mut table = section.expect("no such section").lines().filter(|line| line.starts_with("| "));
+    let columns = table.next().expect("no table").trim_matches('|').split('|').count();
     let tests = tests_below(&root.join("crates"));
-    let rows = table.lines().skip(2).take_while(|line| line.starts_with("| "));
     let wrong: Vec<String> =
-        rows.clone().flat_map(|row| complaints_of_fault(row, &tests)).collect();
+        table.clone().flat_map(|row| complaints_of_fault(row, columns, &tests)).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(rows.count() >= 16, "a fault is gone");
+    assert!(table.count() >= 16, "a fault is gone");
 }
 
 #[test]
 fn a_fault_without_a_test_is_noticed() {
     let tests = BTreeMap::from([("a".to_owned(), BTreeSet::from(["b".to_owned()]))]);
-    assert!(complaints_of_fault("| x | y | z | `a::b` |", &tests).is_empty());
+    assert!(complaints_of_fault("| x | y | z | `a::b` |", 4, &tests).is_empty());
     for row in
         ["| x | y | z | |", "| x | | z | `a::b` |", "| x | y | z | `a::c` |", "| x | y | `a::b` |"]
     {
-        assert!(!complaints_of_fault(row, &tests).is_empty(), "{row}");
+        assert!(!complaints_of_fault(row, 4, &tests).is_empty(), "{row}");
     }
 }
 
-/// The page on live tests names each of them, and none that is not there.
+/// The section on live tests names all of them, and no others.
 #[test]
 fn every_live_scenario_is_on_its_page() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
-    let page = fs::read_to_string(root.join("docs/live.md")).unwrap();
-    let named: BTreeSet<String> = page
-        .split('`')
-        .skip(1)
-        .step_by(2)
-        .filter(|it| it.contains('_'))
-        .map(str::to_owned)
-        .collect();
+    let page = fs::read_to_string(root.join("docs/testing.md")).unwrap();
     let files = fs::read_dir(root.join("crates/skiff-cli/tests/live")).unwrap();
     let sources = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap());
     let tests: BTreeSet<String> = sources.flat_map(|source| tests_in(&source)).collect();
+    let sections = page.split("\n## ").map(snake_case_names);
+    let named = sections.max_by_key(|named| named.intersection(&tests).count()).unwrap();
     assert_eq!(named, tests);
+}
+
+/// The code spans in `text` that look like the name of a test function.
+fn snake_case_names(text: &str) -> BTreeSet<String> {
+    let is_name = |code: &&str| {
+        code.contains('_') && code.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'))
+    };
+    text.split('`').skip(1).step_by(2).filter(is_name).map(str::to_owned).collect()
 }
 
 #[test]
@@ -95,14 +95,15 @@ fn every_call_is_told_with_what_would_break_it() {
         .filter(|row| row.trim_matches('|').split('|').any(|it| it.trim().is_empty()))
         .collect();
     assert!(gaps.is_empty(), "an empty cell: {gaps:?}");
-    let files = ["crates/skiff/src", "crates/skiff/src/client"]
-        .into_iter()
-        .flat_map(|folder| {
-            fs::read_dir(root.join(folder)).unwrap().map(|file| file.unwrap().path())
-        })
-        .filter(|path| path.is_file());
-    let calls: Vec<_> =
-        files.flat_map(|file| calls_in(&fs::read_to_string(file).unwrap())).collect();
+    let mut paths = vec![root.join("crates/skiff/src")];
+    let mut calls = Vec::new();
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else {
+            calls.extend(calls_in(&fs::read_to_string(path).unwrap()));
+        }
+    }
     assert!(calls.len() > 30, "{calls:?}");
     let is_told = |(of, call): &&(&str, String)| {
         let handle = of.to_lowercase();
@@ -129,11 +130,15 @@ fn calls_in(source: &str) -> Vec<(&'static str, String)> {
     calls
 }
 
-fn complaints_of_fault(row: &str, tests: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+fn complaints_of_fault(
+    row: &str,
+    columns: usize,
+    tests: &BTreeMap<String, BTreeSet<String>>,
+) -> Vec<String> {
     let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
     let [fault, .., named] = cells[..] else { return vec![format!("no row: {row}")] };
     let mut wrong = missing(fault, named, tests);
-    if cells.len() != 4 || cells.iter().any(|cell| cell.is_empty()) {
+    if cells.len() != columns || cells.iter().any(|cell| cell.is_empty()) {
         wrong.push(format!("{fault}: a cell is missing or empty"));
     }
     if !named.contains('`') {
