@@ -158,13 +158,15 @@ impl Local {
         let known = &self.settings.machine;
         if codec != known.codec {
             let known = &known.codec;
-            return Err(format!("its state is encoded as `{codec}`, this node reads `{known}`"));
+            return Err(format!(
+                "the state is encoded as `{codec}`, but this node reads `{known}`"
+            ));
         }
         if version > known.version {
             let known = known.version;
             return Err(format!(
-                "its state has version {version}, this node's machine knows up to {known}: \
-                 upgrade this node"
+                "the state has version {version}, but this node's state machine reads up to \
+                 version {known}: upgrade this node"
             ));
         }
         Ok(())

@@ -69,7 +69,7 @@ impl LogIo {
 
     /// The error to stop with after a write failed permanently.
     pub(crate) fn fatal_error(&mut self) -> ReplicaError {
-        store_failed(self.write_error.take().unwrap_or_else(|| "it did not say why".to_owned()))
+        store_failed(self.write_error.take().unwrap_or_else(|| "no reason was given".to_owned()))
     }
 
     pub(crate) fn read_started(&mut self, load: LoadId, from: Index) {

@@ -483,7 +483,7 @@ impl Replica {
         };
         Some(match event {
             core::Event::State(state @ StateName::Leader) => {
-                self.snapshots.receiver.abort("this node leads now", &mut cx.local);
+                self.snapshots.receiver.abort("this node became the leader", &mut cx.local);
                 member.elected(cx.local.now);
                 Event::State(state.into())
             }
@@ -501,8 +501,10 @@ impl Replica {
             }
             core::Event::Reverted { node, matched, last } => {
                 if let Some(link) = cx.links().path(node) {
-                    let reason =
-                        format!("it had entries up to {matched}, and its log ends with {last}");
+                    let reason = format!(
+                        "it acknowledged entries up to index {matched}, but its log ends at \
+                             index {last}"
+                    );
                     self.report_stale(link, reason);
                 }
                 Event::Reverted { node, matched, last }

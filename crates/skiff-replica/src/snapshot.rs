@@ -131,7 +131,7 @@ impl Snapshots {
         let Some(time) = member.state_time() else {
             // The next entry tells the time, but without a leader there will be none.
             if is_requested && member.raft.leader().is_none() {
-                let reason = "nobody leads, and until then it is not known of which time it is";
+                let reason = "the log time of the state is unknown until a leader is elected";
                 self.backups.refuse_waiters(reason, false, cx);
             }
             return;

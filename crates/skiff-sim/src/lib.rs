@@ -32,8 +32,3 @@ pub use registers::{Cells, Registers};
 pub use run::{Report, run, run_with_trace};
 pub use shrink::{Shrunk, shrink};
 pub use workload::{Operation, Workload};
-
-/// The page for users: its programs are tests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/simulate-your-machine.md")]
-struct SimulateYourMachine;

@@ -26,8 +26,8 @@ pub use skiff_replica::{
     Admission, At, Batch, ChangeError, CommandError, Comparison, Consistency, Encoded,
     EntryPosition, Event, Fate, Index, InstanceId, KeepsNothing, Leader, LogTime, MachineError,
     Malformed, Mark, MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw, ReadError, Refusal,
-    SessionAsk, SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter, Snapshots,
-    Standing, State, StateMachine, Taken, Term, TransferError, Waiting, Why,
+    ReplicaError, SessionAsk, SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter,
+    Snapshots, Standing, State, StateMachine, Taken, Term, TransferError, Waiting, Why,
 };
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;
@@ -53,6 +53,7 @@ mod guides {
         Guarantees: "guarantees.md",
         Options: "options.md",
         Providers: "providers.md",
+        Skiff2014: "skiff-2014.md",
         StateMachines: "state-machines.md",
     }
 }

@@ -14,8 +14,7 @@ use std::{
     time::Duration,
 };
 
-use skiff::{Builder, Node, NodeError, StartError, storage::StoreError};
-use skiff_replica::ReplicaError;
+use skiff::{Builder, Node, NodeError, ReplicaError, StartError, storage::StoreError};
 use skiff_wal::backup::is_in_empty_directory;
 use tokio::{
     sync::{oneshot, watch},

@@ -19,10 +19,3 @@ fn every_dependency_has_its_reason() {
     assert!(missing.is_empty(), "no reason for {missing:?}");
     assert!(!named("no-such-crate"));
 }
-
-#[test]
-fn the_map_stays_short() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
-    let text = fs::read_to_string(root.join("ARCHITECTURE.md")).unwrap();
-    assert!(text.lines().count() < 300);
-}

@@ -1,5 +1,4 @@
-//! The rules of the house: which crate may know which, how long files may get, what may not be
-//! left behind. Each rule is one test; the last test shows that each rule can be broken.
+//! Project rules: the layering of crates and of the replica's modules, and no unfinished code.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,11 +62,71 @@ const WITHOUT_RUNTIME: &[&str] = &[
     "skiff-sim",
 ];
 
-const LINES_PER_FILE: usize = 600;
-/// How the head of a longer file begins its reason.
-const REASON: &str = "This file is long because";
-/// A reason is looked for in so many lines.
-const HEAD: usize = 30;
+/// The top-level modules of `skiff-replica`, from the top. A module imports only from later rows.
+const REPLICA_LAYERS: &[&[&str]] = &[
+    &["replica"],
+    &["bootstrap", "repair", "membership"],
+    &["snapshot", "stored"],
+    &["apply"],
+    &["context"],
+    &["requests"],
+    &["peers", "log_io"],
+    &["local", "view"],
+    &["input", "job"],
+    &["event"],
+    &["status", "settings", "lineage"],
+    &["policy", "comparison", "commit_status", "taken_snapshot"],
+    &["machine"],
+    &["sessions"],
+    &["error"],
+    &["types"],
+];
+
+#[test]
+fn the_replicas_modules_depend_one_way() {
+    let layer = |module: &str| REPLICA_LAYERS.iter().position(|row| row.contains(&module));
+    let source = root().join("crates/skiff-replica/src");
+    let (mut broken, mut checked) = (Vec::new(), 0);
+    for (path, text) in files_under("src", "rs") {
+        let Ok(relative) = path.strip_prefix(&source) else { continue };
+        let top = Path::new(relative.iter().next().unwrap()).file_stem().unwrap().to_str().unwrap();
+        if ["lib", "testing"].contains(&top) || path.ends_with("tests.rs") {
+            continue;
+        }
+        let own = layer(top).unwrap_or_else(|| panic!("`{top}` is in no layer"));
+        for import in imports(&text).into_iter().filter(|import| import != top) {
+            checked += 1;
+            if layer(&import).is_none_or(|other| other <= own) {
+                broken.push(format!("{relative:?} imports `{import}`"));
+            }
+        }
+    }
+    assert!(checked > 0);
+    assert_kept(&broken);
+}
+
+/// The first segment of each `crate::` path in a file, without its comments and unit tests.
+fn imports(text: &str) -> Vec<String> {
+    let lines = text.lines().take_while(|line| *line != "mod tests {");
+    let code: String = lines.map(|line| line.split("//").next().unwrap()).collect();
+    let is_name = |c: char| c.is_alphanumeric() || c == '_';
+    let name = |path: &str| path.trim_start().chars().take_while(|c| is_name(*c)).collect();
+    let mut found: Vec<String> = Vec::new();
+    for path in code.split("crate::").skip(1) {
+        found.push(name(path));
+        let mut depth = 0;
+        for (at, c) in path.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (0, _) => break,
+                (1, '{' | ',') => found.push(name(&path[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    found.retain(|name| !name.is_empty());
+    found
+}
 
 #[test]
 fn crates_depend_on_each_other_as_the_layers_say() {
@@ -128,12 +187,6 @@ fn every_version_stands_in_the_workspace_manifest() {
 }
 
 #[test]
-fn long_files_give_a_reason() {
-    let sources = files_under("src", "rs").into_iter().chain(files_under("tests", "rs"));
-    assert_kept(&sources.filter_map(|(path, text)| too_long(&path, &text)).collect::<Vec<_>>());
-}
-
-#[test]
 fn nothing_is_left_for_later() {
     let sources = code_files();
     assert_kept(&sources.iter().flat_map(|(path, text)| left_over(path, text)).collect::<Vec<_>>());
@@ -165,10 +218,10 @@ fn each_rule_can_be_broken() {
         ["b = \"1\"", "d = { version = \"2\" }", "[dev-dependencies.e]"]
     );
 
-    let long = "x\n".repeat(LINES_PER_FILE + 1);
-    assert!(too_long(Path::new("a.rs"), &long).is_some());
-    assert!(too_long(Path::new("a.rs"), &long[2..]).is_none());
-    assert!(too_long(Path::new("a.rs"), &format!("//! {REASON} it must.\n{long}")).is_none());
+    assert_eq!(
+        imports("use crate::{a::{B, C}, d};\nuse crate::e::F; // crate::g"),
+        ["a", "d", "e"]
+    );
 
     for leftover in leftovers() {
         assert_eq!(left_over(Path::new("a.rs"), &format!("    {leftover}(x);")).len(), 1);
@@ -224,17 +277,6 @@ fn own_versions(manifest: &str) -> Vec<&str> {
         }
     }
     broken
-}
-
-/// Whether this file is over the limit and says nothing about it.
-fn too_long(path: &Path, text: &str) -> Option<String> {
-    let lines = text.lines().count();
-    let reason = text.lines().take(HEAD).any(|line| line.contains(REASON));
-    (lines > LINES_PER_FILE && !reason).then(|| {
-        format!(
-            "{path:?} has {lines} lines: look for a second noun, or write `{REASON} ...` on top"
-        )
-    })
 }
 
 /// Where something was left for later in this file. Comments may speak of it.

@@ -15,7 +15,7 @@ use crate::{
     settings::DIGESTS,
 };
 
-const NO_DIGEST: &str = "comparing a state machine without a digest";
+const NO_DIGEST: &str = "comparing state machines that provide no digest";
 
 impl Member {
     /// Requests a digest if the submitted entries end with a digest entry, and appends one if the
@@ -71,8 +71,9 @@ impl Member {
         };
         // An older leader drops the feature levels from the membership.
         let is_unknown = node.feature_level() == 0 && cx.links().path(*id).is_none();
-        let does = if is_unknown { "has not said what it knows" } else { "runs an older version" };
-        Err(format!("comparing while `{}` {does}", node.name))
+        let does =
+            if is_unknown { "has an unknown feature level" } else { "runs an older release" };
+        Err(format!("comparing state machines while member `{}` {does}", node.name))
     }
 
     /// Starts a comparison on the leader. Returns `false` if the request must be retried later.
@@ -102,7 +103,7 @@ impl Member {
             Ok(Some(_)) => return true,
             Ok(None) => NO_DIGEST.to_owned(),
             Err(reason) => {
-                let remark = format!("the digest at {index} could not be made: {reason}");
+                let remark = format!("cannot compute the digest at index {index}: {reason}");
                 cx.local.emit(Event::Remark(remark));
                 reason
             }

@@ -90,14 +90,14 @@ fn verify(link: LinkId, genesis: &Genesis, is_founder: bool, cx: &Context) -> Re
     let instance = Some(InstanceId(genesis.instance));
     let is_of_another = |(_, peer): &(_, &Peer)| peer.is_member() && peer.instance() != instance;
     if let Some((_, peer)) = cx.links().peers().find(is_of_another).filter(|_| is_founder) {
-        return Err(format!("`{}` is a member of a cluster of this name", peer.hello.name));
+        return Err(format!("`{}` belongs to another instance of this cluster", peer.hello.name));
     }
     let senders = cx.links().peer(link).and_then(Peer::instance);
     if genesis.cluster != cx.local.identity.cluster || instance != senders {
-        return Err("it is of another cluster or instance than its sender".to_owned());
+        return Err("its cluster or instance differs from its sender's".to_owned());
     }
     if genesis.position != GENESIS {
-        return Err(format!("it stands for {}, not for {GENESIS}", genesis.position));
+        return Err(format!("its log position is {}, but must be {GENESIS}", genesis.position));
     }
     cx.local.check_format(genesis.machine_version, &genesis.codec)
 }

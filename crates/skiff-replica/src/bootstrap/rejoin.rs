@@ -47,7 +47,7 @@ impl Bootstrap {
     ) -> Result<(), StartError> {
         let mut reason = log.remarks.join("; ");
         if reason.is_empty() {
-            "its data is an old copy".clone_into(&mut reason);
+            "the data directory is stale".clone_into(&mut reason);
         }
         let (former, me) = (cx.local.id(), cx.local.as_member());
         let is_other = |(id, node): &(&NodeId, &Node)| {

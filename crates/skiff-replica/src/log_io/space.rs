@@ -198,8 +198,8 @@ impl Space {
             (is_low || needs_segment).then(|| {
                 let (free, enough) = (Bytes(room.free), Bytes(enough));
                 format!(
-                    "no space left for the log in {}: make room, the node then goes on by itself \
-                     ({free} are free, from {enough} on it takes commands again)",
+                    "no space left for the log in {} ({free} are free, {enough} are needed); \
+                     free some disk space, and the node resumes automatically",
                     room.path.display()
                 )
             })
@@ -280,8 +280,8 @@ mod tests {
         };
         assert_eq!(measure(96 * MEBI), (None, None));
         let (news, why) = measure(96 * MEBI - 1);
-        let text = "no space left for the log in /data: make room, the node then goes on by itself \
-                    (95.9 MiB are free, from 120.0 MiB on it takes commands again)";
+        let text = "no space left for the log in /data (95.9 MiB are free, 120.0 MiB are needed); \
+                    free some disk space, and the node resumes automatically";
         assert_eq!(why.as_deref(), Some(text));
         assert_eq!(news, Some(Event::Full { reason: text.to_owned() }));
         for free in [0, 96 * MEBI, 120 * MEBI - 1] {

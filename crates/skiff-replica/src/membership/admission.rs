@@ -23,9 +23,10 @@ use crate::{
     view::{View, member_at, member_named},
 };
 
-const UNKNOWN_CLUSTER: &str = "it has lost what told which cluster it belonged to, and no member here has its name or \
-     address: start it with peers of its own cluster, or, if it is to be new here, keep its directory and give it a new one";
-const LOST_VOTE: &str = "it is a voter here, and so had data that it has lost, which may have held a vote: start it with --rejoin";
+const UNKNOWN_CLUSTER: &str = "the node has lost its cluster identity, and no member has its name or address: start it \
+     with the peers of its own cluster, or keep its directory and add it here on a new one";
+const LOST_VOTE: &str = "the node is a voter but has lost its data, which may have held a vote: start it with \
+     --rejoin";
 
 /// The admission policy in force.
 pub(crate) fn policy(local: &Local) -> Admission {
@@ -135,9 +136,9 @@ fn check_invitation(
     match predecessor(members, new).and_then(|id| members.nodes.get(&id)) {
         _ if members.contains(new.node) || members.contains(new.former) => Ok(()),
         Some(Node { name, .. }) if is_closed || declines_replacement => Err(format!(
-            "it has the name or address of member `{name}` but not its data, and does not \
-             replace it automatically: check that its volume is mounted, or run \
-             `skiff member replace {name} {address}`"
+            "the node has the name or address of member `{name}` but not its data, and does not \
+             replace it automatically: check that its volume is mounted, or run `skiff member \
+             replace {name} {address}`"
         )),
         None if is_closed => Err(format!(
             "the cluster admits members by invitation only: run `skiff member add {address}`"
@@ -164,16 +165,16 @@ fn admit(new: &Newcomer, member: &mut Member, cx: &mut Context) -> Result<(), St
         None => Change::AddVoter { id, node },
         Some(old) if is_learner && members.is_voter(old) => {
             return Err(format!(
-                "it wants to be a learner, but the voter {} is known by this name \
-                 or address: remove that one first",
+                "the node asks to join as a learner, but voter {} has its name or address: \
+                 remove that voter first",
                 View::of(raft).name_of(old)
             ));
         }
         Some(old) if silence_of(old, member, cx) >= timeout => Change::Replace { old, id, node },
         Some(old) => {
             return Err(format!(
-                "the member {} is known by this name or address: once that one has answered nobody for \
-                 {} s, this node takes its place",
+                "member {} has the same name or address; the node replaces that member once it \
+                 has been unreachable for {} s",
                 View::of(raft).name_of(old),
                 timeout.div_ceil(SECOND)
             ));
@@ -208,8 +209,8 @@ fn why_no_leader(raft: &Raft, cx: &Context) -> String {
     let needed = quorum::majority(up.len() + down.len()).saturating_sub(up.len()).max(1);
     let which = if needed < down.len() { format!("{needed} of ") } else { String::new() };
     format!(
-        "the cluster has no leader: of its voters only {} answer, which is no majority, and \
-         nobody can be admitted without one; start {which}{} with the data they had",
+        "the cluster has no quorum and cannot admit a node (reachable voters: {}); start \
+         {which}{} with their data",
         names(&up),
         names(&down)
     )

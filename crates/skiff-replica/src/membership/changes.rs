@@ -123,7 +123,10 @@ fn resolve(
 fn find(name: &str, members: &Membership) -> Result<NodeId, Invalid> {
     member_named(members, name).ok_or_else(|| {
         let names: Vec<_> = members.nodes.values().map(|node| format!("`{}`", node.name)).collect();
-        (Why::UnknownMember, format!("no member is named `{name}`; there are {}", names.join(", ")))
+        (
+            Why::UnknownMember,
+            format!("no member is named `{name}`; the members are {}", names.join(", ")),
+        )
     })
 }
 
@@ -158,9 +161,9 @@ fn node_at(
         }
         None if peer.hello.standing == Standing::Removed => Err((
             Why::NotFresh,
-            format!("`{name}` at {address} was removed once: start it anew, to rejoin"),
+            format!("`{name}` at {address} was removed from the cluster: start it with --rejoin"),
         )),
-        None => Err((Why::NotFresh, format!("`{name}` at {address} belongs to a cluster already"))),
+        None => Err((Why::NotFresh, format!("`{name}` at {address} already belongs to a cluster"))),
     }
 }
 
@@ -208,15 +211,13 @@ pub(crate) fn unanswered(change: &MemberChange, links: &Links) -> Refused {
     let dial = links.dials().iter().find(|dial| dial.address == address);
     let message = match dial.and_then(|dial| dial.rejection.as_ref()) {
         Some(reason) => rejected_at(address, reason),
-        None => format!(
-            "nobody answers at {address}: start a node there, with the name of this cluster"
-        ),
+        None => format!("no response from {address}: start a node there with this cluster's name"),
     };
     Refused::Change { why: Why::NobodyThere, message }
 }
 
 fn rejected_at(address: &str, reason: impl fmt::Display) -> String {
-    format!("the node at {address} was turned away: {reason}")
+    format!("the node at {address} was rejected: {reason}")
 }
 
 /// The core has finished a change or a leadership transfer. During a replacement two members share
@@ -246,41 +247,39 @@ pub(crate) fn rejected(
         Reject::NotLeader { .. } => return cx.hold(token, Operation::Change(change)),
         Reject::LeadershipLost { .. } => return retry_in_doubt(token, change, cx),
         Reject::ChangeInProgress => {
-            let message = "another change of the members is under way: try again once it is done";
+            let message = "another membership change is in progress: retry when it has finished";
             (Why::InProgress, message.to_owned())
         }
         Reject::UnknownNode { node } => {
-            (Why::UnknownMember, format!("{} is no member, or no longer", name(node)))
+            (Why::UnknownMember, format!("{} is not a member", name(node)))
         }
-        Reject::WasRemoved { .. } => {
-            (Why::NotFresh, "the node there was removed once: start it anew, to rejoin".to_owned())
-        }
+        Reject::WasRemoved { .. } => (
+            Why::NotFresh,
+            "that node was removed from the cluster: start it with --rejoin".to_owned(),
+        ),
         Reject::TooOld { node } => (
             Why::TooOld,
-            format!(
-                "the version of {} does not know what the cluster uses: upgrade it",
-                name(node)
-            ),
+            format!("{} does not support the cluster's feature level: upgrade it", name(node)),
         ),
-        Reject::NameTaken { by } => {
-            (Why::NameTaken, format!("the member {} has this name: replace or remove it", name(by)))
-        }
+        Reject::NameTaken { by } => (
+            Why::NameTaken,
+            format!("member {} already has this name: replace or remove it", name(by)),
+        ),
         Reject::AddressTaken { by } => (
             Why::AddressTaken,
-            format!("the member {} is at this address: replace or remove it", name(by)),
+            format!("member {} already has this address: replace or remove it", name(by)),
         ),
         Reject::AlreadyVoter { node } => {
-            (Why::AlreadyVoter, format!("{} is a voter already", name(node)))
+            (Why::AlreadyVoter, format!("{} is already a voter", name(node)))
         }
-        Reject::LastVoter { node } => (
-            Why::LastVoter,
-            format!("{} is the last voter: without it there is no cluster", name(node)),
-        ),
+        Reject::LastVoter { node } => {
+            (Why::LastVoter, format!("{} is the last voter: add another voter first", name(node)))
+        }
         Reject::Unready { node } => (
             Why::Unready,
             format!(
-                "of those who would be the voters too few answer and have caught up: start {} \
-                 again, or see whether it can be reached",
+                "this change would lose quorum, because {} is unreachable or lagging: restart it \
+                 or check its connection",
                 name(node)
             ),
         ),

@@ -6,7 +6,7 @@ use skiff_transport::Body;
 use crate::{context::Context, peers::Peer, requests::Stage, types::LinkId};
 
 pub(super) const REMOVED: &str =
-    "it was removed from the cluster: to belong to it again, start it with --rejoin";
+    "the node was removed from the cluster: to join again, start it with --rejoin";
 
 /// Tells a peer that claims to be a member that it was removed. All members that it knows may be
 /// gone, so it cannot be expected to ask.

@@ -49,7 +49,8 @@ impl Handshake<'_> {
         {
             return Err(Refusal::OtherInstance { name: hello.name.clone(), ours, theirs });
         }
-        let (before, changed) = (self.links.peer(link), "it changed who it is");
+        let (before, changed) =
+            (self.links.peer(link), "its identity changed during the connection");
         if peer.is_client() {
             let is_same = before.is_none_or(Peer::is_client);
             return is_same.then_some(Verdict::Accept).ok_or(Refusal::Protocol { what: changed });
@@ -63,10 +64,12 @@ impl Handshake<'_> {
             return Err(Refusal::Protocol { what: changed });
         }
         if peer.node == NodeId::default() {
-            return Err(Refusal::Protocol { what: "it has no id" });
+            return Err(Refusal::Protocol { what: "its handshake has no node ID" });
         }
         if peer.is_member() && hello.instance.is_none() {
-            return Err(Refusal::Protocol { what: "it is a member of nothing" });
+            return Err(Refusal::Protocol {
+                what: "it claims to be a member but names no cluster instance",
+            });
         }
         if hello.standing == Standing::Removed {
             return Err(Refusal::Removed { name: hello.name.clone() });

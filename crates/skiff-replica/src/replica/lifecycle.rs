@@ -33,7 +33,7 @@ use crate::{
     types::LinkId,
 };
 
-const JOINS_BY_GENESIS: &str = "this node becomes a member by what its cluster began with";
+const JOINS_BY_GENESIS: &str = "this node joins with the cluster's initial snapshot instead";
 
 impl Replica {
     /// The one place where the phase changes. Returns the previous phase.
@@ -254,8 +254,8 @@ impl Replica {
         if let Phase::Exiting(Exit::Diverged(_), _) = self.phase {
             if let Err(reason) = result {
                 local.emit(Event::Remark(format!(
-                    "it cannot be written down that this node differs from the others ({reason}): set its \
-                     directory aside before it is started again, or it may serve what is wrong"
+                    "cannot record that this node's state has diverged ({reason}); move its data \
+                     directory away before restarting it, or it may serve wrong data"
                 )));
             }
             local.identity.standing = Standing::Differs;

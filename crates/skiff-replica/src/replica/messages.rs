@@ -16,7 +16,7 @@ use crate::{
     view::{member_at, member_named},
 };
 
-const REJECTED: &str = "it was turned away";
+const REJECTED: &str = "the peer was rejected";
 
 impl Replica {
     pub(super) fn signal(&mut self, link: LinkId, signal: Signal) -> Result<(), ReplicaError> {
@@ -24,7 +24,7 @@ impl Replica {
         match signal {
             Signal::Up => {
                 // The previous connection is gone, even if no signal said so.
-                self.disconnected(link, "it was connected anew");
+                self.disconnected(link, "the peer reconnected");
                 if self.cx.peers.connected(link, self.cx.local.now) {
                     self.send_hello(link);
                 }
@@ -44,7 +44,7 @@ impl Replica {
                     }
                     Some(Received::BeforeHello) => {
                         let reason =
-                            Refusal::Protocol { what: "it spoke before it said who it is" };
+                            Refusal::Protocol { what: "it sent a message before its handshake" };
                         self.reject(link, &self.cx.links().address(link), reason);
                     }
                     None => {}
@@ -155,7 +155,7 @@ impl Replica {
         match verify_hello(link, &peer, self.cx.links(), self.phase.view(), &self.cx.local) {
             Verdict::Accept => self.accept(link, peer),
             Verdict::Replace(replaced) => {
-                self.close_all(replaced, "the node was started again", true);
+                self.close_all(replaced, "the peer restarted", true);
                 self.accept(link, peer);
             }
             Verdict::Undecided => {}
@@ -318,7 +318,7 @@ impl Replica {
     fn undial_others(&mut self) {
         let Some(member) = self.phase.member() else { return };
         let links = self.roster.undial_others(&member.raft, &mut self.cx);
-        self.close_all(links, "it is no member any more", false);
+        self.close_all(links, "the peer is no longer a member", false);
     }
 
     /// The periodic work that accompanies a round of hellos.

@@ -158,13 +158,12 @@ impl Replica {
             }
             (Operation::Snapshot | Operation::Backup(_), phase) => {
                 let (why, message) = match phase {
-                    Phase::Repairing(_) => (
-                        NoSnapshot::Mending,
-                        "the log of this node has holes, which the other members fill: ask another member",
-                    ),
+                    Phase::Repairing(_) => {
+                        (NoSnapshot::Mending, "this node is repairing its log: use another member")
+                    }
                     _ => (
                         NoSnapshot::NotMember,
-                        "this node is no member of a cluster, so it has nothing to take a snapshot of",
+                        "this node is not a member of a cluster, so it has no state to snapshot",
                     ),
                 };
                 cx.refuse(token, Refused::NoSnapshot { why, message: message.to_owned() });

@@ -40,7 +40,7 @@ impl Ring {
             self.first = token.0;
         }
         let at = self.place(token);
-        debug_assert_eq!(at, Some(self.slots.len()), "token {token} is out of turn");
+        debug_assert_eq!(at, Some(self.slots.len()), "token {token} is not consecutive");
         if at == Some(self.slots.len()) {
             self.slots.push_back(Slot { deadline, stage: Stage::New });
             self.waiting += 1;

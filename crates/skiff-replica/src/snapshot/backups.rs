@@ -207,7 +207,7 @@ impl Backups {
         let Some(info) =
             known.into_iter().flatten().find(|info| info.meta.position == position).cloned()
         else {
-            let message = format!("the snapshot of {position} is not there any more: begin again");
+            let message = format!("snapshot {position} no longer exists: start the backup again");
             return cx.refuse(token, Refused::NoSnapshot { why: NoSnapshot::Gone, message });
         };
         let (left, is_stream) =
@@ -245,12 +245,15 @@ impl Backups {
         if let Some(bytes) = result.as_ref().ok().filter(|bytes| !bytes.is_empty()) {
             cx.respond(token, bytes.clone());
         } else {
-            let reason = result.as_ref().err().map_or("it is too short", String::as_str);
+            let reason =
+                result.as_ref().err().map_or("the snapshot file is truncated", String::as_str);
             // A snapshot from the leader displaces older ones, even if they are pinned.
             let (why, message) = if newest == Some(position) {
                 (NoSnapshot::Failed, format!("the snapshot cannot be read: {reason}"))
             } else {
-                let message = format!("the snapshot of {position} is gone ({reason}): begin again");
+                let message = format!(
+                    "snapshot {position} no longer exists ({reason}): start the backup again"
+                );
                 (NoSnapshot::Gone, message)
             };
             cx.refuse(token, Refused::NoSnapshot { why, message });

@@ -107,7 +107,7 @@ impl Receiver {
             cx.local.emit(Event::SnapshotAborted { position, reason });
             return cx.send(link, ack(transfer, 0, Progress::Refused));
         }
-        self.abort("another one comes", &mut cx.local);
+        self.abort("another snapshot replaces it", &mut cx.local);
         let (size, info) = (info.size, Arc::new(info));
         cx.local.emit(Event::SnapshotReceiving { from, position, size });
         (self.id, self.incompatible) = (self.id + 1, None);

@@ -201,7 +201,7 @@ impl Sender {
         let (now, timeouts) = (cx.local.now, &cx.local.timeouts);
         let transfer = self.transfers.get_mut(&node)?;
         if now >= transfer.progress_at.after(timeouts.snapshot_send) {
-            let reason = format!("{node} has not answered for a long time");
+            let reason = format!("the transfer to node {node} timed out");
             return self.abort(node, reason, &mut cx.local);
         }
         if now >= transfer.offer_at {
@@ -258,7 +258,8 @@ impl Sender {
         let bytes = match result {
             Ok(bytes) if !bytes.is_empty() => bytes,
             result => {
-                let reason = result.err().unwrap_or_else(|| "it is too short".to_owned());
+                let reason =
+                    result.err().unwrap_or_else(|| "the snapshot file is truncated".to_owned());
                 let ended = self.abort(node, reason, &mut cx.local)?;
                 return Some(Ended { is_unreadable: true, ..ended });
             }
@@ -315,10 +316,11 @@ impl Sender {
                 let version = transfer.info.meta.machine_version;
                 let reason = match cx.links().hello_of(node) {
                     Some(hello) if hello.machine_version < version => format!(
-                        "its state has version {version}, and the machine of `{0}` knows up to {1}: upgrade `{0}`",
+                        "the state has version {version}, but the state machine of `{0}` reads \
+                         up to version {1}: upgrade `{0}`",
                         hello.name, hello.machine_version
                     ),
-                    _ => format!("{node} does not take it"),
+                    _ => format!("node {node} rejected the snapshot"),
                 };
                 Some(Ended { is_unreadable, ..self.abort(node, reason, &mut cx.local)? })
             }

@@ -468,7 +468,7 @@ impl World<'_, '_> {
             }
             Job::CloseMachine { index, reason } => process.applier.close(index, reason),
             Job::Query { token, .. } => {
-                let what = "a question from elsewhere".to_owned();
+                let what = "a remote query".to_owned();
                 let result = Err(Refused::Unsupported { what });
                 self.step(node, Input::Responded { token, result });
             }

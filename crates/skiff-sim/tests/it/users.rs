@@ -260,7 +260,7 @@ fn what_only_a_cluster_shows_is_found_with_its_seed() {
     assert!(lines > 100);
 }
 
-/// Whom `docs/simulate-your-machine.md` sends its readers to.
+/// `docs/state-machines.md` refers its readers to this test.
 #[test]
 fn the_example_finds_what_it_says() {
     let output = Command::new(program::example("check_a_machine")).output().unwrap();
