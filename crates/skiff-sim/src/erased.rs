@@ -85,7 +85,7 @@ pub(crate) trait AnyApplier: Any {
     fn opened_at(&self) -> Opened;
     fn slip(&self) -> bool;
     fn is_wrong(&self) -> bool;
-    fn went_wrong_between(&self, after: Option<Index>, until: Index) -> bool;
+    fn wrong_since(&self) -> Option<Index>;
 }
 
 impl<M: Snapshots> AnyApplier for Applier<Kept<M>> {
@@ -153,7 +153,7 @@ impl<M: Snapshots> AnyApplier for Applier<Kept<M>> {
         self.machine().is_wrong()
     }
 
-    fn went_wrong_between(&self, after: Option<Index>, until: Index) -> bool {
-        self.machine().went_wrong_between(after, until)
+    fn wrong_since(&self) -> Option<Index> {
+        self.machine().wrong_since()
     }
 }

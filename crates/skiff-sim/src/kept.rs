@@ -3,7 +3,6 @@
 
 use std::{
     io::Read,
-    ops::Range,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -35,8 +34,6 @@ pub(crate) struct Kept<M> {
     slips: AtomicBool,
     /// What it holds after this entry is wrong, until it is given another state.
     wrong: Option<Index>,
-    /// The entries after which the state was wrong, if a snapshot has since replaced it.
-    was_wrong: Range<Index>,
 }
 
 impl Store {
@@ -78,8 +75,7 @@ impl<M: Snapshots> Kept<M> {
         if let Some((state, mark)) = store.as_ref().and_then(Store::newest) {
             machine.restore(&mut &state[..], mark.version, mark)?;
         }
-        let was_wrong = Range::default();
-        Ok(Self { machine, store, slips: AtomicBool::new(false), wrong: None, was_wrong })
+        Ok(Self { machine, store, slips: AtomicBool::new(false), wrong: None })
     }
 
     /// Makes it do the next batch wrongly. Only its digest shows that, so one without goes on as it is: nobody could
@@ -95,11 +91,9 @@ impl<M: Snapshots> Kept<M> {
         self.wrong.is_some() || self.slips.load(Ordering::Relaxed)
     }
 
-    /// Whether it has gone wrong after the one entry, if there is one, and not after the other.
-    pub(crate) fn went_wrong_between(&self, after: Option<Index>, until: Index) -> bool {
-        let replaced = self.was_wrong.contains(&until).then_some(self.was_wrong.start);
-        let is_between = |at| after.is_none_or(|after| after < at) && at <= until;
-        self.wrong.into_iter().chain(replaced).any(is_between)
+    /// The entry at which the state diverged, if it has.
+    pub(crate) const fn wrong_since(&self) -> Option<Index> {
+        self.wrong
     }
 
     pub(crate) const fn machine(&self) -> &M {
@@ -153,9 +147,7 @@ impl<M: Snapshots> Snapshots for Kept<M> {
         mark: Mark,
     ) -> Result<(), MachineError> {
         self.machine.restore(from, version, mark.clone())?;
-        if let Some(at) = self.wrong.take() {
-            self.was_wrong = at..mark.position.index;
-        }
+        self.wrong = None;
         self.checkpoint(mark)
     }
 

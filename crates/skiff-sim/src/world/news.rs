@@ -102,7 +102,9 @@ impl World<'_, '_> {
             Err(ReplicaError::Core(Fatal::Broken(_))) => false,
             Err(ReplicaError::Differs { agreed, index }) => {
                 let process = state.process.as_ref();
-                process.is_some_and(|process| process.applier.went_wrong_between(*agreed, *index))
+                let at =
+                    process.and_then(|it| it.wrong_at_exit.or_else(|| it.applier.wrong_since()));
+                at.is_some_and(|at| agreed.is_none_or(|agreed| agreed < at) && at <= *index)
                     || self.judges.lenient
             }
             // Its folder was put back to what it was before.

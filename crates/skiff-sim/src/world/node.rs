@@ -87,6 +87,8 @@ pub(crate) struct Process {
     pub(crate) reader: Reader<SimDisk>,
     pub(crate) snapshots: skiff_wal::Snapshots<SimDisk>,
     pub(crate) applier: Box<dyn AnyApplier>,
+    /// The entry at which the state had diverged, if a snapshot replaced it after the core stopped.
+    pub(crate) wrong_at_exit: Option<Index>,
     /// The attempts of local callers, by token.
     pub(crate) calls: Vec<usize>,
     /// Those of them that want a member replaced.
@@ -183,6 +185,7 @@ impl Process {
             reader,
             snapshots,
             applier,
+            wrong_at_exit: None,
             calls: Vec::new(),
             replaces: Vec::new(),
             accepted: 0,

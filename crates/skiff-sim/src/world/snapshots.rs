@@ -197,6 +197,9 @@ impl World<'_, '_> {
     /// The machine is given the state of a snapshot.
     pub(super) fn restore(&mut self, node: usize, position: Position, id: NodeId) -> Step {
         let Some(process) = &mut self.nodes[node].process else { return Ok(()) };
+        if process.replica.raft().is_none() {
+            process.wrong_at_exit = process.wrong_at_exit.or_else(|| process.applier.wrong_since());
+        }
         let restored = process.applier.restore_snapshot(&process.snapshots, position, id);
         let result = restored.map_err(|error| error.to_string());
         if let Err(words) = &result {
