@@ -111,7 +111,7 @@ impl Driver {
             self.network.flush(self.now, &self.replica);
             self.admit_clients();
             if let Some(ended) = self.ended.take() {
-                return ended.and(self.shut_down(inbox).await);
+                return self.shut_down(ended, inbox).await;
             }
             if self.now.since(self.published_at) >= nanos(STATUS_INTERVAL) {
                 self.publish_status();
@@ -150,6 +150,7 @@ impl Driver {
     /// Rejects the remaining requests, closes every component, and waits until the store is free.
     async fn shut_down(
         mut self,
+        ended: Result<(), NodeError>,
         mut inbox: mpsc::UnboundedReceiver<Message>,
     ) -> Result<(), NodeError> {
         inbox.close();
@@ -161,8 +162,9 @@ impl Driver {
         self.network.shutdown();
         self.telemetry.close();
         drop((self.replica, self.callers));
-        self.storage.close().await;
-        machine.await
+        let stored = self.storage.close().await;
+        let checkpointed = machine.await;
+        stored.map_err(NodeError::from).and(ended).and(checkpointed)
     }
 
     fn step(&mut self, input: Input) {

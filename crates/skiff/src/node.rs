@@ -386,7 +386,8 @@ impl<M: Snapshots> Node<M> {
     }
 
     /// Shuts the node down gracefully and waits until it has stopped. Every pending request is
-    /// answered. Stopping a stopped node is harmless.
+    /// answered. Stopping a stopped node is harmless. Ending the runtime without this call has the
+    /// effect of a crash.
     ///
     /// The node first transfers leadership if it leads, finishes the requests in flight, and
     /// redirects its clients. This takes at most 5 times `max_election_timeout`. Closing its files

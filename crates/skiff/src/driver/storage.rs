@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Histogram};
 use skiff_replica::{
-    Index, Input, Instant, Piece, Position,
+    Index, Input, Instant, Piece, Position, ReplicaError,
     core::{LoadError, LoadId, Write, WriteId},
     read_piece,
     storage::{Done, LogReader, LogStore, SnapshotMeta, SnapshotStore, Store, StoreError, Written},
@@ -216,16 +216,21 @@ impl Storage {
     }
 
     /// Finishes the queued jobs and closes the stores, so that another node can open them. A disk
-    /// that hangs blocks no other task.
-    pub(super) async fn close(self) {
+    /// that hangs blocks no other task. Fails if a queued write of the identity fails, because the
+    /// node may then be unsafe to restart.
+    pub(super) async fn close(self) -> Result<(), ReplicaError> {
         let Self { mut lane, snapshots, snapshot_task, streams, .. } = self;
         drop(streams);
         let snapshot_task = snapshot_task.stop();
+        let mut result = Ok(());
         while lane.is_busy() {
-            lane.completed().await;
+            if let Some(Input::Identified { result: Err(reason) }) = lane.completed().await {
+                result = Err(ReplicaError::Store { reason, damaged: false });
+            }
         }
         let _late = tokio::time::timeout(SNAPSHOT_TIMEOUT, snapshot_task).await;
         let _gone = spawn_blocking(move || drop((lane, snapshots))).await;
+        result
     }
 }
 
@@ -262,12 +267,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn closing_reports_a_failed_identity_write() {
+        let mut storage = storage();
+        storage.run(|_| Some(Input::Identified { result: Err("no space".to_owned()) }));
+        assert!(matches!(storage.close().await, Err(ReplicaError::Store { .. })));
+    }
+
+    #[tokio::test]
     async fn closing_finishes_the_queued_jobs() {
         let (mut storage, (ran, order)) = (storage(), channel());
         for (job, ran) in [ran.clone(), ran].into_iter().enumerate() {
             storage.run(move |_| ran.send(job).ok().and(None));
         }
-        storage.close().await;
+        storage.close().await.unwrap();
         assert_eq!(order.try_iter().collect::<Vec<_>>(), [0, 1]);
     }
 }

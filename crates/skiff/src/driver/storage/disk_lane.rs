@@ -10,7 +10,7 @@ use skiff_replica::{
     Input,
     storage::{LogReader, LogStore},
 };
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 
 type DiskJob = Box<dyn FnOnce(&mut dyn LogStore) -> Option<Input> + Send>;
 
@@ -87,10 +87,16 @@ impl DiskLane {
     /// while the lane is idle. Cancel safe. A panic in the store resumes here and ends the node.
     pub(super) async fn completed(&mut self) -> Option<Input> {
         let Some(State::Busy { task, .. }) = &mut self.state else { return pending().await };
-        // A blocking task is cancelled only when the runtime shuts down.
-        let (log, result) = task.await.unwrap_or_else(|error| {
-            resume_unwind(error.try_into_panic().unwrap_or_else(|cancelled| Box::new(cancelled)))
-        });
+        let (log, result) = match task.await.map_err(JoinError::try_into_panic) {
+            Ok(done) => done,
+            Err(Ok(panic)) => resume_unwind(panic),
+            // The runtime is shutting down and drops the driver too. Until then, the finished
+            // handle must not be polled again.
+            Err(Err(_cancelled)) => {
+                *task = tokio::spawn(pending());
+                return pending().await;
+            }
+        };
         self.state = Some(State::Idle(log));
         self.start();
         result
