@@ -59,7 +59,7 @@ pub(crate) fn read<D: Disk>(disk: &D) -> Result<Option<TailCopy>, StoreError> {
     Ok(Some(TailCopy { log, place, bytes }))
 }
 
-/// Removes a copy that [`read`] ignored, once the log has been recovered without it.
+/// Removes a copy that is corrupt or of another log, once the log has been recovered without it.
 pub(crate) fn remove_corrupt<D: Disk>(disk: &D) -> Result<(), StoreError> {
     if disk::open_if_present(disk, NAME)?.is_none() {
         return Ok(());
@@ -114,6 +114,7 @@ impl TailCopy {
                 let padded = alignment.round_up(bytes.len() as u64);
                 bytes.resize(usize::try_from(padded).map_err(io::Error::other)?, 0);
                 // A batch of format 1 can end within a page, and a power cut destroys all of it.
+                // An unreadable rest is left out: recovery tolerates it, so the log must open.
                 let gap = padded.next_multiple_of(PAGE) - padded;
                 let mut rest = vec![0; usize::try_from(gap).map_err(io::Error::other)?];
                 if gap > 0
