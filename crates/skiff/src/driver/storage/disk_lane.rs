@@ -87,7 +87,7 @@ impl DiskLane {
     /// while the lane is idle. Cancel safe. A panic in the store resumes here and ends the node.
     pub(super) async fn completed(&mut self) -> Option<Input> {
         let Some(State::Busy { task, .. }) = &mut self.state else { return pending().await };
-        let (log, result) = match task.await.map_err(JoinError::try_into_panic) {
+        let (log, result) = match (&mut *task).await.map_err(JoinError::try_into_panic) {
             Ok(done) => done,
             Err(Ok(panic)) => resume_unwind(panic),
             // The runtime is shutting down and drops the driver too. Until then, the finished
