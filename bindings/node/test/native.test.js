@@ -56,7 +56,7 @@ test('three nodes agree, and hold it after a restart', async (t) => {
 test('a node that knows of nobody but itself says what it waits for', async (t) => {
   const warning = new Promise((resolve) => {
     const hear = ({ code, message }) => {
-      if (!message.includes('told of no peers')) return;
+      if (!message.includes('no peers are configured')) return;
       process.off('warning', hear);
       resolve({ code, message });
     };
@@ -66,7 +66,7 @@ test('a node that knows of nobody but itself says what it waits for', async (t) 
   start(t, { id: 'alone', listen, peers: [listen], dataDir: folder(), apply: () => {} });
   const { code, message } = await warning;
   assert.strictEqual(code, 'EWAITING');
-  assert.match(message, /^node alone: waiting: .*a cluster of its own$/);
+  assert.match(message, /^node alone: waiting: .*bootstrap a single-node cluster$/);
 });
 
 test('followers pass commands on if they are told to', async (t) => {

@@ -172,7 +172,7 @@ fn transfer(size: &Size) {
     leader.server().hear("sent a snapshot");
     let said = leader.server().all_said();
     let first = said.iter().position(|line| line.contains("sent a snapshot")).unwrap();
-    let begun = said[..first].iter().filter(|line| line.contains("sends a snapshot"));
+    let begun = said[..first].iter().filter(|line| line.contains("sending a snapshot"));
     assert_eq!(begun.count(), 2, "{said:?}");
 
     let digest = |node: &Node| {

@@ -76,7 +76,7 @@ fn two_wait_for_the_third_by_address() {
     cluster.start(1);
     let third = cluster.addresses[2].clone();
     for server in cluster.servers.iter_mut().flatten() {
-        server.hear(&format!("nobody answers at {third}"));
+        server.hear(&format!("no response from {third}"));
     }
     cluster.start(2);
     for server in cluster.servers.iter_mut().flatten() {
@@ -98,7 +98,7 @@ fn lists_that_differ_are_told_by_name() {
     let stranger = free_address();
     let _second = start("second", &other, &format!("{one},{other},{stranger}"));
     let _third = start("third", &stranger, &format!("{one},{other},{stranger}"));
-    let line = first.hear("was given another list of peers");
+    let line = first.hear("has a different peer list");
     let whose = [format!("`second` at {other}"), format!("`third` at {stranger}")];
     assert!(whose.iter().any(|node| line.contains(node)), "{line}");
     assert!(line.ends_with(", with third"), "{line}");

@@ -166,7 +166,7 @@ fn a_removed_node_with_a_filled_engine_begins_anew() {
     nodes.put(0..5);
     nodes.run(&["transfer", "--to", "n0"]);
     nodes.run(&["member", "remove", "n2"]);
-    nodes.server(2).hear("it was removed from its cluster");
+    nodes.server(2).hear("this node was removed from its cluster");
     nodes.kill(2);
     nodes.put(5..10);
     nodes.start(2, "redb", &["--rejoin"]);
@@ -193,8 +193,11 @@ fn an_engines_file_of_another_directory_is_refused() {
     let file = nodes.dir(0).join(FILE);
     fs::copy(dir.join(FILE), &file).unwrap();
     nodes.start(0, "redb", &[]);
-    let told = nodes.server(0).hear("belongs to instance");
-    assert!(told.contains("use the machine and the directory that belong together"), "{told}");
+    let told = nodes.server(0).hear("belongs to cluster instance");
+    assert!(
+        told.contains("use a state machine and a data directory that belong together"),
+        "{told}"
+    );
     let (from, to) = (path(&file).to_owned(), format!("{}.old", path(&file)));
     nodes.server(0).hear(&format!("mv {from} {to}"));
     nodes.server(0).hear("skiff serve --engine redb --data-dir");
@@ -208,7 +211,7 @@ fn an_engines_file_of_another_directory_is_refused() {
     fs::copy(dir.join(FILE), lone.join(FILE)).unwrap();
     let own = ["--data-dir", path(&lone), "--listen", &at, "--engine", "redb"];
     let mut server = Server::start(&[&own[..], &["--bootstrap"]].concat());
-    server.hear("but the node's directory is new");
+    server.hear("but the data directory is new");
     server.hear(&format!("mv {}", path(&lone.join(FILE))));
     assert!(!server.ended().success());
 }

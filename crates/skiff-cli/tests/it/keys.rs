@@ -109,7 +109,7 @@ fn what_is_no_address_is_refused_at_once() {
     for command in [&["put", "k", "v"][..], &["get", "k"], &["status"]] {
         let output = skiff(&[command, &["--nodes", "nowhere", "--timeout", "1m"]].concat());
         assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-        assert!(said(&output).contains("`nowhere` is not an address"), "{}", said(&output));
+        assert!(said(&output).contains("invalid address `nowhere`"), "{}", said(&output));
     }
 }
 

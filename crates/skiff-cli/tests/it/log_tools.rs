@@ -280,7 +280,7 @@ fn a_hole_is_told_with_what_a_start_does_about_it() {
             "is damaged: 12 entries, from 2 to 13, 3 of them corrupt",
             "entries 6 to 8 are damaged: ",
             "at byte ",
-            "was written after it was synced",
+            "shows that this data was synced",
             "the node will fetch these entries from other members when it starts",
         ],
     );
@@ -426,10 +426,13 @@ fn what_is_refused_is_told_with_what_to_do() {
         &["format 7"],
         &["the version of skiff that wrote it"],
     );
-    return_of(&|kept| remove(segments(&kept.dir()).pop().unwrap()), &["is missing, in which"]);
+    return_of(
+        &|kept| remove(segments(&kept.dir()).pop().unwrap()),
+        &["is missing, but log-", " continues in it"],
+    );
     return_of(
         &|kept| segments(&kept.dir()).into_iter().for_each(remove),
-        &["the log is missing beside IDENTITY"],
+        &["IDENTITY exists, but the log is missing"],
     );
     refusal(
         &|kept| fs::write(kept.snapshot(), "not at all").unwrap(),
@@ -440,7 +443,7 @@ fn what_is_refused_is_told_with_what_to_do() {
     refusal(
         &|kept| remove(kept.snapshot()),
         DAMAGED,
-        &["no snapshot reaches that far"],
+        &["which no snapshot covers"],
         &["restore the missing data"],
     );
     refusal(
@@ -566,6 +569,6 @@ fn a_node_alone_that_lost_entries_ends_with_the_exit_code_of_damage() {
     flip_value(&dir, "first-value");
     says(&said(&look(&dir, &["repair-plan"])), &["refuses: this node is the only voter"]);
     let mut server = Server::start(&args);
-    server.hear("this node is the only voter of its cluster");
+    server.hear("and this node is the only voter");
     assert_eq!(server.ended().code(), Some(DAMAGED));
 }

@@ -160,7 +160,7 @@ fn one_grows_to_three_and_each_is_replaced_in_turn() {
         let key = format!("after-{old}");
         nodes.run(&["put", &key, "v"]);
         assert_eq!(new, old + 3);
-        nodes.server(old).hear("it was removed from its cluster");
+        nodes.server(old).hear("this node was removed from its cluster");
         nodes.kill(old);
     }
     nodes.until(&["n3 voter", "n4 voter", "n5 voter"]);
@@ -180,7 +180,7 @@ fn two_are_removed_down_to_one_and_it_grows_again() {
     for other in &others {
         let name = nodes.names[*other].clone();
         nodes.run(&["member", "remove", &name]);
-        nodes.server(*other).hear("it was removed from its cluster");
+        nodes.server(*other).hear("this node was removed from its cluster");
     }
     nodes.run(&["put", "k", "alone"]);
     let address = nodes.addresses[leader].clone();
@@ -211,7 +211,7 @@ fn a_leader_that_is_removed_makes_place_for_another() {
     let leader = nodes.leader();
     let name = nodes.names[leader].clone();
     nodes.run(&["member", "remove", &name]);
-    nodes.server(leader).hear("it was removed from its cluster");
+    nodes.server(leader).hear("this node was removed from its cluster");
     nodes.kill(leader);
     nodes.run(&["put", "k", "v"]);
     assert_ne!(nodes.leader(), leader);
@@ -224,7 +224,7 @@ fn a_wiped_node_that_is_started_as_before_takes_its_own_place() {
     fs::remove_dir_all(nodes.dir(wiped)).unwrap();
     nodes.start_with_peers(wiped);
     // The others wait a while, in case it is only another of its name.
-    nodes.server(wiped).hear("takes its place");
+    nodes.server(wiped).hear("the node replaces that member");
     nodes.server(wiped).hear("follows");
     nodes.assert_all_vote();
 }
@@ -252,8 +252,10 @@ fn a_node_that_lost_its_log_takes_its_own_place() {
     let dir = nodes.dir(lost);
     segments(&dir).iter().for_each(|file| fs::remove_file(file).unwrap());
     nodes.start_with_peers(lost);
-    nodes.server(lost).hear("its data is lost");
-    nodes.server(lost).hear("begins anew: the others have all that this node had");
+    nodes.server(lost).hear("this node's data is lost");
+    nodes
+        .server(lost)
+        .hear("rejoining as a new node: the other members hold all committed entries");
     nodes.assert_all_vote();
     let is_aside = |file: &PathBuf| file.to_str().unwrap().contains("aside-1-snapshot-");
     assert!(files(&dir).iter().any(is_aside), "{:?}", files(&dir));
@@ -275,8 +277,8 @@ fn a_node_whose_directory_is_an_old_copy_takes_its_own_place() {
     files(&dir).iter().for_each(|file| fs::remove_file(file).unwrap());
     copies.iter().for_each(|(bytes, file)| fs::write(file, bytes).unwrap());
     nodes.start_with_peers(old);
-    nodes.server(old).hear("this node's data is an old copy");
-    nodes.server(old).hear("begins anew: the others have all that this node had");
+    nodes.server(old).hear("this node's data directory is stale");
+    nodes.server(old).hear("rejoining as a new node: the other members hold all committed entries");
     nodes.assert_all_vote();
 }
 

@@ -67,8 +67,8 @@ fn assert_mends(mut cluster: Cluster, damaged: &[usize]) {
     (0..3).for_each(|node| cluster.start(node));
     for node in damaged {
         let server = cluster.servers[*node].as_mut().unwrap();
-        server.hear("are damaged and will be asked of other members");
-        server.hear("the log is whole again");
+        server.hear("are corrupt and will be repaired from other members");
+        server.hear("repaired the log");
     }
     assert_all_is_there(&cluster);
     (0..3).for_each(|node| cluster.kill(node));
@@ -114,7 +114,7 @@ fn what_no_member_has_is_told() {
     files.iter().zip(copies).for_each(|(file, copy)| fs::write(file, copy).unwrap());
     cluster.start(0);
     for server in cluster.servers.iter_mut().flatten().skip(1) {
-        server.hear("the log is whole again");
+        server.hear("repaired the log");
     }
     assert_all_is_there(&cluster);
 }
@@ -140,7 +140,7 @@ fn a_node_that_is_to_refuse_leaves_its_damaged_directory_alone() {
     cluster.start(2);
     let mends = [&args[1..], &["--on-lost-data", "mend"]].concat();
     let mut server = Server::start(&mends);
-    server.hear("the log is whole again");
+    server.hear("repaired the log");
     cluster.servers[0] = Some(server);
     assert_all_is_there(&cluster);
 }
@@ -163,6 +163,6 @@ fn a_node_that_is_alone_does_not_start() {
     bytes[at] ^= 1;
     fs::write(&file, bytes).unwrap();
     let mut server = Server::start(&args);
-    server.hear("this node is the only voter of its cluster");
+    server.hear("and this node is the only voter");
     assert!(!server.ended().success());
 }

@@ -51,10 +51,10 @@ fn cloned_directory() {
     ]);
     let lives_at = cluster.addresses[1].clone();
     for node in [0, 2] {
-        let line = cluster.servers[node].as_mut().unwrap().hear("one of them runs on a copy");
+        let line = cluster.servers[node].as_mut().unwrap().hear("stop the one that runs on a copy");
         assert!(line.contains(&address) && line.contains(&lives_at), "{line}");
     }
-    clone.hear("one of them runs on a copy");
+    clone.hear("stop the one that runs on a copy");
     put(&cluster, "beside-the-copy");
     clone.kill();
     // The original is needed from now on, and is there.
@@ -97,7 +97,7 @@ fn two_of_three_wiped() {
     }
     let third = cluster.addresses[0].clone();
     for node in [1, 2] {
-        let waits = format!("nobody answers at {third}");
+        let waits = format!("no response from {third}");
         cluster.servers[node].as_mut().unwrap().hear(&waits);
     }
     cluster.start(0);
@@ -130,7 +130,7 @@ fn wiped_without_a_name() {
         cluster.kill(wiped);
         fs::remove_dir_all(cluster.dir(wiped)).unwrap();
         start(&mut cluster, wiped);
-        cluster.servers[wiped].as_mut().unwrap().hear("takes its place");
+        cluster.servers[wiped].as_mut().unwrap().hear("the node replaces that member");
         put(&cluster, &format!("with-two-{wiped}"));
         cluster.servers[wiped].as_mut().unwrap().hear("follows");
         let until = std::time::Instant::now() + common::PATIENCE;

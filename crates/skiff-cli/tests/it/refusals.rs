@@ -190,7 +190,7 @@ fn two_nodes_of_one_name_are_refused() {
             Server::start(&[&args[..], &["--id", "same"]].concat())
         })
         .collect();
-    let line = servers[0].hear("its name `same` is that of another live node");
+    let line = servers[0].hear("is already named `same`");
     // Both are named: the one that was turned away, and the one that has the name.
     let named = cluster.addresses.iter().filter(|address| line.contains(*address)).count();
     assert_eq!(named, 2, "{line}");

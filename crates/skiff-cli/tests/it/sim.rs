@@ -39,7 +39,7 @@ fn a_campaign_ends_with_one_object() {
 fn a_state_that_is_never_reached_fails_the_run_that_asks_for_all() {
     let (code, _, beside) = sim(&["--seeds", "1", "--span", "1s", "--all-states"]);
     assert_eq!(code, Some(1), "{beside}");
-    assert!(beside.contains("disks damaged"), "{beside}");
+    assert!(beside.contains("disks corrupted"), "{beside}");
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn leadership_is_handed_over_on_request() {
 
     let refused = cluster.run(&["transfer", "--to", "nobody"]);
     assert_eq!(refused.status.code(), Some(1));
-    assert!(said(&refused).contains("no member is called so"), "{}", said(&refused));
+    assert!(said(&refused).contains("the target is not a member"), "{}", said(&refused));
 }
 
 #[test]

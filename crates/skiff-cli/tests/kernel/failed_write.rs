@@ -61,8 +61,10 @@ fn a_write_without_room_is_not_acknowledged_and_the_node_goes_on() {
     }
     let dir = path(nodes.dir(0)).to_owned();
     let server = nodes.server(0);
-    server.hear(&format!("no space left for the log in {dir}: make room, the node then goes on"));
-    server.hear("there is room for the log again");
+    server.hear(&format!(
+        "no space left for the log in {dir}; free some disk space, and the node resumes"
+    ));
+    server.hear("the log has free space again");
     for number in 0..5 {
         nodes.put(&history, &format!("after-{number}")).unwrap();
     }
@@ -159,7 +161,7 @@ fn what_a_kernel_did_not_write_comes_back_from_other_members() {
         nodes.kill(node);
         trace.around_the_change(pid);
         nodes.start(node);
-        nodes.server(node).hear("the log is whole again");
+        nodes.server(node).hear("repaired the log");
         nodes.check(&history);
     }
     load.stop(&nodes);

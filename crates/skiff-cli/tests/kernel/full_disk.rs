@@ -54,8 +54,9 @@ impl Small {
     fn says_what_to_do(&mut self) {
         let dir = path(self.nodes.dir(0)).to_owned();
         let server = self.nodes.server(0);
-        server
-            .hear(&format!("no space left for the log in {dir}: make room, the node then goes on"));
+        server.hear(&format!(
+            "no space left for the log in {dir}; free some disk space, and the node resumes"
+        ));
         assert!(server.runs());
     }
 }
@@ -70,7 +71,7 @@ fn a_full_disk_refuses_and_the_node_goes_on_when_there_is_room() {
         assert!(small.nodes.put(&small.history, "while-full").is_err());
         assert!(small.nodes.server(0).runs());
         ballast.remove();
-        small.nodes.server(0).hear("there is room for the log again");
+        small.nodes.server(0).hear("the log has free space again");
         small.nodes.leader();
         small.nodes.put(&small.history, "after").unwrap();
         small.nodes.check(&small.history);
@@ -182,7 +183,7 @@ fn a_node_whose_engine_has_no_room_ends_when_it_is_told_to() {
     let pid = Pid::from_raw(i32::try_from(server.pid()).unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
     assert_eq!(server.ended().code(), Some(1));
-    server.hear("the state machine cannot keep its state");
+    server.hear("the state machine cannot checkpoint its state");
 }
 
 #[tokio::test]

@@ -32,7 +32,7 @@ fn replace_all(times: usize) {
             cluster.ask_no_more(old);
             cluster.change(cluster.replace(old, new)).unwrap();
             members[place] = new;
-            cluster.server(old).hear("it was removed from its cluster");
+            cluster.server(old).hear("this node was removed from its cluster");
             cluster.kill(&[old]);
             cluster.ask(new);
             cluster.until_voters(&members);
@@ -211,7 +211,7 @@ fn hung_call_isolated_while_a_member_is_removed() {
     cluster.history.wait_for_more(100);
     cluster.signal(hung, Signal::CONT);
     // It comes to know that it was removed.
-    cluster.server(hung).hear("it was removed from its cluster");
+    cluster.server(hung).hear("this node was removed from its cluster");
     cluster.kill(&[hung]);
     cluster.history.wait_for_more(50);
     let failed = cluster.history.failed();

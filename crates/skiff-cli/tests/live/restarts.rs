@@ -53,7 +53,7 @@ fn wipe(times: usize) {
         cluster.wipe(node);
         cluster.history.wait_for_more(50);
         cluster.start(node);
-        cluster.server(node).hear("takes its place");
+        cluster.server(node).hear("the node replaces that member");
         cluster.until_voters(&[0, 1, 2]);
         cluster.server(node).hear("follows `");
         let after = cluster.status(node).unwrap().node;

@@ -305,7 +305,7 @@ fn two_of_three_wiped() {
             assert!(core.last.index > core.base.index, "the data is still there");
             let told = world.events("a").iter().any(|event| {
                 matches!(event, Event::AdmissionWaits { name, reason, .. }
-                    if name == "b" && reason.contains("only `a` answer"))
+                    if name == "b" && reason.contains("(reachable voters: `a`)"))
             });
             assert!(told, "{:?}", world.events("a"));
         }

@@ -94,8 +94,8 @@ fn the_refusal_says_how_much_is_free_and_what_to_do() {
     let call = world.command(&leader, 1);
     assert_eq!(
         refused(&mut world, &call).to_string(),
-        "no space left for the log in /data: make room, the node then goes on by itself (3.0 MiB are \
-         free, from 120.0 MiB on it takes commands again)"
+        "no space left for the log in /data (3.0 MiB are free, 120.0 MiB are needed); free some \
+         disk space, and the node resumes automatically"
     );
 }
 

@@ -64,7 +64,10 @@ fn a_node_that_lost_its_data_takes_its_own_place() {
         assert!(world.is_lost(&lost), "nothing was set aside yet");
         assert_eq!(world.status(&lost).standing, Standing::Lost);
         let said = words(&world, &lost);
-        assert!(said.contains("the log is gone") && said.contains("takes its place"), "{said}");
+        assert!(
+            said.contains("the log is gone") && said.contains("the node replaces that member"),
+            "{said}"
+        );
         world.until("it is a voter again", |world| are_voters(world, &names));
         assert_ne!(world.status(&lost).node, before);
         assert!(world.events(&lost).iter().any(|event| matches!(event, Event::BeganAnew { .. })));

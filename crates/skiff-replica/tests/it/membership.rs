@@ -353,7 +353,7 @@ fn a_wiped_node_takes_its_own_place() {
     world.run(14 * SECOND);
     assert_eq!(world.status(&wiped).standing, Standing::Fresh);
     let words: Vec<_> = world.status(&wiped).waiting_for.iter().map(ToString::to_string).collect();
-    assert!(words.iter().any(|word| word.contains("takes its place")), "{words:?}");
+    assert!(words.iter().any(|word| word.contains("the node replaces that member")), "{words:?}");
     let node = world.status(&wiped).node;
     world.until("it is a voter", |world| {
         let core = world.status(&leader).core.expect("a member");

@@ -46,7 +46,8 @@ fn an_old_node_says_that_it_cannot_read_a_newer_state_and_serves_what_it_has() {
 
     world.until("it says so", |world| !world.status(&old).waiting_for.is_empty());
     let words = world.status(&old).waiting_for[0].to_string();
-    let expected = "its state has version 1, this node's machine knows up to 0: upgrade this node";
+    let expected = "the state has version 1, but this node's state machine reads up to version 0: \
+                    upgrade this node";
     assert!(words.ends_with(expected), "{words}");
     let leader = world.elect_among(|name| *name != old);
     let told = |event: &Event| match event {
@@ -75,7 +76,9 @@ fn an_old_newcomer_says_that_it_cannot_read_what_the_others_hold() {
         world.add("d", spec(0));
         let says = |world: &World| {
             let waits = world.status("d").waiting_for;
-            waits.iter().any(|one| one.to_string().ends_with("knows up to 0: upgrade this node"))
+            waits
+                .iter()
+                .any(|one| one.to_string().ends_with("reads up to version 0: upgrade this node"))
         };
         world.until("it says so", says);
         upgrade(&mut world, &["d".to_owned()], 1);

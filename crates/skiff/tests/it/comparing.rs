@@ -64,7 +64,7 @@ async fn one_that_holds_something_else_is_found_and_serves_nobody_any_more() {
     }
     let ended = soon("its end", sick.stopped()).await.unwrap_err();
     assert!(matches!(ended, NodeError::Fatal(_)) && ended.is_damage(), "{ended}");
-    assert!(ended.to_string().contains("they still held the same"), "{ended}");
+    assert!(ended.to_string().contains("the states last matched at index"), "{ended}");
     let read = sick.read(Consistency::Local, |machine| machine.value).await;
     assert!(matches!(read, Err(ReadError::Stopped)), "{read:?}");
     let sum = soon("a command", async {

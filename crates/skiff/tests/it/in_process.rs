@@ -135,7 +135,7 @@ async fn a_node_that_waits_says_for_whom_in_time() {
     let nodes = start(&network, &["a", "b"], |builder| builder.peers(["a", "b", "absent"])).await;
     let patience = std::time::Duration::from_millis(300);
     let error = soon("an answer", nodes[0].ready_within(patience)).await.unwrap_err();
-    assert!(error.to_string().contains("nobody answers at absent"), "{error}");
+    assert!(error.to_string().contains("no response from absent"), "{error}");
     let error = soon("an answer", nodes[0].command(1)).await.unwrap_err();
     assert_eq!((error.code(), error.leader()), ("ENOTLEADER", None));
 }

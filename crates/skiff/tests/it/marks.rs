@@ -235,7 +235,11 @@ async fn a_machine_of_another_log_is_refused() {
     let error = start(&copy(&other_log), &Medium::of(first.clone()), 4).await.unwrap_err();
     let told = error.to_string();
     let (mark, _) = first.mark.as_ref().unwrap();
-    assert!(told.contains(&mark.position.to_string()) && told.contains("put back"), "{told}");
+    assert!(
+        told.contains(&mark.position.to_string())
+            && told.contains("restore a log and a state machine"),
+        "{told}"
+    );
     assert!(error.is_of_another_machine());
     // Without it the node comes to what its own log says.
     let node = start(&copy(&other_log), &Medium::default(), 4).await.unwrap();
@@ -257,7 +261,10 @@ async fn a_failing_checkpoint_stops_the_node_and_loses_nothing() {
         acknowledged += 1;
     }
     let error = soon("its end", node.stopped()).await.unwrap_err().to_string();
-    assert!(error.contains("keep") && error.contains("the medium is read-only"), "{error}");
+    assert!(
+        error.contains("cannot checkpoint") && error.contains("the medium is read-only"),
+        "{error}"
+    );
     let told = async {
         loop {
             if let Event::Error(error) = events.next().await.unwrap() {
@@ -309,7 +316,7 @@ async fn a_last_mark_that_fails_is_told_and_loses_nothing() {
     add(&node, 10).await;
     medium.fail(true);
     let error = soon("the stop", node.stop()).await.unwrap_err().to_string();
-    assert!(error.contains("keep") && error.contains("read-only"), "{error}");
+    assert!(error.contains("cannot checkpoint") && error.contains("read-only"), "{error}");
     drop(node);
     let kept = medium.kept().clone().but(0);
     let node = start(&copy(&disk), &Medium::of(kept), 4).await.unwrap();
