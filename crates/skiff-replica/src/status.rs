@@ -326,7 +326,7 @@ impl fmt::Display for Waiting {
                 }
                 Ok(())
             }
-            Self::Founder { name } => write!(f, "waiting for `{name}` to bootstrap the cluster"),
+            Self::Founder { name } => write!(f, "`{name}` is about to bootstrap the cluster"),
             Self::Entries { first, last, lost: false } => write!(
                 f,
                 "log entries {first} to {last} are corrupt, and no member has supplied them yet"

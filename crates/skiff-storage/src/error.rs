@@ -70,7 +70,7 @@ pub enum StoreError {
     },
     /// Stored data is corrupt.
     #[error(
-        "{} is damaged at byte {offset}{}: {reason}; nothing was truncated, keep the directory",
+        "{} is corrupt at byte {offset}{}: {reason}; nothing was truncated, keep the directory",
         path.display(),
         at_index(*index)
     )]

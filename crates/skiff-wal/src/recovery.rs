@@ -350,7 +350,7 @@ impl<D: Disk> Search<'_, D> {
         let mut recovered = replay.recovered;
         recovered.remarks.extend(replay.damages.iter().map(|damage| {
             format!(
-                "{} is damaged at byte {}: {}",
+                "{} is corrupt at byte {}: {}",
                 damage.path.display(),
                 damage.offset,
                 damage.reason

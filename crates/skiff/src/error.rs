@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn a_store_that_found_damage_while_the_node_ran_has_found_damage() {
         let failed = |damaged| {
-            NodeError::Fatal(ReplicaError::Store { reason: "log-1 is damaged".into(), damaged })
+            NodeError::Fatal(ReplicaError::Store { reason: "log-1 is corrupt".into(), damaged })
         };
         assert!(failed(true).is_damage());
         assert!(!failed(false).is_damage());

@@ -1,4 +1,4 @@
-//! Recovery from a quorum that is lost for good, or from an entry that stops every node.
+//! Recovery from a quorum that is permanently lost, or from an entry that stops every node.
 //!
 //! Recovery turns one stopped node's data directory into the only member of a new instance of the
 //! cluster. It copies the snapshot and the log without decoding them, so it works for every state
@@ -69,7 +69,7 @@ pub enum RecoverError {
     #[error("a recovery of {} was interrupted: run `skiff recover` again to finish it", .0.display())]
     Interrupted(PathBuf),
     /// The state machine could not replay the directory for a backup.
-    #[error("cannot replay the directory: {0}")]
+    #[error("cannot replay the log for the backup: {0}")]
     Replay(String),
     /// The directory is corrupt, so a backup of it would be incomplete.
     #[error("{0}; `skiff recover` keeps the data that is still readable")]

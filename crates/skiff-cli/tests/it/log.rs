@@ -112,7 +112,7 @@ fn damage_is_shown_with_what_lies_behind_it() {
     let dump = skiff(&["log", "dump", path(&written.dir())]);
     assert_eq!(dump.status.code(), Some(5), "{}", said(&dump));
     let text = said(&dump);
-    let (damage, behind) = (text.find("DAMAGE"), text.find("put \"second\""));
+    let (damage, behind) = (text.find("CORRUPT"), text.find("put \"second\""));
     assert!(damage.is_some() && damage < behind, "{text}");
 }
 

@@ -277,8 +277,8 @@ fn a_hole_is_told_with_what_a_start_does_about_it() {
     says(
         &verified,
         &[
-            "is damaged: 12 entries, from 2 to 13, 3 of them corrupt",
-            "entries 6 to 8 are damaged: ",
+            "is corrupt: 12 entries, from 2 to 13, 3 of them corrupt",
+            "entries 6 to 8 are corrupt: ",
             "at byte ",
             "shows that this data was synced",
             "the node will fetch these entries from other members when it starts",
@@ -324,7 +324,7 @@ fn each_of_several_holes_is_told() {
     let firsts: Vec<_> =
         plan["holes"].as_array().unwrap().iter().map(|hole| &hole["first"]).collect();
     assert_eq!(firsts, [3, 8, 11]);
-    says(&said(&kept.look(&["verify"])), &["entry 3 is damaged", "entry 8 is", "entry 11 is"]);
+    says(&said(&kept.look(&["verify"])), &["entry 3 is corrupt", "entry 8 is", "entry 11 is"]);
     assert_eq!(kept.export(DAMAGED).len(), 9);
 }
 
@@ -417,7 +417,7 @@ fn what_is_refused_is_told_with_what_to_do() {
         "begins_anew",
         &|kept| fs::write(kept.file("IDENTITY"), "nothing like it").unwrap(),
         DAMAGED,
-        &["IDENTITY is damaged"],
+        &["IDENTITY is corrupt"],
         &["start the node with `a`", "rejoins as a new node"],
     );
     refusal(
@@ -437,7 +437,7 @@ fn what_is_refused_is_told_with_what_to_do() {
     refusal(
         &|kept| fs::write(kept.snapshot(), "not at all").unwrap(),
         DAMAGED,
-        &["snapshot-", "is damaged"],
+        &["snapshot-", "is corrupt"],
         &["restore ", "from any copy of it"],
     );
     refusal(
@@ -540,7 +540,7 @@ fn a_snapshot_without_end_is_damaged() {
     file.set_len(1 << 42).unwrap();
     let output = kept.look(&["repair-plan"]);
     assert_eq!(output.status.code(), Some(DAMAGED), "{}", said(&output));
-    says(&said(&output), &["is damaged at byte", "the checksum of its content is wrong"]);
+    says(&said(&output), &["is corrupt at byte", "the checksum of its content is wrong"]);
 }
 
 /// Flips a bit of what holds this value in each file of the log.

@@ -134,7 +134,7 @@ fn a_node_that_is_to_refuse_leaves_its_damaged_directory_alone() {
     let args = ["serve", "--listen", &listen, "--data-dir", path(&dir), "--peers", &nodes];
     let refused = skiff(&[&args[..], &["--on-lost-data", "refuse"]].concat());
     assert_eq!(refused.status.code(), Some(5), "{}", said(&refused));
-    assert!(said(&refused).contains("damaged at byte"), "{}", said(&refused));
+    assert!(said(&refused).contains("corrupt at byte"), "{}", said(&refused));
     assert_eq!(bytes(&cluster), before);
     cluster.start(1);
     cluster.start(2);

@@ -129,7 +129,7 @@ fn what_a_kernel_did_not_write_and_said_it_had_is_missed_at_the_next_start() {
     let (mut nodes, at) = lied_to(&History::new());
     nodes.start(0);
     let server = nodes.server(0);
-    server.hear(&format!("log-00000000000000000001 is damaged at byte {at}"));
+    server.hear(&format!("log-00000000000000000001 is corrupt at byte {at}"));
     assert!(!server.ended().success());
 }
 

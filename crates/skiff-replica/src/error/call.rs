@@ -157,7 +157,7 @@ pub enum ReadError {
     /// The node has not replayed its log since it started, so its state may lack acknowledged data.
     #[error(
         "the node is not ready: it has not replayed its log since it started, which needs a leader; \
-         start a majority of the voters, or see `skiff recover --help` if they are lost for good"
+         start a majority of the voters, or see `skiff recover --help` if they are permanently lost"
     )]
     NotReplayed,
 }

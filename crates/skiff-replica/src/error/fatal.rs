@@ -31,7 +31,7 @@ pub enum StartError {
     },
     /// Log entries are corrupt, and there is no other voter to repair them from.
     #[error(
-        "entries {} to {} are lost: {} is damaged at byte {} ({}), and this node is the only voter; restore the file from a copy, or, if other members have joined since, start the node with one of them as a peer; otherwise `skiff recover` keeps the entries before the corruption",
+        "entries {} to {} are lost: {} is corrupt at byte {} ({}), and this node is the only voter; restore the file from a copy, or, if other members have joined since, start the node with one of them as a peer; otherwise `skiff recover` keeps the entries before the corruption",
         hole.first, hole.last.index, hole.path.display(), hole.offset, hole.reason
     )]
     Lost {

@@ -277,7 +277,7 @@ impl Run<'_, '_> {
             return Err(format!("recovered {found:?}, expected one of {:?}", self.possible));
         }
         // Whoever is told of damage looks for another disk.
-        let is_alarm = |it: &&String| it.contains("is damaged") || it.contains("SYNCED");
+        let is_alarm = |it: &&String| it.contains("is corrupt") || it.contains("SYNCED");
         if let Some(remark) = opened.recovered.remarks.iter().find(is_alarm) {
             return Err(format!("a power cut was reported as corruption: {remark}"));
         }

@@ -86,7 +86,7 @@ fn a_destroyed_page_never_takes_acknowledged_data() {
         let opened = open(disk, SIZE);
         assert!(Model::of(&opened).last().index.0 >= *acknowledged);
         let remarks = opened.recovered.remarks.join("; ");
-        for wrong in ["damaged", "SYNCED", "never acknowledged"] {
+        for wrong in ["is corrupt", "SYNCED", "never acknowledged"] {
             assert!(!remarks.contains(wrong), "{remarks}");
         }
     });

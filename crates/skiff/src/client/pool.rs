@@ -177,7 +177,7 @@ impl Cluster {
         })
     }
 
-    /// Sends a request that is safe to repeat, until it succeeds, fails for good, or times out.
+    /// Sends a request that is safe to repeat, until it succeeds, fails permanently, or times out.
     async fn retry_in_session(
         &self,
         ask: &Ask,

@@ -25,7 +25,7 @@ pub(crate) struct Bench {
     #[arg(long, value_delimiter = ',', default_value = "1,64,256,1024", value_parser = clap::value_parser!(u32).range(1..=65_536), value_name = "COUNTS")]
     pub(crate) clients: Vec<u32>,
     /// Duration of each measurement; a warm-up of one fifth of it comes first
-    #[arg(long, default_value = "5s", value_parser = duration::parse, value_name = "SPAN")]
+    #[arg(long, default_value = "5s", value_parser = duration::parse, value_name = "DURATION")]
     pub(crate) seconds: Duration,
     /// Threads for the clients and, with --memory, the nodes. Default: one shared thread
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256), value_name = "COUNT")]

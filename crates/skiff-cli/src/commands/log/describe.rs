@@ -53,7 +53,7 @@ pub(super) fn gap(gap: &Hole) -> String {
     let (path, offset, reason) = (gap.path.display(), gap.offset, &gap.reason);
     let are = if gap.first == gap.last.index { "is" } else { "are" };
     let entries = entries(gap.first, gap.last.index);
-    format!("{entries} {are} damaged: {path} at byte {offset}: {reason}")
+    format!("{entries} {are} corrupt: {path} at byte {offset}: {reason}")
 }
 
 /// "1 file", or "2 files".

@@ -94,7 +94,7 @@ impl Diagnosis {
             };
             let damaged = describe::entries(first.first, first.last.index);
             let advice = self.advice();
-            return Err(Failure::corrupt(format!("{dir} is damaged, {damaged}{more}: {advice}")));
+            return Err(Failure::corrupt(format!("{dir} is corrupt, {damaged}{more}: {advice}")));
         }
         self.check_snapshot().map_err(Failure::store)
     }

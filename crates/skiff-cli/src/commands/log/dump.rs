@@ -109,7 +109,7 @@ fn lines(finding: &Finding<'_>) -> Vec<Line> {
         Finding::Damage { path, offset, reason } => {
             let path = path.display().to_string();
             vec![Line {
-                text: format!("DAMAGE {path} at byte {offset}: {reason}"),
+                text: format!("CORRUPT {path} at byte {offset}: {reason}"),
                 object: json!({ "what": "damage", "path": path, "offset": offset, "reason": reason }),
             }]
         }

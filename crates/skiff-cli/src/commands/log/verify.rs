@@ -81,7 +81,7 @@ fn as_text(diagnosis: &Diagnosis, found: &Examined, is_sound: bool) -> String {
     if matches!(diagnosis.inspection.identity(), Ok(None)) {
         return format!("{dir} contains no data yet");
     }
-    let is = if is_sound { "intact" } else { "damaged" };
+    let is = if is_sound { "intact" } else { "corrupt" };
     format!("{dir} is {is}: {}", size(diagnosis, found))
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Sim {
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "COUNT")]
     pub(crate) nodes: Option<u8>,
     /// Simulated time during which faults are injected in each seed
-    #[arg(long, default_value = "10s", value_parser = duration::parse, value_name = "SPAN")]
+    #[arg(long, default_value = "10s", value_parser = duration::parse, value_name = "DURATION")]
     pub(crate) span: Duration,
     /// Number of threads. Default: one per core
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..), value_name = "COUNT")]

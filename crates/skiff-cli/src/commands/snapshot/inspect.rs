@@ -102,7 +102,7 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     output::line(format_args!("  size       {} ({} bytes)", size::format(info.size), info.size));
     let checksum = match &corruption {
         None => "ok".to_owned(),
-        Some(corruption) => format!("DAMAGED: {corruption}"),
+        Some(corruption) => format!("CORRUPT: {corruption}"),
     };
     output::line(format_args!("  checksum   {:08x}, {checksum}", info.checksum));
     verified
