@@ -37,6 +37,11 @@ golden:
     UPDATE_GOLDENFILES=1 cargo test --package skiff-core
     git diff --stat -- crates/skiff-core/tests
 
+# the tests that need mutants, then the search for every mutant (`--smoke`, `--only NAME`)
+mutants *args:
+    cargo run --package skiff-mutants -- test
+    cargo run --package skiff-mutants -- run sim --mutants "$@"
+
 # three processes, a durable log each, one of them killed now and then
 demo *args:
     cargo run --release -- demo "$@"

@@ -7,7 +7,6 @@ use crate::{
     error::Fatal,
     loads::{Loads, Purpose},
     log::Log,
-    mutants::{Mutant, planted},
     output::{Apply, Output},
     types::{Index, Position, Token},
 };
@@ -124,8 +123,9 @@ impl ApplyQueue {
             Some(_) => return Ok(None),
             None => {}
         }
-        let durable = if planted(Mutant::AppliesUndurable) { log.last.index } else { log.durable };
-        let end = log.committed.min(durable);
+        // Apply only locally durable entries, or a crash could leave the state machine ahead of the
+        // log.
+        let end = log.committed.min(log.durable);
         if self.dispatched >= end || self.batch_bytes >= window {
             return Ok(None);
         }

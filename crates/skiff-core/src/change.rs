@@ -8,7 +8,6 @@ use alloc::collections::BTreeSet;
 use crate::{
     error::Reject,
     membership::{Membership, Node},
-    mutants::{Mutant, planted},
     types::NodeId,
 };
 
@@ -199,7 +198,7 @@ impl Membership {
         }
         let mut voters = self.voters.clone();
         voters.remove(&id);
-        if voters.is_empty() && !planted(Mutant::LastVoterLeaves) {
+        if voters.is_empty() {
             return Err(Reject::LastVoter { node: id });
         }
         let mut next = self.enter_joint(voters);

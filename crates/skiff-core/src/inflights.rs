@@ -2,10 +2,7 @@
 
 use alloc::collections::VecDeque;
 
-use crate::{
-    mutants::{Mutant, planted},
-    types::{Index, Instant},
-};
+use crate::types::{Index, Instant};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Inflight {
@@ -35,7 +32,6 @@ impl Inflights {
     }
 
     pub(crate) fn is_full(&self, messages: usize, bytes: usize) -> bool {
-        let bytes = if planted(Mutant::WindowIgnored) { usize::MAX } else { bytes };
         self.queue.len() >= messages || self.bytes >= bytes
     }
 }

@@ -19,8 +19,6 @@ mod log_size;
 mod membership;
 mod membership_history;
 mod message;
-#[doc(hidden)]
-pub mod mutants;
 mod outbox;
 mod output;
 mod persist;

@@ -11,7 +11,6 @@ use crate::{
     log::Log,
     membership::Membership,
     membership_history::MembershipHistory,
-    mutants::{Mutant, planted},
     outbox::Outbox,
     output::Event,
     persist::Disk,
@@ -69,8 +68,7 @@ impl Local {
         if self.config.options == Options::foreign() {
             return (self.config.min_election_timeout, self.config.max_election_timeout);
         }
-        let doublings = if planted(Mutant::NoBackOff) { 0 } else { DOUBLINGS_MAX };
-        let factor = 1 << self.failed_elections.min(doublings);
+        let factor = 1 << self.failed_elections.min(DOUBLINGS_MAX);
         let Config { min_election_timeout: min, heartbeat_interval, .. } = self.config;
         // Without jitter, two nodes could split the vote forever.
         let max = self.config.max_election_timeout.max(min.saturating_add(heartbeat_interval));
@@ -112,9 +110,7 @@ impl Local {
     /// Truncates the log from `from` on, and rolls back the memberships in those entries.
     pub(crate) fn truncate(&mut self, from: Index) {
         self.log.truncate(from);
-        if !planted(Mutant::CutKeepsMembers) {
-            self.members.truncate(from);
-        }
+        self.members.truncate(from);
     }
 
     /// Returns the index of the latest membership if it is committed and excludes `node`.
@@ -133,17 +129,12 @@ impl Local {
     /// `limit`, the applied index, or the checkpoint of a durable state machine.
     pub(crate) fn compact(&mut self, limit: Index) {
         let window = self.log.window_start(self.config.keep_entries, self.config.keep_bytes);
-        let applied = if planted(Mutant::CompactsUnapplied) {
-            self.log.committed
-        } else {
-            self.apply.applied.min(self.snapshot.index)
-        };
-        let checkpoint = self.apply.checkpoint.filter(|_| !planted(Mutant::CompactsUnmarked));
-        let applied = applied.min(checkpoint.unwrap_or(applied));
+        let applied = self.apply.applied.min(self.snapshot.index);
+        let applied = applied.min(self.apply.checkpoint.unwrap_or(applied));
         let due = applied.min(self.log.durable).min(window);
         let to = due.min(limit);
         self.deferred_compaction = if to < due { due } else { Index::ZERO };
-        if to <= self.log.base.index || planted(Mutant::KeepsTheLog) {
+        if to <= self.log.base.index {
             return;
         }
         self.log.compact(to);

@@ -19,7 +19,6 @@ use crate::{
     entry::Entry,
     error::StartError,
     log_size::LogSize,
-    mutants::{Mutant, planted},
     output::Write,
     term_history::TermHistory,
     types::{HardState, Index, LogTime, Position, Term, WriteId},
@@ -130,8 +129,7 @@ impl Log {
         self.terms.record(entry.index, entry.term);
         self.last = entry.position();
         // Not the maximum of both: `last_time` may belong to a truncated entry.
-        let stale = if planted(Mutant::TimeOfCutStays) { self.last_time } else { LogTime::ZERO };
-        self.last_time = entry.time.max(stale);
+        self.last_time = entry.time;
         let size = entry.size();
         self.cache_bytes += size;
         self.uncommitted_bytes += size;
@@ -150,16 +148,15 @@ impl Log {
         self.last = self.position_at(keep).unwrap_or(self.last);
         self.terms.truncate(from);
         self.size.truncate(from);
-        if !planted(Mutant::CutStaysDurable) {
-            self.durable = self.durable.min(keep);
-        }
+        // The entries that replace these are not durable until they are written themselves.
+        self.durable = self.durable.min(keep);
         if self.stored > keep {
             self.stored = keep;
             self.trims.truncate_from = earlier(self.trims.truncate_from, Some(from));
         }
-        if let Some(write) = &mut self.outstanding
-            && !planted(Mutant::PersistedAba)
-        {
+        if let Some(write) = &mut self.outstanding {
+            // The write in flight holds the old entries, so it must not count for their
+            // replacements.
             write.last = write.last.min(keep);
         }
     }

@@ -5,11 +5,7 @@ use alloc::{
     string::String,
 };
 
-use crate::{
-    mutants::{Mutant, planted},
-    quorum,
-    types::NodeId,
-};
+use crate::{quorum, types::NodeId};
 
 /// The members of a cluster at one log index. The dissertation calls this a configuration.
 ///
@@ -122,13 +118,11 @@ impl Membership {
     /// The largest `value` that a quorum has reached; `None` if there are no voters.
     #[must_use]
     pub fn reached<T: Ord + Copy>(&self, value: impl Fn(NodeId) -> T) -> Option<T> {
-        if planted(Mutant::LearnersCount) {
-            return quorum::reached(&self.members().collect(), value);
-        }
+        // Joint consensus needs both majorities, so neither set of voters decides alone (4.3).
         let incoming = quorum::reached(&self.voters, &value)?;
         match quorum::reached(&self.outgoing, &value) {
-            Some(outgoing) if !planted(Mutant::OneHalfCommits) => Some(incoming.min(outgoing)),
-            _ => Some(incoming),
+            Some(outgoing) => Some(incoming.min(outgoing)),
+            None => Some(incoming),
         }
     }
 

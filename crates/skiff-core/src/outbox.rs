@@ -10,7 +10,6 @@ use crate::{
     error::Reject,
     local::Local,
     message::Message,
-    mutants::{Mutant, planted},
     output::{Event, Output},
     types::{NodeId, Token},
 };
@@ -70,8 +69,11 @@ impl Local {
     /// Removes and returns the first message whose term and vote are durable.
     pub(crate) fn next_message(&mut self) -> Option<(NodeId, Message)> {
         let may_send = |queued: &Queued| {
-            let votes = carries_vote(&queued.message) && !planted(Mutant::VoteReplyUngated);
-            if votes { self.is_vote_durable() } else { self.is_term_durable() }
+            if carries_vote(&queued.message) {
+                self.is_vote_durable()
+            } else {
+                self.is_term_durable()
+            }
         };
         let next = self.outbox.messages.iter().position(may_send)?;
         self.outbox.messages.remove(next).map(|queued| (queued.to, queued.message))

@@ -2,7 +2,6 @@
 
 use crate::{
     local::Local,
-    mutants::{Mutant, planted},
     output::{Event, Write},
     types::{HardState, Instant, WriteId},
 };
@@ -32,7 +31,7 @@ pub(crate) struct Outstanding {
 
 impl Local {
     pub(crate) fn is_term_durable(&self) -> bool {
-        self.disk.durable.term == self.hard.term || planted(Mutant::TermUngated)
+        self.disk.durable.term == self.hard.term
     }
 
     pub(crate) fn is_vote_durable(&self) -> bool {

@@ -14,7 +14,6 @@ use crate::{
     entry::Entry,
     inflights::{Inflight, Inflights},
     local::Local,
-    mutants::{Mutant, planted},
     types::{Index, Instant, Position, Round},
 };
 
@@ -148,7 +147,7 @@ impl Progress {
         self.last_contact = now;
         self.has_replied = true;
         self.paused = false;
-        let round = if planted(Mutant::AnyAnswerProves) { self.round_sent } else { round };
+        // A delayed reply confirms only the round that it echoes, not a later one.
         self.round_acked = self.round_acked.max(round.min(self.round_sent));
     }
 
@@ -171,7 +170,7 @@ impl Progress {
     /// match index advances.
     pub(crate) fn is_overdue(&mut self, sent_at: Instant, local: &Local) -> bool {
         let timeout = local.config.min_election_timeout << self.backoff;
-        let overdue = local.now.since(sent_at) >= timeout && !planted(Mutant::LostIsNotResent);
+        let overdue = local.now.since(sent_at) >= timeout;
         if overdue {
             self.backoff = (self.backoff + 1).min(BACKOFF_MAX);
         }

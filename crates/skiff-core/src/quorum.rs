@@ -6,10 +6,7 @@
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
-use crate::{
-    mutants::{Mutant, planted},
-    types::NodeId,
-};
+use crate::types::NodeId;
 
 /// The size of the smallest majority of `voters`.
 #[must_use]
@@ -19,8 +16,7 @@ pub const fn majority(voters: usize) -> usize {
 
 /// Whether `agrees` holds for a majority of `voters`. False if there are no voters.
 pub fn is_majority(voters: &BTreeSet<NodeId>, agrees: impl Fn(NodeId) -> bool) -> bool {
-    let half = planted(Mutant::HalfIsMajority) && voters.len().is_multiple_of(2);
-    voters.iter().filter(|id| agrees(**id)).count() + usize::from(half) >= majority(voters.len())
+    voters.iter().filter(|id| agrees(**id)).count() >= majority(voters.len())
 }
 
 /// The largest value that a majority of `voters` has reached. `None` if there are no voters.

@@ -24,7 +24,6 @@ use crate::{
     membership::Membership,
     membership_history::MembershipHistory,
     message::Message,
-    mutants::{Mutant, planted},
     outbox::{Outbox, carries_vote},
     output::{Event, Output, StateName},
     persist::Disk,
@@ -249,9 +248,9 @@ impl Raft {
         let (name, known) = (self.state(), self.leader());
         let old = core::mem::replace(&mut self.role, Role::Follower(Follower::default()));
         old.retire(&mut self.local, leader);
-        if !planted(Mutant::PromisesOutliveTheTerm) {
-            self.local.outbox.messages.clear();
-        }
+        // Messages get their term when they are sent, so a vote or acknowledgement queued by the
+        // old role would be valid in a term for which it was never given.
+        self.local.outbox.messages.clear();
         let then = self.enter(transition);
         if self.state() != name {
             self.local.outbox.event(Event::State(self.state()));
@@ -365,9 +364,6 @@ impl Raft {
                 if !self.local.write_refused(write) {
                     return;
                 }
-                if self.is_leader() && planted(Mutant::FailedWriteIsCut) {
-                    return self.local.truncate(self.local.log.durable.next());
-                }
                 // Followers may already hold these entries, so this node must never replace them in
                 // this term. A sole voter has no successor, so it keeps serving reads while it
                 // retries the write.
@@ -385,7 +381,6 @@ impl Raft {
         let Some(transfer) = self.local.pending_transfer else { return };
         let outcome = match self.leader() {
             Some(leader) if leader == transfer.to => Ok(()),
-            None if planted(Mutant::TransferDoneTooEarly) => Ok(()),
             Some(_) => Err(TransferFailure::Elsewhere),
             None if self.local.now >= transfer.deadline => Err(TransferFailure::NotTaken),
             None => return,

@@ -14,10 +14,7 @@ mod server;
 
 use std::{collections::BTreeSet, mem};
 
-use skiff_core::{
-    Entry, Index, Instant, Membership, NodeId, Position, Write, WriteId,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Entry, Index, Instant, Membership, NodeId, Position, Write, WriteId};
 use skiff_storage::{Hole, Recovered, SnapshotInfo};
 use skiff_transport::{Body, Fetch, Fetched, Found};
 
@@ -148,7 +145,7 @@ impl Repair {
             return self.submit(Job::Reload, &mut cx.local);
         }
         self.asked.extend(self.pending.take_if(|(_, until)| *until <= now).map(|(node, _)| node));
-        if self.retry_at.take_if(|at| *at <= now).is_some() && !planted(Mutant::AskedOnce) {
+        if self.retry_at.take_if(|at| *at <= now).is_some() {
             self.asked.clear();
         }
         if self.pending.is_some() || self.retry_at.is_some() {
@@ -273,11 +270,8 @@ impl Repair {
 
     /// Whether every lost entry is in a snapshot that ends at `position`, or was never committed.
     pub(crate) fn is_covered_by(&self, position: Position) -> bool {
-        self.stored.log.holes.last().is_none_or(|gap| {
-            gap.last.index <= position.index
-                || gap.last.term < position.term
-                || planted(Mutant::CoversTooLittle)
-        })
+        let last = self.stored.log.holes.last();
+        last.is_none_or(|gap| gap.last.index <= position.index || gap.last.term < position.term)
     }
 
     pub(crate) fn snapshot_received(&mut self, info: SnapshotInfo) {

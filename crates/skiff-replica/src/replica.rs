@@ -108,11 +108,6 @@ impl Replica {
             Standing::Lost => {
                 replica.bootstrap.rejoin(&log, snapshot.as_ref(), &mut replica.cx)?;
                 replica.try_bootstrap();
-                if skiff_core::mutants::planted(skiff_core::mutants::Mutant::SetsAsideAtOnce) {
-                    replica
-                        .bootstrap
-                        .quarantine(replica.cx.local.identity.instance, &mut replica.cx.local);
-                }
             }
             Standing::Removed => return Err(StartError::Removed { name }),
             Standing::Differs => return Err(StartError::Differs { name }),

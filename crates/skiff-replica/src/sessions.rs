@@ -7,10 +7,7 @@ mod proposal;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use skiff_core::{
-    Entry, LogTime,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Entry, LogTime};
 
 use self::proposal::IDLE_TIMEOUT_MAX;
 pub use self::proposal::{Limits, Proposal, SessionEntry};
@@ -122,12 +119,8 @@ impl Sessions {
         self.limits = limits;
         self.expire(time);
         if self.sessions.len() as u64 >= limits.sessions {
-            if planted(Mutant::EvictsASession) {
-                let oldest = self.by_expiry.first().map(|(_, id)| *id);
-                oldest.into_iter().for_each(|id| self.end(id));
-            } else {
-                return Err(Verdict::TooMany { sessions: limits.sessions });
-            }
+            // Evicting a live session would lose the record that deduplicates its retries.
+            return Err(Verdict::TooMany { sessions: limits.sessions });
         }
         let session =
             Session { timeout, last_used: time, number: 0, response: CachedResponse::Lost };
@@ -146,8 +139,7 @@ impl Sessions {
         limits: Limits,
     ) -> Verdict {
         let left = until.0.checked_sub(time.0).filter(|left| *left < SINGLE_LIFETIME_MAX);
-        let late = planted(Mutant::SingleRunsLate);
-        let Some(left) = left.or_else(|| late.then_some(0)) else {
+        let Some(left) = left else {
             self.end(id);
             return Verdict::Expired;
         };
@@ -162,19 +154,19 @@ impl Sessions {
     /// Decides whether a command executes. If so, it counts as executed from now on, and the caller
     /// passes its response to [`cache_response`](Self::cache_response).
     pub(crate) fn admit(&mut self, id: SessionId, number: u64, time: LogTime) -> Verdict {
-        let is_expired = |session: &Session| session.expires_at() < time;
-        if self.sessions.get(&id).is_none_or(is_expired) && !planted(Mutant::ExpiredExecutes) {
+        // Without its session, a retry cannot be told from a new command, so neither executes.
+        let live = self.sessions.get_mut(&id).filter(|session| session.expires_at() >= time);
+        let Some(session) = live else {
             self.end(id);
             return Verdict::Expired;
-        }
-        let Some(session) = self.sessions.get_mut(&id) else { return Verdict::Execute };
+        };
         self.by_expiry.remove(&(session.expires_at(), id));
         session.last_used = session.last_used.max(time);
         self.by_expiry.insert((session.expires_at(), id));
-        if number < session.number && !planted(Mutant::ExecutesTheAcknowledged) {
+        if number < session.number {
             return Verdict::Acknowledged;
         }
-        if number == session.number && !planted(Mutant::ExecutesARetry) {
+        if number == session.number {
             return match &session.response {
                 CachedResponse::Response(response) => Verdict::Answered(response.clone()),
                 CachedResponse::Lost => Verdict::ResponseLost,

@@ -14,7 +14,6 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use skiff_core::{
     self as core, Entry, Index, Instant, LogTime, Membership, NodeId, Payload, Position, Token,
-    mutants::{Mutant, planted},
 };
 use skiff_storage::{SnapshotInfo, SnapshotMeta};
 use skiff_transport::Got;
@@ -242,7 +241,6 @@ impl Snapshots {
         let newest = member.raft.snapshot().index;
         let index = member.raft.snapshot_point().map_or(newest, |point| point.position.index);
         let index = index.max(member.stored());
-        let index = if planted(Mutant::OldSnapshotAnswers) { newest } else { index };
         self.await_snapshot(token, index, false, member, cx);
     }
 
@@ -260,8 +258,6 @@ impl Snapshots {
             self.await_snapshot(token, member.submitted().max(member.stored()), true, member, cx);
         } else if cx.space().is_unwritable() && !member.raft.is_leader() {
             cx.refuse(token, Refused::NotLeader { leader: View::of(&member.raft).leader() });
-        } else if planted(Mutant::BackupWithoutRound) {
-            self.await_snapshot(token, member.applied(), true, member, cx);
         } else {
             // A backup must hold every acknowledged write, so it needs a read index.
             cx.requests.advance(token, Stage::BackupBarrier);

@@ -1,14 +1,23 @@
 //! Mutation tests: one-line bugs planted in the core, the log and the replica.
 //!
 //! The simulator must detect each one. A surviving mutant means that a checker is missing or that
-//! the generator never reaches the state that exposes the bug. Planting a mutant requires the
-//! `mutants` feature; without it, the mutants are compiled out.
+//! the generator never reaches the state that exposes the bug.
+//!
+//! No normal build contains the bugs, whatever its features. They are in the repository's
+//! `mutants/` directory, an overlay that is applied to a copy of the workspace. The `mutants`
+//! feature compiles the search, which panics outside that copy.
 
+#[cfg(not(feature = "overlay"))]
+mod mutant;
 #[cfg(feature = "mutants")]
 mod run;
 
+// The overlay compiles mutant.rs into the core, where the switches need it.
+#[cfg(feature = "overlay")]
 pub use skiff_replica::core::mutants::Mutant;
 
+#[cfg(not(feature = "overlay"))]
+pub use self::mutant::Mutant;
 #[cfg(feature = "mutants")]
 pub use self::run::{Hunt, Quarry, Seen, planted};
 

@@ -4,8 +4,10 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use skiff_replica::core::mutants::{Mutant, plant};
-use skiff_sim::crash_points::{CrashPoints, replay};
+use skiff_sim::{
+    crash_points::{CrashPoints, replay},
+    mutants::{Mutant, planted},
+};
 
 /// Every place, with a few choices for each.
 const SOME: CrashPoints = CrashPoints { every: 1, choices_max: 5, downs_max: 1 };
@@ -17,18 +19,18 @@ static PLANTING: Mutex<()> = Mutex::new(());
 #[track_caller]
 fn is_seen(bug: Mutant, script: &str) {
     let _one = PLANTING.lock().unwrap_or_else(PoisonError::into_inner);
-    plant(Some(bug));
-    let report = SOME.run_one(script, 1, |progress| progress.failed == 0).unwrap();
+    let report = planted(bug, || SOME.run_one(script, 1, |progress| progress.failed == 0)).unwrap();
     let first = report.failures.first().unwrap_or_else(|| panic!("{bug:?} is not seen"));
     let case = first.case.as_ref().unwrap_or_else(|| panic!("{bug:?}: {first:?}"));
     // It can be replayed from its name, and it is the bug that fails, not the power cut.
     let case = case.to_string().parse().unwrap();
-    assert_eq!(replay(&case, &mut |_| {}), Ok(Some(first.failure.clone())), "{bug:?} at {case}");
-    plant(None);
+    let replayed = planted(bug, || replay(&case, &mut |_| {}));
+    assert_eq!(replayed, Ok(Some(first.failure.clone())), "{bug:?} at {case}");
     assert_eq!(replay(&case, &mut |_| {}), Ok(None), "{bug:?} at {case}");
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn a_log_that_does_not_sync() {
     is_seen(Mutant::BatchNotSynced, "roll");
     is_seen(Mutant::SegmentNameNotSynced, "roll");
@@ -36,6 +38,7 @@ fn a_log_that_does_not_sync() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn a_log_that_recovers_badly() {
     is_seen(Mutant::ReplacedInPlace, "recycle");
     is_seen(Mutant::BareVoteForgotten, "roll");
@@ -44,21 +47,25 @@ fn a_log_that_recovers_badly() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn a_vote_that_leaves_before_it_is_durable() {
     is_seen(Mutant::VoteReplyUngated, "form");
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn a_message_that_leaves_before_its_term_is_durable() {
     is_seen(Mutant::TermUngated, "form");
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn a_leader_that_counts_what_is_not_durable() {
     is_seen(Mutant::LeaderCountsUndurable, "slow");
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn a_log_that_writes_to_acknowledged_pages() {
     is_seen(Mutant::BatchesSharePages, "alone");
     is_seen(Mutant::TailRewrittenWithoutCopy, "recycle");

@@ -4,10 +4,9 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use skiff_replica::core::mutants::Mutant;
 use skiff_sim::{
     explore::{Bounds, explore, replay},
-    mutants::planted,
+    mutants::{Mutant, planted},
 };
 
 /// There is one place to plant in.
@@ -26,8 +25,9 @@ fn breaks(bug: Mutant, search: &str, rule: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn bugs_in_elections() {
-    breaks(Mutant::VotesTwice, "elections", "a vote is given once a term");
+    breaks(Mutant::VotesTwice, "elections", "a node votes at most once per term");
     breaks(Mutant::VotesForShorterLog, "elections", "a leader has every committed entry");
     breaks(Mutant::VoteReplyUngated, "elections", "a vote is durable before it is granted");
     breaks(Mutant::TermUngated, "elections", "a term is durable before a message is sent in it");
@@ -35,15 +35,21 @@ fn bugs_in_elections() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn bugs_in_what_is_acknowledged() {
     breaks(Mutant::AcksWholeLog, "reads", "committed entries are durable on a majority");
     breaks(Mutant::AcksUnverified, "reads", "committed entries are durable on a majority");
     breaks(Mutant::AcksUndurable, "elections", "entries are durable before they are acknowledged");
     breaks(Mutant::ConflictIgnored, "elections", "committed entries are durable on a majority");
-    breaks(Mutant::TruncatesOnOverlap, "late messages", "what the leader verified is in the log");
+    breaks(
+        Mutant::TruncatesOnOverlap,
+        "late messages",
+        "a follower's matched prefix is within its log",
+    );
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn bugs_in_what_is_committed() {
     breaks(Mutant::CommitsUnverified, "reads", "committed entries are the same on all nodes");
     breaks(
@@ -56,12 +62,13 @@ fn bugs_in_what_is_committed() {
         "elections",
         "a leader advances its commit index only to an entry of its own term",
     );
-    breaks(Mutant::CutStaysDurable, "elections", "what is durable was handed to the store");
-    breaks(Mutant::PersistedAba, "elections", "what is durable was handed to the store");
+    breaks(Mutant::CutStaysDurable, "elections", "durable entries were sent to the store");
+    breaks(Mutant::PersistedAba, "elections", "durable entries were sent to the store");
     breaks(Mutant::AppliesUndurable, "elections", "only durable entries are applied");
 }
 
 #[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn bugs_in_reads() {
     let rule = "a read sees every entry committed before it was requested";
     breaks(Mutant::ReadsWithoutRound, "reads", rule);

@@ -3,7 +3,7 @@
 //! others' answers, which a deposed leader never gets. So the schedules are run with reads of every kind, at
 //! every node, each millisecond; when there are leases, these tests stand as they are.
 //!
-//! With the feature `mutants` each of them is first run with reads that wait for no round, and must fail.
+//! With the mutant overlay, each is first run with reads that wait for no round, and must fail.
 
 mod common;
 
@@ -41,7 +41,7 @@ const ALONE: Cut = Cut::Isolate(Who::Leader);
 
 /// No seed fails, and it came to what the schedule is about.
 fn nothing_old_is_read(schedule: fn(u64) -> Plan) {
-    #[cfg(feature = "mutants")]
+    #[cfg(feature = "overlay")]
     let _one = planted::is_seen(schedule);
     let (runs, met) = met(24, schedule);
     assert!(met.reads_at_deposed > 20 * runs, "a leader was asked that is none: {met:?}");
@@ -127,7 +127,7 @@ fn leases_five_ways_suspend() {
     });
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(feature = "overlay")]
 mod planted {
     use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -5,10 +5,7 @@
 
 use bytes::{Buf, BufMut};
 use crc32c::{crc32c, crc32c_append};
-use skiff_core::{
-    HardState, Index, NodeId, Position, Term,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{HardState, Index, NodeId, Position, Term};
 
 use crate::{
     place::{Alignment, LogId, Place, ZERO_PAGE, whole_sectors},
@@ -129,8 +126,7 @@ impl BatchHeader {
             return Err("a batch header's checksum is wrong");
         }
         let header = Self::fields(rest);
-        let is_in_place = header.place == place || planted(Mutant::PlaceNotChecked);
-        if header.log != log || !is_in_place {
+        if header.log != log || header.place != place {
             return Err("a batch belongs to another log or location");
         }
         if header.first_segment > place.segment {
@@ -206,7 +202,7 @@ pub(crate) struct Draft {
 
 impl Draft {
     pub(crate) fn new() -> Self {
-        Self::aligned(Alignment::of_appends())
+        Self::aligned(Alignment::Page)
     }
 
     pub(crate) fn aligned(alignment: Alignment) -> Self {

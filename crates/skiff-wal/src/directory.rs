@@ -8,7 +8,6 @@ use std::{
     },
 };
 
-use skiff_core::mutants::{Mutant, planted};
 use skiff_storage::{Identity, Standing, StoreError};
 
 use crate::{
@@ -78,9 +77,7 @@ impl<D: Disk> Directory<D> {
     pub(crate) fn record_synced(&self) -> Result<bool, StoreError> {
         self.check()?;
         let mut file = self.synced_file.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(file) = file.as_mut().filter(|_| !planted(Mutant::SyncedNotRecorded)) else {
-            return Ok(false);
-        };
+        let Some(file) = file.as_mut() else { return Ok(false) };
         let batch = self.synced.load(Ordering::Acquire);
         file.record(&self.disk, batch).map_err(|error| self.failed(error))
     }

@@ -2,10 +2,7 @@
 
 use std::{fmt, mem, sync::Arc};
 
-use skiff_core::{
-    Entry, HardState, Index, Payload, Position, Write,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Entry, HardState, Index, Payload, Position, Write};
 use skiff_storage::{Identity, Span, StoreError};
 
 use crate::{
@@ -138,7 +135,7 @@ impl<D: Disk> Log<D> {
         if matches!(error, StoreError::Misuse(_)) {
             return error;
         }
-        if self.group.is_split && !planted(Mutant::HalfAWriteIsNone) {
+        if self.group.is_split {
             let reason = format!("a write was only partly persisted: {error}");
             self.directory.poison(&reason);
             return StoreError::Poisoned { reason };
@@ -316,9 +313,7 @@ impl<D: Disk> Log<D> {
     fn roll(&mut self, span: u64) -> Result<(), StoreError> {
         let next = self.next_segment_for(span)?;
         let mut draft = Draft::new();
-        if !planted(Mutant::NextSegmentUnannounced) {
-            draft.push(&Record::NextSegment(next.number));
-        }
+        draft.push(&Record::NextSegment(next.number));
         let header = self.header(self.hard_state, self.first_segment);
         let (bytes, header) = draft.seal(header);
         let written = put(&self.directory, &self.current, bytes, self.offset);
@@ -393,7 +388,7 @@ impl<D: Disk> Log<D> {
     /// A batch is durable: takes over what it changes.
     fn follow(&mut self, header: &BatchHeader) {
         self.link = Link::after(header);
-        self.offset = header.end(Alignment::of_appends()).offset;
+        self.offset = header.end(Alignment::Page).offset;
         self.hard_state = header.hard_state;
         self.directory.has_synced(header.number);
         if mem::take(&mut self.is_segment_empty) {
@@ -482,12 +477,9 @@ fn put<D: Disk>(
         }
         return Err(directory.failed(StoreError::io("write", disk.path(&name), error)));
     }
-    if planted(Mutant::BatchNotSynced) {
-        return Ok(());
-    }
-    let again =
-        |error| if planted(Mutant::SyncIsRetried) { segment.file.sync() } else { Err(error) };
-    let synced = segment.file.sync().or_else(again);
+    // Never retry a failed sync: the kernel may have dropped the dirty pages, and a second sync
+    // would succeed without them.
+    let synced = segment.file.sync();
     synced.map_err(|error| directory.failed(StoreError::io("sync", disk.path(&name), error)))
 }
 

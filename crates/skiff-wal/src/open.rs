@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use skiff_core::{
-    Entry, HardState, Index, Position,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Entry, HardState, Index, Position};
 use skiff_storage::{Identity, LogReader, OnLostData, Opening, Recovered, Standing, StoreError};
 
 use crate::{
@@ -88,7 +85,6 @@ impl<D: Disk> Log<D> {
             Some(kept) if kept.identity.boot > 0 => {
                 reopen(new, opening, &kept, format, &view, &files)
             }
-            None if planted(Mutant::LostIsNew) => create(new, opening.fresh(), &files),
             None if files.was_used() => {
                 let reason = "IDENTITY is missing, but log or snapshot files exist".to_owned();
                 Err(StoreError::Lost { path: disk.path(""), reason })
@@ -195,14 +191,11 @@ fn reopen<D: Disk>(
     files: &Files,
 ) -> Result<Opened<D>, StoreError> {
     let disk = new.directory.disk().clone();
-    let mut identity = opening.reopen(&kept.identity)?;
+    let identity = opening.reopen(&kept.identity)?;
     if identity.standing == Standing::Lost {
         let reason =
             "it is a stale copy, older than the state that other members have seen".to_owned();
         return Err(StoreError::Lost { path: disk.path(""), reason });
-    }
-    if planted(Mutant::BootNotCounted) {
-        identity.boot = kept.identity.boot;
     }
     let watermark = Watermark::read(view, kept, format)?;
     let recovery = recovery::recover(view, kept, watermark, files)?;
@@ -286,7 +279,7 @@ fn start<D: Disk>(
     let New { directory, options, supply } = new;
     let disk = directory.disk();
     let Recovery { mut recovered, tail, mut extents, last, end, begins, .. } = recovery;
-    let offset = Alignment::of_appends().round_up(end.offset);
+    let offset = Alignment::Page.round_up(end.offset);
     extents.split();
     let name = segment::name(end.segment);
     let Some(size) = recovery.segments.get(&end.segment).copied() else {

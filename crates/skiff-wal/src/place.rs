@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use skiff_core::mutants::{Mutant, planted};
-
 /// The alignment of batches in format 1.
 pub(crate) const SECTOR: u64 = 512;
 /// The unit that an interrupted write can destroy, and the alignment of batches since format 2.
@@ -45,11 +43,6 @@ pub(crate) enum Alignment {
 }
 
 impl Alignment {
-    /// The alignment of batches that are appended to a log.
-    pub(crate) fn of_appends() -> Self {
-        if planted(Mutant::BatchesSharePages) { Self::Sector } else { Self::Page }
-    }
-
     pub(crate) const fn round_up(self, length: u64) -> u64 {
         match self {
             Self::Sector => whole_sectors(length),

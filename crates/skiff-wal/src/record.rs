@@ -6,10 +6,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use crc32c::{crc32c, crc32c_append};
-use skiff_core::{
-    Entry, Index, LogTime, Malformed, Payload, Position, Term,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Entry, Index, LogTime, Malformed, Payload, Position, Term};
 
 use crate::place::LogId;
 
@@ -182,8 +179,7 @@ pub(crate) fn take<'a>(
     if *chain != (&head[8..]).get_u32_le() {
         return Err("a record's checksum is wrong");
     }
-    let is_checked = is_entry && !planted(Mutant::EntryNotChecked);
-    if is_checked && entry_checksum(seed, body) != (&body[ENTRY_CHECKED..]).get_u32_le() {
+    if is_entry && entry_checksum(seed, body) != (&body[ENTRY_CHECKED..]).get_u32_le() {
         return Err("an entry's checksum is wrong");
     }
     *rest = after;

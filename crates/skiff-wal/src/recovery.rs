@@ -11,10 +11,7 @@
 
 use std::{collections::BTreeMap, io};
 
-use skiff_core::{
-    Entry, Index, LogTime,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Entry, Index, LogTime};
 use skiff_storage::{Recovered, Standing, StoreError};
 
 use crate::{
@@ -107,9 +104,9 @@ pub(crate) fn recover<D: Disk>(
         let last = replay.last.unwrap_or_default();
         let behind = walk::look_behind(disk, &files.segments, kept.log, &end, last.number);
         let mut behind = behind.map_err(|error| search.unreadable(error))?;
-        if let Some(later) = behind.later
-            && !planted(Mutant::LaterBatchIgnored)
-        {
+        // A batch is written only after the previous one is synced, so a later batch proves that
+        // this is corruption and not a torn tail.
+        if let Some(later) = behind.later {
             replay.skip(search.damage(&end, &later), end.reason == Reason::Unlinked);
             walk.resume(later.place);
             // What is read on from there is read anew, and what cannot be is noted again.
@@ -259,11 +256,8 @@ impl<D: Disk> Search<'_, D> {
             Reason::Unlinked => return Err(self.corrupt(end, index, "although it was synced")),
             Reason::NoBatch(_) | Reason::Damaged { .. } => {}
         }
-        if planted(Mutant::TornIsDamaged) && end.header.is_some() {
-            return Err(self.corrupt(end, index, "although its header was written"));
-        }
         self.check_length(end.place.segment)?;
-        if last.number < synced.batch && !planted(Mutant::WatermarkIgnored) {
+        if last.number < synced.batch {
             let proof = format!(
                 "but {} says that batch {} was synced: the tail of the log after batch {} is missing",
                 synced.source, synced.batch, last.number

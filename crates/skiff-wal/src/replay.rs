@@ -7,10 +7,7 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use bytes::Bytes;
-use skiff_core::{
-    Entry, HardState, Index, Malformed, Payload, Position,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Entry, HardState, Index, Malformed, Payload, Position};
 use skiff_storage::{Hole, Recovered};
 
 use crate::{
@@ -128,10 +125,7 @@ impl<'a> Replay<'a> {
             self.extents.split();
         }
         for (at, record) in &batch.records {
-            let forgets = |change: &Change| {
-                matches!(change, Change::TruncateFrom(_)) && planted(Mutant::CutForgotten)
-            };
-            let Some(change) = Change::of(*at, record).filter(|c| !forgets(c)) else { continue };
+            let Some(change) = Change::of(*at, record) else { continue };
             let index = self.recovered.last.index.next();
             if let Change::Append(position, _) = change
                 && let Some(cut) = self.cut_at.take()
@@ -148,9 +142,7 @@ impl<'a> Replay<'a> {
                 return nonsense(*at, index, "an entry's payload is malformed for its kind");
             }
         }
-        if !batch.records.is_empty() || !planted(Mutant::BareVoteForgotten) {
-            self.recovered.hard_state = header.hard_state;
-        }
+        self.recovered.hard_state = header.hard_state;
         self.visited.insert(header.place.segment);
         self.last = Some(header);
         Ok(())
@@ -159,9 +151,6 @@ impl<'a> Replay<'a> {
     /// The last batch is torn, but its header is well: what was before it was synced, and is perhaps
     /// damaged. `None` if that cannot be.
     pub(crate) fn end_before(&mut self, torn: &BatchHeader) -> Option<()> {
-        if planted(Mutant::TornHeaderIgnored) {
-            return Some(());
-        }
         let is_after_damage = self.is_after_damage;
         self.go_on(torn)?;
         if is_after_damage {
@@ -247,9 +236,7 @@ impl<'a> Replay<'a> {
             pieces.push(piece);
             end = piece.prev;
         }
-        let is_matched =
-            self.holds(end) || (planted(Mutant::PieceNotMatched) && !pieces.is_empty());
-        if is_matched {
+        if self.holds(end) {
             self.cut_from(end.index.next());
         } else {
             let first = self.recovered.last.index.next().min(end.index);
@@ -311,7 +298,6 @@ impl<'a> Replay<'a> {
             Record::TruncateFrom(from) => {
                 let cuts = |hole: &&Hole| *from <= hole.last.index;
                 let cut = self.recovered.holes.iter().find(cuts).map(Damage::of);
-                let cut = cut.filter(|_| !planted(Mutant::HoleCutForgotten));
                 self.cut_at = cut.or_else(|| self.cut_at.take());
                 self.needs_time |= *from <= self.recovered.last.index;
                 self.recovered.truncate_from(*from);

@@ -4,7 +4,6 @@ use std::{io, sync::Arc};
 
 use bytes::{Buf, BufMut};
 use crc32c::crc32c;
-use skiff_core::mutants::{Mutant, planted};
 use skiff_storage::StoreError;
 
 use crate::{
@@ -183,9 +182,8 @@ fn finish<D: Disk>(
     let header = SegmentHeader { log: order.log, number: order.number, size, recycled };
     file.write_at(&header.encode(Alignment::Page), 0)?;
     file.sync()?;
-    if !planted(Mutant::SegmentNameNotSynced) {
-        disk.sync_dir()?;
-    }
+    // Without a durable directory entry, a power cut could lose the segment and its batches.
+    disk.sync_dir()?;
     Ok(Segment { number: order.number, size, file: Arc::new(file) })
 }
 

@@ -9,10 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use skiff_core::{
-    Index, Position, Term,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Index, Position, Term};
 use skiff_storage::{
     SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore, StoreError, measure,
 };
@@ -218,9 +215,7 @@ impl<D: Disk> SnapshotSink for Sink<D> {
         expected: Option<(u64, u32)>,
     ) -> Result<SnapshotInfo, StoreError> {
         self.complete(expected)?;
-        if !planted(Mutant::SnapshotToldEarly) {
-            self.place()?;
-        }
+        self.place()?;
         remove_old(self.disk(), &self.name);
         let (size, checksum) = self.found();
         Ok(SnapshotInfo { meta: self.meta.clone(), size, checksum })

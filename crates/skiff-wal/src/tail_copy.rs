@@ -9,7 +9,6 @@ use std::io;
 
 use bytes::{Buf, BufMut};
 use crc32c::{crc32c, crc32c_append};
-use skiff_core::mutants::{Mutant, planted};
 use skiff_storage::StoreError;
 
 use crate::{
@@ -77,14 +76,9 @@ pub(crate) fn rewrite<D: Disk>(
     let file = disk.open(&segment::name(last.place.segment)).map_err(failed)?;
     let (copy, kind) = TailCopy::of(&file, last).map_err(failed)?;
     match kind {
-        _ if planted(Mutant::LastBatchNotMadeSure) => file.sync().map_err(failed),
         // Losing a close mark loses nothing, but one of format 1 shares its page.
-        Kind::Data | Kind::CloseMark(Alignment::Sector)
-            if !planted(Mutant::TailRewrittenWithoutCopy) =>
-        {
-            copy.replace(disk, last, saved)
-        }
-        Kind::Data | Kind::CloseMark(_) => copy.write_to(&file).map_err(failed),
+        Kind::Data | Kind::CloseMark(Alignment::Sector) => copy.replace(disk, last, saved),
+        Kind::CloseMark(Alignment::Page) => copy.write_to(&file).map_err(failed),
     }
 }
 

@@ -274,7 +274,7 @@ pub(crate) fn headers<D: Disk>(
     from: Place,
     mut show: impl FnMut(Place, Option<BatchHeader>, bool),
 ) -> io::Result<Option<io::Error>> {
-    let step = found.alignment.round_up(1).min(Alignment::of_appends().round_up(1));
+    let step = found.alignment.round_up(1);
     let zeros = &ZERO_PAGE[..usize::try_from(step).unwrap_or_default()];
     let mut window = Window::new(disk.clone());
     // Also behind the designed end: bytes there are not expected, and all the more telling.

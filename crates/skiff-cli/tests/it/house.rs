@@ -36,6 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("skiff-original", &["skiff-core"]),
     ("skiff-storage", &["skiff-core"]),
     ("skiff-core", &[]),
+    ("skiff-mutants", &[]),
 ];
 
 /// Who may name tokio in a manifest. `skiff-kv` and `skiff-redb` only run it in tests.

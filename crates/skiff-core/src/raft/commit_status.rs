@@ -1,7 +1,6 @@
 //! Resolves the commit status of an entry whose request ended with an unknown outcome.
 
 use crate::{
-    mutants::{Mutant, planted},
     raft::Raft,
     types::{Index, Position},
 };
@@ -32,12 +31,13 @@ impl Raft {
             return Fate::Never; // Index zero never holds an entry.
         }
         if index > log.committed {
-            let by_term = planted(Mutant::NeverByTerm).then_some(self.local.hard.term);
-            let newest = by_term.or_else(|| log.term_at(log.committed));
+            // Terms never decrease along a log, so a committed entry of a later term rules this one
+            // out. A later current term does not: its leader may still commit the entry.
+            let newest = log.term_at(log.committed);
             return if newest > Some(term) { Fate::Never } else { Fate::Undecided };
         }
         match log.historic_term_at(index) {
-            Some(found) if found == term || planted(Mutant::AppliedByIndex) => Fate::Applied,
+            Some(found) if found == term => Fate::Applied,
             Some(_) => Fate::Never,
             None => Fate::Forgotten,
         }

@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use crate::{
     membership::Membership,
-    mutants::{Mutant, planted},
     raft::Raft,
     role::Role,
     types::{Index, Position, Term},
@@ -33,12 +32,9 @@ impl Raft {
     /// is pending or the state machine is behind the latest snapshot.
     #[must_use]
     pub fn snapshot_point(&self) -> Option<SnapshotPoint> {
-        let (position, mut membership) = self.mark_point()?;
+        let (position, membership) = self.mark_point()?;
         if position.index < self.local.snapshot.index {
             return None;
-        }
-        if planted(Mutant::SnapshotHoldsNewestMembers) {
-            membership = Membership::clone(self.membership());
         }
         Some(SnapshotPoint { position, membership, terms: self.local.log.terms_to(position.index) })
     }
@@ -73,8 +69,7 @@ impl Raft {
     pub(crate) fn snapshot_taken(&mut self, position: Position) {
         let local = &mut self.local;
         // A snapshot that finishes late must not replace a newer one.
-        let is_late =
-            position.index <= local.snapshot.index && !planted(Mutant::LateSnapshotCounts);
+        let is_late = position.index <= local.snapshot.index;
         if is_late || position.index > local.apply.dispatched {
             return;
         }

@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 use crate::{
     error::Reject,
     membership_history::MembershipHistory,
-    mutants::{Mutant, planted},
     output::Event,
     raft::{Raft, compaction::SnapshotPoint},
     role::Role,
@@ -23,7 +22,6 @@ impl Raft {
         let local = &self.local;
         let is_old = position.index <= local.snapshot.index.max(local.log.base.index);
         // A leader already has every committed entry. A snapshot from a future term is invalid.
-        let is_old = is_old && !planted(Mutant::InstallsOlderSnapshot);
         if is_old || self.is_leader() || position.term > local.hard.term {
             return;
         }
@@ -31,9 +29,9 @@ impl Raft {
             let leader = self.leader().unwrap_or_default();
             return self.stop(local.committed_conflict(leader, position.index));
         }
-        let known = local.log.term_at(position.index);
-        let keeps = known.is_some() && planted(Mutant::KeepsConflictingLog);
-        if known == Some(position.term) || keeps {
+        // By Log Matching, the same index and term imply the same prefix. Otherwise the log is
+        // behind the snapshot or conflicts with it, and is discarded (5.1).
+        if local.log.term_at(position.index) == Some(position.term) {
             // No restore is needed: the state machine catches up by applying the log.
             self.local.snapshot = position;
             self.local.log.commit(position.index);
@@ -50,7 +48,6 @@ impl Raft {
             // Its vote requests described the log that is being discarded.
             self.step_down();
         }
-        let terms = if planted(Mutant::ForgetsTermsOfSnapshot) { Vec::new() } else { terms };
         let local = &mut self.local;
         for (index, token) in local.apply.take_proposals(Index::ZERO, local.log.last.index) {
             // These proposals are committed, but this node will never apply them itself.
@@ -59,14 +56,8 @@ impl Raft {
         }
         local.snapshot = position;
         local.apply.begin_after(position);
-        if planted(Mutant::InstallKeepsLog) {
-            local.log.commit(position.index);
-        } else {
-            local.log.begin_after(position, time, &terms);
-        }
-        if !planted(Mutant::ForgetsMembersOfSnapshot) {
-            local.members = MembershipHistory::new(position.index, membership, Vec::new());
-        }
+        local.log.begin_after(position, time, &terms);
+        local.members = MembershipHistory::new(position.index, membership, Vec::new());
         local.outbox.event(Event::SnapshotInstalled { position });
         self.verify_to(position.index);
     }

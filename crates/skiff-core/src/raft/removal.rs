@@ -2,7 +2,6 @@
 
 use crate::{
     message::Message,
-    mutants::{Mutant, planted},
     output::Event,
     raft::Raft,
     types::{Index, NodeId, Position},
@@ -13,7 +12,7 @@ impl Raft {
     /// was either removed or added by a later membership, so it checks this index against its log.
     #[must_use]
     pub fn removed_as_of(&self, node: NodeId) -> Option<Index> {
-        self.local.removal_index(node).filter(|_| !planted(Mutant::RemovedUntold))
+        self.local.removal_index(node)
     }
 
     /// Sends `Removed` if a committed membership excludes `from`, and returns whether it did. The
@@ -40,7 +39,7 @@ impl Raft {
         // After a restart, the commit index may still be behind the snapshot.
         let committed = self.local.log.committed.max(self.local.snapshot.index);
         let confirmed = self.local.members.confirms_removal(index, self.id(), committed);
-        if (confirmed || planted(Mutant::OldRemovalObeyed)) && !self.is_leader() {
+        if confirmed && !self.is_leader() {
             self.become_removed(index);
         }
     }

@@ -2,7 +2,6 @@
 
 use crate::{
     message::{AppendOutcome, AppendReply, Message},
-    mutants::{Mutant, planted},
     raft::Raft,
     role::{Role, Transition},
     types::{Index, NodeId, Position, Round, Term},
@@ -24,19 +23,12 @@ impl Raft {
             Message::PreVote { campaign, last } => self.handle_pre_vote(from, *campaign, *last),
             Message::Removed { index } => self.handle_removed(*index),
             // A reply from a lower term is valid, because it names the term of the election.
-            Message::PreVoteReply { .. }
-                if term <= current || planted(Mutant::PreVoteTermIgnored) =>
-            {
-                return true;
-            }
+            Message::PreVoteReply { .. } if term <= current => return true,
             _ if term < current => self.reject_stale_term(from, message),
             Message::Vote { transfer, .. }
                 if (self.notify_if_removed(from) || (term > current && !transfer))
                     && self.refuses_votes() =>
             {
-                if planted(Mutant::RefusalRaisesTerm) {
-                    self.transition(Transition::Follow { term, leader: None });
-                }
                 self.local.send(from, Message::VoteReply { granted: false });
             }
             _ => {
@@ -63,11 +55,7 @@ impl Raft {
         if granted && let Some(at) = self.local.election_deadline {
             // Delay this node's own election, to avoid a split vote.
             let later = self.local.now.after(self.local.config.heartbeat_interval);
-            self.local.election_deadline =
-                (!planted(Mutant::PreVoteGrantStopsTimer)).then_some(at.max(later));
-        }
-        if granted && planted(Mutant::PreVoteRaisesTerm) {
-            self.transition(Transition::Follow { term: campaign, leader: None });
+            self.local.election_deadline = Some(at.max(later));
         }
         self.local.send(from, Message::PreVoteReply { campaign, granted });
         self.notify_if_removed(from);
@@ -80,13 +68,11 @@ impl Raft {
         // most one candidate wins the term (Election Safety).
         let vote = self.local.hard.vote;
         let has_leader = self.role.leader(self.local.id()).is_some();
-        let free =
-            vote == Some(from) || (vote.is_none() && !has_leader) || planted(Mutant::VotesTwice);
+        let free = vote == Some(from) || (vote.is_none() && !has_leader);
         let may_vote = matches!(self.role, Role::Follower(_) | Role::PreCandidate(_));
         // The candidate's log must be at least as up to date as the voter's (3.6.1). Every majority
         // includes a holder of each committed entry, so the winner has them all.
-        let up_to_date =
-            last.is_as_up_to_date_as(self.local.log.last) || planted(Mutant::VotesForShorterLog);
+        let up_to_date = last.is_as_up_to_date_as(self.local.log.last);
         let granted = free && may_vote && up_to_date;
         if granted {
             if matches!(self.role, Role::PreCandidate(_)) {
@@ -94,9 +80,7 @@ impl Raft {
             }
             self.local.hard.vote = Some(from);
             // The timer restarts when the reply is sent, which a slow disk may delay.
-            if !planted(Mutant::TimerRunsDuringSync) {
-                self.local.election_deadline = None;
-            }
+            self.local.election_deadline = None;
         }
         self.local.send(from, Message::VoteReply { granted });
     }
@@ -105,9 +89,8 @@ impl Raft {
     /// reply has `seq` zero: the sender may lead the current term by now, with new numbering.
     fn reject_stale_term(&mut self, from: NodeId, message: &Message) {
         let reply = match message {
-            Message::Append(_) if planted(Mutant::StaleAppendUnanswered) => return,
             Message::Append(append) => Message::AppendReply(AppendReply {
-                seq: if planted(Mutant::OldAnswerNumbered) { append.seq } else { 0 },
+                seq: 0,
                 round: Round::ZERO,
                 last: Index::ZERO,
                 outcome: AppendOutcome::Mismatch { prev: append.prev.index, hint: Position::ZERO },

@@ -2,14 +2,7 @@
 
 use alloc::collections::BTreeSet;
 
-use crate::{
-    local::Local,
-    message::Message,
-    mutants::{Mutant, planted},
-    quorum,
-    role::Transition,
-    types::NodeId,
-};
+use crate::{local::Local, message::Message, role::Transition, types::NodeId};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
@@ -20,7 +13,6 @@ pub(crate) struct Candidate {
 impl Candidate {
     /// Queues the vote requests. The caller has already incremented the term and voted for itself.
     pub(crate) fn new(local: &mut Local, transfer: bool) -> Self {
-        let transfer = transfer && !planted(Mutant::TransferIsNoReason);
         let message = Message::Vote { last: local.log.last, transfer };
         local.broadcast(&message);
         Self { granted: BTreeSet::new() }
@@ -46,9 +38,7 @@ impl Candidate {
     /// could vote for another candidate in the same term after a crash.
     fn tally(&self, local: &Local) -> Transition {
         let granted = |id| self.granted.contains(&id);
-        let members = local.membership();
-        let half = quorum::is_majority(&members.voters, granted) && planted(Mutant::OneHalfElects);
-        if granted(local.id()) && (members.has_quorum(granted) || half) {
+        if granted(local.id()) && local.membership().has_quorum(granted) {
             Transition::Lead
         } else {
             Transition::Stay

@@ -8,7 +8,6 @@ use crate::{
     error::{Fatal, Reject},
     local::Local,
     message::{Append, AppendOutcome, AppendReply, Message},
-    mutants::{Mutant, planted},
     output::Event,
     role::Transition,
     types::{Index, Instant, NodeId, Position, Round, Token},
@@ -66,8 +65,7 @@ impl Follower {
         self.last_contact = None;
         if let Some(at) = local.election_deadline {
             let soon = local.now.after(local.rng.between(0, local.config.heartbeat_interval));
-            local.election_deadline =
-                (!planted(Mutant::BrokenConnectionStopsTimer)).then_some(at.min(soon));
+            local.election_deadline = Some(at.min(soon));
         }
     }
 
@@ -131,11 +129,9 @@ impl Follower {
             }
             append_or_truncate(local, from, entry)?;
         }
-        let end = if planted(Mutant::AcksWholeLog) { local.log.last.index } else { end };
         self.verified = self.verified.max(end);
         // Entries after `verified` may come from an earlier leader, so they must not be committed.
-        let verified = if planted(Mutant::CommitsUnverified) { commit } else { self.verified };
-        local.log.commit(commit.min(verified));
+        local.log.commit(commit.min(self.verified));
         Ok(())
     }
 
@@ -153,27 +149,20 @@ impl Follower {
         }
         self.last_contact = Some(local.now);
         local.failed_elections = 0;
-        if !planted(Mutant::HeartbeatIgnoredByTimer) {
-            local.restart_election_timer();
-        }
+        local.restart_election_timer();
         true
     }
 
     /// The index to acknowledge. Entries must be durable first (3.8), because the leader counts
     /// them towards a commit.
     fn matched(&self, local: &Local) -> Index {
-        match local.log.durable {
-            _ if planted(Mutant::AcksUndurable) => self.verified,
-            durable if planted(Mutant::AcksUnverified) => durable,
-            durable => self.verified.min(durable),
-        }
+        self.verified.min(local.log.durable)
     }
 
     /// Builds the next message for the leader. A heartbeat reply waits only for a durable term.
     pub(crate) fn next_send(&mut self, local: &mut Local) -> Option<(NodeId, Message)> {
         let leader = self.leader?;
-        let waits = planted(Mutant::SignOfLifeWaits) && self.verified > local.log.durable;
-        if waits || !local.is_term_durable() {
+        if !local.is_term_durable() {
             return None;
         }
         if let Some(reply) = self.mismatch.take() {
@@ -227,8 +216,7 @@ fn conflict_hint(local: &Local, prev: Position) -> Position {
 fn append_or_truncate(local: &mut Local, leader: NodeId, entry: Entry) -> Result<(), Fatal> {
     let index = entry.index;
     match local.log.term_at(index) {
-        Some(term) if term == entry.term && !planted(Mutant::TruncatesOnOverlap) => return Ok(()),
-        Some(_) if planted(Mutant::ConflictIgnored) => return Ok(()),
+        Some(term) if term == entry.term => return Ok(()),
         None if index <= local.log.committed => return Ok(()),
         Some(_) if index <= local.log.committed => {
             return Err(local.committed_conflict(leader, index));

@@ -18,7 +18,6 @@ use crate::{
     local::Local,
     membership::Membership,
     message::Message,
-    mutants::{Mutant, planted},
     progress::Progress,
     role::Transition,
     transfer::Transfer,
@@ -142,9 +141,7 @@ impl Leader {
     }
 
     pub(crate) fn persisted(&mut self, local: &mut Local) {
-        if !planted(Mutant::OwnWriteCommitsNothing) {
-            self.advance_commit(local);
-        }
+        self.advance_commit(local);
         self.confirm_reads(local);
         self.advance_changes(local);
     }
@@ -192,7 +189,6 @@ impl Leader {
             return true;
         }
         let last_contact = self.reached(local, local.now, |peer| peer.last_contact);
-        let last_contact = last_contact.filter(|_| !planted(Mutant::UnfollowedKeepsOffice));
         self.quorum_check_at =
             last_contact.unwrap_or(local.now).after(local.config.max_election_timeout);
         local.now < self.quorum_check_at
@@ -218,8 +214,7 @@ impl Leader {
         let is_active = |id| self.peers.get(&id).is_some_and(|progress| progress.is_active(local));
         let is_slow = local.now.since(since(self.behind_commit)) >= SLOW_DISK_TIMEOUTS * timeout;
         let is_dead = local.now.since(since(self.behind_voter)) >= DEAD_DISK_TIMEOUTS * timeout;
-        (is_slow || (is_dead && local.membership().has_quorum(is_active)))
-            && !planted(Mutant::StalledDiskKeepsOffice)
+        is_slow || (is_dead && local.membership().has_quorum(is_active))
     }
 
     pub(crate) fn deadline(&self, local: &Local) -> Option<Instant> {
@@ -252,9 +247,10 @@ impl Leader {
             }
         }
         self.retire_changes(local, leader);
-        let (known, last) = (local.log.committed, local.log.last.index);
-        let kept = if planted(Mutant::LostOfficeUntold) { last } else { known };
-        for (index, token) in local.apply.take_proposals(kept, last) {
+        // The next leader may commit or replace the uncommitted entries, so their outcome is
+        // unknown.
+        let (committed, last) = (local.log.committed, local.log.last.index);
+        for (index, token) in local.apply.take_proposals(committed, last) {
             let position = local.log.position_at(index).unwrap_or_default();
             local.reject(token, Reject::LeadershipLost { position, leader });
         }

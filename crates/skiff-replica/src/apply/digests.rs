@@ -5,10 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use skiff_core::{
-    Index, Instant, Membership, NodeId, Position,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Index, Instant, Membership, NodeId, Position};
 use skiff_transport::Digest;
 
 use crate::{comparison::Comparison, view::member_named};
@@ -120,17 +117,15 @@ impl Digests {
     }
 
     fn verdict(&self, own: &Own, me: Me) -> Verdict {
-        let known = own.value.filter(|_| !planted(Mutant::DigestsNotCompared));
-        let Some(value) = known else { return Verdict::Undecided };
+        let Some(value) = own.value else { return Verdict::Undecided };
         if self.has_majority(own, me, value) {
             return Verdict::Agrees;
         }
         let voters = own.members.members().filter(|id| own.members.is_voter(*id));
-        let others =
+        let mut others =
             voters.filter_map(|id| self.value_of(own, me, id)).filter(|other| *other != value);
-        let has_majority =
-            |other| self.has_majority(own, me, other) || planted(Mutant::MinorityBelieved);
-        if others.into_iter().any(has_majority) { Verdict::Diverged } else { Verdict::Undecided }
+        let has_majority = |other| self.has_majority(own, me, other);
+        if others.any(has_majority) { Verdict::Diverged } else { Verdict::Undecided }
     }
 
     /// Whether a majority of the voters has this digest.

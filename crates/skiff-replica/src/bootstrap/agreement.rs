@@ -8,10 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use skiff_core::{
-    Instant, Node, NodeId,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Instant, Node, NodeId};
 use skiff_transport::{Hello, Listed};
 
 use crate::{
@@ -110,7 +107,7 @@ impl Agreement {
         let mut survey = Survey {
             list: BTreeSet::from([myself.clone()]),
             unresolved: Vec::new(),
-            is_closed: is_closed || planted(Mutant::OpenListCounts),
+            is_closed,
             waits: rejoins.into_iter().collect(),
             members: None,
         };
@@ -123,13 +120,10 @@ impl Agreement {
         if !survey.has_peers() && survey.waits.is_empty() {
             survey.waits.push(Waiting::Peers);
         }
-        let most = survey.is_closed && survey.list.len() > survey.unresolved.len();
-        if most && planted(Mutant::MajorityFounds) {
-            survey.waits.clear();
-        }
         if survey.waits.is_empty() {
+            // All listed nodes agree on the list, so only one of them finds itself first.
             match survey.list.first() {
-                Some(first) if *first != myself && !planted(Mutant::AnybodyFounds) => {
+                Some(first) if *first != myself => {
                     survey.waits.push(Waiting::Founder { name: first.name.clone() });
                 }
                 _ => survey.members = Some(Survey::first_members(links, local)),

@@ -10,7 +10,6 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use skiff_core::{
     self as core, HardState, Membership, Node, NodeId, Position, Raft, Write, WriteId,
-    mutants::{Mutant, planted},
 };
 use skiff_storage::{Identity, InstanceId, SnapshotInfo, Standing, measure};
 use skiff_transport::Genesis;
@@ -92,10 +91,7 @@ impl Joining {
     }
 
     /// Joins with a genesis that a member sent.
-    pub(crate) fn from_genesis(mut genesis: Genesis, local: &mut Local) -> Box<Self> {
-        if planted(Mutant::InstanceDrawnAgain) {
-            genesis.instance = local.settings.instance_seed;
-        }
+    pub(crate) fn from_genesis(genesis: Genesis, local: &mut Local) -> Box<Self> {
         local.push(Job::Capture);
         Box::new(Self {
             step: Step::Capture { is_creator: false },
@@ -165,13 +161,11 @@ impl Joining {
         Ok(())
     }
 
-    /// Returns whether the durable write was the one that starts the log.
-    pub(crate) fn log_started(&mut self, local: &mut Local) -> bool {
-        let is_current = self.advance(Step::StartLog, Step::Identify);
-        if is_current {
+    /// Handles a durable write. If it is the one that starts the log, the identity is stored next.
+    pub(crate) fn log_started(&mut self, local: &mut Local) {
+        if self.advance(Step::StartLog, Step::Identify) {
             local.push(Job::Identify(Box::new(self.identity(local))));
         }
-        is_current
     }
 
     /// Returns whether the node is now durably a member. The restore job is next.
@@ -275,9 +269,9 @@ mod tests {
         let local = &mut cx.local;
         let mut joining = Joining::create(vec![(local.id(), local.as_member())], local);
         joining.captured(Ok("state".into()), local).unwrap();
-        assert!(!joining.log_started(local), "the snapshot is not saved yet");
+        joining.log_started(local); // Ignored, because the snapshot is not saved yet.
         joining.snapshot_saved(Ok(()), local).unwrap();
-        assert!(joining.log_started(local));
+        joining.log_started(local);
         assert_eq!(local.identity.standing, Standing::Fresh);
         assert_eq!(joining.identified(Ok(()), local), Ok(true));
         assert_eq!(local.identity.standing, Standing::Member);

@@ -8,10 +8,7 @@
 //! stopped acknowledging. Its commit therefore proves that a quorum without this node has every
 //! committed entry. Only then are the files quarantined.
 
-use skiff_core::{
-    Node, NodeId,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Node, NodeId};
 use skiff_storage::{Identity, InstanceId, Recovered, SnapshotInfo, Standing};
 
 use super::{Bootstrap, restart::check_empty};
@@ -61,9 +58,8 @@ impl Bootstrap {
         let identity = &mut cx.local.identity;
         let instance = identity.instance.or_else(|| snapshot.map(|info| info.meta.instance));
         (identity.instance, identity.boot) = (instance.or(Some(InstanceId::UNKNOWN)), 1);
-        if !planted(Mutant::BeginsAnewAsItself) {
-            identity.node = cx.local.settings.fresh_node;
-        }
+        // The old ID may have cast votes and acknowledged entries that are now lost.
+        identity.node = cx.local.settings.fresh_node;
         self.lost = Some(Lost { reason, former, is_quarantining: false });
         others.for_each(|(_, node)| cx.peers.dial(&node.address, &mut cx.local));
         Ok(())
@@ -77,7 +73,7 @@ impl Bootstrap {
         self.is_lost()
     }
 
-    pub(crate) fn quarantine(&mut self, instance: Option<InstanceId>, local: &mut Local) {
+    fn quarantine(&mut self, instance: Option<InstanceId>, local: &mut Local) {
         if let Some(lost) = self.lost.as_mut().filter(|lost| !lost.is_quarantining) {
             (lost.is_quarantining, local.identity.instance) = (true, instance);
             let identity = Identity { standing: Standing::Fresh, ..local.identity.clone() };

@@ -3,10 +3,7 @@
 use std::{collections::BTreeMap, io::Read, mem};
 
 use bytes::Bytes;
-use skiff_core::{
-    Apply, Entry, Index, Payload, Token,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Apply, Entry, Index, Payload, Token};
 use skiff_storage::InstanceId;
 use thiserror::Error;
 
@@ -79,9 +76,7 @@ impl<M: Snapshots> Applier<M> {
         self.sessions = Sessions::decode(&mark.sessions)?;
         for one in stored {
             let one = Stored::decode(one)?;
-            if !planted(Mutant::StoredAppliedAgain) {
-                self.applied = self.applied.max(one.last);
-            }
+            self.applied = self.applied.max(one.last);
             self.stored.extend(one.answers);
         }
         Ok(())
@@ -94,12 +89,7 @@ impl<M: Snapshots> Applier<M> {
     /// If the state machine fails, or its applied index differs from the mark's.
     pub fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
         self.ensure_applied(mark.position.index)?;
-        let bare = planted(Mutant::MarkWithoutSessions);
-        let sessions = if bare { Bytes::new() } else { self.sessions.encode() };
-        let mut mark = mark.with_sessions(sessions).with_version(M::VERSION);
-        if planted(Mutant::MarkTooHigh) {
-            mark.position.index = mark.position.index.next();
-        }
+        let mark = mark.with_sessions(self.sessions.encode()).with_version(M::VERSION);
         let result = catch(|| self.machine.checkpoint(mark));
         if let Err(error) = &result {
             let (index, reason) = (self.applied, error.reason.clone());
@@ -238,7 +228,6 @@ impl<M: Snapshots> Applier<M> {
                 let session_entry = SessionEntry::decode(bytes)
                     .map_err(|error| ApplyError { index, reason: error.reason })?;
                 let answer = self.stored.remove(&index);
-                let answer = answer.filter(|_| !planted(Mutant::StoredAnswersForgotten));
                 self.sessions.replay(entry, session_entry, answer.as_ref());
             }
         }
@@ -281,8 +270,7 @@ impl<M: Snapshots> Applier<M> {
     /// If the state machine fails or panics, or its applied index is not `upto`.
     pub fn view(&self, upto: Index) -> Result<SnapshotWriter, MachineError> {
         self.ensure_applied(upto)?;
-        let bare = planted(Mutant::SnapshotWithoutSessions);
-        let head = if bare { Sessions::default().head() } else { self.sessions.head() };
+        let head = self.sessions.head();
         let view = catch(|| self.machine.snapshot())?;
         Ok(Box::new(move |to| {
             to.write_all(&head)?;

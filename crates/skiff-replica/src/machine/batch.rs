@@ -3,10 +3,7 @@
 use std::{fmt, mem, slice};
 
 use bytes::Bytes;
-use skiff_core::{
-    Entry, Index, Payload, Position, Token,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Entry, Index, Payload, Position, Token};
 use skiff_storage::InstanceId;
 
 use super::{At, Encoded, StateMachine, Stored};
@@ -187,8 +184,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
                 outcome: Outcome::AppliedResponseLost,
             });
             let token = self.take_token();
-            let forgets = token.is_none() && planted(Mutant::AnswersStayWithTheLeader);
-            if let (Ok(response), false) = (&result, forgets) {
+            if let Ok(response) = &result {
                 self.sessions.cache_response(session, number, response);
                 self.progress.executed.push((self.progress.current, response.clone()));
             }

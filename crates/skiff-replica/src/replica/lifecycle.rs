@@ -3,10 +3,7 @@
 use std::mem;
 
 use bytes::Bytes;
-use skiff_core::{
-    Node, NodeId,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Node, NodeId};
 use skiff_storage::{Identity, SnapshotInfo, Standing};
 use skiff_transport::{Genesis, MemberChange};
 
@@ -106,12 +103,7 @@ impl Replica {
         match input {
             Input::Captured { result } => joining.captured(result, local)?,
             Input::SnapshotSaved { result } => joining.snapshot_saved(result, local)?,
-            Input::Persisted { .. } => {
-                let is_started = joining.log_started(local);
-                if is_started && planted(Mutant::MemberTooEarly) {
-                    self.continue_joining(Input::Identified { result: Ok(()) })?;
-                }
-            }
+            Input::Persisted { .. } => joining.log_started(local),
             Input::WriteFailed { reason, .. } => return Err(store_failed(reason)),
             Input::Identified { result } => {
                 let is_member = joining.identified(result, local)?;
@@ -134,8 +126,9 @@ impl Replica {
 
     /// Restarts a member from its store, with a repair first if its log has gaps.
     pub(super) fn restart(&mut self, stored: Stored) -> Result<(), StartError> {
+        // A node with gaps must not vote or acknowledge entries as if it held its whole log.
         let is_intact = stored.log.holes.is_empty() || !stored.log_follows_snapshot();
-        if is_intact || planted(Mutant::HolesForgotten) {
+        if is_intact {
             return self.resume(stored);
         }
         let local = &mut self.cx.local;
@@ -291,7 +284,7 @@ impl Replica {
         let (Some(shutdown), now) = (&mut self.shutdown, self.cx.local.now) else { return };
         let may_stop = match &mut self.phase {
             _ if now >= shutdown.deadline() => true,
-            Phase::Member(member) if !planted(Mutant::LeavesAtOnce) => {
+            Phase::Member(member) => {
                 if shutdown.awaits_leader(&mut member.raft, now) {
                     return;
                 }

@@ -1,9 +1,6 @@
 //! Dispatches the events of connections and the messages of peers.
 
-use skiff_core::{
-    self as core, Membership, NodeId,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{self as core, Membership, NodeId};
 use skiff_transport::{Admission, Body, Genesis, Offer, Signal};
 
 use super::{Replica, phase::Phase, report};
@@ -271,9 +268,7 @@ impl Replica {
 
     /// Tells a member that its data directory is stale.
     pub(super) fn report_stale(&mut self, link: LinkId, reason: String) {
-        if !planted(Mutant::OldCopyUntold) {
-            self.cx.send(link, Body::OldCopy { reason });
-        }
+        self.cx.send(link, Body::OldCopy { reason });
     }
 
     fn other_instance_shown(&mut self, link: LinkId, shown: &Genesis) -> Result<(), ReplicaError> {

@@ -1,10 +1,7 @@
 //! Routes each request: to the core, to a component, to the leader, or into a queue.
 
 use bytes::Bytes;
-use skiff_core::{
-    self as core, Index, Instant, NodeId, Raft, Reject, Token,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{self as core, Index, Instant, NodeId, Raft, Reject, Token};
 use skiff_transport::{Answer, Consistency, Request, SessionAsk};
 
 use super::{
@@ -131,9 +128,7 @@ impl Replica {
             }
             (Operation::Time, Phase::Member(member)) if member.raft.is_leader() => {
                 let time = member.log_time(cx.local.now);
-                if member.is_time_committed(time, cx.local.timeouts.election)
-                    || planted(Mutant::TimeNotWritten)
-                {
+                if member.is_time_committed(time, cx.local.timeouts.election) {
                     return cx.respond(token, Bytes::copy_from_slice(&time.0.to_le_bytes()));
                 }
                 // The next leader resumes from the last entry's time, so an entry must record this
@@ -300,9 +295,6 @@ impl Replica {
         };
         match result {
             Ok(response) => self.cx.respond(token, response),
-            Err(Refused::LeadershipLost { .. }) if planted(Mutant::RetriesTheUnknown) => {
-                self.hold(token, Operation::Command(command));
-            }
             // Only this refusal proves that the command was not appended, so a retry is safe.
             Err(Refused::NotLeader { .. }) => self.hold(token, Operation::Command(command)),
             Err(refused) => self.cx.refuse(token, refused),
@@ -424,12 +416,6 @@ impl Replica {
                 Refused::Timeout { outcome, position }
             }
         };
-        if planted(Mutant::AnswersTwice)
-            && !is_remote(token)
-            && matches!(refused, Refused::Timeout { .. })
-        {
-            return self.cx.local.push(Job::Refuse { token, reason: refused });
-        }
         self.cx.refuse(token, refused);
     }
 }

@@ -1,9 +1,6 @@
 //! Tells a caller without a response whether its request may have taken effect.
 
-use skiff_core::{
-    Reject, Token,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Reject, Token};
 
 use super::{Requests, stage::Stage};
 use crate::{
@@ -18,9 +15,6 @@ impl Requests {
         let at = |position: &_| Some(EntryPosition::new(local.instance(), *position));
         match self.stage(token).unwrap_or(&Stage::Done) {
             Stage::Held(_) if self.is_in_doubt(token) => (Outcome::Unknown, None),
-            Stage::Appended { .. } if planted(Mutant::ExpiredIsNotApplied) => {
-                (Outcome::NotApplied, None)
-            }
             Stage::Appended { position, .. } => (Outcome::Unknown, at(position)),
             // This may be the entry that fails on every node.
             Stage::Committed(position) if self.has_machine_failed => {
@@ -62,9 +56,6 @@ impl Requests {
             Reject::NotTransferred { why, .. } => Refused::NotTransferred { why },
             Reject::Busy { bytes } => Refused::Busy { bytes },
             Reject::TooLarge { size, limit } => Refused::TooLarge { size, limit },
-            Reject::LeadershipLost { .. } if planted(Mutant::LostIsNotApplied) => {
-                Refused::NotLeader { leader: None }
-            }
             Reject::LeadershipLost { position, leader } => {
                 Refused::LeadershipLost { position: at(position), leader: named(leader) }
             }

@@ -4,10 +4,7 @@
 use std::{collections::BTreeMap, mem};
 
 use bytes::{Bytes, BytesMut};
-use skiff_core::{
-    Index, Instant, NodeId, Position, Token,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Index, Instant, NodeId, Position, Token};
 use skiff_storage::SnapshotInfo;
 use skiff_transport::wire;
 
@@ -58,8 +55,7 @@ struct Pin {
 impl Backups {
     /// The snapshots whose files must stay.
     pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
-        let pins = self.pins.values().filter(|_| !planted(Mutant::BackupLosesItsFile));
-        pins.filter(|pin| !pin.is_stream).map(|pin| pin.info.meta.position)
+        self.pins.values().filter(|pin| !pin.is_stream).map(|pin| pin.info.meta.position)
     }
 
     /// Allows the files of snapshots before `index` to be removed.

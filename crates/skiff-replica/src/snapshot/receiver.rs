@@ -4,10 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skiff_core::{
-    Index, Instant, NodeId, Raft,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Index, Instant, NodeId, Raft};
 use skiff_storage::{SnapshotInfo, SnapshotMeta};
 use skiff_transport::{Body, Got, Offer, Progress, SnapshotPiece};
 
@@ -94,8 +91,8 @@ impl Receiver {
         // The leader's offer wins, unless it is older than its own current one. Other senders do
         // not know of each other, so the first keeps its turn until it falls silent.
         let replaces = |current: &Reception| {
-            let is_newer = position.index >= current.info.meta.position.index
-                || (current.from != from && !planted(Mutant::ExpectsOldSender));
+            let is_newer =
+                position.index >= current.info.meta.position.index || current.from != from;
             (leader == Some(from) && is_newer)
                 || now.since(current.heard_at) > cx.local.timeouts.snapshot_receive
         };
@@ -134,7 +131,7 @@ impl Receiver {
         if submitted - current.stored > WINDOWS * cx.local.settings.snapshots.window_bytes {
             return; // The disk is stuck. Dropping the chunk bounds memory; the sender repeats it.
         }
-        let is_next = chunk.offset == submitted || planted(Mutant::PiecesAnywhere);
+        let is_next = chunk.offset == submitted;
         let fits = (1..=current.info.size - submitted).contains(&(chunk.bytes.len() as u64));
         if is_next && fits {
             current.store(self.id, chunk.bytes, &mut cx.local);

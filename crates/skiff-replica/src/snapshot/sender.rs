@@ -4,10 +4,7 @@
 use std::{collections::BTreeMap, mem};
 
 use bytes::Bytes;
-use skiff_core::{
-    Instant, Membership, NodeId, Position,
-    mutants::{Mutant, planted},
-};
+use skiff_core::{Instant, Membership, NodeId, Position};
 use skiff_storage::SnapshotInfo;
 use skiff_transport::{Body, Got, Offer, Progress, SnapshotPiece};
 
@@ -236,7 +233,7 @@ impl Sender {
         }
         let settings = &cx.local.settings.snapshots;
         let in_flight = transfer.next.saturating_sub(transfer.acked?);
-        let is_full = in_flight >= settings.window_bytes && !planted(Mutant::FloodsWithPieces);
+        let is_full = in_flight >= settings.window_bytes;
         let may_read = !is_full && !transfer.is_reading && transfer.next < transfer.info.size;
         transfer.is_throttled = may_read && cx.local.now < transfer.chunk_at;
         if may_read && !transfer.is_throttled {
@@ -293,7 +290,7 @@ impl Sender {
         match ack.progress {
             Progress::Going | Progress::Gap => {
                 let resumes = transfer.acked.is_none() || ack.progress == Progress::Gap;
-                if resumes && !planted(Mutant::ResumesWhereItWas) {
+                if resumes {
                     transfer.next = ack.kept;
                 }
                 transfer.acked = transfer.acked.max(Some(ack.kept));

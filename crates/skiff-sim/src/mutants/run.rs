@@ -1,4 +1,4 @@
-//! Hunts a planted bug: seed by seed, or power cut by power cut, until a judge sees it.
+//! Searches seeds or crash points until a checker detects a mutant.
 
 use std::{
     sync::{
@@ -9,9 +9,10 @@ use std::{
 };
 
 use serde::Serialize;
-use skiff_replica::core::mutants::{Mutant, plant};
+#[cfg(feature = "overlay")]
+use skiff_replica::core::mutants::plant;
 
-use super::{Ground, Row};
+use super::{Ground, Mutant, Row};
 use crate::{
     campaign::Campaign,
     crash_points::{self, CrashPoints, log::scenes},
@@ -59,11 +60,25 @@ pub struct Seen {
     pub failure: Failure,
 }
 
-/// The bugs are planted in the whole process, so there is one hunt at a time.
+/// A mutant is active in the whole process, so only one search runs at a time.
 static FIELD: Mutex<()> = Mutex::new(());
+
+/// Without the overlay a search would run correct code, and report every mutant as undetected.
+#[cfg(not(feature = "overlay"))]
+fn plant(mutant: Option<Mutant>) {
+    assert!(
+        mutant.is_none(),
+        "this build contains no mutants; in a checkout of Skiff, run \
+         `cargo run --release --features mutants -- sim --mutants`"
+    );
+}
 
 /// Runs `work` with `mutant` active in the whole process. No other thread may plant a mutant
 /// meanwhile.
+///
+/// # Panics
+///
+/// If this build does not contain the [overlay](crate::mutants).
 pub fn planted<T>(mutant: Mutant, work: impl FnOnce() -> T) -> T {
     /// Takes it out again, also if the work panics.
     struct Planted;
@@ -88,8 +103,14 @@ impl Hunt {
 
     /// Searches for the mutant of `row`. `go_on` is called after each seed and stops the search by
     /// returning `false`.
+    ///
+    /// # Panics
+    ///
+    /// If this build does not contain the [overlay](crate::mutants).
     pub fn run(&self, row: &Row, go_on: impl Fn() -> bool + Sync) -> Quarry {
         let _field = FIELD.lock().unwrap_or_else(PoisonError::into_inner);
+        // Fail without the overlay even if the search would try nothing.
+        planted(row.mutant, || ());
         match row.ground {
             Ground::Clusters => self.in_clusters(row, &go_on),
             Ground::Log => self.in_the_log(row, &go_on),

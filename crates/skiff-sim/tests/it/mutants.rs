@@ -1,4 +1,4 @@
-//! The table of planted bugs is complete: each stands in it once, and in one line of the code.
+//! The table of mutants is complete, and the overlay matches both the table and the code.
 
 use std::{
     collections::BTreeSet,
@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use skiff_mutants::{Record, apply, records, root};
 use skiff_sim::mutants::{Ground, Mutant, TABLE, named};
 
 fn crates() -> PathBuf {
@@ -41,13 +42,10 @@ fn each_bug_stands_in_the_table_once() {
 #[test]
 fn there_are_many_of_them_and_ten_in_the_log() {
     assert!(TABLE.len() >= 40);
-    let in_the_log =
-        sources("skiff-wal/src").iter().map(|(_, text)| plantings(text)).sum::<usize>();
+    let records = records(root()).unwrap();
+    let in_the_log = records.iter().filter(|record| record.file.starts_with("crates/skiff-wal/"));
+    let in_the_log = in_the_log.flat_map(Record::switches).count();
     assert!(in_the_log >= 10, "{in_the_log}");
-}
-
-fn plantings(text: &str) -> usize {
-    text.matches("planted(Mutant::").count()
 }
 
 #[test]
@@ -65,15 +63,28 @@ fn names_are_the_names_of_the_bugs() {
 }
 
 #[test]
-fn each_bug_is_planted_in_one_line() {
-    let all = ["skiff-core/src", "skiff-wal/src", "skiff-replica/src"].map(sources).concat();
-    for mutant in Mutant::ALL {
-        let planting = format!("planted(Mutant::{mutant:?})");
-        let places = all.iter().map(|(_, text)| text.matches(&planting).count()).sum::<usize>();
-        assert_eq!(places, 1, "{planting}");
+fn each_original_occurs_once_in_its_file() {
+    if let Err(error) = records(root()).and_then(|records| apply(root(), &records)) {
+        panic!("{error:#}");
     }
-    let places = all.iter().map(|(_, text)| plantings(text)).sum::<usize>();
-    assert_eq!(places, Mutant::ALL.len(), "some planting has no bug");
+}
+
+#[test]
+fn each_bug_is_planted_in_one_line() {
+    let records = records(root()).unwrap();
+    let table: BTreeSet<String> = TABLE.iter().map(|row| format!("{:?}", row.mutant)).collect();
+    for name in &table {
+        let switches = records.iter().flat_map(Record::switches).filter(|one| one == name).count();
+        assert_eq!(switches, 1, "one record in mutants/ must contain `planted(Mutant::{name})`");
+    }
+    for record @ Record { location, mutants, .. } in &records {
+        for name in record.switches() {
+            assert!(mutants.iter().any(|one| one == name), "{location}: add {name} to `mutants`");
+        }
+        for name in mutants {
+            assert!(table.contains(name), "{location}: add {name} to skiff_sim::mutants::TABLE");
+        }
+    }
 }
 
 #[test]
@@ -91,7 +102,3 @@ fn judges_and_pitfalls_are_there() {
         assert_eq!(row.ground == Ground::Log, row.judge == "log", "{}", row.name);
     }
 }
-
-/// Without the feature the compiler knows that nothing is planted, and leaves no line of it.
-#[cfg(not(feature = "mutants"))]
-const _: () = assert!(!skiff_replica::core::mutants::planted(Mutant::VotesTwice));

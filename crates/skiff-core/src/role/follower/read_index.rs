@@ -6,7 +6,6 @@ use crate::{
     apply::remove_first,
     error::Reject,
     local::Local,
-    mutants::{Mutant, planted},
     types::{Index, Instant, NodeId, Token},
 };
 
@@ -33,7 +32,7 @@ impl ForwardedReads {
         if self.waiting.is_empty() {
             return None;
         }
-        let id = if planted(Mutant::ReadNameReused) { 0 } else { local.rng.next() };
+        let id = local.rng.next();
         let tokens = core::mem::take(&mut self.waiting);
         self.in_flight.push(Batch { id, sent_at: local.now, tokens });
         Some(id)

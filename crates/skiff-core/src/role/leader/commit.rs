@@ -3,7 +3,6 @@
 use super::Leader;
 use crate::{
     local::Local,
-    mutants::{Mutant, planted},
     progress::Progress,
     types::{Index, Instant},
 };
@@ -12,18 +11,15 @@ impl Leader {
     /// Commits the highest index that a quorum holds durably. The leader counts only if it is a
     /// voter, and only up to its own durable index.
     pub(super) fn advance_commit(&mut self, local: &mut Local) {
-        let counts_all = planted(Mutant::LeaderCountsUndurable);
-        let own = if counts_all { local.log.last.index } else { local.log.durable };
         // A peer that lost acknowledged entries does not count until it has them again.
         let matched = |peer: &Progress| if peer.reverted { Index::ZERO } else { peer.matched };
-        let reached = self.reached(local, own, matched);
+        let reached = self.reached(local, local.log.durable, matched);
         // Only an entry of the current term is committed by counting replicas (3.6.2). An older
         // entry on a majority can still be overwritten by a candidate with a later last term
         // (figure 3.7). Earlier entries are committed along with this one, by Log Matching.
         if let Some(index) = reached
             && index > local.log.committed
-            && (local.log.term_at(index) == Some(local.hard.term)
-                || planted(Mutant::CommitsOldTerms))
+            && local.log.term_at(index) == Some(local.hard.term)
         {
             let change_pending = local.members.latest().0 > local.log.committed;
             local.log.commit(index);

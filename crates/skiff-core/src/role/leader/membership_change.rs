@@ -13,7 +13,6 @@ use crate::{
     local::Local,
     membership::Membership,
     message::Message,
-    mutants::{Mutant, planted},
     progress::{PeerState, Progress},
     quorum,
     types::{Index, Instant, LogTime, NodeId, Position, Round, Token},
@@ -101,8 +100,7 @@ impl Leader {
         if settled && self.changes.is_idle() && membership.contains(local.id()) {
             return;
         }
-        let too_early = membership.is_joint() && planted(Mutant::ExitBeforeJoint);
-        if !self.has_committed_in_term(local) && !too_early {
+        if !self.has_committed_in_term(local) {
             // With no-ops disabled and no proposals, the term would never get its first commit.
             if local.log.last.term < local.hard.term {
                 local.append_own(Payload::Noop, LogTime::ZERO);
@@ -112,17 +110,19 @@ impl Leader {
         if membership.is_joint() {
             // Append C(new) only after C(old,new) is committed (4.3). From then on every leader has
             // C(old,new), so the old voters can no longer decide alone.
-            if is_committed || too_early {
+            if is_committed {
                 self.append_membership(local, membership.leave_joint());
             }
             return;
         }
-        if !is_committed && !planted(Mutant::TwoChanges) {
+        // One change at a time (4.1): the next must not build on a membership that may be
+        // truncated.
+        if !is_committed {
             return;
         }
         self.changes.active = None;
         self.complete_changes(local, &membership);
-        if !membership.contains(local.id()) && !planted(Mutant::RemovedLeaderStays) {
+        if !membership.contains(local.id()) {
             return self.leave(local, &membership);
         }
         let next = self.begin_waiting(local, &membership);
@@ -134,8 +134,7 @@ impl Leader {
     /// A change requires a commit in the current term (4.1 and its erratum). Before that, an
     /// earlier leader's uncommitted change could still compete with it.
     fn has_committed_in_term(&self, local: &Local) -> bool {
-        let committed = local.log.term_at(local.log.committed);
-        committed == Some(local.hard.term) || planted(Mutant::ChangesBeforeNoop)
+        local.log.term_at(local.log.committed) == Some(local.hard.term)
     }
 
     fn append_membership(&mut self, local: &mut Local, membership: Membership) {
@@ -204,7 +203,7 @@ impl Leader {
             // Do not enlarge the quorum while a voter is down, except to replace a voter.
             let all_active = || membership.voters.iter().all(|voter| self.is_active(local, *voter));
             let eligible = membership.learners.contains(id)
-                && (self.is_ready(local, *id) || planted(Mutant::PromotesUnready))
+                && self.is_ready(local, *id)
                 && (replaces.is_some() || all_active())
                 && self.first_unready(local, &next.voters).is_none();
             eligible.then_some(next)
@@ -262,7 +261,6 @@ impl Leader {
         let is_informed = |id: &&NodeId| {
             let progress = self.peers.get(*id);
             progress.is_some_and(|one| one.round_acked >= round && one.matched == last)
-                || planted(Mutant::HeirUninformed)
         };
         if let Some(successor) = membership.voters.iter().find(is_informed) {
             leaving.timeout_now_sent = true;

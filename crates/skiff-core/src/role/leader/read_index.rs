@@ -10,7 +10,6 @@ use super::Leader;
 use crate::{
     local::Local,
     message::Message,
-    mutants::{Mutant, planted},
     types::{Index, NodeId, Round, Token},
 };
 
@@ -34,10 +33,11 @@ pub(crate) struct Read {
 impl Leader {
     /// Queues a read. A new leader's commit index may be stale, so `term_start` is a lower bound.
     pub(crate) fn read(&mut self, local: &Local, reader: Reader) {
-        let start = if planted(Mutant::ReadsBeforeNoop) { Index::ZERO } else { self.term_start };
-        let old = planted(Mutant::ReadJoinsOldRound);
-        let round = if old { self.round } else { self.round.next() };
-        self.reads.push_back(Read { reader, round, index: local.log.committed.max(start) });
+        let index = local.log.committed.max(self.term_start);
+        // Only a round that starts after the read arrived proves that no newer leader had been
+        // elected by then (6.4).
+        let round = self.round.next();
+        self.reads.push_back(Read { reader, round, index });
     }
 
     pub(super) fn needs_round(&self) -> bool {
@@ -57,8 +57,7 @@ impl Leader {
             return;
         }
         let answered = self.reached(local, self.round, |peer| peer.round_acked).unwrap_or_default();
-        let counts = |read: &Read| read.round <= answered || planted(Mutant::ReadsWithoutRound);
-        let confirmed = self.reads.partition_point(counts);
+        let confirmed = self.reads.partition_point(|read| read.round <= answered);
         for Read { reader, index, .. } in self.reads.drain(..confirmed) {
             match reader {
                 Reader::Local(token) => local.apply.read_at(index, token),

@@ -10,7 +10,6 @@ use crate::{
     loads::Purpose,
     local::Local,
     message::{Append, AppendOutcome, AppendReply, Message},
-    mutants::{Mutant, planted},
     output::Event,
     progress::{PeerState, Progress},
     types::{Index, NodeId, Position, Round},
@@ -206,7 +205,7 @@ impl Progress {
         if prev <= self.matched && !self.reverted {
             // The rejection proves data loss only if its Append was sent after the match was
             // acknowledged. Otherwise it is stale.
-            if reply.seq <= self.matched_seq && !planted(Mutant::LateRefusalObeyed) {
+            if reply.seq <= self.matched_seq {
                 return;
             }
             local.outbox.event(Event::Reverted { node, matched: self.matched, last: reply.last });

@@ -5,7 +5,6 @@ use super::Leader;
 use crate::{
     inflights::Inflights,
     local::Local,
-    mutants::{Mutant, planted},
     output::{Event, Output},
     progress::{PeerState, Progress},
     types::{Index, NodeId, Position},
@@ -35,8 +34,7 @@ impl Leader {
         let is_recent =
             |peer: &(&NodeId, &Progress)| local.now.since(peer.1.last_contact) <= timeout;
         let limit = self.peers.iter().filter(is_recent).filter_map(needed).min();
-        let limit = limit.map(|limit| limit.max(self.released));
-        limit.filter(|_| !planted(Mutant::CompactsUnderTransfer)).unwrap_or(Index(u64::MAX))
+        limit.map_or(Index(u64::MAX), |limit| limit.max(self.released))
     }
 
     /// Sends snapshots that are due, and stops retaining entries for peers that have caught up.

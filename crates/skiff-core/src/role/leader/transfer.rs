@@ -9,7 +9,6 @@ use crate::{
     error::{Reject, TransferFailure},
     local::Local,
     message::Message,
-    mutants::{Mutant, planted},
     output::Event,
     progress::{PeerState, Progress},
     transfer::Transfer,
@@ -30,7 +29,7 @@ impl Transfer {
 
 impl Leader {
     pub(crate) fn holds_proposals(&self) -> bool {
-        self.transfer.is_some() && !planted(Mutant::AppendsInTransfer)
+        self.transfer.is_some()
     }
 
     pub(crate) fn begin_transfer(&mut self, local: &mut Local, token: Token, to: Option<NodeId>) {
@@ -83,7 +82,7 @@ impl Leader {
         let transfer = *transfer;
         let why = if !local.membership().voters.contains(&transfer.to) {
             TransferFailure::NotVoter
-        } else if local.now < transfer.deadline || planted(Mutant::TransferNeverEnds) {
+        } else if local.now < transfer.deadline {
             return;
         } else if self.is_up_to_date(local, transfer.to) {
             TransferFailure::NotTaken
@@ -96,9 +95,7 @@ impl Leader {
 
     pub(super) fn timeout_now(&mut self, local: &Local) -> Option<(NodeId, Message)> {
         let Transfer { to, timeout_now_sent, .. } = self.transfer?;
-        if timeout_now_sent
-            || !(self.is_up_to_date(local, to) || planted(Mutant::TimeoutNowTooEarly))
-        {
+        if timeout_now_sent || !self.is_up_to_date(local, to) {
             return None;
         }
         self.transfer.as_mut()?.timeout_now_sent = true;

@@ -1,0 +1,251 @@
+#![doc = include_str!("../README.md")]
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use toml::de::{DeTable, DeValue};
+
+/// The parts of the checkout that the copy needs.
+const COPIED: [&str; 6] = ["Cargo.toml", "Cargo.lock", "README.md", "crates", "docs", "mutants"];
+
+/// The name of `crates/` in the copy. Cargo identifies a crate by its path within the workspace.
+/// Under another name, the copy can share a build directory with the checkout, and neither can
+/// mistake the other's crates for its own.
+const COPIED_CRATES: &str = "mutated";
+
+/// One replacement in one file.
+#[derive(Clone, Debug)]
+pub struct Record {
+    /// The overlay file and line of the record.
+    pub location: String,
+    /// The `Mutant` variants that need this record. Empty for the records that set up the copy.
+    pub mutants: Vec<String>,
+    /// The file to change, relative to the root of the checkout.
+    pub file: String,
+    /// The text to replace, which must occur exactly once in the file.
+    pub original: String,
+    /// The text that replaces it.
+    pub replacement: String,
+}
+
+impl Record {
+    fn parse(value: &DeValue<'_>, location: &str) -> Result<Self> {
+        let get = |key: &str| value.get(key).map(|value| value.get_ref());
+        let text = |key| {
+            let text = get(key).and_then(DeValue::as_str);
+            text.map(|text| text.trim().to_owned()).with_context(|| format!("no string `{key}`"))
+        };
+        let names = get("mutants").and_then(DeValue::as_array).context("no array `mutants`")?;
+        let names = names.iter().map(|name| name.get_ref().as_str().map(str::to_owned));
+        Ok(Self {
+            location: location.to_owned(),
+            mutants: names.collect::<Option<_>>().context("a mutant name is not a string")?,
+            file: text("file")?,
+            original: text("original")?,
+            replacement: text("replacement")?,
+        })
+    }
+
+    /// The names of the mutants whose switches the replacement contains.
+    pub fn switches(&self) -> impl Iterator<Item = &str> {
+        let calls = self.replacement.split("planted(Mutant::").skip(1);
+        calls.filter_map(|rest| rest.split(')').next())
+    }
+
+    fn error(&self, problem: &str) -> anyhow::Error {
+        let Self { location, mutants, file, original, .. } = self;
+        anyhow!(
+            "{location} {mutants:?}: in {file}, the original text {problem}:\n\n{original}\n\n\
+             Set `original` to text that occurs exactly once in `file` and in no other record, \
+             and make `replacement` the same code with the switch. See mutants/README.md."
+        )
+    }
+}
+
+/// The root of the checkout that this crate was built in.
+#[must_use]
+pub fn root() -> &'static Path {
+    let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
+    manifest.ancestors().nth(2).unwrap_or(manifest)
+}
+
+/// Reads the records in `mutants/*.toml`.
+///
+/// # Errors
+///
+/// If a file is unreadable or a record is malformed.
+pub fn records(root: &Path) -> Result<Vec<Record>> {
+    let mut records = Vec::new();
+    for path in files(root, Path::new("mutants"))? {
+        if path.extension().is_none_or(|extension| extension != "toml") {
+            continue;
+        }
+        let (name, text) = (path.display(), read_text(&root.join(&path))?);
+        let table = DeTable::parse(&text).map_err(|error| anyhow!("{name}: {error}"))?;
+        let list = table.get_ref().get("record").and_then(|list| list.get_ref().as_array());
+        for value in list.with_context(|| format!("{name} has no [[record]]"))?.iter() {
+            let line = text[..value.span().start].matches('\n').count() + 1;
+            let location = format!("{name}:{line}");
+            records.push(Record::parse(value.get_ref(), &location).context(location)?);
+        }
+    }
+    Ok(records)
+}
+
+/// Applies the records in memory, and returns the content of each changed file.
+///
+/// # Errors
+///
+/// Lists every record whose original is missing, ambiguous, or overlaps that of another record.
+pub fn apply(root: &Path, records: &[Record]) -> Result<BTreeMap<PathBuf, String>> {
+    let (mut changed, mut errors) = (BTreeMap::new(), Vec::new());
+    for file in records.iter().map(|record| &record.file).collect::<BTreeSet<_>>() {
+        let records: Vec<_> = records.iter().filter(|record| record.file == *file).collect();
+        match read_text(&root.join(file)) {
+            Ok(source) => {
+                changed.insert(PathBuf::from(file), patch(&source, &records, &mut errors));
+            }
+            Err(error) => {
+                let problem = format!("cannot be read ({})", error.root_cause());
+                errors.extend(records.iter().map(|record| record.error(&problem)));
+            }
+        }
+    }
+    let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
+    ensure!(errors.is_empty(), "the mutant overlay is out of date:\n\n{}", errors.join("\n\n"));
+    Ok(changed)
+}
+
+fn patch(source: &str, records: &[&Record], errors: &mut Vec<anyhow::Error>) -> String {
+    let mut found = Vec::new();
+    for record in records {
+        match source.match_indices(&record.original).collect::<Vec<_>>()[..] {
+            [(at, _)] => found.push((at, record)),
+            ref all => errors.push(record.error(&format!("occurs {} times", all.len()))),
+        }
+    }
+    found.sort_by_key(|(at, _)| *at);
+    let (mut patched, mut done) = (String::new(), 0);
+    for (at, record) in found {
+        if at < done {
+            errors.push(record.error("overlaps that of another record"));
+            continue;
+        }
+        patched.extend([&source[done..at], &record.replacement]);
+        done = at + record.original.len();
+    }
+    patched += &source[done..];
+    if records.iter().any(|record| record.switches().next().is_some()) {
+        let is_core = records.iter().any(|record| record.file.starts_with("crates/skiff-core/"));
+        let core = if is_core { "crate" } else { "skiff_core" };
+        patched += &format!("\nuse {core}::mutants::{{Mutant, planted}};\n");
+    }
+    patched
+}
+
+/// Makes `copy` a copy of the workspace with the overlay applied. Files whose content is already
+/// correct are not rewritten, so Cargo does not rebuild them.
+///
+/// # Errors
+///
+/// If the overlay does not apply, or a file cannot be read or written.
+pub fn sync(root: &Path, copy: &Path) -> Result<()> {
+    let mut changed = apply(root, &records(root)?)?;
+    let manifest = changed.remove(Path::new("Cargo.toml"));
+    let manifest = manifest.map_or_else(|| read_text(&root.join("Cargo.toml")), Ok)?;
+    changed
+        .insert("Cargo.toml".into(), manifest.replace("\"crates/", &format!("\"{COPIED_CRATES}/")));
+
+    fs::create_dir_all(copy).with_context(|| format!("cannot create {}", copy.display()))?;
+    let mut stale = files(copy, Path::new(""))?;
+    for part in COPIED {
+        for path in files(root, Path::new(part))? {
+            let content = match changed.remove(&path) {
+                Some(text) => text.into_bytes(),
+                None => read(&root.join(&path))?,
+            };
+            let renamed =
+                path.strip_prefix("crates").map(|rest| Path::new(COPIED_CRATES).join(rest));
+            let path = renamed.unwrap_or(path);
+            write_if_changed(&copy.join(&path), &content)?;
+            stale.remove(&path);
+        }
+    }
+    if let Some(path) = changed.keys().next() {
+        bail!("a record changes {}, which is not among the copied files", path.display());
+    }
+    for path in stale.iter().map(|path| copy.join(path)) {
+        fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// The files at or below `path`, relative to `root`, without build output.
+fn files(root: &Path, path: &Path) -> Result<BTreeSet<PathBuf>> {
+    let full = root.join(path);
+    if full.is_file() {
+        return Ok(BTreeSet::from([path.to_owned()]));
+    }
+    let mut found = BTreeSet::new();
+    for entry in fs::read_dir(&full).with_context(|| format!("cannot list {}", full.display()))? {
+        let entry = entry?;
+        // An editor's lock file may be a dangling symbolic link.
+        if entry.file_name() != "target" && entry.path().exists() {
+            found.extend(files(root, &path.join(entry.file_name()))?);
+        }
+    }
+    Ok(found)
+}
+
+fn read(path: &Path) -> Result<Vec<u8>> {
+    fs::read(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Reads text with Unix line endings, whichever the checkout has.
+fn read_text(path: &Path) -> Result<String> {
+    Ok(String::from_utf8(read(path)?)?.replace("\r\n", "\n"))
+}
+
+fn write_if_changed(path: &Path, content: &[u8]) -> Result<()> {
+    if fs::read(path).is_ok_and(|old| old == content) {
+        return Ok(());
+    }
+    let parent = path.parent().map_or(Ok(()), fs::create_dir_all);
+    let written = parent.and_then(|()| fs::write(path, content));
+    written.with_context(|| format!("cannot write {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn patched(source: &str, changes: &[(&str, &str)]) -> (String, String) {
+        let record = |(original, replacement): &(&str, &str)| Record {
+            location: "mutants/wal.toml:1".to_owned(),
+            mutants: Vec::new(),
+            file: "crates/skiff-wal/src/log.rs".to_owned(),
+            original: (*original).to_owned(),
+            replacement: (*replacement).to_owned(),
+        };
+        let records: Vec<_> = changes.iter().map(record).collect();
+        let mut errors = Vec::new();
+        let text = patch(source, &records.iter().collect::<Vec<_>>(), &mut errors);
+        (text, errors.iter().map(ToString::to_string).collect())
+    }
+
+    #[test]
+    fn records_match_the_source_and_not_other_replacements() {
+        assert_eq!(patched("a b c", &[("c", "a"), ("a", "c")]), ("c b a".into(), String::new()));
+    }
+
+    #[test]
+    fn missing_ambiguous_and_overlapping_originals_are_errors() {
+        assert!(patched("a b", &[("c", "")]).1.contains("occurs 0 times"));
+        assert!(patched("a a", &[("a", "")]).1.contains("occurs 2 times"));
+        assert!(patched("a b c", &[("a b", ""), ("b c", "")]).1.contains("overlaps"));
+    }
+}
