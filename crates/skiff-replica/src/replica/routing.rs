@@ -100,11 +100,11 @@ impl Replica {
                     Some(refused) => cx.refuse(token, refused),
                 }
             }
-            (read @ (Operation::Read(consistency) | Operation::Query { consistency, .. }), _) => {
-                match consistency {
+            (read @ (Operation::Read(_) | Operation::Query { .. }), _) => {
+                match read.consistency().unwrap_or(Consistency::Linearizable) {
                     Consistency::Linearizable => self.route(token, read),
                     Consistency::Local => self.read_locally(token, read),
-                    _ => {
+                    consistency => {
                         let what = format!("reading with consistency {consistency:?}");
                         cx.refuse(token, Refused::Unsupported { what });
                     }
