@@ -37,7 +37,7 @@ use crate::{
     view::View,
 };
 
-/// A complete node without I/O: the Raft core with bootstrap, snapshots, repair and request routing.
+/// A complete node without I/O: the Raft core plus bootstrap, snapshots, repair and routing.
 ///
 /// A driver passes each input to [`step`](Self::step), calls [`poll`](Self::poll) until it returns
 /// `None`, and then waits for the next input or the [`deadline`](Self::deadline). The same inputs

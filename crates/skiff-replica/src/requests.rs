@@ -86,7 +86,7 @@ impl Requests {
         self.deadlines.add(deadline, token);
     }
 
-    /// Opens a remote request. Returns its deadline, or a refusal if remote requests are over budget.
+    /// Opens a remote request. Returns its deadline, or a refusal if the budget is exceeded.
     pub(crate) fn open_remote(
         &mut self,
         link: LinkId,

@@ -128,7 +128,7 @@ pub(crate) fn check_version(machine: &Opened, knows: u32) -> Result<(), StartErr
     }
 }
 
-/// Refuses a state machine with data on a new node, unless that data is adopted or will be replaced.
+/// Refuses a state machine with data on a new node, unless that data is adopted or replaced.
 pub(crate) fn check_empty(machine: &Opened, local: &Local) -> Result<(), StartError> {
     let Opened::At { mark, .. } = machine else { return Ok(()) };
     let is_allowed = local.settings.adopt_state || local.identity.instance == Some(mark.instance);

@@ -73,7 +73,7 @@ impl Shutdown {
         !std::mem::replace(&mut self.is_announced, true)
     }
 
-    /// Starts a transfer if this node leads. Returns whether the node must wait for the next leader.
+    /// Starts a transfer if this node leads. Returns whether it must wait for the next leader.
     pub(crate) fn awaits_leader(&mut self, raft: &mut Raft, now: Instant) -> bool {
         if raft.is_leader() && raft.transferring().is_none() {
             raft.step(now, core::Input::TransferLeadership { token: Token::ZERO, to: None });

@@ -33,7 +33,7 @@ pub(super) enum Exit {
     Removed,
     /// The data directory is stale. The node stops with this error once that is durable.
     Stale(ReplicaError),
-    /// The state machine has diverged. The node stops with this error after its next hello.
+    /// The state machine has diverged. The node stops with this error when its next hello is due.
     Diverged(ReplicaError),
 }
 
