@@ -70,7 +70,7 @@ pub enum StoreError {
     },
     /// Stored data is corrupt.
     #[error(
-        "{} is corrupt at byte {offset}{}: {reason}; nothing was truncated, keep the directory",
+        "{} is corrupt at byte {offset}{}: {reason}; nothing was discarded, keep the files",
         path.display(),
         at_index(*index)
     )]
