@@ -230,3 +230,12 @@ pub fn segments(dir: &Path) -> Vec<PathBuf> {
     found.sort();
     found
 }
+
+/// Waits until a removal is durable. A node reports it earlier, so a kill could undo it.
+pub fn wait_until_removed(dir: &Path) {
+    let end = Instant::now() + PATIENCE;
+    while !said(&skiff(&["log", "dump", path(dir)])).contains("removed") {
+        assert!(Instant::now() < end, "{} was not marked as removed", dir.display());
+        thread::park_timeout(Duration::from_millis(50));
+    }
+}

@@ -167,6 +167,7 @@ fn a_removed_node_with_a_filled_engine_begins_anew() {
     nodes.run(&["transfer", "--to", "n0"]);
     nodes.run(&["member", "remove", "n2"]);
     nodes.server(2).hear("this node was removed from its cluster");
+    common::wait_until_removed(&nodes.dir(2));
     nodes.kill(2);
     nodes.put(5..10);
     nodes.start(2, "redb", &["--rejoin"]);

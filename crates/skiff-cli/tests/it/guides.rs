@@ -144,7 +144,8 @@ fn every_command_that_a_page_names_is_known() {
             let command = command.split(['#', '|', '&', ';']).next().unwrap().trim();
             let words = command.strip_prefix("cargo run ").and_then(|rest| {
                 let (build, words) = rest.split_once("-- ")?;
-                (!build.contains("--example") && !build.contains("--manifest")).then_some(words)
+                let other_programs = ["--example", "--manifest", "-p skiff-mutants"];
+                (!other_programs.iter().any(|other| build.contains(other))).then_some(words)
             });
             let Some(words) = words.or_else(|| command.strip_prefix("skiff ")) else { continue };
             // `skiff COMMAND --help` stands for any.

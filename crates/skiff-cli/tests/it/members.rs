@@ -181,6 +181,7 @@ fn two_are_removed_down_to_one_and_it_grows_again() {
         let name = nodes.names[*other].clone();
         nodes.run(&["member", "remove", &name]);
         nodes.server(*other).hear("this node was removed from its cluster");
+        common::wait_until_removed(&nodes.dir(*other));
     }
     nodes.run(&["put", "k", "alone"]);
     let address = nodes.addresses[leader].clone();

@@ -134,7 +134,7 @@ fn an_initialised_cluster_requires_invitations_on_every_member() {
     serve(&cluster.dir(2), c, &["--peers", b]).hear("by invitation only");
 
     first.hear("removed");
-    eventually(|| said(&skiff(&["log", "dump", path(&cluster.dir(0))])).contains("removed"));
+    crate::common::wait_until_removed(&cluster.dir(0));
     first.kill();
     let dir = cluster.dir(0);
     Server::start(&["--data-dir", path(&dir), "--listen", a, "--bootstrap", "--rejoin"])
