@@ -31,7 +31,7 @@ pub struct Config {
     pub write_bytes: usize,
     /// Maximum bytes of entries dispatched to the state machine but not yet applied.
     pub apply_bytes: usize,
-    /// Size of the cache of recent entries, in bytes. Older entries are loaded on demand.
+    /// Maximum size of the cache of recent entries, in bytes. Older entries are loaded on demand.
     pub cache_bytes: usize,
     /// Maximum uncommitted bytes. Beyond it, proposals are rejected as busy.
     pub uncommitted_bytes: usize,

@@ -45,6 +45,8 @@ pub(crate) struct Local {
     pub(crate) removed: bool,
     /// The compaction index that retention for other members is blocking; zero if none.
     pub(crate) deferred_compaction: Index,
+    /// See [`Raft::set_commit_interval`](crate::Raft::set_commit_interval).
+    pub(crate) commit_interval: u64,
 }
 
 impl Local {

@@ -24,6 +24,9 @@ use crate::{
     types::{HardState, Index, LogTime, Position, Term, WriteId},
 };
 
+/// Released entries stay cached up to this many bytes, for the next leader's slower peers.
+const RELEASED_BYTES: usize = 256 << 10;
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     /// The position before the first entry.
@@ -245,10 +248,19 @@ impl Log {
         self.cache.range(place(from).min(end)..end)
     }
 
-    /// Shrinks the cache to its limit. Only durable, committed entries are evicted.
+    /// Evicts the entries up to `index`, which neither the state machine nor a peer still needs.
+    pub(crate) fn release(&mut self, index: Index) {
+        self.evict_to(RELEASED_BYTES, index);
+    }
+
     fn evict(&mut self) {
-        let replaceable = self.durable.min(self.committed);
-        while self.cache_bytes > self.cache_limit
+        self.evict_to(self.cache_limit, self.last.index);
+    }
+
+    /// Shrinks the cache to `limit` bytes. Only durable, committed entries up to `last` are evicted.
+    fn evict_to(&mut self, limit: usize, last: Index) {
+        let replaceable = self.durable.min(self.committed).min(last);
+        while self.cache_bytes > limit
             && let Some(entry) = self.cache.front()
             && entry.index <= replaceable
         {

@@ -38,6 +38,8 @@ pub(crate) struct Progress {
     /// The peer lost entries that it had acknowledged, and is receiving them again.
     pub(crate) reverted: bool,
     pub(crate) commit_sent: Index,
+    /// When `commit_sent` last increased.
+    pub(crate) commit_sent_at: Instant,
     pub(crate) round_sent: Round,
     pub(crate) round_acked: Round,
     /// The time of the last reply; initially, when the leader started tracking the peer.

@@ -81,10 +81,18 @@ impl Raft {
             pending_transfer: None,
             removed: false,
             deferred_compaction: Index::ZERO,
+            commit_interval: 0,
         };
         let role = Role::Follower(Follower::new(&mut local, None));
         local.outbox.event(Event::State(StateName::Follower));
         Ok(Self { local, role, stopped: None, stop_emitted: false })
+    }
+
+    /// Makes a leader wait this many nanoseconds after it sent a peer a new commit index before it
+    /// sends another one in an Append without entries. Under load, the next entries carry it
+    /// instead. An isolated commit is not delayed. Default: 0.
+    pub const fn set_commit_interval(&mut self, nanos: u64) {
+        self.local.commit_interval = nanos;
     }
 
     /// Processes one input. A `now` earlier than a previous one is treated as that previous one.
@@ -127,7 +135,7 @@ impl Raft {
             Input::SetMembership { membership } => self.set_membership(*membership),
             Input::Persisted { write } => self.persisted(write),
             Input::Loaded { load, result } => self.loaded(load, result),
-            Input::Applied { index } => self.local.apply.applied_to(index),
+            Input::Applied { index } => self.applied(index),
             Input::Marked { index } => {
                 self.local.apply.set_checkpoint(index);
                 self.compact();
@@ -294,6 +302,16 @@ impl Raft {
             Transition::Lead => self.role = Role::Leader(Box::new(Leader::new(local))),
         }
         Transition::Stay
+    }
+
+    fn applied(&mut self, index: Index) {
+        self.local.apply.applied_to(index);
+        let replicated = match &self.role {
+            Role::Leader(leader) => leader.peers.values().map(|peer| peer.matched).min(),
+            _ => None,
+        };
+        let applied = self.local.apply.applied;
+        self.local.log.release(replicated.map_or(applied, |index| index.min(applied)));
     }
 
     fn persisted(&mut self, write: WriteId) {

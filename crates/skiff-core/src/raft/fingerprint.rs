@@ -149,6 +149,7 @@ fn progress(peer: &Progress, local: &Local, to: &mut impl Hasher) {
     (peer.matched, peer.next, peer.state, peer.paused, peer.seq, peer.matched_seq).hash(to);
     (peer.reverted, peer.commit_sent, peer.round_sent, peer.round_acked, peer.backoff).hash(to);
     (peer.load_failed, peer.heartbeat_due).hash(to);
+    age(peer.commit_sent_at, local, local.commit_interval).hash(to);
     let retry = peer.snapshot.retry_at.map(|at| at.since(local.now));
     (peer.snapshot.sending, retry, peer.snapshot.failures, peer.snapshot.retain_after).hash(to);
     list(peer.loaded.iter().map(Entry::position), to);

@@ -223,7 +223,10 @@ impl Leader {
         let disk = self.behind_commit.map(|(_, since)| since.after(SLOW_DISK_TIMEOUTS * timeout));
         // During a transfer, the transfer's deadline replaces the disk's.
         let ends = self.transfer.map(|transfer| transfer.deadline).or(disk);
-        [Some(self.heartbeat_at), quorum_check, ends].into_iter().flatten().min()
+        // A commit index that is due already goes out with the next poll.
+        let commits = self.peers.values().filter_map(|peer| peer.commit_due(local));
+        let commit = commits.filter(|at| *at > local.now).min();
+        [quorum_check, ends, commit].into_iter().flatten().chain([self.heartbeat_at]).min()
     }
 
     /// Builds the next Append or `TimeoutNow`. Starts a heartbeat round if reads need one.

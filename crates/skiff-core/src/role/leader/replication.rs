@@ -12,7 +12,7 @@ use crate::{
     message::{Append, AppendOutcome, AppendReply, Message},
     output::Event,
     progress::{PeerState, Progress},
-    types::{Index, NodeId, Position, Round},
+    types::{Index, Instant, NodeId, Position, Round},
 };
 
 /// Entries up to this size ride on a heartbeat. Larger batches follow it, so as not to delay it.
@@ -100,7 +100,7 @@ impl Progress {
                 return Some(self.append_entries(round, local, entries));
             }
         }
-        let commit_advanced = can_replicate && self.commit_sent < local.log.committed;
+        let commit_advanced = self.commit_due(local).is_some_and(|at| at <= local.now);
         if !heartbeat && !commit_advanced {
             return None;
         }
@@ -109,6 +109,13 @@ impl Progress {
         } else {
             self.empty_append(round, local)
         })
+    }
+
+    /// When to send the commit index without entries, if the peer lacks it. A delay affects only
+    /// when the peer applies the entries: they are committed already.
+    pub(super) fn commit_due(&self, local: &Local) -> Option<Instant> {
+        let is_behind = self.commit_sent < local.log.committed && self.can_replicate(local);
+        is_behind.then(|| self.commit_sent_at.after(local.commit_interval))
     }
 
     fn may_probe(&self) -> bool {
@@ -171,6 +178,9 @@ impl Progress {
         let commit = local.log.committed;
         let prev = local.log.position_at(prev).unwrap_or(Position::ZERO);
         self.seq += 1;
+        if self.commit_sent < commit {
+            self.commit_sent_at = local.now;
+        }
         (self.round_sent, self.heartbeat_due, self.commit_sent) = (round, false, commit);
         Append { seq: self.seq, round, prev, entries, commit }
     }
