@@ -4,13 +4,14 @@ mod checkpoints;
 mod clock;
 mod compare;
 mod digests;
+mod stall;
 
 use std::mem;
 
 use skiff_core::{self as core, Entry, Index, Instant, LogTime, Position, Raft};
 
-use self::{checkpoints::Checkpoints, clock::Clock, digests::Digests};
-use crate::{context::Context, error::ReplicaError};
+use self::{checkpoints::Checkpoints, clock::Clock, digests::Digests, stall::Unapplied};
+use crate::{context::Context, error::ReplicaError, local::Local};
 
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -19,6 +20,7 @@ pub(crate) struct Member {
     applied: Index,
     /// The last entry submitted to the driver. The core may have more ready that are not polled.
     submitted: Index,
+    unapplied: Option<Unapplied>,
     clock: Clock,
     checkpoints: Checkpoints,
     digests: Digests,
@@ -38,13 +40,15 @@ pub(crate) struct MachineStart {
 }
 
 impl Member {
-    pub(crate) fn new(raft: Raft, start: MachineStart, now: Instant) -> Self {
+    pub(crate) fn new(mut raft: Raft, start: MachineStart, local: &Local) -> Self {
+        raft.set_commit_interval(local.policy.commit_interval);
         let applied = raft.status().applied;
         Self {
             raft,
             applied,
             submitted: applied,
-            clock: Clock::new(start.time, now),
+            unapplied: None,
+            clock: Clock::new(start.time, local.now),
             checkpoints: Checkpoints::new(start.checkpoint, start.stored),
             digests: Digests::default(),
             machine_error: None,
@@ -70,12 +74,14 @@ impl Member {
         let Some(last) = entries.last() else { return };
         self.clock.set_state_time(last.time);
         let before = mem::replace(&mut self.submitted, last.index);
+        self.time_machine(cx.local.now);
         self.digest_if_due(before, last, cx);
     }
 
-    pub(crate) fn entries_applied(&mut self, index: Index, now: Instant) {
+    pub(crate) fn entries_applied(&mut self, index: Index, local: &mut Local) {
         self.applied = self.applied.max(index);
-        self.raft.step(now, core::Input::Applied { index });
+        self.machine_progressed(local);
+        self.raft.step(local.now, core::Input::Applied { index });
     }
 
     /// Whether a job queued now would see the state machine exactly at the core's apply position.
@@ -90,12 +96,13 @@ impl Member {
     }
 
     /// The state machine has loaded a snapshot.
-    pub(crate) fn restored(&mut self, position: Position, now: Instant) {
+    pub(crate) fn restored(&mut self, position: Position, local: &mut Local) {
         self.applied = self.applied.max(position.index);
         self.submitted = self.submitted.max(position.index);
+        self.machine_progressed(local);
         self.digests.forget_own();
         self.checkpoints.restored(position.index);
-        self.raft.step(now, core::Input::SnapshotRestored { position });
+        self.raft.step(local.now, core::Input::SnapshotRestored { position });
     }
 
     pub(crate) fn machine_failed(&mut self, index: Index, reason: String, now: Instant) {

@@ -206,7 +206,8 @@ pub enum Event {
         write: WriteId,
     },
     /// The state machine has made no progress for longer than an election timeout. Callers wait,
-    /// but leadership is unaffected. Emitted once per stall.
+    /// but leadership is unaffected until it is [stalled](Self::MachineStalled). Emitted once per
+    /// batch.
     SlowMachine {
         /// The last index applied.
         applied: Index,
@@ -282,6 +283,16 @@ pub enum Event {
         /// The store's description.
         reason: String,
     },
+    /// The state machine has made no progress for the stall timeout. If this node leads, it
+    /// transfers leadership to a voter that has applied the entries in question. Emitted once until
+    /// [`MachineResumed`](Self::MachineResumed).
+    #[non_exhaustive]
+    MachineStalled {
+        /// The last index applied.
+        applied: Index,
+    },
+    /// A [stalled](Self::MachineStalled) state machine has made progress.
+    MachineResumed,
 }
 
 /// Why a peer was rejected.

@@ -50,6 +50,11 @@ pub struct Policy {
     /// The driver guarantees that the commands of local calls decode, so the replica checks only
     /// those that arrive over a connection.
     pub local_commands_checked: bool,
+    /// Nanoseconds without progress after which the state machine is
+    /// [stalled](crate::Event::MachineStalled). `None`: never.
+    pub stall_timeout: Option<u64>,
+    /// See [`Raft::set_commit_interval`](skiff_core::Raft::set_commit_interval).
+    pub commit_interval: u64,
     classify: Option<fn(&Bytes) -> CommandClass>,
     is_extended: Option<fn(&Bytes) -> bool>,
 }

@@ -9,6 +9,7 @@ mod phase;
 mod report;
 mod routing;
 
+use bytes::Bytes;
 use skiff_core::{self as core, Fault, Instant, Output, Raft, StateName, Token};
 use skiff_storage::{Identity, Standing};
 use skiff_transport::Body;
@@ -19,7 +20,7 @@ use crate::{
     context::Context,
     error::{Leader, Outcome, Refused, ReplicaError, StartError},
     event::Event,
-    input::Input,
+    input::{Call, Input},
     job::Job,
     local::Local,
     log_io::LogIo,
@@ -139,6 +140,13 @@ impl Replica {
         self.cx.requests.trim();
     }
 
+    /// Like an [`Input::Call`] with a command, for an ordered one: it is never applied before an
+    /// earlier ordered command that succeeds. It is forwarded to at most one leader.
+    pub fn submit(&mut self, now: Instant, token: Token, command: Bytes, deadline: Instant) {
+        self.cx.requests.order_next(token);
+        self.step(now, Input::Call { token, call: Call::Command(command), deadline });
+    }
+
     /// Returns the next job, or `None` if there is none until the next input.
     pub fn poll(&mut self) -> Option<Job> {
         loop {
@@ -155,10 +163,16 @@ impl Replica {
     /// When the next [`Input::Timeout`] is due.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let (phase, checkpoint) = match &self.phase {
+        let (phase, machine) = match &self.phase {
             Phase::New => (self.bootstrap.deadline(&self.cx), None),
             Phase::Repairing(repair) => (repair.deadline(), None),
-            Phase::Member(member) => (member.raft.deadline(), member.checkpoint_deadline()),
+            Phase::Member(member) => {
+                let stall = member.stall_deadline(&self.cx.local);
+                (
+                    member.raft.deadline(),
+                    stall.into_iter().chain(member.checkpoint_deadline()).min(),
+                )
+            }
             // A diverged node stops at its next hello, even without connections.
             Phase::Exiting(Exit::Diverged(_), _) => (Some(self.cx.peers.next_hello_at()), None),
             Phase::Joining(_) | Phase::Exiting(..) => (None, None),
@@ -169,7 +183,7 @@ impl Replica {
             (self.snapshots.deadline(), self.shutdown.map(Shutdown::deadline));
         // A branch-free fold, since drivers call this after every step.
         let never = Instant(u64::MAX);
-        let all = [phase, checkpoint, peers, requests, snapshots, shutdown];
+        let all = [phase, machine, peers, requests, snapshots, shutdown];
         Some(all.iter().fold(never, |next, at| next.min(at.unwrap_or(never))))
             .filter(|at| *at != never)
     }
@@ -183,7 +197,7 @@ impl Replica {
     /// Conditions that restrict what the node serves.
     #[must_use]
     pub fn health(&self) -> Health {
-        report::health(self.phase.view(), self.is_replaying(), &self.cx)
+        report::health(&self.phase, self.is_replaying(), &self.cx)
     }
 
     /// All other nodes that this node knows of (`peers` in the 2014 API).
@@ -350,7 +364,9 @@ impl Replica {
                 member.raft.step(now, core::Input::Loaded { load, result });
             }
             (phase, Input::Applied { index }) => {
-                phase.member().into_iter().for_each(|member| member.entries_applied(index, now));
+                if let Some(member) = phase.member() {
+                    member.entries_applied(index, &mut cx.local);
+                }
                 cx.requests.applied(index);
             }
             (phase, Input::MachineFailed { index, reason }) => {
@@ -410,6 +426,7 @@ impl Replica {
         self.snapshots.tick(self.phase.member(), &mut self.cx);
         if let Some(member) = self.phase.member() {
             member.checkpoint_if_idle(&mut self.cx.local);
+            member.check_stall(&mut self.cx);
         }
         if self.cx.requests.is_retry_due(now) {
             self.release_held();

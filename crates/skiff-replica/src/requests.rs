@@ -2,6 +2,7 @@
 
 mod deadlines;
 mod forwarding;
+mod order;
 mod outcome;
 mod replay;
 mod ring;
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use skiff_core::{Index, Instant, Token};
 use skiff_transport::Answer;
 
-use self::{deadlines::Deadlines, ring::Ring, stage::OVERHEAD};
+use self::{deadlines::Deadlines, order::Order, ring::Ring, stage::OVERHEAD};
 pub(crate) use self::{
     replay::Replay,
     stage::{BackupRead, Operation, Stage},
@@ -59,6 +60,7 @@ pub(crate) struct Requests {
     /// Requests that wait for a leader, and when to look for one again.
     held: VecDeque<Token>,
     retry_at: Option<Instant>,
+    order: Order,
     /// The size of held and forwarded requests.
     waiting_bytes: usize,
     /// The size of remote requests.
@@ -82,7 +84,8 @@ impl Requests {
     }
 
     pub(crate) fn open(&mut self, token: Token, deadline: Instant) {
-        self.ring_mut(token).open(token, deadline);
+        let is_ordered = self.order.next.take() == Some(token);
+        self.ring_mut(token).open(token, deadline, is_ordered);
         self.deadlines.add(deadline, token);
     }
 
@@ -97,6 +100,9 @@ impl Requests {
         let bytes = self.remote_bytes;
         let token = self.register_remote(Origin { link, id, hops, bytes: operation.size() });
         let deadline = local.now.after(timeout_ms.min(TIMEOUT_MAX_MS) * MILLISECOND);
+        if hops >= local.settings.hops_max && matches!(operation, Operation::Command(_)) {
+            self.order_next(token);
+        }
         self.open(token, deadline);
         (
             token,

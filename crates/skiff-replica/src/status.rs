@@ -119,6 +119,9 @@ pub struct Health {
     pub admission: Admission,
     /// The state machine version that each member last reported.
     pub machine_versions: BTreeMap<NodeId, u32>,
+    /// Nanoseconds without progress, if the state machine is
+    /// [stalled](crate::Event::MachineStalled).
+    pub stalled: Option<u64>,
 }
 
 /// A recent contact with another instance of the cluster.

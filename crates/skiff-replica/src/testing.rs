@@ -73,7 +73,7 @@ pub(crate) fn member() -> Member {
     Member::new(
         leader(),
         MachineStart { checkpoint: Index(0), stored: Index(0), time: None },
-        Instant(0),
+        &context().local,
     )
 }
 

@@ -22,6 +22,12 @@ pub struct Envelope {
 }
 
 impl Envelope {
+    /// Returns `true` if a request or answer with this much content is [bulk](Self::is_bulk) data.
+    #[must_use]
+    pub const fn is_bulk_content(length: usize) -> bool {
+        length > LIGHT
+    }
+
     /// Returns `true` for a snapshot offer or chunk. Snapshots can be very large, so a transport
     /// should not let them delay heartbeats or log entries.
     #[must_use]
@@ -35,7 +41,7 @@ impl Envelope {
     pub fn is_bulk(&self) -> bool {
         match &self.body {
             Body::Raft { message: Message::Append(append), .. } => !append.entries.is_empty(),
-            Body::Request(_) | Body::Answer(_) => self.content_len() > LIGHT,
+            Body::Request(_) | Body::Answer(_) => Self::is_bulk_content(self.content_len()),
             Body::Fetched(fetched) => !fetched.entries.is_empty(),
             Body::Offer(_) | Body::Piece(_) => true,
             _ => false,
@@ -108,6 +114,14 @@ pub enum Body {
     OldCopy {
         /// A human-readable description of the evidence.
         reason: String,
+    },
+    /// The progress of the sender's state machine. A leader whose state machine is stalled sends it
+    /// to find a successor.
+    Progress {
+        /// The last entry that the sender has applied.
+        applied: Index,
+        /// `false` from the leader, and `true` from a member that could take over.
+        is_reply: bool,
     },
 }
 

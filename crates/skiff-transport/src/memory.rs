@@ -157,6 +157,10 @@ impl Transport for MemoryTransport {
         self.network.tell(self.network.change(|topology| topology.remove(self.owner)));
     }
 
+    fn is_in_process(&self) -> bool {
+        true
+    }
+
     fn tick(&self, _: Instant) {
         self.network.tell(self.network.change(Topology::establish));
     }

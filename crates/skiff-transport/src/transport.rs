@@ -59,6 +59,12 @@ pub trait Transport: Send + Sync {
         Vec::new()
     }
 
+    /// Whether all peers are in this process and messages need no I/O. A node on such a transport
+    /// stays on the application's runtime; any other node calls its transport from its own thread.
+    fn is_in_process(&self) -> bool {
+        false
+    }
+
     /// Supplies the current monotonic time, at least once per heartbeat interval. A transport
     /// without a clock can use it to time out calls and reconnect without a thread.
     fn tick(&self, now: Instant) {

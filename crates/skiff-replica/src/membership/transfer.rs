@@ -75,6 +75,8 @@ impl Shutdown {
 
     /// Starts a transfer if this node leads. Returns whether it must wait for the next leader.
     pub(crate) fn awaits_leader(&mut self, raft: &mut Raft, now: Instant) -> bool {
+        // The peers must learn the commit index before this node is gone.
+        raft.set_commit_interval(0);
         if raft.is_leader() && raft.transferring().is_none() {
             raft.step(now, core::Input::TransferLeadership { token: Token::ZERO, to: None });
         }

@@ -174,7 +174,7 @@ impl Replica {
         self.roster = Roster::of(&raft);
         self.cx.peers.dial_members(raft.membership(), local);
         let members = raft.committed_membership().1.clone();
-        let member = Box::new(Member::new(raft, machine, local.now));
+        let member = Box::new(Member::new(raft, machine, local));
         self.transition(Phase::Member(member));
         let waiting = self
             .cx

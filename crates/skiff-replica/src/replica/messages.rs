@@ -104,6 +104,16 @@ impl Replica {
             Body::OldCopy { reason } if is_ours && self.phase.knows_member(from) => {
                 self.exit_stale(link, reason)
             }
+            Body::Progress { applied, is_reply } if is_ours => {
+                let (Some(member), cx) = (self.phase.member(), &mut self.cx) else { return Ok(()) };
+                if is_reply {
+                    member.progress_received(from, applied, cx.local.now);
+                } else if let Some(reply) =
+                    member.progress_reply(cx).filter(|_| self.shutdown.is_none())
+                {
+                    cx.send(link, reply);
+                }
+            }
             Body::Fetch(fetch) if is_ours => {
                 let Some(log) = self.phase.log() else { return Ok(()) };
                 if self.repair_server.fetch(link, *fetch, log, &mut self.cx) {
@@ -329,7 +339,10 @@ impl Replica {
                 self.cx.peers.dial(&address, &mut self.cx.local);
             }
         }
-        self.phase.member().into_iter().for_each(|member| member.append_due_digest(&self.cx));
+        if let Some(member) = self.phase.member() {
+            member.append_due_digest(&self.cx);
+            member.seek_successor(&mut self.cx);
+        }
         self.check_digests();
         self.broadcast_hello();
     }

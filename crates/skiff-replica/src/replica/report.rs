@@ -64,7 +64,8 @@ pub(super) fn status(
     }
 }
 
-pub(super) fn health(view: View<'_>, replaying: bool, cx: &Context) -> Health {
+pub(super) fn health(phase: &Phase, replaying: bool, cx: &Context) -> Health {
+    let view = phase.view();
     let members = view.members.into_iter().flat_map(|members| &members.nodes);
     let versions = members.map(|(id, node)| (*id, cx.peers.machine_version(*id, node, &cx.local)));
     let quorum = || full_quorum(view.raft?, cx.links(), &cx.local);
@@ -75,6 +76,11 @@ pub(super) fn health(view: View<'_>, replaying: bool, cx: &Context) -> Health {
         conflicts: cx.peers.conflicts(cx.local.now),
         admission: admission::policy(&cx.local),
         machine_versions: versions.collect(),
+        stalled: if let Phase::Member(member) = phase {
+            member.stalled_for(cx.local.now)
+        } else {
+            None
+        },
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_core::{self as core, Index, Instant, NodeId, Raft, Reject, Token};
-use skiff_transport::{Answer, Consistency, Request, SessionAsk};
+use skiff_transport::{Answer, Consistency, Envelope, Request, SessionAsk};
 
 use super::{
     Replica,
@@ -219,6 +219,7 @@ impl Replica {
             None => return self.hold_or_refuse(token, Operation::Command(proposal)),
             // During a leadership transfer, commands wait for the next leader.
             Some(_) if member.raft.is_leader() && member.raft.holds_proposals() => {}
+            Some(_) if member.raft.is_leader() && cx.requests.would_overtake(token, None) => {}
             Some(_) if member.raft.is_leader() && proposal == Proposal::Digest => {
                 if member.compare(token, cx) {
                     return;
@@ -238,7 +239,10 @@ impl Replica {
                 return cx.refuse(token, Refused::NotLeader { leader: self.phase.view().leader() });
             }
             Some(leader) => {
-                if let Some(link) = self.link_to_leader(leader) {
+                let is_bulk = Envelope::is_bulk_content(proposal.size());
+                if let Some(link) = self.link_to_leader(leader)
+                    && !self.cx.requests.would_overtake(token, Some((link, is_bulk)))
+                {
                     return match self.cx.requests.forward(token, link, proposal, &self.cx.local) {
                         Ok(request) => self.cx.send(link, request),
                         Err(busy) => self.cx.refuse(token, busy),
@@ -296,8 +300,14 @@ impl Replica {
         match result {
             Ok(response) => self.cx.respond(token, response),
             // Only this refusal proves that the command was not appended, so a retry is safe.
-            Err(Refused::NotLeader { .. }) => self.hold(token, Operation::Command(command)),
+            // An ordered command is not retried, because a later one may have been appended.
+            Err(Refused::NotLeader { .. }) if !self.cx.requests.is_ordered(token) => {
+                self.hold(token, Operation::Command(command));
+            }
             Err(refused) => self.cx.refuse(token, refused),
+        }
+        if self.cx.requests.can_resume_order() {
+            self.release_held();
         }
         if report::is_done_with(on, &self.cx) {
             self.send_hello(on);

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, mem};
 
 use skiff_core::{Instant, Token};
-use skiff_transport::{Ask, Body, MemberChange, Request};
+use skiff_transport::{Ask, Body, Envelope, MemberChange, Request};
 
 use super::{
     Requests,
@@ -46,7 +46,12 @@ impl Requests {
             return Err(Refused::Busy { bytes });
         }
         self.advance(token, Stage::Forwarded { link, command: command.clone() });
-        Ok(self.message(token, command.into(), local.now))
+        let mut hops = self.hops(token) + 1;
+        if self.is_ordered(token) {
+            self.forwarded_in_order(token, (link, Envelope::is_bulk_content(command.size())));
+            hops = local.settings.hops_max;
+        }
+        Ok(self.message(token, command.into(), hops, local.now))
     }
 
     /// Returns the message that takes a membership change to the leader on `link`.
@@ -58,12 +63,11 @@ impl Requests {
         now: Instant,
     ) -> Body {
         self.advance(token, Stage::ChangeForwarded { link, change: change.clone() });
-        self.message(token, Ask::Change(change), now)
+        self.message(token, Ask::Change(change), self.hops(token) + 1, now)
     }
 
-    fn message(&self, token: Token, ask: Ask, now: Instant) -> Body {
+    fn message(&self, token: Token, ask: Ask, hops: u32, now: Instant) -> Body {
         let timeout_ms = self.deadline_of(token).unwrap_or(now).since(now).div_ceil(MILLISECOND);
-        let hops = self.hops(token) + 1;
         Body::Request(Box::new(Request { id: token.0, timeout_ms, hops, ask }))
     }
 
@@ -84,6 +88,7 @@ impl Requests {
         }
         self.advance(token, Stage::Held(operation));
         self.held.push_back(token);
+        self.held_in_order(token);
         self.retry_at
             .get_or_insert_with(|| local.now.after(local.settings.core.heartbeat_interval));
         Ok(())
@@ -98,9 +103,13 @@ impl Requests {
         self.retry_at = None;
         let mut held = mem::take(&mut self.held);
         if has_leader {
+            self.none_held();
             return held;
         }
         held.retain(|token| self.stage(*token).is_some());
+        if held.is_empty() {
+            self.none_held();
+        }
         let retry_at = local.now.after(local.settings.core.heartbeat_interval);
         (self.retry_at, self.held) = ((!held.is_empty()).then_some(retry_at), held);
         VecDeque::new()

@@ -26,6 +26,7 @@ pub(super) const IDLE: usize = 1024;
 pub(super) struct Slot {
     pub(super) deadline: Instant,
     pub(super) stage: Stage,
+    pub(super) is_ordered: bool,
 }
 
 impl Slot {
@@ -35,14 +36,14 @@ impl Slot {
 }
 
 impl Ring {
-    pub(super) fn open(&mut self, token: Token, deadline: Instant) {
+    pub(super) fn open(&mut self, token: Token, deadline: Instant, is_ordered: bool) {
         if self.slots.is_empty() {
             self.first = token.0;
         }
         let at = self.place(token);
         debug_assert_eq!(at, Some(self.slots.len()), "token {token} is not consecutive");
         if at == Some(self.slots.len()) {
-            self.slots.push_back(Slot { deadline, stage: Stage::New });
+            self.slots.push_back(Slot { deadline, stage: Stage::New, is_ordered });
             self.waiting += 1;
         }
     }

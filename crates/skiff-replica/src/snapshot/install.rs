@@ -52,7 +52,7 @@ impl Snapshots {
             return if is_obsolete { Ok(()) } else { Err(error) };
         }
         self.schedule.restored();
-        member.restored(position, cx.local.now);
+        member.restored(position, &mut cx.local);
         self.serve_waiters(true, member, cx);
         cx.requests.applied(position.index);
         Ok(())

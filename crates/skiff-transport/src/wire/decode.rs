@@ -91,6 +91,10 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
         body::OLD_COPY => {
             return Ok(Body::OldCopy { reason: pb::OldCopy::decode(part)?.reason });
         }
+        body::PROGRESS => {
+            let pb::Progress { applied, is_reply } = pb::Progress::decode(part)?;
+            return Ok(Body::Progress { applied: Index(applied), is_reply });
+        }
         body::FETCHED => return fetched(part).map(|it| Body::Fetched(Box::new(it))),
         body::PRE_VOTE => {
             let it = pb::PreVote::decode(part)?;

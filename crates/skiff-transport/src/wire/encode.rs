@@ -39,6 +39,10 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
         Body::OldCopy { reason } => {
             message::encode(body::OLD_COPY, &pb::OldCopy { reason: reason.clone() }, out);
         }
+        Body::Progress { applied, is_reply } => {
+            let it = pb::Progress { applied: applied.0, is_reply: *is_reply };
+            message::encode(body::PROGRESS, &it, out);
+        }
         Body::Fetched(it) => entries::encode(body::FETCHED, &fetched(it), out),
         Body::Offer(it) => message::encode(body::OFFER, &offer(it), out),
         Body::Piece(it) => message::encode(body::PIECE, &piece(it), out),

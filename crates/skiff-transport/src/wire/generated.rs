@@ -32,7 +32,7 @@ pub struct Envelope {
     /// Fields numbered 16 and above are bodies. Exactly one must be present.
     #[prost(
         oneof = "envelope::Body",
-        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
+        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -63,6 +63,8 @@ pub mod envelope {
         NotYet(super::NotYet),
         #[prost(message, tag = "26")]
         OldCopy(super::OldCopy),
+        #[prost(message, tag = "27")]
+        Progress(super::Progress),
         #[prost(message, tag = "30")]
         Piece(super::Piece),
         #[prost(message, tag = "31")]
@@ -233,6 +235,14 @@ pub struct NotYet {
 pub struct OldCopy {
     #[prost(string, tag = "1")]
     pub reason: ::prost::alloc::string::String,
+}
+/// The sender's applied index. A stalled leader sends it, and a possible successor replies.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Progress {
+    #[prost(uint64, tag = "1")]
+    pub applied: u64,
+    #[prost(bool, tag = "2")]
+    pub is_reply: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Request {

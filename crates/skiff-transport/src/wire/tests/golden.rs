@@ -130,6 +130,7 @@ fn envelopes() -> Vec<(&'static str, Envelope)> {
         ("old copy", envelope(Body::OldCopy { reason: "opened once, of twice".into() })),
         ("hello with what is committed", hello_with_commit()),
         ("hello with one that has moved", hello_with_moved()),
+        ("progress", envelope(Body::Progress { applied: Index(7), is_reply: true })),
     ]
 }
 

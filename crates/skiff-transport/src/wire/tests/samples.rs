@@ -59,6 +59,8 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => any_newcomer().prop_map(|it| Body::Newcomer(Box::new(it))),
         1 => (text(), any::<bool>()).prop_map(|(reason, removed)| Body::NotYet { reason, removed }),
         1 => text().prop_map(|reason| Body::OldCopy { reason }),
+        1 => any::<(u64, bool)>()
+            .prop_map(|(index, is_reply)| Body::Progress { applied: Index(index), is_reply }),
         1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
         1 => any_offer().prop_map(|it| Body::Offer(Box::new(it))),
         1 => any_piece().prop_map(|it| Body::Piece(Box::new(it))),

@@ -1,0 +1,72 @@
+//! Keeps [ordered](crate::Replica::submit) commands in order on their way to the leader's log.
+//!
+//! A command waits while an earlier one is held, or is in flight on another path. It is sent to one
+//! leader only, marked as out of hops, so that the receiver keeps the order and cannot pass it on.
+
+use std::collections::VecDeque;
+
+use skiff_core::Token;
+
+use super::{Requests, Stage};
+use crate::types::{LinkId, is_remote};
+
+/// A connection, and whether the message is bulk data, which other messages may overtake.
+pub(crate) type Path = (LinkId, bool);
+
+#[derive(Debug, Default)]
+pub(super) struct Order {
+    /// The request that is about to be opened as an ordered one.
+    pub(super) next: Option<Token>,
+    /// Whether a local, and a remote, ordered command was held since the last release.
+    is_holding: [bool; 2],
+    /// The forwarded commands, oldest first. All of them took `path`.
+    in_flight: VecDeque<Token>,
+    path: Option<Path>,
+}
+
+impl Requests {
+    /// Makes the request that is opened next with this token an ordered one.
+    pub(crate) const fn order_next(&mut self, token: Token) {
+        self.order.next = Some(token);
+    }
+
+    pub(crate) fn is_ordered(&self, token: Token) -> bool {
+        self.ring(token).get(token).is_some_and(|slot| slot.is_ordered)
+    }
+
+    /// Whether a command could overtake an earlier one if it took `path` now, or with `None`, if it
+    /// were appended here.
+    pub(crate) fn would_overtake(&mut self, token: Token, path: Option<Path>) -> bool {
+        let is_blocked = self.order.is_holding[usize::from(is_remote(token))]
+            || (!is_remote(token) && !self.is_drained() && self.order.path != path);
+        is_blocked && self.is_ordered(token)
+    }
+
+    pub(super) fn held_in_order(&mut self, token: Token) {
+        self.order.is_holding[usize::from(is_remote(token))] |= self.is_ordered(token);
+    }
+
+    pub(super) const fn none_held(&mut self) {
+        self.order.is_holding = [false; 2];
+    }
+
+    pub(super) fn forwarded_in_order(&mut self, token: Token, path: Path) {
+        self.order.in_flight.push_back(token);
+        self.order.path = Some(path);
+    }
+
+    /// Whether local ordered commands are held although none is in flight any more.
+    pub(crate) fn can_resume_order(&mut self) -> bool {
+        self.is_drained() && self.order.is_holding[0]
+    }
+
+    fn is_drained(&mut self) -> bool {
+        while let Some(token) = self.order.in_flight.front() {
+            if matches!(self.stage(*token), Some(Stage::Forwarded { .. })) {
+                return false;
+            }
+            self.order.in_flight.pop_front();
+        }
+        true
+    }
+}
