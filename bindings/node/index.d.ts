@@ -34,6 +34,12 @@ declare namespace Node {
      * snapshot is also taken after 64 MiB of entries.
      */
     snapshotAfter?: number | null;
+    /**
+     * Milliseconds for which `apply` may make no progress. The node then emits an `ESTALLED`
+     * warning and, if it leads, transfers leadership to a voter that is ahead. 0 disables this.
+     * Needs `listen` or `dataDir`. Default: 5,000.
+     */
+    stallTimeout?: number | null;
     /** The listen address, as `HOST:PORT`. Selects the built-in transport and log. */
     listen?: string | null;
     /** The address at which peers reach the node, if it differs from `listen`. */

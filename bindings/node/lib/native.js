@@ -266,6 +266,10 @@ class Native {
     if (!this.stopped) this.node.report(failure(message, code));
   }
 
+  warn({ code, message }) {
+    if (!this.stopped) this.node.warn(message, code);
+  }
+
   halted() {
     this.machine.close();
     this.limitShutdown();

@@ -24,6 +24,7 @@ const is = {
   function: (value) => typeof value === 'function',
   object: (value) => typeof value === 'object' || typeof value === 'function',
   [MILLISECONDS]: (value) => Number.isFinite(value) && value > 0,
+  'number of milliseconds, or 0': (value) => Number.isFinite(value) && value >= 0,
   'whole number above zero': (value) => Number.isSafeInteger(value) && value > 0,
 };
 
@@ -48,6 +49,7 @@ const KINDS = {
   minElectionTimeout: MILLISECONDS,
   maxElectionTimeout: MILLISECONDS,
   commandTimeout: MILLISECONDS,
+  stallTimeout: 'number of milliseconds, or 0',
   callsAtOnce: 'whole number above zero',
   snapshotAfter: 'whole number above zero',
 };

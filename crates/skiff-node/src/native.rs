@@ -98,6 +98,8 @@ pub struct NativeOptions {
     pub structured: bool,
     /// The number of entries between snapshots.
     pub snapshot_after: Option<i64>,
+    /// How long `apply` may make no progress before the node counts as stalled; 0 for no limit.
+    pub stall_timeout: Option<f64>,
 }
 
 /// A node with Skiff's own transport and log. It queues jobs for JavaScript and calls `wake` when
@@ -220,6 +222,8 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
     let machine = Machine { link: Arc::clone(link), applies, keeps, digests, has_applied: false };
     let mut builder = Node::builder()
         .state_machine(machine)
+        // The runtime already belongs to Skiff, and the state machine has its own thread.
+        .isolated(false)
         .id_generator(move || fresh_id.clone())
         .insecure(options.insecure)
         .forward_commands(options.forward_commands)
@@ -237,6 +241,9 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
         let Options { snapshot_after_bytes, log_keep_bytes, .. } = Options::default();
         builder = builder.snapshot_after(Some(entries), snapshot_after_bytes);
         builder = builder.log_keep(entries, log_keep_bytes);
+    }
+    if let Some(timeout) = options.stall_timeout {
+        builder = builder.stall_timeout((timeout > 0.0).then(|| span(timeout)));
     }
     if let Some(id) = options.id {
         builder = builder.id(id);
@@ -355,6 +362,13 @@ fn told(event: Event, term: u64) -> Option<Job> {
         Event::InstanceConflict { description, .. } => {
             Some(Job::Alert { code: "ECONFLICT", message: description })
         }
+        Event::MachineStalled { applied, .. } => Some(Job::Warn {
+            code: "ESTALLED",
+            message: format!(
+                "the state machine made no progress after index {applied} for options.stallTimeout: \
+                 the event loop was blocked, or a promise from options.apply has not settled"
+            ),
+        }),
         Event::Error(_) => Some(Job::Halted),
         Event::ReplicasDiffer(comparison) => Some(Job::Diverged { comparison }),
         Event::ElectionTimeout => Some(Job::ElectionTimeout),

@@ -103,7 +103,7 @@ impl Acceptor {
             return;
         };
         let acceptor = self.clone();
-        self.shared.runtime.spawn(async move {
+        self.shared.runtime().spawn(async move {
             let stop = acceptor.shared.stop.clone();
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -222,7 +222,7 @@ impl Acceptor {
             return;
         }
         let task = state.clone();
-        self.shared.runtime.spawn(async move {
+        self.shared.runtime().spawn(async move {
             let inbox = tokio::select! {
                 () = task.stop.cancelled() => None,
                 inbox = inbox => inbox.ok(),

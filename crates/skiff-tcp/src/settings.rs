@@ -123,7 +123,8 @@ impl TcpBuilder {
         self
     }
 
-    /// Sets the tokio runtime. Default: the runtime in which [`build`](Self::build) is called.
+    /// Sets the tokio runtime. Default: the runtime of the node that opens the transport; for a
+    /// client, the one in which [`build`](Self::build) is called.
     pub fn runtime(mut self, runtime: Handle) -> Self {
         self.runtime = Some(runtime);
         self
@@ -152,7 +153,7 @@ impl TcpBuilder {
                           and `idle_timeout` must be at least 4 ms";
             return Err(TransportError::Other(reason.into()));
         }
-        let runtime = match self.runtime {
+        let fallback = match self.runtime.clone() {
             Some(runtime) => runtime,
             None => Handle::try_current().map_err(|_| {
                 let reason = "tcp: no tokio runtime is running; build the transport inside one, or \
@@ -160,6 +161,6 @@ impl TcpBuilder {
                 TransportError::Other(reason.into())
             })?,
         };
-        Ok(TcpTransport::start(settings, runtime))
+        Ok(TcpTransport::start(settings, self.runtime, fallback))
     }
 }

@@ -24,7 +24,10 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) settings: Arc<Settings>,
-    pub(crate) runtime: Handle,
+    /// The runtime that was set, or else the one that was current in `open`.
+    runtime: OnceLock<Handle>,
+    /// The runtime that was current in `build`.
+    fallback: Handle,
     pub(crate) tally: Tally,
     pub(crate) complaints: Complaints,
     pub(crate) stop: CancellationToken,
@@ -35,6 +38,10 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn runtime(&self) -> &Handle {
+        self.runtime.get().unwrap_or(&self.fallback)
+    }
+
     /// The name of the node; empty if it has none.
     pub(crate) fn node(&self) -> &str {
         self.node.get().map_or("", String::as_str)
@@ -62,9 +69,10 @@ impl TcpTransport {
         TcpBuilder::default()
     }
 
-    pub(crate) fn start(settings: Settings, runtime: Handle) -> Self {
+    pub(crate) fn start(settings: Settings, runtime: Option<Handle>, fallback: Handle) -> Self {
         let shared = Shared {
-            runtime,
+            runtime: runtime.map(OnceLock::from).unwrap_or_default(),
+            fallback,
             tally: Tally::default(),
             complaints: Complaints::default(),
             stop: CancellationToken::new(),
@@ -101,7 +109,7 @@ impl TcpTransport {
         let listener = std::net::TcpListener::bind(at)?;
         listener.set_nonblocking(true)?;
         let bound = listener.local_addr()?;
-        let _runtime = self.shared.runtime.enter();
+        let _runtime = self.shared.runtime().enter();
         Ok((TcpListener::from_std(listener)?, bound))
     }
 
@@ -144,6 +152,9 @@ impl Transport for TcpTransport {
     fn open(&self, local: Local, accepted: Accepted) -> Result<Option<String>, TransportError> {
         // The first name stays: there is one node to a transport.
         let _named = self.shared.node.set(local.name);
+        if let Ok(current) = Handle::try_current() {
+            self.shared.runtime.get_or_init(|| current);
+        }
         let Some(address) = local.listen else { return Ok(None) };
         let refused = |reason| TransportError::Listen { address: address.clone(), reason };
         let (listener, bound) = self.bind(&address).map_err(refused)?;
@@ -151,7 +162,7 @@ impl Transport for TcpTransport {
         let advertised = advertised.unwrap_or_else(|| bound.to_string());
         let listener = Arc::new(Listener::new(listener));
         let acceptor = Acceptor::new(self.shared.clone(), accepted);
-        self.shared.runtime.spawn(acceptor.run(listener.clone()));
+        self.shared.runtime().spawn(acceptor.run(listener.clone()));
         *self.listener.lock().unwrap_or_else(PoisonError::into_inner) = Some(listener);
         Ok(Some(advertised))
     }
@@ -162,7 +173,7 @@ impl Transport for TcpTransport {
             return Err(TransportError::Closed("the transport is shut down"));
         }
         let (state, inbox) = State::new(self.shared.clone(), address.to_owned());
-        self.shared.runtime.spawn(dial::keep_dialling(state.clone(), inbox));
+        self.shared.runtime().spawn(dial::keep_dialling(state.clone(), inbox));
         Ok(Arc::new(TcpConnection(state)))
     }
 

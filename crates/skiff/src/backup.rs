@@ -120,10 +120,9 @@ pub(crate) struct Downloaded {
 impl Downloaded {
     /// Renames the file to `to`, after checking again that the target may be written.
     pub(crate) async fn place(self, to: &Path, replaces: bool) -> Result<BackedUp, BackupError> {
-        check_target(to, replaces)?;
+        check_target_async(to, replaces).await?;
         let Self { backup, info, unfinished } = self;
-        blocking(move || backup.place()).await?;
-        drop(unfinished);
+        blocking(move || backup.place().map(|()| drop(unfinished))).await?;
         Ok(BackedUp::of(&info))
     }
 }
@@ -183,6 +182,12 @@ pub(crate) fn check_target(to: &Path, replaces: bool) -> Result<(), BackupError>
         return Err(StoreError::Misuse(reason).into());
     }
     if replaces { Ok(()) } else { Err(BackupError::Exists { path: to.to_owned() }) }
+}
+
+/// Runs [`check_target`] on a blocking thread.
+pub(crate) async fn check_target_async(to: &Path, replaces: bool) -> Result<(), BackupError> {
+    let to = to.to_owned();
+    blocking(move || Ok(check_target(&to, replaces))).await?
 }
 
 async fn blocking<T: Send + 'static>(

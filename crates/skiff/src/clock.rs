@@ -1,12 +1,22 @@
-//! A node's monotonic clock, in nanoseconds since its start.
+//! A node's monotonic clock, in nanoseconds since its start. It is the clock of the runtime that
+//! runs the driver, so it follows `tokio::time::pause` and `advance`.
 
-use std::time::{Duration, Instant};
+use std::{sync::mpsc, time::Duration};
 
 use skiff_replica as replica;
+use tokio::time::Instant;
+
+/// The longest real time for which one job stops a paused clock.
+const HOLD_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     origin: Instant,
+}
+
+/// Keeps a paused clock from advancing by itself, until dropped.
+pub(crate) struct Hold {
+    _release: mpsc::Sender<()>,
 }
 
 impl Clock {
@@ -18,19 +28,31 @@ impl Clock {
         replica::Instant(nanos(self.origin.elapsed()))
     }
 
-    /// The instant `duration` from now.
-    pub(crate) fn after(self, duration: Duration) -> replica::Instant {
-        self.now().after(nanos(duration))
+    /// Converts an instant of this clock to a tokio instant.
+    pub(crate) fn runtime_instant(self, at: replica::Instant) -> Instant {
+        self.origin + Duration::from_nanos(at.0).min(FOREVER)
     }
 
-    /// Converts an instant of this clock to a tokio instant.
-    pub(crate) fn runtime_instant(self, at: replica::Instant) -> tokio::time::Instant {
-        (self.origin + Duration::from_nanos(at.0).min(FOREVER)).into()
+    /// Returns a hold for a job on another thread, if the clock has stood still since `earlier`.
+    ///
+    /// An idle runtime advances a paused clock to its next timer, so the job would seem to take
+    /// seconds. Tokio does not do that while a blocking task runs.
+    pub(crate) fn hold(self, earlier: replica::Instant) -> Option<Hold> {
+        (self.now() == earlier).then(|| {
+            let (release, released) = mpsc::channel();
+            tokio::task::spawn_blocking(move || released.recv_timeout(HOLD_MAX));
+            Hold { _release: release }
+        })
     }
 }
 
 /// Thirty years: effectively unlimited, yet too short to overflow any clock.
 pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+
+/// The instant `timeout` from now, on the caller's runtime.
+pub(crate) fn deadline_after(timeout: Duration) -> Instant {
+    Instant::now() + timeout.min(FOREVER)
+}
 
 /// A duration in nanoseconds, saturating at 584 years.
 pub(crate) fn nanos(duration: Duration) -> u64 {

@@ -8,23 +8,27 @@ pub(crate) mod callers;
 pub(crate) mod machine;
 pub(crate) mod mailbox;
 pub(crate) mod network;
-mod reply;
+pub(crate) mod reply;
 pub(crate) mod shutdown;
 pub(crate) mod storage;
+pub(crate) mod wakeups;
 
-use std::{pin::Pin, time::Duration};
+use std::{future::poll_fn, mem, pin::Pin, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{
     Call, Event, Index, Input, Instant, Job, Outcome, Refused, Replica, storage::LogStore,
     transport::Signal,
 };
-use tokio::{sync::mpsc, time::Sleep};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    time::Sleep,
+};
 
 use self::{
     callers::{Caller, Callers},
     machine::{MachineLane, Work},
-    mailbox::{Mailbox, Message},
+    mailbox::{Mailbox, Message, Receiver, Request},
     network::Network,
     storage::Storage,
 };
@@ -35,7 +39,7 @@ use crate::{
     telemetry::{Telemetry, node_span},
 };
 
-/// The most messages that are handled before the replica's jobs run.
+/// The most messages, and the most requests, that are handled before the replica's jobs run.
 const BATCH_MAX: usize = 4096;
 /// Interval between status updates while no event forces one.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
@@ -65,6 +69,8 @@ pub(crate) struct Driver {
     published_at: Instant,
     /// A batch that takes longer to apply is reported as slow.
     slow_apply: Duration,
+    /// The size of the last batch of requests.
+    last_batch: usize,
     /// Stop requests that wait for the disk lane. A stopped replica would ignore a job's failure.
     deferred_stops: Vec<Input>,
     ended: Option<Result<(), NodeError>>,
@@ -93,23 +99,22 @@ impl Driver {
             ticked_at: now,
             published_at: now,
             slow_apply,
+            last_batch: 0,
             deferred_stops: Vec::new(),
             ended: None,
         }
     }
 
     /// Runs the node until it stops, and returns the reason.
-    pub(crate) async fn run(
-        mut self,
-        mut inbox: mpsc::UnboundedReceiver<Message>,
-    ) -> Result<(), NodeError> {
-        let mut messages = Vec::with_capacity(64);
+    pub(crate) async fn run(mut self, mut inbox: Receiver) -> Result<(), NodeError> {
+        let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
         let timer = tokio::time::sleep_until(self.clock.runtime_instant(self.now));
         tokio::pin!(timer);
         loop {
             self.run_jobs();
             self.network.flush(self.now, &self.replica);
             self.admit_clients();
+            self.callers.wake();
             if let Some(ended) = self.ended.take() {
                 return self.shut_down(ended, inbox).await;
             }
@@ -125,12 +130,21 @@ impl Driver {
                     self.disk_job_completed(result);
                     continue;
                 }
-                _ = inbox.recv_many(&mut messages, BATCH_MAX) => {}
+                () = inbox.wait() => {}
                 () = &mut timer => {}
+            }
+            // A multi-thread runtime runs a woken task next, so the first caller would start a batch
+            // of one. Let the other runnable callers submit too, unless the caller is alone.
+            if has_workers
+                && inbox.requests() > 0
+                && (self.last_batch > 1 || self.callers.any_waiting())
+            {
+                requeue().await;
+                inbox.take(None);
             }
             self.now = self.clock.now();
             // Handle messages before timeouts: a heartbeat that has arrived prevents an election.
-            messages.drain(..).for_each(|message| self.handle(message));
+            self.handle_batch(&mut inbox, BATCH_MAX);
             // A deadline that these messages made due is handled in the next iteration.
             if deadline <= self.now && self.replica.deadline().is_some_and(|at| at <= self.now) {
                 self.step(Input::Timeout);
@@ -138,11 +152,25 @@ impl Driver {
         }
     }
 
+    fn handle_batch(&mut self, inbox: &mut Receiver, limit: usize) {
+        for _ in 0..limit {
+            let Some(message) = inbox.next_message() else { break };
+            self.handle(message);
+        }
+        if inbox.requests() > 0 {
+            self.last_batch = inbox.requests();
+        }
+        for _ in 0..limit {
+            let Some(request) = inbox.next_request() else { break };
+            self.serve(request);
+        }
+    }
+
     fn disk_job_completed(&mut self, result: Option<Input>) {
         self.now = self.clock.now();
         self.step_if(result);
         self.run_jobs();
-        for stop in std::mem::take(&mut self.deferred_stops) {
+        for stop in mem::take(&mut self.deferred_stops) {
             self.handle(Message::Input(stop));
         }
     }
@@ -151,12 +179,10 @@ impl Driver {
     async fn shut_down(
         mut self,
         ended: Result<(), NodeError>,
-        mut inbox: mpsc::UnboundedReceiver<Message>,
+        mut inbox: Receiver,
     ) -> Result<(), NodeError> {
         inbox.close();
-        while let Ok(message) = inbox.try_recv() {
-            self.handle(message);
-        }
+        self.handle_batch(&mut inbox, usize::MAX);
         self.run_jobs();
         let machine = self.machine.close(node_span(&self.replica));
         self.network.shutdown();
@@ -231,35 +257,43 @@ impl Driver {
             Message::Input(input) => self.step(input),
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),
-            Message::Command { command, deadline, reply } => {
-                self.mailbox.taken(command.len());
-                self.call(Caller::Command(reply), Call::Command(command), deadline);
-            }
-            Message::Session { ask, deadline, reply } => {
-                self.mailbox.taken(mailbox::size_of(&ask));
-                self.call(Caller::Session(reply), Call::Session(ask), deadline);
-            }
-            Message::Read { consistency, deadline, reply } => {
-                self.call(Caller::Read(reply), Call::Read(consistency), deadline);
-            }
-            Message::Admin { call, deadline, reply } => {
-                self.call(Caller::Admin(reply), call, deadline);
-            }
             Message::Accepted(connection) => self.network.accept(connection),
-            Message::Status(reply) => {
+        }
+    }
+
+    fn serve(&mut self, request: Request) {
+        match request {
+            Request::Command { command, is_ordered: true, timeout, reply } => {
+                let (token, now) = (self.callers.insert(Caller::Command(reply)), self.now);
+                self.replica.submit(now, token, command, now.after(nanos(timeout)));
+            }
+            Request::Command { command, timeout, reply, .. } => {
+                self.call(Caller::Command(reply), Call::Command(command), timeout);
+            }
+            Request::Session { ask, timeout, reply } => {
+                self.call(Caller::Session(reply), Call::Session(ask), timeout);
+            }
+            Request::Read { consistency, timeout, reply } => {
+                self.call(Caller::Read(reply), Call::Read(consistency), timeout);
+            }
+            Request::Admin { call, timeout, reply } => {
+                self.call(Caller::Admin(reply), *call, timeout);
+            }
+            Request::Status(reply) => {
                 self.publish_status();
                 let _gone = reply.send(self.telemetry.status());
             }
+            Request::Input(input) => self.handle(Message::Input(*input)),
         }
     }
 
     /// Submits a local request unless its caller is gone. While the request can still be cancelled,
     /// dropping the caller cancels it.
-    fn call(&mut self, caller: Caller, call: Call, deadline: Instant) {
+    fn call(&mut self, caller: Caller, call: Call, timeout: Duration) {
         if caller.is_gone() {
             return;
         }
-        let token = self.callers.insert(caller);
+        let (token, deadline) = (self.callers.insert(caller), self.now.after(nanos(timeout)));
         self.step(Input::Call { token, call, deadline });
         if self.replica.can_cancel(token) {
             self.callers.watch(token, &self.mailbox);
@@ -289,7 +323,7 @@ impl Driver {
                 if let (Some(last), Some(raft)) = (write.entries.last(), self.replica.raft()) {
                     self.telemetry.metrics().sent(last.index, raft.is_leader());
                 }
-                let result = self.storage.write(write);
+                let result = self.storage.write(write, self.replica.is_mending(), self.now);
                 self.step_if(result);
             }
             Job::SaveSnapshot { meta, content } => {
@@ -335,26 +369,25 @@ impl Driver {
                 let callers = self.callers.take_batch(&apply.tokens);
                 self.machine.apply(apply, callers, self.now);
             }
-            Job::Capture => self.machine.submit(Work::Capture),
-            Job::Restore { content, mark } => self.machine.submit(Work::Restore { content, mark }),
+            Job::Capture => self.submit(Work::Capture),
+            Job::Restore { content, mark } => self.submit(Work::Restore { content, mark }),
             Job::RestoreSnapshot { position, node } => {
-                self.machine.submit(Work::RestoreSnapshot { position, node });
+                self.submit(Work::RestoreSnapshot { position, node });
             }
-            Job::Checkpoint { mark } => self.machine.submit(Work::Checkpoint { mark }),
-            Job::Digest { index } => self.machine.submit(Work::Digest { index }),
+            Job::Checkpoint { mark } => self.submit(Work::Checkpoint { mark }),
+            Job::Digest { index } => self.submit(Work::Digest { index }),
             Job::CloseMachine { index, reason } => {
-                self.machine.submit(Work::Close { index, reason });
+                self.submit(Work::Close { index, reason });
             }
             Job::TakeSnapshot { meta } if self.replica.is_streaming() => {
-                self.machine
-                    .submit(Work::StreamSnapshot { meta, streams: self.storage.streams().clone() });
+                self.submit(Work::StreamSnapshot { meta, streams: self.storage.streams().clone() });
             }
             Job::TakeSnapshot { meta } => {
-                self.machine.submit(Work::TakeSnapshot { meta, log: self.storage.reader() })
+                self.submit(Work::TakeSnapshot { meta, log: self.storage.reader() })
             }
             Job::Query { token, query, until } => {
-                let until = self.clock.runtime_instant(until);
-                self.machine.submit(Work::Query { token, query, until });
+                let until = std::time::Instant::now() + Duration::from_nanos(until.since(self.now));
+                self.submit(Work::Query { token, query, until });
             }
 
             Job::ReadReady { token, .. } => self.callers.allow_read(token),
@@ -382,6 +415,10 @@ impl Driver {
         }
     }
 
+    fn submit(&self, work: Work) {
+        self.machine.submit(work, self.now);
+    }
+
     fn on_disk(&mut self, job: impl FnOnce(&mut dyn LogStore) -> Option<Input> + Send + 'static) {
         let result = self.storage.run(job);
         self.step_if(result);
@@ -407,4 +444,17 @@ fn arm(timer: Pin<&mut Sleep>, clock: Clock, deadline: Instant) {
     if timer.is_elapsed() || at < timer.deadline() {
         timer.reset(at);
     }
+}
+
+/// Moves the current task behind the runnable ones. Unlike `yield_now`, it does not poll for I/O.
+async fn requeue() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }

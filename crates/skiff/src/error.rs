@@ -42,6 +42,13 @@ pub enum StartError {
     /// [`init`](crate::Builder::init) could not store the new cluster.
     #[error("cannot initialise the cluster: {0}")]
     Init(#[source] Box<NodeError>),
+    /// The node's thread or its runtime could not be created.
+    #[error("cannot start the node's thread: {reason}; raise the limit of threads or open files")]
+    #[non_exhaustive]
+    Thread {
+        /// The operating system's error.
+        reason: String,
+    },
 }
 
 /// Why a node stopped, or why a wait for it failed.

@@ -14,11 +14,12 @@ mod response;
 mod startup;
 mod status;
 mod telemetry;
+mod threads;
 mod view_stream;
 
 pub use client::Client;
 pub use error::{NodeError, StartError};
-pub use node::{Builder, Events, Idle, Node, Session, Watch};
+pub use node::{Builder, Events, Idle, Node, Session, Submitted, Watch};
 pub use options::{IdGenerator, Options, OptionsError};
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;

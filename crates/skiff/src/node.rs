@@ -5,6 +5,7 @@ mod builder;
 mod events;
 mod membership;
 mod session;
+mod submitted;
 
 use std::{
     fmt,
@@ -28,9 +29,11 @@ pub use self::{
     builder::{Builder, Idle},
     events::{Events, Watch},
     session::Session,
+    submitted::Submitted,
 };
 use crate::{
-    driver::{mailbox::Message, shutdown::stop_timeout},
+    clock::deadline_after,
+    driver::{mailbox::Request, reply, shutdown::stop_timeout},
     error::NodeError,
     options::Options,
     response::{decode_comparison, decode_fate, decode_taken},
@@ -125,7 +128,7 @@ impl<M: Snapshots> Node<M> {
     /// must be given all the others before its list closes, which is 10 times
     /// `max_election_timeout` after the last call. On a member, this only supplies an address.
     pub fn join(&self, peer: impl Into<String>) {
-        self.shared.mailbox.input(Input::Join { address: peer.into() });
+        self.shared.mailbox.control(Input::Join { address: peer.into() });
     }
 
     /// Waits until this node is a member of a cluster and knows its leader. There is no timeout,
@@ -195,18 +198,63 @@ impl<M: Snapshots> Node<M> {
         command: impl Into<M::Command>,
         timeout: Duration,
     ) -> Result<M::Response, CommandError> {
-        let command = command.into().encode().map_err(|error| CommandError::Undecodable {
+        let submitted = self.enqueue(&command.into(), false, timeout)?;
+        submitted.await
+    }
+
+    /// Queues a command and returns at once, so that one task can keep thousands of commands in
+    /// flight. The returned future yields the result of [`command`](Self::command). Dropping it
+    /// does not cancel the command.
+    ///
+    /// Commands that succeed take effect in the order in which they were submitted to this node,
+    /// also if it [forwards](crate::Builder::forward_commands) them. A command that fails does not
+    /// stop later ones, and is not retried with another leader. One whose
+    /// [outcome](CommandError::outcome) is unknown may take effect at any later time.
+    ///
+    /// # Errors
+    ///
+    /// If the command cannot be encoded, the node has stopped, or its
+    /// [queue](crate::Builder::max_queue_bytes) is full. The command then has no effect.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = skiff::Node::builder().start().await?;
+    /// let pending = ["a", "b", "c"].map(|command| node.submit(command));
+    /// for result in pending {
+    ///     println!("{:?}", result?.await?);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[doc(alias = "pipeline")]
+    pub fn submit(
+        &self,
+        command: impl Into<M::Command>,
+    ) -> Result<Submitted<M::Response>, CommandError> {
+        let timeout = self.shared.options.command_timeout;
+        let mut submitted = self.enqueue(&command.into(), true, timeout)?;
+        submitted.0.detach();
+        Ok(submitted)
+    }
+
+    fn enqueue(
+        &self,
+        command: &M::Command,
+        is_ordered: bool,
+        timeout: Duration,
+    ) -> Result<Submitted<M::Response>, CommandError> {
+        let command = command.encode().map_err(|error| CommandError::Undecodable {
             reason: error.to_string(),
             outcome: Outcome::NotApplied,
         })?;
-        let (reply, answer) = oneshot::channel::<Result<M::Response, CommandError>>();
-        let deadline = self.shared.clock.after(timeout);
-        let put = self.shared.mailbox.command(command, deadline, Box::new(reply));
+        let (reply, answer) = reply::channel();
+        let request = Request::Command { command, is_ordered, timeout, reply: reply.erase() };
+        let put = self.shared.mailbox.request(request);
         put.inspect_err(|error| self.shared.calls.refused(error.outcome()))?;
-        answer.await.unwrap_or_else(|_| {
-            // The driver ended without answering, so the outcome is unknown.
-            Err(CommandError::Stopped { outcome: Outcome::Unknown, position: None })
-        })
+        Ok(Submitted(answer))
     }
 
     /// Opens a session, in which a command executes once however often it is retried.
@@ -239,14 +287,14 @@ impl<M: Snapshots> Node<M> {
         consistency: Consistency,
         read: impl FnOnce(&M) -> T,
     ) -> Result<T, ReadError> {
-        let deadline = self.shared.clock.after(self.shared.options.command_timeout);
+        let timeout = self.shared.options.command_timeout;
+        // The deadline also limits the wait for a slow state machine.
+        let until = deadline_after(timeout);
         if consistency != Consistency::Local {
-            let (reply, ready) = oneshot::channel();
-            self.shared.mailbox.put(Message::Read { consistency, deadline, reply });
+            let (reply, ready) = reply::channel();
+            let _ended = self.shared.mailbox.request(Request::Read { consistency, timeout, reply });
             ready.await.unwrap_or(Err(ReadError::Stopped))?;
         }
-        // The deadline also limits the wait for a slow state machine.
-        let until = self.shared.clock.runtime_instant(deadline);
         if consistency == Consistency::Local {
             self.shared.replayed(until).await?;
         }
@@ -272,7 +320,7 @@ impl<M: Snapshots> Node<M> {
     /// The node's current status, or its last status if it has stopped.
     pub async fn status(&self) -> Status {
         let (reply, status) = oneshot::channel();
-        self.shared.mailbox.put(Message::Status(reply));
+        let _ended = self.shared.mailbox.request(Request::Status(reply));
         match status.await {
             Ok(status) => status,
             Err(_) => self.shared.status.borrow().clone(),
@@ -378,9 +426,8 @@ impl<M: Snapshots> Node<M> {
 
     /// Sends a request for the node itself rather than its state machine.
     async fn admin_request(&self, call: Call, timeout: Duration) -> Result<bytes::Bytes, Refused> {
-        let deadline = self.shared.clock.after(timeout);
-        let (reply, answer) = oneshot::channel();
-        self.shared.mailbox.put(Message::Admin { call, deadline, reply });
+        let ((reply, answer), call) = (reply::channel(), Box::new(call));
+        let _ended = self.shared.mailbox.request(Request::Admin { call, timeout, reply });
         let gone = Refused::Stopped { outcome: Outcome::Unknown, position: None };
         answer.await.unwrap_or(Err(gone))
     }
@@ -399,7 +446,7 @@ impl<M: Snapshots> Node<M> {
     ///
     /// If the node stops or has stopped because of an error, or does not stop in time.
     pub async fn stop(&self) -> Result<(), NodeError> {
-        self.shared.mailbox.input(Input::Leave);
+        self.shared.mailbox.control(Input::Leave);
         let timeout = stop_timeout(&self.shared.options, M::KEEPS_MARKS);
         match tokio::time::timeout(timeout, self.stopped()).await {
             Ok(ended) => ended,

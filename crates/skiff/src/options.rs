@@ -125,6 +125,10 @@ pub struct Options {
     pub max_retained_log_bytes: Option<u64>,
     /// See [`Builder::max_client_queue_bytes`](crate::Builder::max_client_queue_bytes).
     pub max_client_queue_bytes: usize,
+    /// See [`Builder::isolated`](crate::Builder::isolated); `None` lets the transport decide.
+    pub isolated: Option<bool>,
+    /// See [`Builder::stall_timeout`](crate::Builder::stall_timeout).
+    pub stall_timeout: Option<Duration>,
 }
 
 impl Default for Options {
@@ -169,6 +173,8 @@ impl Default for Options {
             admission: None,
             max_retained_log_bytes: None,
             max_client_queue_bytes: 96 << 20,
+            isolated: None,
+            stall_timeout: Some(Duration::from_secs(5)),
         }
     }
 }
@@ -247,6 +253,7 @@ impl Options {
         let zero = [
             ("the heartbeat interval", self.heartbeat_interval.is_zero()),
             ("the command timeout", self.command_timeout.is_zero()),
+            ("the stall timeout", self.stall_timeout == Some(Duration::ZERO)),
             ("the session timeout", self.session_timeout.is_zero()),
             ("the session limit", self.max_sessions == 0),
             ("the session response cache size", self.max_session_bytes == 0),

@@ -12,6 +12,7 @@ use skiff_replica::{
 use skiff_tcp::TcpTransport;
 use skiff_wal::{DiskPersistence, backup::is_recovery_interrupted, disk::files::FileDisk};
 use tokio::{
+    runtime::Handle,
     sync::{broadcast, watch},
     time::timeout_at,
 };
@@ -25,6 +26,7 @@ use crate::{
         mailbox::{Mailbox, Message},
         network::Network,
         storage::Storage,
+        wakeups::{Relay, Wakeups},
     },
     error::{NodeError, StartError},
     options::Options,
@@ -32,16 +34,19 @@ use crate::{
     recover::RecoverError,
     status::Status,
     telemetry::{NodeMetrics, RequestCounters, Telemetry},
+    threads::NodeThread,
 };
 
 /// Intervals are capped at one year, because other timeouts are multiples of them.
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
+/// A busy leader sends its commit index without entries at most this often, in nanoseconds.
+const COMMIT_INTERVAL: u64 = 2_000_000;
+
 /// The state that all handles of a node share. Dropping it stops the node.
 pub(crate) struct RunningNode {
     pub(crate) name: String,
     pub(crate) options: Options,
-    pub(crate) clock: Clock,
     pub(crate) mailbox: Mailbox,
     pub(crate) calls: RequestCounters,
     pub(crate) machine: MachineSlot,
@@ -52,7 +57,7 @@ pub(crate) struct RunningNode {
 
 impl Drop for RunningNode {
     fn drop(&mut self) {
-        self.mailbox.input(Input::Stop);
+        self.mailbox.control(Input::Stop);
     }
 }
 
@@ -123,9 +128,7 @@ impl Startup {
     }
 
     async fn run(self) -> Result<RunningNode, StartError> {
-        if tokio::runtime::Handle::try_current().is_err() {
-            return Err(StartError::NoRuntime);
-        }
+        let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let Self {
             options,
             machine,
@@ -167,6 +170,12 @@ impl Startup {
             None => default_transport(&options)?,
         };
         let payload_max = options.check_envelope_size(transport.envelope_max())?;
+        let is_isolated = options.isolated.unwrap_or_else(|| !transport.is_in_process());
+        let thread = is_isolated.then(NodeThread::spawn).transpose();
+        let thread = thread.map_err(|error| StartError::Thread { reason: error.to_string() })?;
+        // The sockets, tasks and clock created from here on belong to the node's runtime.
+        let runtime = thread.as_ref().map_or(&application, NodeThread::runtime).clone();
+        let entered = runtime.enter();
         let (mailbox, inbox) = Mailbox::new(options.max_queue_bytes);
         let address = listen(&options, &identity, &*transport, &mailbox)?;
 
@@ -202,24 +211,36 @@ impl Startup {
         let calls = metrics.local.clone();
         let network =
             Network::new(transport, options.max_client_queue_bytes, mailbox.clone(), &metrics);
-        let storage = Storage::new(store, provider.may_block, mailbox.clone(), &metrics);
-        let machine =
-            MachineLane::new(machine, query, &storage, &mailbox, events.clone(), &metrics);
-        let (slot, callers) = (machine.slot(), Callers::new(calls.clone()));
+        let storage = Storage::new(store, provider.may_block, clock, mailbox.clone(), &metrics);
+        let own_thread = (is_isolated || machine_type.own_thread).then_some(&application);
+        let machine = MachineLane::new(
+            (machine, query),
+            own_thread,
+            clock,
+            &storage,
+            &mailbox,
+            events.clone(),
+            &metrics,
+        );
+        let wakeups = Wakeups::new(is_isolated.then(|| Relay::spawn(&application)));
+        let (slot, callers) = (machine.slot(), Callers::new(calls.clone(), wakeups));
         let telemetry = Telemetry::new(metrics, events.clone(), status);
         let components = Components { network, storage, machine, callers, telemetry };
         let driver =
             Driver::new(replica, components, mailbox.clone(), clock, options.max_election_timeout);
         let (end, ended) = watch::channel(None);
-        tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             // If the task panics or is dropped, waiters see the channel close.
             let result = driver.run(inbox).await;
             end.send_replace(Some(result));
         });
+        drop(entered);
+        if let Some(thread) = thread {
+            thread.run_until(task);
+        }
         Ok(RunningNode {
             name: identity.name,
             options,
-            clock,
             mailbox,
             calls,
             machine: slot,
@@ -234,6 +255,8 @@ impl Startup {
 /// envelope.
 fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, payload_max: usize) {
     policy.stream_backups = true;
+    policy.stall_timeout = options.stall_timeout.map(nanos);
+    policy.commit_interval = COMMIT_INTERVAL.min(settings.core.heartbeat_interval / 4);
     policy.admission = options.admission;
     policy.forbid_bootstrap = options.forbid_bootstrap;
     policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;

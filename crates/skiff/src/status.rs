@@ -87,6 +87,9 @@ pub struct Status {
     pub unready: Option<String>,
     /// `open` or `invitation`; see [`Admission`](crate::Admission).
     pub admission: String,
+    /// Milliseconds for which the state machine has made no progress, once that exceeds the
+    /// [stall timeout](crate::Builder::stall_timeout).
+    pub stalled_ms: Option<u64>,
 }
 
 const MILLISECOND: u64 = 1_000_000;
@@ -163,6 +166,7 @@ impl Status {
         let conflict = health.conflicts.iter().find(|conflict| conflict.fails_readiness);
         Self {
             replaying: health.replaying,
+            stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
             writes_refused: health.writes_refused,
             unready: health.detached.or_else(|| conflict.map(|one| one.description.clone())),
             conflicts: health.conflicts.into_iter().map(|one| one.description).collect(),

@@ -207,6 +207,9 @@ fn builder<M: Store>(args: &Serve, machine: Builder<M>) -> Builder<M> {
     let mut builder = machine
         .answer_queries()
         .listen(&args.listen)
+        // The runtime has no other work, and the in-memory engine does not block.
+        .isolated(false)
+        .stall_timeout(Some(millis(args.stall_timeout_ms)).filter(|timeout| !timeout.is_zero()))
         .cluster(&args.cluster)
         .insecure(args.insecure)
         .on_lost_data(args.on_lost_data.into())

@@ -169,6 +169,10 @@ fn remarks(replies: &[StatusReply]) -> Vec<String> {
                 remarks.extend(waits.map(|reason| format!("`{}` is waiting: {reason}", status.id)));
                 let refused = status.writes_refused.iter();
                 remarks.extend(refused.map(|why| format!("`{}` refuses writes: {why}", status.id)));
+                remarks.extend(status.stalled_ms.map(|ms| {
+                    let (id, time) = (&status.id, HumanDuration(ms));
+                    format!("the state machine of `{id}` has made no progress for {time}")
+                }));
                 if status.replaying && status.standing == "member" {
                     remarks
                         .push(format!("`{}` has not replayed its log since it started", status.id));

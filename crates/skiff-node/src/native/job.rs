@@ -32,6 +32,11 @@ pub(crate) enum Job {
         code: &'static str,
         message: String,
     },
+    /// A condition that JavaScript reports as a warning, not as an error.
+    Warn {
+        code: &'static str,
+        message: String,
+    },
     /// The node is shutting down after a fatal error. `Failed` follows once its files are closed.
     Halted,
     /// Something went wrong.

@@ -13,7 +13,7 @@ use super::{
     retry::{Policy, Route},
 };
 use crate::backup::{
-    BackedUp, BackupError, CAPTURE_TIMEOUT, Download, SnapshotProvider, check_target,
+    BackedUp, BackupError, CAPTURE_TIMEOUT, Download, SnapshotProvider, check_target_async,
 };
 
 /// The maximum number of attempts per node.
@@ -70,7 +70,7 @@ impl<M> Client<M> {
         replaces: bool,
         mut progress: impl FnMut(u64, u64) + Send,
     ) -> Result<BackedUp, BackupError> {
-        check_target(to, replaces)?;
+        check_target_async(to, replaces).await?;
         self.cluster
             .check_instances(Instant::now() + self.timeout)
             .await
@@ -125,7 +125,7 @@ impl<M> Client<M> {
         replaces: bool,
         mut progress: impl FnMut(u64, u64) + Send,
     ) -> Result<BackedUp, BackupError> {
-        check_target(to, replaces)?;
+        check_target_async(to, replaces).await?;
         self.backup_from(address, (to, replaces), true, &mut progress).await
     }
 

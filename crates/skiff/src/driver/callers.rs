@@ -3,19 +3,17 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    future::poll_fn,
-    pin::pin,
     sync::{Arc, Mutex, PoisonError},
-    task::{Context, Poll, Wake, Waker},
+    task::{Wake, Waker},
 };
 
 use bytes::Bytes;
 use skiff_replica::{CommandError, Index, Input, Refused, Token, is_remote};
-use tokio::task::unconstrained;
 
 use super::{
     mailbox::{AdminReply, Mailbox, ReadReply, SessionReply},
     reply::CommandReply,
+    wakeups::{Wakeup, Wakeups},
 };
 use crate::telemetry::RequestCounters;
 
@@ -33,19 +31,19 @@ pub(crate) enum Caller {
 impl Caller {
     pub(crate) fn is_gone(&self) -> bool {
         match self {
-            Self::Command(reply) => reply.is_closed(),
-            Self::Session(reply) => reply.is_closed(),
-            Self::Read(reply) => reply.is_closed(),
-            Self::Admin(reply) => reply.is_closed(),
+            Self::Command(reply) => reply.is_cancelled(),
+            Self::Session(reply) => reply.is_cancelled(),
+            Self::Read(reply) => reply.is_cancelled(),
+            Self::Admin(reply) => reply.is_cancelled(),
         }
     }
 
-    fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    fn on_cancel(&self, waker: Waker) {
         match self {
-            Self::Command(reply) => reply.poll_closed(context),
-            Self::Session(reply) => reply.poll_closed(context),
-            Self::Read(reply) => reply.poll_closed(context),
-            Self::Admin(reply) => reply.poll_closed(context),
+            Self::Command(reply) => reply.on_cancel(waker),
+            Self::Session(reply) => reply.on_cancel(waker),
+            Self::Read(reply) => reply.on_cancel(waker),
+            Self::Admin(reply) => reply.on_cancel(waker),
         }
     }
 }
@@ -62,10 +60,10 @@ pub(crate) enum Waiter {
 }
 
 impl Waiter {
-    pub(crate) fn refuse(self, reason: CommandError) {
+    pub(crate) fn refuse(self, reason: CommandError) -> Wakeup {
         match self {
-            Self::Command(reply) => reply.refuse(reason),
-            Self::Session(reply) => drop(reply.send(Err(reason))),
+            Self::Command(reply) => reply.send_untyped(Err(reason)),
+            Self::Session(reply) => reply.send(Err(reason)),
         }
     }
 }
@@ -97,12 +95,24 @@ pub(crate) struct Callers {
     stragglers: BTreeMap<u64, Caller>,
     /// The number of occupied slots.
     waiting: usize,
+    wakeups: Wakeups,
     metrics: RequestCounters,
 }
 
 impl Callers {
-    pub(crate) const fn new(metrics: RequestCounters) -> Self {
-        Self { first: 1, queue: VecDeque::new(), stragglers: BTreeMap::new(), waiting: 0, metrics }
+    pub(crate) fn new(metrics: RequestCounters, wakeups: Wakeups) -> Self {
+        let (queue, stragglers) = (VecDeque::new(), BTreeMap::new());
+        Self { first: 1, queue, stragglers, waiting: 0, wakeups, metrics }
+    }
+
+    /// Whether a caller waits whose request is not with the state machine yet.
+    pub(crate) const fn any_waiting(&self) -> bool {
+        self.waiting > 0
+    }
+
+    /// Wakes the callers that were answered since the last call.
+    pub(crate) fn wake(&mut self) {
+        self.wakeups.flush();
     }
 
     /// Appends a caller and returns its token.
@@ -114,13 +124,9 @@ impl Callers {
 
     /// Cancels the newest caller's request if that caller goes away. This allocates, so it is meant
     /// for requests that wait long.
-    pub(crate) fn watch(&mut self, token: Token, mailbox: &Mailbox) {
-        let Some(Some(caller)) = self.queue.back_mut() else { return };
-        let waker = Waker::from(Arc::new(CancelWaker { token, mailbox: mailbox.clone() }));
-        // Without `unconstrained`, tokio would also wake it when the task's budget is used up.
-        let closed = pin!(unconstrained(poll_fn(|context| caller.poll_gone(context))));
-        if closed.poll(&mut Context::from_waker(&waker)).is_ready() {
-            waker.wake();
+    pub(crate) fn watch(&self, token: Token, mailbox: &Mailbox) {
+        if let Some(Some(caller)) = self.queue.back() {
+            caller.on_cancel(Arc::new(CancelWaker { token, mailbox: mailbox.clone() }).into());
         }
     }
 
@@ -140,7 +146,8 @@ impl Callers {
     }
 
     /// Removes the local callers of a batch, in log order, for the state machine task to answer.
-    pub(crate) fn take_batch(&mut self, tokens: &[(Index, Token)]) -> BatchWaiters {
+    /// `None` if there are none.
+    pub(crate) fn take_batch(&mut self, tokens: &[(Index, Token)]) -> Option<BatchWaiters> {
         let local = tokens.iter().map(|(_, token)| *token).filter(|token| !is_remote(*token));
         let mut callers = Vec::with_capacity(local.clone().count());
         for token in local {
@@ -150,14 +157,14 @@ impl Callers {
                 Some(Caller::Read(_) | Caller::Admin(_)) | None => {}
             }
         }
-        Arc::new(Mutex::new(callers))
+        (!callers.is_empty()).then(|| Arc::new(Mutex::new(callers)))
     }
 
     /// Lets a local read proceed.
     pub(crate) fn allow_read(&mut self, token: Token) {
         if let Some(Caller::Read(reply)) = self.remove(token) {
             self.metrics.done.increment(1);
-            let _gone = reply.send(Ok(()));
+            self.wakeups.push(reply.send(Ok(())));
         }
     }
 
@@ -166,14 +173,14 @@ impl Callers {
         match self.remove(token) {
             Some(Caller::Command(reply)) => {
                 self.metrics.done.increment(1);
-                reply.send_encoded(&response);
+                self.wakeups.push(reply.send_untyped(Ok(response)));
             }
             Some(Caller::Session(reply)) => {
                 self.metrics.done.increment(1);
-                let _gone = reply.send(Ok(response));
+                self.wakeups.push(reply.send(Ok(response)));
             }
             Some(Caller::Admin(reply)) => {
-                let _gone = reply.send(Ok(response));
+                self.wakeups.push(reply.send(Ok(response)));
             }
             Some(Caller::Read(_)) | None => {}
         }
@@ -182,13 +189,14 @@ impl Callers {
     /// Fails a request. Gives `reason` back if the caller is no longer in this queue.
     pub(crate) fn refuse(&mut self, token: Token, reason: Refused) -> Option<Refused> {
         self.metrics.refused(reason.outcome());
-        match self.remove(token) {
-            Some(Caller::Command(reply)) => reply.refuse(reason.into()),
-            Some(Caller::Session(reply)) => drop(reply.send(Err(reason.into()))),
-            Some(Caller::Read(reply)) => drop(reply.send(Err(reason.into()))),
-            Some(Caller::Admin(reply)) => drop(reply.send(Err(reason))),
+        let wakeup = match self.remove(token) {
+            Some(Caller::Command(reply)) => reply.send_untyped(Err(reason.into())),
+            Some(Caller::Session(reply)) => reply.send(Err(reason.into())),
+            Some(Caller::Read(reply)) => reply.send(Err(reason.into())),
+            Some(Caller::Admin(reply)) => reply.send(Err(reason)),
             None => return Some(reason),
-        }
+        };
+        self.wakeups.push(wakeup);
         None
     }
 
@@ -204,15 +212,21 @@ impl Callers {
 
 #[cfg(test)]
 mod tests {
-    use tokio::sync::oneshot;
+    use std::task::Poll;
 
     use super::*;
-    use crate::{driver::mailbox::Message, telemetry::NodeMetrics};
+    use crate::{
+        driver::{
+            mailbox::Message,
+            reply::{channel, tests::poll},
+        },
+        telemetry::NodeMetrics,
+    };
 
     #[test]
     fn callers_are_found_in_whatever_order_they_came() {
         let tokens = [5, 1, 2, 4, 3].map(Token);
-        let callers = tokens.map(|token| (token, Waiter::Session(oneshot::channel().0)));
+        let callers = tokens.map(|token| (token, Waiter::Session(channel().0)));
         let callers: BatchWaiters = Arc::new(Mutex::new(Vec::from(callers)));
         for token in tokens {
             assert!(remove_waiter(&callers, token).is_some(), "{token}");
@@ -222,14 +236,14 @@ mod tests {
 
     #[test]
     fn a_caller_in_a_batch_is_no_longer_refused_from_the_queue() {
-        let mut callers = Callers::new(NodeMetrics::new("a").local);
+        let mut callers = Callers::new(NodeMetrics::new("a").local, Wakeups::default());
         let [(queued, mut refused), (batched, _waits)] = [(); 2].map(|()| {
-            let (reply, answer) = oneshot::channel();
+            let (reply, answer) = channel();
             (callers.insert(Caller::Session(reply)), answer)
         });
-        let batch = callers.take_batch(&[(Index(7), batched)]);
+        let batch = callers.take_batch(&[(Index(7), batched)]).unwrap();
         assert!(callers.refuse(queued, Refused::ResponseLost).is_none());
-        assert!(refused.try_recv().unwrap().is_err());
+        assert!(matches!(poll(&mut refused), Poll::Ready(Some(Err(_)))));
         assert!(callers.refuse(batched, Refused::ResponseLost).is_some());
         assert!(remove_waiter(&batch, batched).is_some());
     }
@@ -237,22 +251,24 @@ mod tests {
     #[test]
     fn a_watched_caller_that_goes_away_cancels_its_request() {
         let (mailbox, mut inbox) = Mailbox::new(1);
-        let mut callers = Callers::new(NodeMetrics::new("a").local);
-        let (reply, answer) = oneshot::channel();
+        let mut callers = Callers::new(NodeMetrics::new("a").local, Wakeups::default());
+        let (reply, answer) = channel();
         let token = callers.insert(Caller::Read(reply));
         callers.watch(token, &mailbox);
-        assert!(inbox.try_recv().is_err());
+        inbox.take(None);
+        assert!(inbox.next_message().is_none());
         drop(answer);
+        inbox.take(None);
         assert!(
-            matches!(inbox.try_recv(), Ok(Message::Input(Input::Cancel { token: t })) if t == token)
+            matches!(inbox.next_message(), Some(Message::Input(Input::Cancel { token: t })) if t == token)
         );
     }
 
     #[test]
     fn one_that_waits_long_does_not_keep_the_places_of_others() {
-        let mut callers = Callers::new(NodeMetrics::new("a").local);
+        let mut callers = Callers::new(NodeMetrics::new("a").local, Wakeups::default());
         let insert = |callers: &mut Callers| {
-            let (reply, answer) = oneshot::channel();
+            let (reply, answer) = channel();
             (callers.insert(Caller::Read(reply)), answer)
         };
         let (long, mut answer) = insert(&mut callers);
@@ -266,8 +282,8 @@ mod tests {
         assert!(callers.queue.len() <= 2 * VACANT_MAX, "{} places are kept", callers.queue.len());
         let Some(Caller::Read(reply)) = callers.remove(long) else { panic!("it still waits") };
         assert!(callers.remove(long).is_none());
-        assert!(reply.send(Ok(())).is_ok());
-        assert_eq!(answer.try_recv(), Ok(Ok(())));
+        reply.send(Ok(()));
+        assert_eq!(poll(&mut answer), Poll::Ready(Some(Ok(()))));
         let (token, _answer) = insert(&mut callers);
         assert_eq!(token, Token(100_000));
     }

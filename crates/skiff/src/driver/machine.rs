@@ -5,10 +5,11 @@ mod source;
 mod space_guard;
 mod task;
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 use skiff_replica::{Apply, Event, Index, Instant, Refused, ReplicaError, Token};
 use tokio::{
+    runtime::Handle,
     sync::{broadcast, mpsc, oneshot},
     task::spawn_blocking,
 };
@@ -18,7 +19,7 @@ pub(super) use self::task::Work;
 use self::{
     erased::SharedMachine,
     source::DeferredOpen,
-    task::{MachineHandle, MachineTask},
+    task::{MachineHandle, MachineTask, OwnThread},
 };
 pub(crate) use self::{
     erased::{MachineType, QueryFn},
@@ -29,8 +30,18 @@ use super::{
     mailbox::Mailbox,
     shutdown::CHECKPOINT_TIMEOUT,
     storage::Storage,
+    wakeups::{Relay, Wakeups},
 };
-use crate::{clock::nanos, error::NodeError, telemetry::NodeMetrics};
+use crate::{
+    clock::{Clock, Hold, nanos},
+    error::NodeError,
+    telemetry::NodeMetrics,
+    threads::{self, ExitWait},
+};
+
+/// How long a node that is dropped with its runtime waits for the state machine's thread, so that
+/// the state machine's files are free for a restart. A stuck thread is left behind.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state machine that a node starts with.
 pub(crate) enum Initial {
@@ -40,22 +51,28 @@ pub(crate) enum Initial {
 }
 
 pub(crate) struct MachineLane {
-    work: mpsc::UnboundedSender<Work>,
+    work: mpsc::UnboundedSender<(Work, Option<Hold>)>,
+    /// Present if the state machine has its own thread. Dropped after `work`, which ends it.
+    thread: Option<ExitWait>,
+    clock: Clock,
     task: MachineHandle,
     slot: MachineSlot,
     /// Whether the state machine stores its own data.
     is_durable: bool,
     opener: Option<oneshot::Sender<Vec<String>>>,
     /// The last index and the local callers of each batch in flight.
-    batches: VecDeque<(Index, BatchWaiters)>,
+    batches: VecDeque<(Index, Option<BatchWaiters>)>,
     /// When the current batch began; `None` once it has been reported as slow.
     busy_since: Option<Instant>,
 }
 
 impl MachineLane {
+    /// With `application`, the state machine gets its own thread, which serves callers on that
+    /// runtime. Otherwise it is a task on the current runtime.
     pub(crate) fn new(
-        initial: Initial,
-        query: Option<QueryFn>,
+        (initial, query): (Initial, Option<QueryFn>),
+        application: Option<&Handle>,
+        clock: Clock,
         storage: &Storage,
         mailbox: &Mailbox,
         events: broadcast::Sender<Event>,
@@ -64,13 +81,20 @@ impl MachineLane {
         let (Initial::Open(_, machine_type)
         | Initial::Deferred(MachineSource { machine_type, .. })) = initial;
         let (work, queue) = mpsc::unbounded_channel();
+        let own_thread = |runtime: &Handle| {
+            let (running, exit) = ExitWait::new(EXIT_TIMEOUT);
+            let (runtime, subscriber) = (runtime.clone(), threads::subscriber());
+            (OwnThread { runtime, subscriber, running }, exit)
+        };
+        let (own_thread, thread) = application.map(own_thread).unzip();
         let spawn = {
-            let (mailbox, own_thread) = (mailbox.clone(), machine_type.own_thread);
+            let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(application.map(Relay::spawn)));
             let (done, latency) = (metrics.local.done.clone(), metrics.apply.clone());
             let (sessions, (store, snapshots)) = (metrics.session_gauges(), storage.snapshots());
             move |machine| {
                 let task = MachineTask {
-                    own_thread,
+                    wakeups,
+                    results: Vec::new(),
                     machine,
                     mailbox,
                     events,
@@ -81,7 +105,7 @@ impl MachineLane {
                     store,
                     snapshots,
                 };
-                task.spawn(queue)
+                task.spawn(queue, own_thread)
             }
         };
         let slot = MachineSlot::new();
@@ -99,7 +123,8 @@ impl MachineLane {
             }
         };
         let is_durable = machine_type.is_durable;
-        Self { work, task, slot, is_durable, opener, batches: VecDeque::new(), busy_since: None }
+        let batches = VecDeque::new();
+        Self { work, thread, clock, task, slot, is_durable, opener, batches, busy_since: None }
     }
 
     pub(crate) fn slot(&self) -> MachineSlot {
@@ -115,18 +140,19 @@ impl MachineLane {
         self.batches.len()
     }
 
-    pub(super) fn submit(&self, work: Work) {
-        let _ended = self.work.send(work);
+    pub(super) fn submit(&self, work: Work, now: Instant) {
+        let hold = self.thread.as_ref().and_then(|_| self.clock.hold(now));
+        let _ended = self.work.send((work, hold));
     }
 
-    pub(super) fn apply(&mut self, apply: Apply, callers: BatchWaiters, now: Instant) {
+    pub(super) fn apply(&mut self, apply: Apply, callers: Option<BatchWaiters>, now: Instant) {
         if let Some(last) = apply.entries.last() {
             if self.batches.is_empty() {
                 self.busy_since = Some(now);
             }
-            self.batches.push_back((last.index, Arc::clone(&callers)));
+            self.batches.push_back((last.index, callers.clone()));
         }
-        self.submit(Work::Apply { apply, callers });
+        self.submit(Work::Apply { apply, callers }, now);
     }
 
     /// Records that all entries up to `index` are applied.
@@ -139,7 +165,7 @@ impl MachineLane {
     /// Fails a caller whose batch is still in flight.
     pub(super) fn refuse(&self, token: Token, reason: Refused) {
         if let Some(waiter) =
-            self.batches.iter().find_map(|(_, callers)| remove_waiter(callers, token))
+            self.batches.iter().find_map(|(_, callers)| remove_waiter(callers.as_ref()?, token))
         {
             waiter.refuse(reason.into());
         }
@@ -155,7 +181,8 @@ impl MachineLane {
     /// Ends the task's queue at once. The returned future waits for a durable state machine's final
     /// checkpoint, which shortens the next start, and then closes the state machine.
     pub(super) fn close(self, span: Span) -> impl Future<Output = Result<(), NodeError>> {
-        let Self { task, slot, is_durable, .. } = self;
+        let Self { task, slot, is_durable, thread, .. } = self;
+        thread.into_iter().for_each(ExitWait::skip);
         async move {
             if !is_durable {
                 return Ok(());
@@ -184,20 +211,28 @@ impl MachineLane {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use std::{
+        sync::{Arc, Mutex},
+        task::Poll,
+    };
 
     use super::*;
-    use crate::driver::callers::Waiter;
+    use crate::driver::{
+        callers::Waiter,
+        reply::{channel, tests::poll},
+    };
 
     /// A lane with batches up to entries 3 and 5 in flight since time 0.
     fn lane(callers: BatchWaiters) -> MachineLane {
         MachineLane {
             work: mpsc::unbounded_channel().0,
+            thread: None,
+            clock: Clock::start(),
             task: tokio::spawn(async { Ok(()) }),
             slot: MachineSlot::new(),
             is_durable: false,
             opener: None,
-            batches: VecDeque::from([(Index(3), BatchWaiters::default()), (Index(5), callers)]),
+            batches: VecDeque::from([(Index(3), None), (Index(5), Some(callers))]),
             busy_since: Some(Instant(0)),
         }
     }
@@ -216,11 +251,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_caller_can_be_refused_while_its_batch_is_in_flight() {
-        let (reply, mut answer) = oneshot::channel();
+        let (reply, mut answer) = channel();
         let lane = lane(Arc::new(Mutex::new(vec![(Token(9), Waiter::Session(reply))])));
         lane.refuse(Token(8), Refused::ResponseLost);
-        assert!(answer.try_recv().is_err());
+        assert!(poll(&mut answer).is_pending());
         lane.refuse(Token(9), Refused::ResponseLost);
-        assert!(answer.try_recv().unwrap().is_err());
+        assert!(matches!(poll(&mut answer), Poll::Ready(Some(Err(_)))));
     }
 }

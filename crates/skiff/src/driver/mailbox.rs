@@ -1,143 +1,304 @@
-//! The queue through which everything reaches the driver.
+//! The queues through which everything reaches the driver.
+//!
+//! The application's requests have one queue, and peers' messages and the results of jobs another,
+//! so a backlog of commands delays no heartbeat. Only the first message wakes a waiting driver,
+//! which then takes all of them under one lock.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Poll, Waker},
+    time::Duration,
 };
 
+use bytes::Bytes;
 use skiff_replica::{
-    Call, CommandError, Input, Instant, Outcome, ReadError, Refused,
+    Call, CommandError, Input, Outcome, ReadError, Refused,
     core::Entry,
     transport::{Connection, Consistency, SessionAsk},
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
-use super::reply::CommandReply;
+use super::{
+    reply::{CommandReply, Reply},
+    wakeups::Wakeup,
+};
 use crate::status::Status;
 
-/// Returns the encoded result of a session request.
-pub(crate) type SessionReply = oneshot::Sender<Result<bytes::Bytes, CommandError>>;
-/// Returns the encoded result of an admin request.
-pub(crate) type AdminReply = oneshot::Sender<Result<bytes::Bytes, Refused>>;
-/// Signals that a read may proceed.
-pub(crate) type ReadReply = oneshot::Sender<Result<(), ReadError>>;
+/// An emptied queue keeps space for at most this many items.
+const CAPACITY_KEPT: usize = 8192;
 
-/// A message for the driver.
-pub(crate) enum Message {
-    Input(Input),
+/// Returns the encoded result of a session request.
+pub(crate) type SessionReply = Reply<Result<Bytes, CommandError>>;
+/// Returns the encoded result of an admin request.
+pub(crate) type AdminReply = Reply<Result<Bytes, Refused>>;
+/// Signals that a read may proceed.
+pub(crate) type ReadReply = Reply<Result<(), ReadError>>;
+
+/// A request of the application. Requests are handled in order, and a timeout starts then.
+pub(crate) enum Request {
+    /// With `is_ordered`, the command never takes effect before an earlier ordered one.
     Command {
-        command: bytes::Bytes,
-        deadline: Instant,
+        command: Bytes,
+        is_ordered: bool,
+        timeout: Duration,
         reply: CommandReply,
     },
     Session {
         ask: SessionAsk,
-        deadline: Instant,
+        timeout: Duration,
         reply: SessionReply,
     },
     Read {
         consistency: Consistency,
-        deadline: Instant,
+        timeout: Duration,
         reply: ReadReply,
     },
     /// A request for the node itself rather than its state machine.
     Admin {
-        call: Call,
-        deadline: Instant,
+        call: Box<Call>,
+        timeout: Duration,
         reply: AdminReply,
     },
+    Status(oneshot::Sender<Status>),
+    /// An input without a reply, such as a request to stop.
+    Input(Box<Input>),
+}
+
+impl Request {
+    /// The bytes that the request counts for in the queue's limit.
+    fn weight(&self) -> usize {
+        match self {
+            Self::Command { command, .. }
+            | Self::Session {
+                ask: SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. },
+                ..
+            } => command.len() + Entry::OVERHEAD,
+            Self::Session { .. } => Entry::OVERHEAD,
+            Self::Read { .. } | Self::Admin { .. } | Self::Status(_) | Self::Input(_) => 0,
+        }
+    }
+}
+
+/// A message from the transport or one of the driver's components.
+pub(crate) enum Message {
+    Input(Input),
     Accepted(Arc<dyn Connection>),
     /// Why the store's files are gone; `None` if they are in place.
     Detached(Option<String>),
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
-    Status(oneshot::Sender<Status>),
 }
 
-/// The sending side of the driver's queue. Cheap to clone; never blocks.
-#[derive(Clone)]
-pub(crate) struct Mailbox {
-    sender: mpsc::UnboundedSender<Message>,
-    /// Bytes of commands that the driver has not received yet.
-    queued: Arc<AtomicUsize>,
+#[derive(Default)]
+struct Queues {
+    messages: VecDeque<Message>,
+    requests: VecDeque<Request>,
+    /// Bytes of commands that the driver has not handled yet.
+    bytes: usize,
     limit: usize,
+    /// Present while the driver waits.
+    driver: Option<Waker>,
+    is_closed: bool,
 }
+
+/// The sending side of the driver's queues. Cheap to clone; never blocks. Once the driver has
+/// ended, whatever is sent is dropped with its reply channel.
+#[derive(Clone)]
+pub(crate) struct Mailbox(Arc<Mutex<Queues>>);
 
 impl Mailbox {
     /// Creates a mailbox that holds up to `limit` bytes of commands, and its receiver.
-    pub(crate) fn new(limit: usize) -> (Self, mpsc::UnboundedReceiver<Message>) {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        (Self { sender, queued: Arc::default(), limit }, receiver)
+    pub(crate) fn new(limit: usize) -> (Self, Receiver) {
+        let mailbox = Self(Arc::new(Mutex::new(Queues { limit, ..Queues::default() })));
+        let (messages, requests) = (VecDeque::new(), VecDeque::new());
+        (mailbox.clone(), Receiver { mailbox, messages, requests, handled: 0 })
     }
 
-    /// Sends a message. If the driver has ended, the message is dropped with its reply channel.
+    fn queues(&self) -> MutexGuard<'_, Queues> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Unlocks the queues and wakes the driver if it waits.
+    fn notify(mut queues: MutexGuard<'_, Queues>) {
+        let _driver = Wakeup(queues.driver.take());
+        drop(queues);
+    }
+
     pub(crate) fn put(&self, message: Message) {
-        let _ended = self.sender.send(message);
+        let mut queues = self.queues();
+        if !queues.is_closed {
+            queues.messages.push_back(message);
+            Self::notify(queues);
+        }
     }
 
-    /// Whether the driver has ended.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.sender.is_closed()
+    /// Sends all of `messages` with one wake-up, and leaves it empty.
+    pub(crate) fn put_all(&self, messages: &mut Vec<Message>) {
+        let mut queues = self.queues();
+        if queues.is_closed {
+            drop(queues);
+            return messages.clear();
+        }
+        queues.messages.extend(messages.drain(..));
+        Self::notify(queues);
     }
 
     pub(crate) fn input(&self, input: Input) {
         self.put(Message::Input(input));
     }
 
-    /// Sends a command, unless the mailbox is full or the driver has ended.
-    pub(crate) fn command(
-        &self,
-        command: bytes::Bytes,
-        deadline: Instant,
-        reply: CommandReply,
-    ) -> Result<(), CommandError> {
-        let size = command.len();
-        self.send_sized(size, Message::Command { command, deadline, reply })
-    }
-
-    /// Sends a session request, under the same conditions as a command.
-    pub(crate) fn session(
-        &self,
-        ask: SessionAsk,
-        deadline: Instant,
-        reply: SessionReply,
-    ) -> Result<(), CommandError> {
-        let size = size_of(&ask);
-        self.send_sized(size, Message::Session { ask, deadline, reply })
-    }
-
-    fn send_sized(&self, size: usize, message: Message) -> Result<(), CommandError> {
-        let size = Self::weight(size);
-        let before = self.queued.fetch_add(size, Ordering::Relaxed);
-        if before > 0 && before + size > self.limit {
-            self.queued.fetch_sub(size, Ordering::Relaxed);
-            return Err(CommandError::Busy { bytes: before });
+    /// Sends a request, unless the driver has ended or a command finds the queue full.
+    pub(crate) fn request(&self, request: Request) -> Result<(), CommandError> {
+        let (weight, mut queues) = (request.weight(), self.queues());
+        if queues.is_closed {
+            return Err(CommandError::Stopped { outcome: Outcome::NotApplied, position: None });
         }
-        self.sender.send(message).map_err(|_| {
-            self.queued.fetch_sub(size, Ordering::Relaxed);
-            CommandError::Stopped { outcome: Outcome::NotApplied, position: None }
-        })
+        if weight > 0 && queues.bytes > 0 && queues.bytes + weight > queues.limit {
+            return Err(CommandError::Busy { bytes: queues.bytes });
+        }
+        queues.bytes += weight;
+        queues.requests.push_back(request);
+        Self::notify(queues);
+        Ok(())
     }
 
-    /// Bytes of commands that the driver has not received yet.
+    /// Sends an input behind the application's earlier requests.
+    pub(crate) fn control(&self, input: Input) {
+        let _ended = self.request(Request::Input(Box::new(input)));
+    }
+
+    /// Whether the driver has ended.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.queues().is_closed
+    }
+
+    /// Bytes of commands that the driver has not handled yet.
     pub(crate) fn queued(&self) -> usize {
-        self.queued.load(Ordering::Relaxed)
-    }
-
-    /// Records that the driver has received a command of this size.
-    pub(crate) fn taken(&self, size: usize) {
-        self.queued.fetch_sub(Self::weight(size), Ordering::Relaxed);
-    }
-
-    const fn weight(size: usize) -> usize {
-        size + Entry::OVERHEAD
+        self.queues().bytes
     }
 }
 
-/// The size of the command in a session request, or 0 if it has none.
-pub(crate) fn size_of(ask: &SessionAsk) -> usize {
-    match ask {
-        SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. } => command.len(),
-        SessionAsk::Begin { .. } | SessionAsk::End { .. } => 0,
+/// The driver's side: the items that it has taken and not handled yet.
+pub(crate) struct Receiver {
+    mailbox: Mailbox,
+    messages: VecDeque<Message>,
+    requests: VecDeque<Request>,
+    /// The weight of the requests that were handled since the queues were last locked.
+    handled: usize,
+}
+
+impl Receiver {
+    /// Waits for a message or a request. Always lets the runtime's other tasks run first, because
+    /// they write what the driver has just sent. Cancel safe.
+    pub(crate) async fn wait(&mut self) {
+        if !self.is_empty() {
+            // A backlog keeps the driver runnable. This yield also polls the sockets.
+            tokio::task::yield_now().await;
+            return self.take(None);
+        }
+        let mut has_yielded = false;
+        poll_fn(|context| {
+            self.take(Some(context.waker()));
+            match (self.is_empty(), mem::replace(&mut has_yielded, true)) {
+                (true, _) => {}
+                (false, true) => return Poll::Ready(()),
+                (false, false) => context.waker().wake_by_ref(),
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Takes all that was sent. If there is nothing, the next sender wakes `waker`.
+    pub(crate) fn take(&mut self, waker: Option<&Waker>) {
+        let mut queues = self.mailbox.queues();
+        queues.bytes -= mem::take(&mut self.handled);
+        transfer(&mut queues.messages, &mut self.messages);
+        transfer(&mut queues.requests, &mut self.requests);
+        queues.driver = waker.filter(|_| self.is_empty()).cloned();
+    }
+
+    fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.requests.is_empty()
+    }
+
+    /// The number of requests that are taken and not handled.
+    pub(crate) fn requests(&self) -> usize {
+        self.requests.len()
+    }
+
+    pub(crate) fn next_message(&mut self) -> Option<Message> {
+        self.messages.pop_front()
+    }
+
+    pub(crate) fn next_request(&mut self) -> Option<Request> {
+        self.requests.pop_front().inspect(|request| self.handled += request.weight())
+    }
+
+    /// Refuses all further items, and takes the remaining ones.
+    pub(crate) fn close(&mut self) {
+        self.mailbox.queues().is_closed = true;
+        self.take(None);
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// Moves all items to the end of `to`; without copying if that is empty.
+fn transfer<T>(from: &mut VecDeque<T>, to: &mut VecDeque<T>) {
+    if from.is_empty() {
+        return;
+    }
+    if to.is_empty() {
+        mem::swap(from, to);
+    } else {
+        to.append(from);
+    }
+    from.shrink_to(CAPACITY_KEPT);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{reply, wakeups::tests::Count},
+        *,
+    };
+
+    fn command(size: usize) -> Request {
+        let (command, timeout) = (vec![0; size].into(), Duration::ZERO);
+        let reply = reply::channel::<reply::Response<()>>().0.erase();
+        Request::Command { command, is_ordered: false, timeout, reply }
+    }
+
+    #[test]
+    fn a_batch_wakes_the_driver_once() {
+        let ((mailbox, mut receiver), count) = (Mailbox::new(1 << 20), Arc::new(Count::default()));
+        receiver.take(Some(&Arc::clone(&count).into()));
+        (0..100).for_each(|_| mailbox.request(command(1)).unwrap());
+        mailbox.input(Input::Timeout);
+        receiver.take(None);
+        assert_eq!((count.get(), receiver.requests()), (1, 100));
+        assert!(receiver.next_message().is_some());
+    }
+
+    #[test]
+    fn commands_count_against_the_limit_until_they_are_handled() {
+        let (mailbox, mut receiver) = Mailbox::new(100);
+        mailbox.request(command(200)).expect("an empty queue takes any command");
+        receiver.take(None);
+        assert!(matches!(mailbox.request(command(1)), Err(CommandError::Busy { bytes: 232 })));
+        mailbox.request(Request::Input(Box::new(Input::Stop))).expect("only commands are limited");
+        assert!(receiver.next_request().is_some());
+        receiver.take(None);
+        mailbox.request(command(1)).unwrap();
+        drop(receiver);
+        assert!(matches!(mailbox.request(command(1)), Err(CommandError::Stopped { .. })));
     }
 }

@@ -1,56 +1,252 @@
-//! The channel that returns a command's response to its local caller, with the type erased.
+//! The one-shot channel that returns a result to a local caller.
+//!
+//! Unlike tokio's, its sender returns the [`Wakeup`] instead of performing it, and a command's
+//! sender erases the response type without a second allocation.
 
 use std::{
     any::Any,
-    panic::catch_unwind,
-    task::{Context, Poll},
+    mem,
+    pin::Pin,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Waker},
 };
 
 use bytes::Bytes;
-use skiff_replica::{CommandError, Encoded, Outcome};
-use tokio::sync::oneshot;
+use skiff_replica::CommandError;
 
-pub(crate) type CommandReply = Box<dyn Reply>;
+use super::wakeups::Wakeup;
 
-type Sender<R> = oneshot::Sender<Result<R, CommandError>>;
-
-/// A one-shot sender of any response type.
-pub(crate) trait Reply: Any + Send {
-    fn is_closed(&self) -> bool;
-    fn poll_closed(&mut self, context: &mut Context<'_>) -> Poll<()>;
-    fn refuse(self: Box<Self>, error: CommandError);
-    /// Decodes and sends the response of another node's state machine.
-    fn send_encoded(self: Box<Self>, response: &Bytes);
+/// Creates a channel. Dropping its receiver cancels the request.
+pub(crate) fn channel<T: Send>() -> (Reply<T>, Receiver<T>) {
+    let state = Mutex::new(State { value: Value::Pending(None), on_cancel: None });
+    let slot = Arc::new(Slot { state, is_cancelled: AtomicBool::new(false) });
+    (Sender(Some(Arc::clone(&slot))), Receiver { slot, cancels: true })
 }
 
-impl dyn Reply {
+pub(crate) type Reply<T> = Sender<Slot<T>>;
+/// The sender of a [`Response`] of any type.
+pub(crate) type CommandReply = Sender<dyn ResponseSlot>;
+
+/// The result of a command.
+pub(crate) enum Response<R> {
+    Local(R),
+    /// The response of another node. The caller decodes it, because that runs application code.
+    Encoded(Bytes),
+    Refused(Box<CommandError>),
+}
+
+pub(crate) struct Slot<T> {
+    state: Mutex<State<T>>,
+    is_cancelled: AtomicBool,
+}
+
+struct State<T> {
+    value: Value<T>,
+    on_cancel: Option<Waker>,
+}
+
+enum Value<T> {
+    Pending(Option<Waker>),
+    /// `None` if the sender was dropped, or the value has been received.
+    Final(Option<T>),
+}
+
+impl<T> Slot<T> {
+    fn state(&self) -> MutexGuard<'_, State<T>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn finish(&self, value: Option<T>) -> Wakeup {
+        let mut state = self.state();
+        state.on_cancel = None;
+        match mem::replace(&mut state.value, Value::Final(value)) {
+            Value::Pending(waker) => Wakeup(waker),
+            Value::Final(_) => Wakeup(None),
+        }
+    }
+}
+
+/// The methods of a [`Slot`] that do not depend on its type.
+pub(crate) trait AnySlot: Send + Sync {
+    /// Ends the request without a result.
+    fn close(&self) -> Wakeup;
+    fn is_cancelled(&self) -> bool;
+    /// Wakes `waker` when the request is cancelled, or at once if it has been.
+    fn on_cancel(&self, waker: Waker);
+}
+
+impl<T: Send> AnySlot for Slot<T> {
+    fn close(&self) -> Wakeup {
+        self.finish(None)
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
+    }
+
+    fn on_cancel(&self, waker: Waker) {
+        let mut state = self.state();
+        if self.is_cancelled() {
+            drop(state);
+            waker.wake();
+        } else {
+            state.on_cancel = Some(waker);
+        }
+    }
+}
+
+/// A [`Slot`] for a [`Response`] of any type.
+pub(crate) trait ResponseSlot: AnySlot + Any {
+    fn finish_untyped(&self, result: Result<Bytes, CommandError>) -> Wakeup;
+}
+
+impl<R: Send + 'static> ResponseSlot for Slot<Response<R>> {
+    fn finish_untyped(&self, result: Result<Bytes, CommandError>) -> Wakeup {
+        self.finish(Some(match result {
+            Ok(response) => Response::Encoded(response),
+            Err(error) => Response::Refused(Box::new(error)),
+        }))
+    }
+}
+
+/// The sending side. Dropping it unused ends the request without a result.
+pub(crate) struct Sender<S: AnySlot + ?Sized>(Option<Arc<S>>);
+
+impl<S: AnySlot + ?Sized> Sender<S> {
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.0.as_ref().is_some_and(|slot| slot.is_cancelled())
+    }
+
+    pub(crate) fn on_cancel(&self, waker: Waker) {
+        if let Some(slot) = &self.0 {
+            slot.on_cancel(waker);
+        }
+    }
+
+    fn finish(mut self, finish: impl FnOnce(&S) -> Wakeup) -> Wakeup {
+        self.0.take().map_or(Wakeup(None), |slot| finish(&slot))
+    }
+}
+
+impl<S: AnySlot + ?Sized> Drop for Sender<S> {
+    fn drop(&mut self) {
+        if let Some(slot) = &self.0 {
+            slot.close();
+        }
+    }
+}
+
+impl<T: Send> Reply<T> {
+    pub(crate) fn send(self, value: T) -> Wakeup {
+        self.finish(|slot| slot.finish(Some(value)))
+    }
+}
+
+impl<R: Send + 'static> Reply<Response<R>> {
+    pub(crate) fn erase(mut self) -> CommandReply {
+        Sender(self.0.take().map(|slot| slot as _))
+    }
+}
+
+impl CommandReply {
     /// Sends the response of the local state machine.
-    pub(crate) fn send<R: Encoded>(self: Box<Self>, response: R) {
-        let sender = (self as Box<dyn Any>).downcast::<Sender<R>>();
-        let sender = sender.expect("a `Node<M>` only waits for responses of `M`");
-        let _gone = sender.send(Ok(response));
+    pub(crate) fn send_local<R: Send + 'static>(self, response: R) -> Wakeup {
+        self.finish(|slot| {
+            let slot = (slot as &dyn Any).downcast_ref::<Slot<Response<R>>>();
+            let slot = slot.expect("a `Node<M>` only waits for responses of `M`");
+            slot.finish(Some(Response::Local(response)))
+        })
+    }
+
+    /// Sends an encoded response or an error.
+    pub(crate) fn send_untyped(self, result: Result<Bytes, CommandError>) -> Wakeup {
+        self.finish(|slot| slot.finish_untyped(result))
     }
 }
 
-impl<R: Encoded> Reply for Sender<R> {
-    fn is_closed(&self) -> bool {
-        self.is_closed()
+/// The receiving side. Yields `None` if the sender was dropped.
+pub(crate) struct Receiver<T> {
+    slot: Arc<Slot<T>>,
+    /// Whether dropping this cancels the request.
+    cancels: bool,
+}
+
+impl<T> Receiver<T> {
+    /// Lets the request continue if this receiver is dropped.
+    pub(crate) const fn detach(&mut self) {
+        self.cancels = false;
+    }
+}
+
+impl<T> Future for Receiver<T> {
+    type Output = Option<T>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
+        let Self { slot, cancels } = self.get_mut();
+        match &mut slot.state().value {
+            Value::Final(value) => {
+                *cancels = false;
+                return Poll::Ready(value.take());
+            }
+            Value::Pending(Some(waker)) => waker.clone_from(context.waker()),
+            Value::Pending(waker) => *waker = Some(context.waker().clone()),
+        }
+        Poll::Pending
+    }
+}
+
+impl<T> Drop for Receiver<T> {
+    fn drop(&mut self) {
+        if self.cancels {
+            let mut state = self.slot.state();
+            self.slot.is_cancelled.store(true, Ordering::Relaxed);
+            let _cancel = Wakeup(state.on_cancel.take());
+            drop(state);
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::{super::wakeups::tests::Count, *};
+
+    pub(crate) fn poll<T>(receiver: &mut Receiver<T>) -> Poll<Option<T>> {
+        Pin::new(receiver).poll(&mut Context::from_waker(Waker::noop()))
     }
 
-    fn poll_closed(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.poll_closed(context)
+    #[test]
+    fn a_value_is_visible_before_its_delayed_wakeup() {
+        let ((reply, mut receiver), count) = (channel(), Arc::new(Count::default()));
+        let waker = Waker::from(Arc::clone(&count));
+        assert!(Pin::new(&mut receiver).poll(&mut Context::from_waker(&waker)).is_pending());
+        let wakeup = reply.send(7);
+        assert_eq!((poll(&mut receiver), count.get()), (Poll::Ready(Some(7)), 0));
+        drop(wakeup);
+        assert_eq!(count.get(), 1);
     }
 
-    fn refuse(self: Box<Self>, error: CommandError) {
-        let _gone = self.send(Err(error));
+    #[test]
+    fn a_dropped_sender_ends_the_request() {
+        let (reply, mut receiver) = channel::<Response<u8>>();
+        let reply = reply.erase();
+        assert!(poll(&mut receiver).is_pending());
+        drop(reply);
+        assert!(matches!(poll(&mut receiver), Poll::Ready(None)));
     }
 
-    fn send_encoded(self: Box<Self>, response: &Bytes) {
-        // Decoding runs the application's code on the node's task.
-        let decoded = catch_unwind(|| R::decode(response).map_err(|error| error.reason));
-        let decoded = decoded.unwrap_or_else(|_| Err("decoding the response panicked".to_owned()));
-        let outcome = Outcome::AppliedResponseLost;
-        let _gone =
-            self.send(decoded.map_err(|reason| CommandError::Undecodable { reason, outcome }));
+    #[test]
+    fn a_dropped_receiver_cancels_unless_it_is_detached() {
+        for is_detached in [false, true] {
+            let ((reply, mut receiver), count) = (channel::<u8>(), Arc::new(Count::default()));
+            reply.on_cancel(Arc::clone(&count).into());
+            if is_detached {
+                receiver.detach();
+            }
+            drop(receiver);
+            assert_eq!((reply.is_cancelled(), count.get()), (!is_detached, (!is_detached).into()));
+        }
     }
 }

@@ -29,7 +29,7 @@ use super::{
     shutdown::SNAPSHOT_TIMEOUT,
 };
 use crate::{
-    clock::nanos,
+    clock::{Clock, nanos},
     telemetry::{NodeMetrics, Since},
 };
 
@@ -39,6 +39,7 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Methods that return `Option<Input>` return the job's result if it completed at once.
 pub(crate) struct Storage {
     lane: DiskLane,
+    clock: Clock,
     snapshots: Arc<dyn SnapshotStore>,
     snapshot_task: SnapshotTask,
     streams: BackupStreams,
@@ -56,11 +57,13 @@ impl Storage {
     pub(crate) fn new(
         store: Store,
         may_block: bool,
+        clock: Clock,
         mailbox: Mailbox,
         metrics: &NodeMetrics,
     ) -> Self {
         Self {
             lane: DiskLane::new(store.log, may_block),
+            clock,
             snapshot_task: SnapshotTask::spawn(Arc::clone(&store.snapshots), mailbox.clone()),
             snapshots: store.snapshots,
             streams: BackupStreams::default(),
@@ -106,7 +109,9 @@ impl Storage {
         self.lane.completed().await
     }
 
-    pub(super) fn write(&mut self, write: Write) -> Option<Input> {
+    /// Starts a write. A log under repair may write synchronously, so that goes through the lane.
+    pub(super) fn write(&mut self, write: Write, is_repair: bool, now: Instant) -> Option<Input> {
+        let hold = self.lane.may_block().then(|| self.clock.hold(now)).flatten();
         let (id, mailbox, began) = (write.id, self.mailbox.clone(), std::time::Instant::now());
         let latency = self.write_latency.clone();
         let done = Done::new(move |result| {
@@ -115,6 +120,7 @@ impl Storage {
                 Ok(()) => Input::Persisted { write: id },
                 Err(error) => write_failed(id, &error),
             });
+            drop(hold);
         });
         let submit = move |log: &mut dyn LogStore, latency: &Histogram| match log.write(write, done)
         {
@@ -125,7 +131,7 @@ impl Storage {
             Ok(Written::Later) => None,
             Err(error) => Some(write_failed(id, &error)),
         };
-        if let Some(log) = self.lane.idle_log() {
+        if let Some(log) = self.lane.idle_log().filter(|_| !is_repair) {
             return submit(log, &self.write_latency);
         }
         let latency = self.write_latency.clone();
@@ -202,13 +208,14 @@ impl Storage {
             return;
         }
         let (reader, mailbox) = (self.reader(), self.mailbox.clone());
-        spawn_blocking(move || {
+        let check = move || {
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
             mailbox
                 .put(Message::Detached(present.ok().and_then(Result::err).map(|e| e.to_string())));
             mailbox.input(Input::Room { room });
-        });
+        };
+        if self.lane.may_block() { drop(spawn_blocking(check)) } else { check() }
     }
 
     pub(super) const fn space_checked(&mut self) {
@@ -253,16 +260,26 @@ mod tests {
     use super::{disk_lane::tests::store, *};
 
     fn storage() -> Storage {
-        Storage::new(store(), true, Mailbox::new(1).0, &NodeMetrics::new("a"))
+        Storage::new(store(), true, Clock::start(), Mailbox::new(1).0, &NodeMetrics::new("a"))
     }
 
     #[tokio::test]
     async fn a_write_is_direct_unless_a_blocking_job_is_ahead() {
         let mut storage = storage();
-        assert!(matches!(storage.write(Write::default()), Some(Input::Persisted { .. })));
+        assert!(matches!(
+            storage.write(Write::default(), false, Instant(0)),
+            Some(Input::Persisted { .. })
+        ));
         storage.run(|_| Some(Input::Leave));
-        assert!(storage.write(Write::default()).is_none());
+        assert!(storage.write(Write::default(), false, Instant(0)).is_none());
         assert!(matches!(storage.completed().await, Some(Input::Leave)));
+        assert!(matches!(storage.completed().await, Some(Input::Persisted { .. })));
+    }
+
+    #[tokio::test]
+    async fn a_write_during_a_repair_leaves_the_async_thread() {
+        let mut storage = storage();
+        assert!(storage.write(Write::default(), true, Instant(0)).is_none());
         assert!(matches!(storage.completed().await, Some(Input::Persisted { .. })));
     }
 

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::Node;
 use crate::backup::{
-    BackedUp, BackupError, Download, SnapshotProvider, check_target, invalid_response,
+    BackedUp, BackupError, Download, SnapshotProvider, check_target_async, invalid_response,
 };
 
 impl<M: Snapshots> SnapshotProvider for Node<M> {
@@ -43,14 +43,13 @@ impl<M: Snapshots> Node<M> {
     /// As [`backup`](Self::backup). A node that restarted without a quorum has not replayed its
     /// log; use [`recover::backup`](crate::recover::backup) then.
     pub async fn backup_local(&self, to: &Path) -> Result<BackedUp, BackupError> {
-        let deadline =
-            tokio::time::Instant::now() + self.options().command_timeout.min(crate::clock::FOREVER);
+        let deadline = crate::clock::deadline_after(self.options().command_timeout);
         self.shared().replayed(deadline).await.map_err(SnapshotError::from)?;
         self.write_backup(to, true).await
     }
 
     async fn write_backup(&self, to: &Path, is_local: bool) -> Result<BackedUp, BackupError> {
-        check_target(to, false)?;
+        check_target_async(to, false).await?;
         let instance = self.status().await.instance_id();
         let download = Download {
             from: self,

@@ -232,6 +232,26 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// Whether the node runs on its own threads: one for Raft and the sockets, and one for the
+    /// state machine. Heartbeats and elections then depend neither on the application's runtime nor
+    /// on a slow `apply`, read closure or snapshot. Default: `true`, except on an in-process
+    /// transport.
+    ///
+    /// With `false`, the node runs as tasks on the runtime that starts it, and follows that
+    /// runtime's clock. This saves thread switches if nothing else on the runtime is slow.
+    pub const fn isolated(mut self, isolated: bool) -> Self {
+        self.options.isolated = Some(isolated);
+        self
+    }
+
+    /// How long the state machine may make no progress before the node reports it as
+    /// [stalled](Event::MachineStalled). A stalled leader transfers leadership to a voter that has
+    /// applied the entries in question. `None` disables both. Default: 5 s.
+    pub const fn stall_timeout(mut self, timeout: Option<Duration>) -> Self {
+        self.options.stall_timeout = timeout;
+        self
+    }
+
     /// The timeout for commands and reads. Default: 3 s.
     pub const fn command_timeout(mut self, timeout: Duration) -> Self {
         self.options.command_timeout = timeout;
@@ -446,8 +466,8 @@ impl<M: Snapshots> Idle<M> {
         self
     }
 
-    /// Opens the storage, starts listening, and spawns the node's tasks. Returns as soon as they
-    /// run. Use [`Node::ready`] to wait until the node is a member of a cluster.
+    /// Opens the storage, starts listening, and starts the node. Returns as soon as it
+    /// runs. Use [`Node::ready`] to wait until the node is a member of a cluster.
     ///
     /// # Errors
     ///

@@ -3,11 +3,15 @@
 use std::{fmt, time::Duration};
 
 use bytes::Bytes;
-use skiff_replica::{CommandError, Encoded, Instant, Outcome, SessionAsk, SessionId, Snapshots};
-use tokio::sync::oneshot;
+use skiff_replica::{CommandError, Encoded, Outcome, SessionAsk, SessionId, Snapshots};
+use tokio::time::Instant;
 
 use super::Node;
-use crate::response::{IN_DOUBT, decode_response, decode_u64, merge_outcome};
+use crate::{
+    clock::deadline_after,
+    driver::{mailbox::Request, reply},
+    response::{IN_DOUBT, decode_response, decode_u64, merge_outcome},
+};
 
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -48,7 +52,7 @@ impl<M: Snapshots> Session<M> {
         let (timeout, deadline) = (options.session_timeout, options.command_timeout);
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1);
         let answer =
-            node.in_session(SessionAsk::Begin { timeout_ms }, node.after(deadline)).await?;
+            node.in_session(SessionAsk::Begin { timeout_ms }, deadline_after(deadline)).await?;
         let id = SessionId(decode_u64(&answer)?);
         Ok(Self { node, id, number: 0, pending: None })
     }
@@ -104,12 +108,12 @@ impl<M: Snapshots> Session<M> {
     ///
     /// As [`Node::command`]. The session is then left to expire.
     pub async fn end(self) -> Result<(), CommandError> {
-        let deadline = self.node.after(self.node.options().command_timeout);
+        let deadline = deadline_after(self.node.options().command_timeout);
         self.node.in_session(SessionAsk::End { session: self.id.0 }, deadline).await.map(drop)
     }
 
     async fn run(&mut self) -> Result<M::Response, CommandError> {
-        let deadline = self.node.after(self.node.options().command_timeout);
+        let deadline = deadline_after(self.node.options().command_timeout);
         let Some(pending) = &mut self.pending else { return Err(CommandError::Acknowledged) };
         loop {
             let (session, number) = (self.id.0, self.number);
@@ -125,8 +129,7 @@ impl<M: Snapshots> Session<M> {
                 }
                 Err(error) => error,
             };
-            let again =
-                should_retry(&error, pending.doubt.is_some()) && !self.node.is_past(deadline);
+            let again = should_retry(&error, pending.doubt.is_some()) && Instant::now() < deadline;
             let error = merge_outcome(&mut pending.doubt, error);
             if !again {
                 if error.outcome() != Outcome::Unknown {
@@ -155,20 +158,13 @@ const fn should_retry(error: &CommandError, is_doubtful: bool) -> bool {
 
 /// Helpers for sessions.
 impl<M: Snapshots> Node<M> {
-    fn after(&self, timeout: Duration) -> Instant {
-        self.shared().clock.after(timeout)
-    }
-
-    fn is_past(&self, deadline: Instant) -> bool {
-        self.shared().clock.now() >= deadline
-    }
-
     async fn in_session(&self, ask: SessionAsk, deadline: Instant) -> Result<Bytes, CommandError> {
-        let (reply, answer) = oneshot::channel();
-        self.shared().mailbox.session(ask, deadline, reply)?;
-        answer.await.unwrap_or_else(|_| {
-            Err(CommandError::Stopped { outcome: Outcome::Unknown, position: None })
-        })
+        let (reply, answer) = reply::channel();
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        self.shared().mailbox.request(Request::Session { ask, timeout, reply })?;
+        answer
+            .await
+            .unwrap_or(Err(CommandError::Stopped { outcome: Outcome::Unknown, position: None }))
     }
 }
 

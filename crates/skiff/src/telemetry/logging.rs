@@ -142,6 +142,12 @@ pub(crate) fn log(event: &Event) {
             found.index,
             found.different.join(", ")
         ),
+        Event::MachineStalled { applied, .. } => warn!(
+            target: TARGET,
+            "the state machine has made no progress since index {applied}; if this node leads, it \
+             transfers leadership to a voter that is further ahead"
+        ),
+        Event::MachineResumed => info!(target: TARGET, "the state machine makes progress again"),
         Event::Mended => warn!(target: TARGET, "repaired the log"),
         Event::Reverted { .. }
         | Event::NeedsSnapshot { .. }

@@ -104,6 +104,10 @@ pub(crate) struct Serve {
     /// Maximum election timeout, in milliseconds
     #[arg(long, default_value_t = 300, value_name = "MS")]
     pub(crate) max_election_timeout_ms: u64,
+    /// Transfer leadership if the storage engine makes no progress for this many milliseconds while
+    /// another voter's does; 0 disables this
+    #[arg(long, default_value_t = 5000, value_name = "MS")]
+    pub(crate) stall_timeout_ms: u64,
     /// Stop when stdin closes, so that the node does not outlive its parent process
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,

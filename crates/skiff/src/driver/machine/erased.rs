@@ -13,7 +13,7 @@ use skiff_replica::{
 };
 use tokio::sync::RwLock;
 
-use crate::driver::reply::CommandReply;
+use crate::driver::{reply::CommandReply, wakeups::Wakeup};
 
 /// The state machine, shared by the task that applies entries and by readers.
 pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
@@ -142,7 +142,7 @@ pub(crate) trait Responses: Send {
     /// Takes the next response and encodes it for a remote caller.
     fn encode_next(&mut self) -> Result<Bytes, Refused>;
     /// Takes the next response and moves it to a local caller, if one still waits.
-    fn send_next(&mut self, reply: Option<CommandReply>);
+    fn send_next(&mut self, reply: Option<CommandReply>) -> Wakeup;
 }
 
 struct ResponsesOf<M: Snapshots>(vec::IntoIter<(Token, M::Response)>);
@@ -160,9 +160,10 @@ impl<M: Snapshots> Responses for ResponsesOf<M> {
         })
     }
 
-    fn send_next(&mut self, reply: Option<CommandReply>) {
-        if let (Some((_, response)), Some(reply)) = (self.0.next(), reply) {
-            reply.send(response);
+    fn send_next(&mut self, reply: Option<CommandReply>) -> Wakeup {
+        match (self.0.next(), reply) {
+            (Some((_, response)), Some(reply)) => reply.send_local(response),
+            _ => Wakeup(None),
         }
     }
 }

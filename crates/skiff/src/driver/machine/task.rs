@@ -2,6 +2,7 @@
 //! machine delays neither heartbeats nor elections.
 
 use std::{
+    mem,
     sync::{Arc, PoisonError},
     time::Instant,
 };
@@ -20,18 +21,23 @@ use tokio::{
     sync::{broadcast, mpsc, oneshot},
     task::JoinHandle,
 };
+use tracing::Dispatch;
 
 use super::{
     erased::{Applied, QueryFn, SharedMachine},
     space_guard::guarded,
 };
 use crate::{
+    clock::Hold,
     driver::{
         callers::{BatchWaiters, Waiter},
         mailbox::{Mailbox, Message},
+        requeue,
         storage::{BackupStreams, SnapshotWork},
+        wakeups::Wakeups,
     },
     telemetry::Since,
+    threads,
 };
 
 /// After a larger response the task waits until the driver has counted it against the clients'
@@ -43,7 +49,7 @@ pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
 
 /// A job for the state machine. Jobs run in order.
 pub(crate) enum Work {
-    Apply { apply: Apply, callers: BatchWaiters },
+    Apply { apply: Apply, callers: Option<BatchWaiters> },
     Capture,
     Restore { content: Bytes, mark: Box<Mark> },
     RestoreSnapshot { position: Position, node: NodeId },
@@ -52,12 +58,26 @@ pub(crate) enum Work {
     StreamSnapshot { meta: Box<SnapshotMeta>, streams: BackupStreams },
     Digest { index: Index },
     Close { index: Index, reason: String },
-    Query { token: Token, query: Bytes, until: tokio::time::Instant },
+    Query { token: Token, query: Bytes, until: Instant },
+}
+
+/// The jobs for the state machine. A job on another thread holds a paused clock until it is done.
+pub(crate) type Queue = mpsc::UnboundedReceiver<(Work, Option<Hold>)>;
+
+/// The setting of a state machine that runs on its own thread.
+pub(crate) struct OwnThread {
+    /// The application's runtime, which is the current one for the state machine's code.
+    pub(super) runtime: Handle,
+    pub(super) subscriber: Option<Dispatch>,
+    /// Dropped when the thread ends.
+    pub(super) running: std::sync::mpsc::Sender<()>,
 }
 
 pub(crate) struct MachineTask {
     pub(super) machine: SharedMachine,
-    pub(super) own_thread: bool,
+    pub(super) wakeups: Wakeups,
+    /// Results that go to the driver with the next flush.
+    pub(super) results: Vec<Message>,
     pub(super) mailbox: Mailbox,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) query: Option<QueryFn>,
@@ -76,40 +96,47 @@ impl MachineTask {
     /// `Drop`, stops the node, which could apply nothing more without this task.
     ///
     /// The task's result is that of the last checkpoint.
-    pub(crate) fn spawn(self, work: mpsc::UnboundedReceiver<Work>) -> MachineHandle {
+    pub(crate) fn spawn(self, work: Queue, thread: Option<OwnThread>) -> MachineHandle {
+        const PANICKED: &str = "the state machine task panicked while delivering responses";
         let (machine, mailbox) = (Arc::clone(&self.machine), self.mailbox.clone());
-        let own_thread = self.own_thread;
-        let run = self.run(work);
-        // Blocking a runtime worker would also stall the task that it woke last, and sometimes the
-        // runtime's timers.
-        let task = if own_thread {
-            let runtime = Handle::current();
-            tokio::task::spawn_blocking(move || runtime.block_on(run))
-        } else {
-            tokio::spawn(run)
+        let fail = async move |reason: String| {
+            let index = machine.read().await.applied();
+            mailbox.input(Input::MachineFailed { index, reason: reason.clone() });
+            Err(reason)
         };
-        tokio::spawn(async move {
-            match task.await {
-                Ok(last) => last,
-                Err(error) if error.is_panic() => {
-                    let index = machine.read().await.applied();
-                    let reason =
-                        "the state machine task panicked while delivering responses".to_owned();
-                    mailbox.input(Input::MachineFailed { index, reason: reason.clone() });
-                    Err(reason)
+        let Some(OwnThread { runtime, subscriber, running }) = thread else {
+            let task = tokio::spawn(self.run(work));
+            return tokio::spawn(async move {
+                match task.await {
+                    Ok(last) => last,
+                    Err(error) if error.is_panic() => fail(PANICKED.to_owned()).await,
+                    Err(_) => Ok(()),
                 }
-                Err(_) => Ok(()),
+            });
+        };
+        let (end, ended) = oneshot::channel();
+        let started = threads::spawn("skiff-machine", subscriber, move || {
+            let _gone = end.send(runtime.block_on(self.run(work)));
+            drop(running);
+        });
+        tokio::spawn(async move {
+            match (started, ended.await) {
+                (Ok(()), Ok(last)) => last,
+                (Ok(()), Err(_)) => fail(PANICKED.to_owned()).await,
+                (Err(error), _) => {
+                    fail(format!("cannot start the state machine's thread: {error}")).await
+                }
             }
         })
     }
 
-    async fn run(self, mut work: mpsc::UnboundedReceiver<Work>) -> Result<(), String> {
+    async fn run(mut self, mut work: Queue) -> Result<(), String> {
         self.stop_on_corruption().await;
         let mut last = Ok(());
         let mut scrubbing = None;
-        while let Some(one) = work.recv().await {
+        while let Some((one, _hold)) = work.recv().await {
             match one {
-                Work::Apply { apply, callers } => self.apply(&apply, &callers).await,
+                Work::Apply { apply, callers } => self.apply(&apply, callers.as_ref()).await,
                 Work::Capture => self.capture().await,
                 Work::Restore { content, mark } => self.restore(&content, *mark).await,
                 Work::RestoreSnapshot { position, node } => {
@@ -126,18 +153,28 @@ impl MachineTask {
                 Work::Digest { index } => self.digest(index, &mut scrubbing).await,
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
                 // Skip an expired query, which would only delay the others.
-                Work::Query { token, until, .. } if until < tokio::time::Instant::now() => {
+                Work::Query { token, until, .. } if until < Instant::now() => {
                     let outcome = Outcome::NotApplied;
                     self.respond(token, Err(Refused::Timeout { outcome, position: None })).await;
                 }
                 Work::Query { token, query, .. } => self.answer(token, &query).await,
             }
+            self.flush();
             if !work.is_empty() {
                 // Let the answered callers and the driver run before the next job.
-                tokio::task::yield_now().await;
+                requeue().await;
             }
         }
         last
+    }
+
+    /// Passes the results to the driver, and then wakes the callers, so that a caller's next
+    /// request finds its command applied.
+    fn flush(&mut self) {
+        if !self.results.is_empty() {
+            self.mailbox.put_all(&mut self.results);
+        }
+        self.wakeups.flush();
     }
 
     async fn stop_on_corruption(&self) {
@@ -148,14 +185,15 @@ impl MachineTask {
         }));
     }
 
-    async fn apply(&self, apply: &Apply, callers: &BatchWaiters) {
+    async fn apply(&mut self, apply: &Apply, callers: Option<&BatchWaiters>) {
         let mut machine = self.machine.write().await;
         let began = Instant::now();
         let Applied { result, mut responses, answers } = machine.apply(apply);
         self.measure(machine.sessions());
         drop(machine);
         self.latency.record(Since(began));
-        let callers = std::mem::take(&mut *callers.lock().unwrap_or_else(PoisonError::into_inner));
+        let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));
+        let callers = callers.map(|mut all| mem::take(&mut *all)).unwrap_or_default();
         let mut callers = callers.into_iter().peekable();
         let mut answers = answers.into_iter().filter(|one| one.token.is_some()).peekable();
         for &(_, token) in &apply.tokens {
@@ -167,35 +205,35 @@ impl MachineTask {
             };
             if let Some(responses) = responses.as_mut().filter(|all| all.is_next(token)) {
                 match waiter() {
-                    Some(Waiter::Command(reply)) => responses.send_next(Some(reply)),
+                    Some(Waiter::Command(reply)) => {
+                        self.wakeups.push(responses.send_next(Some(reply)));
+                    }
                     None if is_remote(token) => self.respond(token, responses.encode_next()).await,
                     // Session entries produce answers, not responses.
-                    Some(Waiter::Session(_)) | None => responses.send_next(None),
+                    Some(Waiter::Session(_)) | None => drop(responses.send_next(None)),
                 }
             } else if let Some(answer) = answers.next_if(|one| one.token == Some(token)) {
                 if is_remote(token) {
                     self.respond(token, answer.result).await;
                 } else if let Some(Waiter::Session(reply)) = waiter() {
-                    let _gone = reply.send(answer.result.map_err(Into::into));
+                    self.wakeups.push(reply.send(answer.result.map_err(Into::into)));
                 }
             }
         }
-        match result {
+        let input = match result {
             Ok(index) => {
                 self.emit_applied(apply);
-                self.mailbox.input(Input::Applied { index });
+                Input::Applied { index }
             }
             Err(error) => {
                 for (_, waiter) in callers {
-                    waiter.refuse(CommandError::Stopped {
-                        outcome: Outcome::Unknown,
-                        position: None,
-                    });
+                    let error = CommandError::Stopped { outcome: Outcome::Unknown, position: None };
+                    self.wakeups.push(waiter.refuse(error));
                 }
-                self.mailbox
-                    .input(Input::MachineFailed { index: error.index, reason: error.reason });
+                Input::MachineFailed { index: error.index, reason: error.reason }
             }
-        }
+        };
+        self.results.push(Message::Input(input));
     }
 
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
@@ -291,7 +329,7 @@ impl MachineTask {
         }
     }
 
-    async fn answer(&self, token: Token, query: &Bytes) {
+    async fn answer(&mut self, token: Token, query: &Bytes) {
         let unsupported = || Refused::Unsupported { what: "a remote query".to_owned() };
         let result = match self.query {
             Some(ask) => ask(&*self.machine.read().await, query),
@@ -300,12 +338,13 @@ impl MachineTask {
         self.respond(token, result).await;
     }
 
-    async fn respond(&self, token: Token, result: Result<Bytes, Refused>) {
+    async fn respond(&mut self, token: Token, result: Result<Bytes, Refused>) {
         let is_large = result.as_ref().is_ok_and(|response| response.len() > LARGE_RESPONSE);
-        self.mailbox.input(Input::Responded { token, result });
+        self.results.push(Message::Input(Input::Responded { token, result }));
         if is_large {
             let (reply, taken) = oneshot::channel();
-            self.mailbox.put(Message::Barrier(reply));
+            self.results.push(Message::Barrier(reply));
+            self.flush();
             let _dropped = taken.await;
         }
     }

@@ -33,6 +33,10 @@ impl DiskLane {
         Self { state: Some(State::Idle(log)), queue: VecDeque::new(), may_block }
     }
 
+    pub(super) const fn may_block(&self) -> bool {
+        self.may_block
+    }
+
     pub(super) const fn is_busy(&self) -> bool {
         matches!(self.state, Some(State::Busy { .. }))
     }

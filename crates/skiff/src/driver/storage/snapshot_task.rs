@@ -81,7 +81,7 @@ async fn run(
                 incoming = again;
                 mailbox.input(Input::PieceKept { reception, upto, result });
             }
-            SnapshotWork::DiscardChunks => incoming.forget(),
+            SnapshotWork::DiscardChunks => discard(std::mem::take(&mut incoming)).await,
             SnapshotWork::Stop => break,
             SnapshotWork::Write { meta, view } => {
                 while writing.try_join_next().is_some() {}
@@ -96,5 +96,11 @@ async fn run(
             }
         }
     }
+    discard(incoming).await;
     while writing.join_next().await.is_some() {}
+}
+
+/// Deletes a partly received snapshot.
+async fn discard(incoming: Incoming) {
+    let _gone = spawn_blocking(move || drop(incoming)).await;
 }

@@ -1,0 +1,96 @@
+//! The thread of an isolated node, and the rule that a node ends with the application's runtime.
+
+use std::{io, sync::mpsc, thread, time::Duration};
+
+use tokio::{
+    runtime::{Builder, Handle},
+    sync::oneshot,
+};
+use tracing::{Dispatch, dispatcher, subscriber::NoSubscriber};
+
+/// How long the shutdown of the application's runtime waits for a node to close its files.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Waits for a thread's end when it is dropped, but no longer than its timeout.
+pub(crate) struct ExitWait {
+    ended: mpsc::Receiver<()>,
+    timeout: Duration,
+}
+
+impl ExitWait {
+    /// The thread has ended once the returned sender is dropped.
+    pub(crate) fn new(timeout: Duration) -> (mpsc::Sender<()>, Self) {
+        let (running, ended) = mpsc::channel();
+        (running, Self { ended, timeout })
+    }
+
+    pub(crate) fn skip(mut self) {
+        self.timeout = Duration::ZERO;
+    }
+}
+
+impl Drop for ExitWait {
+    fn drop(&mut self) {
+        let _ended_or_late = self.ended.recv_timeout(self.timeout);
+    }
+}
+
+/// A thread with a runtime for one node's driver and sockets. Dropping it drops their tasks.
+pub(crate) struct NodeThread {
+    runtime: Handle,
+    _stop: oneshot::Sender<()>,
+    exit: ExitWait,
+}
+
+impl NodeThread {
+    pub(crate) fn spawn() -> io::Result<Self> {
+        let (stop, stopped) = oneshot::channel();
+        let (running, exit) = ExitWait::new(EXIT_TIMEOUT);
+        let (started, handle) = mpsc::channel();
+        let run = move || {
+            match Builder::new_current_thread().enable_all().thread_name("skiff-blocking").build() {
+                Ok(runtime) => {
+                    let _gone = started.send(Ok(runtime.handle().clone()));
+                    let _dropped = runtime.block_on(stopped);
+                }
+                Err(error) => drop(started.send(Err(error))),
+            }
+            drop(running);
+        };
+        spawn("skiff-node", subscriber(), run)?;
+        let runtime = handle.recv().map_err(io::Error::other)??;
+        Ok(Self { runtime, _stop: stop, exit })
+    }
+
+    pub(crate) const fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
+    /// Keeps the thread until `ended` completes, or until the current runtime shuts down. Such a
+    /// shutdown ends the node as a crash would, and returns once its files and port are free.
+    pub(crate) fn run_until(self, ended: impl Future + Send + 'static) {
+        tokio::spawn(async move {
+            let thread = self;
+            ended.await;
+            thread.exit.skip();
+        });
+    }
+}
+
+/// The calling thread's `tracing` subscriber, which may be its own and not the global one.
+pub(crate) fn subscriber() -> Option<Dispatch> {
+    dispatcher::get_default(|current| (!current.is::<NoSubscriber>()).then(|| current.clone()))
+}
+
+/// Starts a thread that logs to `subscriber`, or else to the global one.
+pub(crate) fn spawn(
+    name: &str,
+    subscriber: Option<Dispatch>,
+    run: impl FnOnce() + Send + 'static,
+) -> io::Result<()> {
+    let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+        let _subscriber = subscriber.as_ref().map(dispatcher::set_default);
+        run();
+    });
+    thread.map(drop)
+}
