@@ -5,7 +5,9 @@
 mod common;
 mod runner;
 
+mod cache;
 mod chaos;
+mod commit_interval;
 mod hostile;
 mod liveness;
 mod paper;

@@ -1,5 +1,6 @@
 //! Asking nodes, and what they answer.
 
+use bytes::Bytes;
 use skiff_replica::{Call, Consistency, Encoded, Input, Token};
 
 use super::{Answer, CallId, Happening, PATIENCE, World};
@@ -12,6 +13,14 @@ impl World {
     pub(crate) fn command_within(&mut self, name: &str, by: i64, patience: u64) -> CallId {
         let command = by.encode().expect("a number can be encoded");
         self.call(name, Call::Command(command), patience)
+    }
+
+    /// Submits an ordered command.
+    pub(crate) fn submit(&mut self, name: &str, command: Bytes) -> CallId {
+        let id = self.number_call(name, &Call::Command(command.clone()));
+        let (token, deadline) = (id.2, self.now.after(PATIENCE));
+        self.happen(name, 0, Happening::Submit { token, command, deadline });
+        id
     }
 
     pub(crate) fn read(&mut self, name: &str, consistency: Consistency) -> CallId {

@@ -52,6 +52,12 @@ pub(crate) type CallId = (String, u64, Token);
 #[derive(Clone, Debug)]
 pub(crate) enum Happening {
     Input(Input),
+    /// An ordered command.
+    Submit {
+        token: Token,
+        command: Bytes,
+        deadline: Instant,
+    },
     /// Look at the clock.
     Wake,
     /// Try a dialled connection.
@@ -225,6 +231,11 @@ impl World {
         running.expect("the node runs").replica.status()
     }
 
+    pub(crate) fn health(&self, name: &str) -> skiff_replica::Health {
+        let running = self.nodes[name].running.as_ref();
+        running.expect("the node runs").replica.health()
+    }
+
     /// What the state machine of a node holds is wrong from now on, although its value is not.
     pub(crate) fn corrupt(&mut self, name: &str) {
         self.node_mut(name).corrupt();
@@ -333,6 +344,13 @@ impl World {
         }
         let input = match happening {
             Happening::Input(input) => Some(input),
+            Happening::Submit { token, command, deadline } => {
+                let now = self.now;
+                let running = self.node_mut(&name).running.as_mut().expect("it was just there");
+                running.replica.submit(now, token, command, deadline);
+                self.drain(&name);
+                None
+            }
             Happening::Wake => self.node_mut(&name).due(at).then_some(Input::Timeout),
             Happening::Dial { link, address } => {
                 self.dial(&name, link, &address);
@@ -369,6 +387,11 @@ impl World {
             let running = self.node_mut(name).running.as_mut().expect("it was just there");
             running.replica.step(now, Input::Call { token, call, deadline });
         }
+        self.drain(name);
+    }
+
+    fn drain(&mut self, name: &str) {
+        let now = self.now;
         let running = self.node_mut(name).running.as_mut().expect("it was just there");
         let mut jobs = VecDeque::new();
         while let Some(job) = running.replica.poll() {
@@ -484,8 +507,11 @@ impl World {
             };
             let Some(envelope) = envelope else { return };
             let run = self.nodes[&other].run;
+            // As on TCP, later messages can overtake a large request.
+            let is_bulk = matches!(envelope.body, Body::Request(_)) && envelope.is_bulk();
+            let latency = if is_bulk { 10 * MS } else { MS };
             let happening = Happening::Arrive { connection, link, envelope };
-            self.push(self.now.after(MS), &other, run, happening);
+            self.push(self.now.after(latency), &other, run, happening);
         } else if let Some(said) = self.strangers.get_mut(&(name.to_owned(), link)) {
             said.push(envelope);
         }

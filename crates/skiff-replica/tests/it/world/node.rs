@@ -69,6 +69,8 @@ pub(crate) struct Spec {
     pub(crate) compare_every: Option<u64>,
     /// So many bytes of a snapshot may leave in a second.
     pub(crate) rate: Option<u64>,
+    /// Whether commands with trailing bytes are accepted, so that a command can be large.
+    pub(crate) padded: bool,
     pub(crate) policy: skiff_replica::Policy,
 }
 
@@ -254,6 +256,9 @@ impl Node {
         }
         if let Some(level) = self.spec.level {
             settings.feature_level = level;
+        }
+        if self.spec.padded {
+            settings.check = |_| Ok(());
         }
         settings.machine.version = self.spec.version;
         settings.compare_every = self.spec.compare_every;
