@@ -4,6 +4,7 @@
 pub(crate) mod answers;
 pub(crate) mod backups;
 pub(crate) mod bounds;
+pub(crate) mod commit_delay;
 mod commit_rule;
 mod durable_before_told;
 mod election_safety;
@@ -20,7 +21,9 @@ mod one_vote;
 mod reads;
 pub(crate) mod sessions;
 mod snapshots;
+pub(crate) mod stalls;
 mod state_machine_safety;
+pub(crate) mod submission_order;
 pub(crate) mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -413,6 +416,11 @@ impl Judges {
     /// Where a command was committed, if it was.
     pub(crate) fn index_of(&self, command: &Bytes) -> Option<Index> {
         self.answers.index_of(hash::of(command))
+    }
+
+    /// Where a command was committed, unless an equal one was committed too.
+    pub(crate) fn only_index_of(&self, command: &Bytes) -> Option<Index> {
+        self.answers.only_index_of(hash::of(command))
     }
 
     pub(crate) fn asked(&mut self, command: &Bytes) {

@@ -1,4 +1,4 @@
-//! How strictly runs were checked, and which storage faults they met.
+//! How strictly runs were checked, and which faults they met.
 
 use serde::Serialize;
 
@@ -21,6 +21,22 @@ pub struct Coverage {
     pub undetectable_corruptions_skipped: u64,
     /// Connections between a member and a wiped node that was bootstrapped again.
     pub bootstraps_after_wipe: u64,
+    /// Ordered commands that succeeded.
+    pub ordered_commands: u64,
+    /// Ordered commands submitted while the previous one was in flight on the same node.
+    pub ordered_pipelined: u64,
+    /// Ordered commands that succeeded on a node that did not lead.
+    pub ordered_forwarded: u64,
+    /// Forwarded commands that were large enough for later messages to overtake them.
+    pub bulk_requests: u64,
+    /// State machines that were reported as stalled.
+    pub machines_stalled: u64,
+    /// Leadership transfers that a stalled leader started.
+    pub stall_transfers: u64,
+    /// Fault-free periods in which all state machines stalled and the leader stayed.
+    pub stalls_of_all: u64,
+    /// Commit indexes that a leader delayed in a fault-free period.
+    pub commits_delayed: u64,
 }
 
 impl Coverage {
@@ -32,5 +48,13 @@ impl Coverage {
         self.tails_corrupted += other.tails_corrupted;
         self.repeated_corruptions += other.repeated_corruptions;
         self.undetectable_corruptions_skipped += other.undetectable_corruptions_skipped;
+        self.ordered_commands += other.ordered_commands;
+        self.ordered_pipelined += other.ordered_pipelined;
+        self.ordered_forwarded += other.ordered_forwarded;
+        self.bulk_requests += other.bulk_requests;
+        self.machines_stalled += other.machines_stalled;
+        self.stall_transfers += other.stall_transfers;
+        self.stalls_of_all += other.stalls_of_all;
+        self.commits_delayed += other.commits_delayed;
     }
 }

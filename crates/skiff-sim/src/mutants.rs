@@ -526,4 +526,17 @@ pub const TABLE: &[Row] = &[
     row(Mutant::SyncedNotRecorded, "synced-not-recorded",
         "A missing tail is mistaken for the end of the log.",
         "recovery", ""),
+
+    // Ordered commands.
+    row(Mutant::OrderedOvertakes, "ordered-overtakes",
+        "An ordered command takes effect before an earlier one.",
+        "submission_order", ""),
+    row(Mutant::OrderedRetried, "ordered-retried",
+        "After a change of leader, an ordered command takes effect after a later one.",
+        "submission_order", ""),
+
+    // Stalled state machines.
+    row(Mutant::StalledSuccessor, "stalled-successor",
+        "A command that is slow on every node moves leadership.",
+        "stalls", ""),
 ];

@@ -4,6 +4,7 @@
 //! such as each delay and each sector of a torn write, are drawn from the seed's random streams.
 
 mod ailment;
+mod extensions;
 mod faults;
 mod knobs;
 mod make;
@@ -75,7 +76,8 @@ pub struct PlannedCall {
     pub seed: u64,
     /// `true` for a read, `false` for a command.
     pub read: bool,
-    /// The request's timeout, in nanoseconds.
+    /// The request's timeout, in nanoseconds. If it is odd, a command is
+    /// [ordered](skiff_replica::Replica::submit).
     #[doc(alias = "timeout")]
     pub patience: u64,
 }

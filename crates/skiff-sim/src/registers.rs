@@ -14,6 +14,15 @@ use crate::{
 
 /// How many registers there are.
 const KEYS: u64 = 6;
+/// The upper half of the seed of a command that is padded to [`BULK_BYTES`].
+const BULK: u64 = 0xb01c_b01c;
+/// The smallest command that a transport treats as bulk data.
+const BULK_BYTES: usize = (16 << 10) + 1;
+
+/// Turns a seed into that of a large command.
+pub(crate) const fn bulk_seed(seed: u64) -> u64 {
+    BULK << 32 | seed >> 32
+}
 
 /// The state machine of [`Registers`]: a map from keys to numbers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -162,7 +171,11 @@ impl Workload for Registers {
     }
 
     fn command(&self, seed: u64) -> Bytes {
-        Bytes::copy_from_slice(&seed.to_le_bytes())
+        let mut command = seed.to_le_bytes().to_vec();
+        if seed >> 32 == BULK {
+            command.resize(BULK_BYTES, 0);
+        }
+        command.into()
     }
 
     fn read(&self, seed: u64, machine: &Cells) -> Bytes {

@@ -26,14 +26,15 @@ mod restoring;
 mod says;
 mod sessions;
 mod snapshots;
+mod stalls;
 mod steady;
 mod supply;
 mod synced;
 mod watch;
 
 use skiff_replica::{
-    Input, InstanceId, SessionId,
-    transport::{Signal, wire},
+    Input, InstanceId, Policy, SessionId,
+    transport::{Body, Signal, wire},
 };
 
 pub(crate) use self::churn::GONE;
@@ -70,6 +71,7 @@ pub(crate) type Tracer<'t> = &'t mut dyn FnMut(&str);
 
 pub(crate) struct World<'w, 't> {
     plan: &'w Plan,
+    policy: Policy,
     workload: &'w dyn AnyWorkload,
     tracer: Option<Tracer<'t>>,
     now: u64,
@@ -120,6 +122,7 @@ impl<'w, 't> World<'w, 't> {
         let nodes: Vec<_> = clocks.take(plan.nodes).map(Node::new).collect();
         Self {
             plan,
+            policy: plan.policy(),
             workload,
             tracer,
             now: 0,
@@ -246,6 +249,12 @@ impl<'w, 't> World<'w, 't> {
             Event::Bootstrap => self.step(node, Input::Bootstrap),
             Event::CloseList => self.step(node, Input::CloseList),
             Event::Asked(input) => self.step(node, *input),
+            Event::Submitted { token, command, deadline } => {
+                let now = self.nodes[node].clock.shows(self.now);
+                if let Some(process) = &mut self.nodes[node].process {
+                    process.replica.submit(now, token, command, deadline);
+                }
+            }
             Event::Dial(link) => self.dial(node, link),
             Event::Up { connection, link } => {
                 if self.network.stands(connection) {
@@ -285,6 +294,7 @@ impl<'w, 't> World<'w, 't> {
     }
 
     fn step(&mut self, node: usize, input: Input) {
+        self.note_progress(node, &input);
         let now = self.nodes[node].clock.shows(self.now);
         if let Some(process) = &mut self.nodes[node].process {
             process.replica.step(now, input);
@@ -319,7 +329,11 @@ impl<'w, 't> World<'w, 't> {
             .map_err(|error| self.failure("wire", format!("cannot decode an envelope: {error}")))?;
         self.note_arrival(node, from.node, &envelope);
         self.note_received_offer(node, &envelope);
+        let may_transfer = matches!(envelope.body, Body::Progress { is_reply: true, .. })
+            && self.transfer_target(node).is_none();
         self.step(node, Input::Signal { link, signal: Signal::Received(envelope) });
+        self.coverage.stall_transfers +=
+            u64::from(may_transfer && self.transfer_target(node).is_some());
         Ok(())
     }
 
@@ -377,6 +391,10 @@ impl<'w, 't> World<'w, 't> {
         let transfer = raft.transferring().filter(|_| self.now > resumed + transfers::SLACK);
         self.judges.named("transfers", transfers::look(transfer, shown))?;
         self.look_at_leaving(node)?;
+        self.look_at_stall(node)?;
+        if raft.is_leader() && self.times_commits() {
+            self.healing.commit_delay.look(raft, self.now);
+        }
         let changed = self.judges.look(node, instance, raft)?;
         self.nodes[node].applied =
             (raft.id(), self.applied_before(node).max(process.applier.applied()));

@@ -313,4 +313,14 @@ mutants! {
     TailRewrittenWithoutCopy,
     /// The synced position is not recorded while the log is open.
     SyncedNotRecorded,
+
+    // Ordered commands.
+    /// An ordered command does not wait for earlier ones that are held or took another path.
+    OrderedOvertakes,
+    /// An ordered command is retried after a former leader has refused it.
+    OrderedRetried,
+
+    // Stalled state machines.
+    /// A stalled leader transfers leadership to a voter that is stuck at the same entry.
+    StalledSuccessor,
 }

@@ -85,14 +85,14 @@ pub enum Fault {
     SlowDisk {
         /// The target node.
         who: Who,
-        /// The delay added to each operation.
+        /// The delay added to each operation. With zero, the node's state machine is stuck instead.
         each: u64,
         /// The duration.
         nanos: u64,
     },
     /// Every disk is slow at once.
     SlowDisks {
-        /// The delay added to each operation.
+        /// The delay added to each operation. With zero, all state machines are stuck instead.
         each: u64,
         /// The duration.
         nanos: u64,

@@ -139,7 +139,8 @@ pub struct Knobs {
     pub disk_min: u64,
     /// The maximum duration of a disk operation.
     pub disk_max: u64,
-    /// The maximum time that the state machine takes to apply a batch.
+    /// The maximum time that the state machine takes to apply a batch. If it is odd, the nodes have
+    /// a stall timeout and a commit interval, which are drawn from the seed.
     pub machine_max: u64,
     /// The maximum time that a node stays busy after an event. It then handles all events that
     /// arrived meanwhile as one batch.

@@ -83,6 +83,7 @@ impl Plan {
             ailment,
             canary: false,
         }
+        .extend()
     }
 }
 
@@ -91,11 +92,11 @@ fn on(random: &mut Rng) -> bool {
     random.bool()
 }
 
-fn one_in(random: &mut Rng, count: u32) -> bool {
+pub(super) fn one_in(random: &mut Rng, count: u32) -> bool {
     random.u32(0..count) == 0
 }
 
-fn pick<T: Copy>(random: &mut Rng, from: &[T]) -> T {
+pub(super) fn pick<T: Copy>(random: &mut Rng, from: &[T]) -> T {
     from[random.usize(0..from.len())]
 }
 

@@ -3,8 +3,12 @@
 use bytes::Bytes;
 use skiff_replica::{Call, CommandError, Consistency, Index, Input, Outcome, Refused, Token};
 
-use super::{Step, World, churn::CHANGE, orders::Order, sessions::InSession};
-use crate::{plan::MS, plan::PlannedCall, workload::Operation};
+use super::{Step, World, churn::CHANGE, orders::Order, queue::Event, sessions::InSession};
+use crate::{
+    plan::{MS, PlannedCall, SECOND},
+    random::mix,
+    workload::Operation,
+};
 
 /// So often a call is made that was refused without effect.
 const ATTEMPTS_MAX: u32 = 3;
@@ -107,6 +111,12 @@ impl World<'_, '_> {
     /// A call of the plan is made: to whom a client believes to lead, or to anybody.
     pub(super) fn call(&mut self, number: usize) -> Step {
         let call = self.plan.calls[number];
+        if call.is_ordered() && self.plan.knobs.forward {
+            // A pipelining client stays with one node for a while.
+            let node = fastrand::Rng::with_seed(mix(self.plan.seed ^ (call.at / SECOND)))
+                .usize(0..self.nodes.len());
+            return self.ask(node, call, Some(number), 0).map(drop);
+        }
         let random = &mut self.random.client;
         let anybody = random.usize(0..self.nodes.len());
         let node = if random.u32(0..5) < 3 { self.believed_leader } else { anybody };
@@ -130,6 +140,11 @@ impl World<'_, '_> {
         process.calls.push(attempt);
         self.judges.called(node);
         let token = Token(process.calls.len() as u64);
+        if call.is_ordered() {
+            let earlier = process.last_ordered.replace(attempt);
+            self.coverage.ordered_pipelined +=
+                u64::from(earlier.is_some_and(|earlier| self.attempts[earlier].is_waiting()));
+        }
         let command = if call.read { Bytes::new() } else { self.workload.command(call.seed) };
         self.attempts.push(Attempt {
             seed: call.seed,
@@ -149,7 +164,7 @@ impl World<'_, '_> {
             was_busy: false,
             is_unknown: false,
         });
-        let deadline = now.after(call.patience);
+        let (deadline, is_ordered) = (now.after(call.patience), call.is_ordered());
         let call = if call.read {
             Call::Read(Consistency::Linearizable)
         } else {
@@ -158,16 +173,20 @@ impl World<'_, '_> {
         };
         self.trace(node, |world| match &call {
             Call::Command(bytes) => {
-                format!("receives request {token}: {}", world.workload.describe(bytes))
+                let kind = if is_ordered { "ordered request" } else { "request" };
+                format!("receives {kind} {token}: {}", world.workload.describe(bytes))
             }
             call => format!("receives request {token}: {call:?}"),
         });
-        let input = Input::Call { token, call, deadline };
+        let event = match call {
+            Call::Command(command) if is_ordered => Event::Submitted { token, command, deadline },
+            call => Event::Asked(Box::new(Input::Call { token, call, deadline })),
+        };
         if let Some(waiting) = self.inbox(node) {
-            waiting.push(super::queue::Event::Asked(Box::new(input)));
+            waiting.push(event);
             return Ok(Some(attempt));
         }
-        self.step(node, input);
+        self.take(node, event)?;
         self.drain(node)?;
         Ok(Some(attempt))
     }
@@ -230,6 +249,7 @@ impl World<'_, '_> {
                 if !attempt.read {
                     self.judges.answered(&attempt.command)?;
                     self.reached.commands_answered += 1;
+                    self.check_order(token, &attempt)?;
                 }
                 self.remember(&attempt, Some(response));
                 self.believed_leader = node;
@@ -241,6 +261,21 @@ impl World<'_, '_> {
                 self.refused(number, &attempt, refused)
             }
         }
+    }
+
+    /// A command has succeeded. If it is ordered, it must be in its place in the log.
+    fn check_order(&mut self, token: Token, attempt: &Attempt) -> Step {
+        if attempt.call.is_some_and(|call| self.plan.calls[call].is_ordered())
+            && let Some(index) = self.judges.only_index_of(&attempt.command)
+            && let Some(process) = &mut self.nodes[attempt.node].process
+        {
+            let follows = process.replica.raft().is_some_and(|raft| !raft.is_leader());
+            self.coverage.ordered_commands += 1;
+            self.coverage.ordered_forwarded += u64::from(follows);
+            let found = process.order.succeeded(token, index);
+            return self.judges.if_honest("submission_order", found);
+        }
+        Ok(())
     }
 
     /// When it must have been told something: a clock that is too slow waits longer, and a process that
@@ -277,7 +312,7 @@ impl World<'_, '_> {
             && attempt.tries < ATTEMPTS_MAX
         {
             let at = self.now + self.random.client.u64(0..50 * MS);
-            self.queue.push(at, 0, 0, super::queue::Event::CallAgain(number, attempt.tries + 1));
+            self.queue.push(at, 0, 0, Event::CallAgain(number, attempt.tries + 1));
         }
         Ok(())
     }

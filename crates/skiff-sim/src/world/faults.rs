@@ -98,6 +98,12 @@ impl World<'_, '_> {
                 self.cuts.push((number, ways));
                 self.queue.push(at, 0, 0, Event::Mend(number));
             }
+            Fault::SlowDisk { who, each: 0, nanos } => {
+                self.stick_machine(self.find(who), until(nanos));
+            }
+            Fault::SlowDisks { each: 0, nanos } => {
+                (0..self.nodes.len()).for_each(|node| self.stick_machine(node, until(nanos)));
+            }
             Fault::SlowDisk { who, each, nanos } => {
                 let (node, until) = (self.find(who), until(nanos));
                 self.nodes[node].slow = (each, until);

@@ -28,6 +28,9 @@ impl World<'_, '_> {
         if others.is_empty() || !is_fair || self.watch.is_some() {
             return self.heals();
         }
+        if self.begin_stall_trial(leader) {
+            return Ok(());
+        }
         let to = others[self.random.client.usize(0..others.len())];
         let successor = Successor::Node(Who::Node(to));
         let attempt = self.ask_for_transfer(leader, successor)?;

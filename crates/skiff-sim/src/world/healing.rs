@@ -4,9 +4,12 @@ use skiff_replica::Call;
 
 use super::{
     Step, World, clients::Progress, handing::Handing, millis, orders::Order, queue::Event,
-    steady::Steady,
+    stalls::Trial, steady::Steady,
 };
-use crate::plan::{Ailment, MS, Mode, PlannedCall, SECOND};
+use crate::{
+    checker::commit_delay::CommitDelay,
+    plan::{Ailment, MS, Mode, PlannedCall, SECOND},
+};
 
 /// An election timeout, the longest.
 pub(super) const TIMEOUT: u64 = 300 * MS;
@@ -46,6 +49,9 @@ pub(super) struct Healing {
     read: Option<usize>,
     /// That the machines are compared.
     compare: Option<usize>,
+    pub(super) commit_delay: CommitDelay,
+    /// The test of stalled state machines, once it has started.
+    pub(super) trial: Option<Trial>,
     /// In the end leadership is handed over.
     pub(super) handing: Option<Handing>,
     /// Calls that were made since a leader was found.
@@ -59,6 +65,7 @@ impl Healing {
     /// Others are left than before: they have all the time that there is.
     pub(super) fn begin_again(&mut self, now: u64) {
         (self.command, self.read, self.steady) = (None, None, None);
+        (self.commit_delay, self.trial) = (CommitDelay::default(), None);
         self.asked.clear();
         (self.sends, self.wakes) = (0, 0);
         self.until = now.max(self.late) + TIMEOUTS * TIMEOUT;

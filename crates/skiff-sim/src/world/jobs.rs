@@ -224,6 +224,13 @@ impl World<'_, '_> {
                 let (way, most) = ((node, envelope.to), self.plan.knobs.window_bytes);
                 let found = self.judges.on_the_way.sends(way, raft, append, most);
                 self.judges.named("bounds", found)?;
+                if self.times_commits() {
+                    let (sent, interval) =
+                        ((envelope.to, append.commit), self.policy.commit_interval);
+                    let found = self.healing.commit_delay.sends(sent, self.now, interval);
+                    let delay = self.judges.named("commit_delay", found)?;
+                    self.coverage.commits_delayed += u64::from(delay > 0);
+                }
             }
             true
         } else {
@@ -251,7 +258,13 @@ impl World<'_, '_> {
         if keeps_order {
             at = at.max(way.last_arrival);
         }
-        way.last_arrival = way.last_arrival.max(at);
+        if matches!(envelope.body, Body::Request(_)) && envelope.is_bulk() {
+            self.coverage.bulk_requests += 1;
+            at = way.last_bulk_arrival.max(at + self.random.network.u64(0..10 * MS));
+            way.last_bulk_arrival = at;
+        } else {
+            way.last_arrival = way.last_arrival.max(at);
+        }
         let run = self.nodes[other.node].run;
         if is_core && chance(&mut self.random.network, duplicate) {
             self.reached.messages_doubled += 1;
@@ -434,6 +447,9 @@ impl World<'_, '_> {
         let at = self.now + self.random.process.u64(0..=most);
         let state = &mut self.nodes[node];
         let Some(process) = &mut state.process else { return Ok(()) };
+        if let Job::Apply(_) = job {
+            process.stalls.given(state.clock.shows(self.now));
+        }
         process.machine_jobs.push_back(job);
         if process.machine_jobs.len() == 1 {
             self.queue.push(at, node, state.run, Event::MachineDone);
@@ -443,6 +459,11 @@ impl World<'_, '_> {
     }
 
     pub(super) fn machine_done(&mut self, node: usize) -> Step {
+        let state = &self.nodes[node];
+        if self.now < state.stuck_until {
+            self.queue.push(state.stuck_until, node, state.run, Event::MachineDone);
+            return Ok(());
+        }
         let Some(process) = &mut self.nodes[node].process else { return Ok(()) };
         let Some(job) = process.machine_jobs.pop_front() else { return Ok(()) };
         match job {

@@ -18,6 +18,8 @@ pub(crate) struct Way {
     pub(crate) clogged_until: u64,
     /// When the last envelope that may not be overtaken arrives.
     pub(crate) last_arrival: u64,
+    /// When the last bulk request arrives. These keep their order, but others may overtake them.
+    pub(crate) last_bulk_arrival: u64,
 }
 
 #[derive(Debug)]
@@ -67,7 +69,7 @@ impl Network {
 
     /// When the last message arrives of those that were sent so far.
     pub(crate) fn last_arrival(&self) -> u64 {
-        self.ways.iter().map(|way| way.last_arrival).max().unwrap_or(0)
+        self.ways.iter().map(|way| way.last_arrival.max(way.last_bulk_arrival)).max().unwrap_or(0)
     }
 
     pub(crate) fn connect(&mut self, one: End, other: End) -> u32 {

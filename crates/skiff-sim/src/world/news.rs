@@ -71,6 +71,9 @@ impl World<'_, '_> {
             Told::MemberLeft { name, .. } if *name == format!("n{node}") => {
                 self.reached.removals += 1;
             }
+            Told::MachineStalled { .. } | Told::MachineResumed => {
+                self.stall_reported(node, event)?
+            }
             Told::SlowDisk { .. } => self.reached.slow_disks += 1,
             Told::TransferStarted { .. } => self.reached.transfers += 1,
             Told::TransferDone { .. } => self.reached.transfers_done += 1,

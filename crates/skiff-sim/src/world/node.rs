@@ -13,7 +13,12 @@ use super::{
     clock::Clock, corruption::TailEvidence, orders::Leave, queue::Event, snapshots::SnapshotJob,
     supply::ReceivedOffer,
 };
-use crate::{erased::AnyApplier, kept::Store, plan::Point};
+use crate::{
+    checker::{stalls::Stalls, submission_order::SubmissionOrder},
+    erased::AnyApplier,
+    kept::Store,
+    plan::Point,
+};
 
 pub(crate) struct Node {
     pub(crate) disk: SimDisk,
@@ -53,6 +58,8 @@ pub(crate) struct Node {
     pub(crate) installed: Index,
     /// How much longer an operation of the disk takes, and until when.
     pub(crate) slow: (u64, u64),
+    /// Its state machine finishes no job before this time.
+    pub(crate) stuck_until: u64,
     /// Points at which it loses power: where, after how many more, for how long.
     pub(crate) armed: Vec<(Point, u32, u64)>,
     /// Its disk was made to fail: its process may stop.
@@ -93,6 +100,10 @@ pub(crate) struct Process {
     pub(crate) calls: Vec<usize>,
     /// Those of them that want a member replaced.
     pub(crate) replaces: Vec<Token>,
+    pub(crate) order: SubmissionOrder,
+    /// The attempt of the latest ordered command.
+    pub(crate) last_ordered: Option<usize>,
+    pub(crate) stalls: Stalls,
     pub(crate) accepted: u64,
     pub(crate) wake_at: Option<u64>,
     pub(crate) disk_jobs: VecDeque<Job>,
@@ -138,6 +149,7 @@ impl Node {
             offered: (0, 0),
             installed: Index::ZERO,
             slow: (0, 0),
+            stuck_until: 0,
             armed: Vec::new(),
             may_stop: false,
             is_damaged: false,
@@ -188,6 +200,9 @@ impl Process {
             wrong_at_exit: None,
             calls: Vec::new(),
             replaces: Vec::new(),
+            order: SubmissionOrder::default(),
+            last_ordered: None,
+            stalls: Stalls::default(),
             accepted: 0,
             wake_at: None,
             disk_jobs: VecDeque::new(),

@@ -154,7 +154,7 @@ impl World<'_, '_> {
         }
         settings.reserve_bytes = self.plan.knobs.reserve_bytes.unwrap_or_default();
         let now = state.clock.shows(self.now);
-        Replica::new(now, settings, start).map_err(|error| error.to_string())
+        Replica::with_policy(now, settings, self.policy, start).map_err(|error| error.to_string())
     }
 
     fn tell_peers(&mut self, node: usize) {

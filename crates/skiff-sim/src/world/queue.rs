@@ -3,7 +3,7 @@
 use std::{cmp::Ordering, collections::BinaryHeap};
 
 use bytes::Bytes;
-use skiff_replica::{Input, LinkId, core::LoadId};
+use skiff_replica::{Input, Instant, LinkId, Token, core::LoadId};
 
 /// Something that happens to the world, or to one node.
 #[derive(Clone, Debug)]
@@ -54,6 +54,8 @@ pub(crate) enum Event {
     SessionTurn(usize),
     /// A call reached the node during a pause.
     Asked(Box<Input>),
+    /// An ordered command reaches the node.
+    Submitted { token: Token, command: Bytes, deadline: Instant },
     /// Somebody wants to know what became of a command whose outcome was unknown.
     AskAfterwards(usize),
     /// Somebody who makes a backup asks for the next piece.

@@ -41,6 +41,7 @@ fn body(body: &Body) -> String {
             format!("Fetched {id}: {found:?}, {count} entries after {}", fetched.prev)
         }
         Body::Answer(answer) => format!("Answer {}, ok: {}", answer.id, answer.result.is_ok()),
+        Body::Progress { applied, is_reply } => format!("Progress {applied}, reply: {is_reply}"),
         _ => "other message".to_owned(),
     }
 }

@@ -89,6 +89,16 @@ impl World<'_, '_> {
         self.healing.steady = Some(Steady { leader, term, until, next_call: self.now });
     }
 
+    /// Whether there is a commit interval, and nothing else that could delay a commit index.
+    pub(super) fn times_commits(&self) -> bool {
+        let healing = &self.healing;
+        self.policy.commit_interval > 0
+            && self.plan.mode == Mode::Crash
+            && healing.steady.is_some()
+            && healing.ailment == Ailment::None
+            && healing.trial.is_none()
+    }
+
     fn highest_term(&self) -> Term {
         let nodes = self.nodes.iter().filter_map(|node| node.process.as_ref()?.replica.raft());
         nodes.map(Raft::term).max().unwrap_or_default()
@@ -144,6 +154,9 @@ impl World<'_, '_> {
     pub(super) fn is_steady(&mut self, mut steady: Steady) -> Step {
         if let Some(handing) = self.healing.handing {
             return self.hand_over(handing);
+        }
+        if let Some(trial) = self.healing.trial {
+            return self.continue_stall_trial(trial);
         }
         let (leader, term) = (self.leader(), self.highest_term());
         let fine = match self.healing.ailment {

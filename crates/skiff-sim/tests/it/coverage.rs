@@ -71,3 +71,25 @@ fn pages_are_destroyed_and_the_last_batch_is_corrupted() {
     };
     assert!((0..500).any(is_covered));
 }
+
+/// `SKIFF_FIRST` and `SKIFF_SEEDS` select other seeds.
+#[test]
+fn ordered_commands_stalls_and_delayed_commits_are_reached() {
+    let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+    let (first, count) = (number("SKIFF_FIRST", 0), Some(number("SKIFF_SEEDS", 60)));
+    let all = Campaign { first, count, mode: None, nodes: None, nanos: 10 * SECOND, canary: false };
+    let (totals, coverage) = all.run_with_coverage(&Registers, 2, |_| true);
+    println!("{coverage:#?}");
+    assert!(totals.failed.is_empty(), "{:#?}", totals.failed);
+    let counts = [
+        coverage.ordered_commands,
+        coverage.ordered_pipelined,
+        coverage.ordered_forwarded,
+        coverage.bulk_requests,
+        coverage.machines_stalled,
+        coverage.stall_transfers,
+        coverage.stalls_of_all,
+        coverage.commits_delayed,
+    ];
+    assert!(!counts.contains(&0), "{coverage:?}");
+}

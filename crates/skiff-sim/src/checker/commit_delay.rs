@@ -1,0 +1,45 @@
+//! Without faults, a leader sends each commit index to its followers within the commit interval.
+
+use std::collections::BTreeMap;
+
+use skiff_replica::{
+    Index,
+    core::{NodeId, PeerState, Raft},
+};
+
+use crate::{failure::must, plan::MS};
+
+/// The time for which a full window may hold an Append back, and clock drift.
+const SLACK: u64 = 10 * MS;
+
+#[derive(Debug, Default)]
+pub(crate) struct CommitDelay {
+    /// When the leader reached each commit index.
+    committed_at: BTreeMap<Index, u64>,
+    /// The last commit index sent to each follower that has been replicating ever since.
+    sent: BTreeMap<NodeId, Index>,
+}
+
+impl CommitDelay {
+    pub(crate) fn look(&mut self, leader: &Raft, now: u64) {
+        self.committed_at.entry(leader.committed()).or_insert(now);
+        let peers = leader.status().peers;
+        self.sent.retain(|id, _| peers.get(id).is_some_and(|it| it.state == PeerState::Replicate));
+    }
+
+    /// The leader sends a commit index. Returns for how long the follower has lacked one.
+    pub(crate) fn sends(
+        &mut self,
+        (to, commit): (NodeId, Index),
+        now: u64,
+        interval: u64,
+    ) -> Result<u64, String> {
+        let Some(before) = self.sent.insert(to, commit) else { return Ok(0) };
+        let oldest = self.committed_at.range(before.next()..).next();
+        let delay = oldest.map_or(0, |(_, at)| now - at);
+        must(delay <= interval + SLACK, || {
+            format!("a commit index reached {to} {delay} ns late, the interval is {interval} ns")
+        })?;
+        Ok(delay)
+    }
+}
