@@ -87,6 +87,12 @@ pub trait Disk: Clone + Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Returns `true` if overwriting a file takes new blocks, as on btrfs, ZFS and APFS.
+    /// Preallocated files then reserve no space.
+    fn is_copy_on_write(&self) -> bool {
+        false
+    }
+
     /// Returns `true` if the directory's path still leads to the directory that was locked.
     ///
     /// # Errors

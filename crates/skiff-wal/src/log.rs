@@ -253,7 +253,14 @@ impl<D: Disk> Log<D> {
         let mut has_begun = write.begin_after.is_some() || write.truncate_from.is_some();
         let mut is_split = false;
         for entry in &write.entries {
-            let payload = entry.payload.body();
+            let encoded;
+            let payload = match &entry.payload {
+                Payload::Command(bytes) | Payload::Session(bytes) => bytes,
+                other => {
+                    encoded = other.body();
+                    &encoded
+                }
+            };
             let length = self.group.draft.len() + record::entry_len(payload.len());
             let may_split = !mem::take(&mut follows_cut) && !self.group.draft.is_empty();
             if length > self.options.batch_size() && may_split {
@@ -265,7 +272,7 @@ impl<D: Disk> Log<D> {
                 position: entry.position(),
                 time: entry.time,
                 kind: entry.payload.kind(),
-                payload: &payload,
+                payload,
             }));
             has_begun = true;
         }
@@ -423,9 +430,15 @@ impl<D: Disk> Log<D> {
         self.remove_spare();
     }
 
-    /// Keeps no more files for later than will be needed soon.
+    /// Deletes the files beyond those that are kept for recycling.
     fn remove_spare(&mut self) {
-        let too_many = self.spare.split_off(self.spare.len().min(SPARE_MAX));
+        if self.spare.len() <= SPARE_MIN {
+            return;
+        }
+        let space = self.directory.disk().space().ok().flatten();
+        let is_ample = space.is_some_and(|space| space.free >= AMPLE_SPACE);
+        let kept = if is_ample { SPARE_MAX } else { SPARE_MIN };
+        let too_many = self.spare.split_off(self.spare.len().min(kept));
         if !too_many.is_empty() {
             self.supply.remove(too_many);
         }
@@ -448,8 +461,12 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// How many files are kept to become segments again.
-const SPARE_MAX: usize = 2;
+/// The number of compacted segments that are always kept for recycling.
+const SPARE_MIN: usize = 2;
+/// The number that is kept while [`AMPLE_SPACE`] bytes are free. It covers the log between two
+/// snapshots at the default settings, so a node under steady load fills no segment with zeros.
+const SPARE_MAX: usize = 8;
+const AMPLE_SPACE: u64 = 4 << 30;
 
 impl<D: Disk> fmt::Debug for Log<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -96,8 +96,8 @@ impl<D: Disk> LogReader for Reader<D> {
         self.presence.as_ref().map_or(Ok(()), |presence| presence.probe())
     }
 
-    /// What is free on the disk, the rest of the segment that is written, and the files that were made
-    /// ahead or are kept to be used again.
+    /// Counts the disk's free space. Unless an overwrite takes new blocks, also counts the rest of
+    /// the current segment and the preallocated and recycled ones.
     fn room(&self) -> Option<Room> {
         let space = self.disk.space().ok()??;
         let names = self.disk.list().unwrap_or_default();
@@ -111,7 +111,8 @@ impl<D: Disk> LogReader for Reader<D> {
         // One that is gone by now is free.
         let sizes = ahead.into_iter().filter_map(|name| self.disk.open(name).ok()?.size().ok());
         let ahead = sizes.sum::<u64>();
-        let (own, log) = (left + ahead, used + ahead);
+        let own = if self.disk.is_copy_on_write() { 0 } else { left + ahead };
+        let log = used + ahead;
         let free = space.free + own;
         Some(Room { path: self.disk.path(""), free, own, total: space.total, step, log })
     }

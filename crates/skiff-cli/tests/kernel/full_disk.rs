@@ -12,6 +12,7 @@ use skiff_kv::{Command, Kv};
 use crate::{
     common::{PATIENCE, Server, free_address, path, said, skiff},
     history::History,
+    means::works,
     mounted::{Ballast, Mounted, PAGE},
     nodes::Nodes,
 };
@@ -104,6 +105,33 @@ fn a_full_disk_is_named_to_the_caller_and_nothing_was_written() {
     let refused = small.nodes.put(&small.history, "while-full").unwrap_err();
     assert!(refused.to_string().contains("no space left"), "{refused}");
     assert_eq!(refused.outcome(), Outcome::NotApplied, "{refused}");
+}
+
+/// Preallocated segments reserve nothing here, so the node must refuse writes before one fails.
+#[test]
+#[ignore = "needs btrfs and mkfs.btrfs"]
+fn a_full_copy_on_write_disk_refuses_writes_and_keeps_its_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let image = folder.path().join("image");
+    fs::File::create(&image).unwrap().set_len(300 << 20).unwrap();
+    assert!(works(std::process::Command::new("mkfs.btrfs").arg("-q").arg(&image)));
+    let Some(disk) = Mounted::image(&image, &folder.path().join("disk")) else { return };
+    let ballast = disk.path().join("ballast");
+    fs::write(&ballast, vec![1; 100 << 20]).unwrap();
+    let mut nodes = Nodes::new(1);
+    nodes.keep_in(0, disk.path().join("data"));
+    nodes.start(0);
+    nodes.leader();
+    let history = History::of_values(VALUE);
+    let put = |number| nodes.put(&history, &format!("key-{number}")).err();
+    let refused = (0..400).find_map(put).expect("the disk must be full by now");
+    assert!(matches!(refused, CommandError::Full { .. }), "{refused}");
+    assert!(nodes.server(0).runs());
+    fs::remove_file(ballast).unwrap();
+    disk.sync();
+    nodes.server(0).hear("the log has free space again");
+    nodes.put(&history, "after").unwrap();
+    nodes.check(&history);
 }
 
 /// The next segment does not fit, whether the node leads or follows: then it steps down.

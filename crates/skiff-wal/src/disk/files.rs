@@ -150,6 +150,10 @@ impl Disk for FileDisk {
         Ok((space.total > 0).then_some(space))
     }
 
+    fn is_copy_on_write(&self) -> bool {
+        self.folder().is_ok_and(|folder| folder.directory.is_copy_on_write())
+    }
+
     fn is_in_place(&self) -> io::Result<bool> {
         let Some(folder) = self.pinned() else { return Ok(true) };
         false_if_absent(folder.directory.is_at(&folder.path))

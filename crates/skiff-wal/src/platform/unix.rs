@@ -89,6 +89,27 @@ impl Directory {
         self.0.sync_all()
     }
 
+    #[cfg(target_os = "linux")]
+    pub(crate) fn is_copy_on_write(&self) -> bool {
+        // The magic numbers of btrfs, ZFS and bcachefs. The field's type depends on the platform.
+        const TYPES: [i128; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
+        let found = rustix::fs::fstatfs(&self.0);
+        found.is_ok_and(|found| TYPES.contains(&(i128::from(found.f_type) & 0xffff_ffff)))
+    }
+
+    #[cfg(target_os = "macos")]
+    pub(crate) fn is_copy_on_write(&self) -> bool {
+        rustix::fs::fstatfs(&self.0).is_ok_and(|found| {
+            let name = found.f_fstypename.map(i8::cast_unsigned);
+            name.starts_with(b"apfs\0") || name.starts_with(b"zfs\0")
+        })
+    }
+
+    #[cfg(not(any(target_os = "linux", target_os = "macos")))]
+    pub(crate) const fn is_copy_on_write(&self) -> bool {
+        false
+    }
+
     pub(crate) fn space(&self) -> io::Result<Space> {
         let found = fstatvfs(&self.0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);

@@ -90,6 +90,10 @@ impl Directory {
         self.handle.sync_all()
     }
 
+    pub(crate) const fn is_copy_on_write(&self) -> bool {
+        false
+    }
+
     pub(crate) fn space(&self) -> io::Result<Space> {
         let found = fs4::statvfs(&self.path)?;
         Ok(Space { free: found.available_space(), total: found.total_space() })

@@ -27,6 +27,7 @@ mod pitfalls;
 mod presence;
 mod reading;
 mod recovery;
+mod recycling;
 mod simulated_disk;
 mod store_threads;
 mod survey;

@@ -1,0 +1,35 @@
+//! Compacted segments are recycled, so that a log under steady load writes no zeros.
+
+use std::collections::BTreeSet;
+
+use skiff_core::{Position, Write};
+use skiff_wal::disk::{Disk, sim::SimDisk};
+
+use crate::common::{append, open, put};
+
+/// Appends and compacts six segments at a time. Returns the numbers of segment files seen once the
+/// log has reached its full size.
+fn file_counts(disk_bytes: u64) -> BTreeSet<usize> {
+    let disk = SimDisk::new();
+    disk.limit(Some(disk_bytes));
+    let (mut opened, mut counts) = (open(&disk, 16 << 10), BTreeSet::new());
+    for index in 1..200 {
+        let compact_to = (index % 12 == 0).then(|| Position::new(1, index - 1));
+        put(&mut opened.log, Write { compact_to, ..append(1, index, index + 1) });
+        if index > 48 {
+            let names = disk.list().unwrap();
+            counts.insert(names.iter().filter(|name| name.starts_with("log-")).count());
+        }
+    }
+    counts
+}
+
+#[test]
+fn no_segment_is_created_or_deleted_while_space_is_ample() {
+    assert_eq!(file_counts(8 << 30).len(), 1);
+}
+
+#[test]
+fn compaction_frees_space_on_a_small_disk() {
+    assert!(file_counts(1 << 30).len() > 2);
+}
