@@ -131,7 +131,10 @@ impl Link {
             let link = self.clone();
             parts.spawn(async move {
                 let strand = link.strand(lane);
-                (Part::Other, Ended::Io(strand.outbox.write_to(&strand.socket).await))
+                (
+                    Part::Other,
+                    Ended::Io(strand.outbox.write_to(&strand.socket, &strand.heard).await),
+                )
             });
         }
         let (link, settings) = (self.clone(), settings.clone());

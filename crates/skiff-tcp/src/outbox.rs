@@ -7,12 +7,18 @@
 
 use std::{
     io,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use bytes::BytesMut;
 use skiff_transport::{Body, Envelope, NotSent};
-use tokio::sync::Notify;
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::Notify,
+};
 
 use crate::{frame, settings::Settings, socket::Socket};
 
@@ -104,8 +110,10 @@ impl Outbox {
         }
     }
 
-    /// Writes all that comes to wait here, until the socket fails.
-    pub(crate) async fn write_to(&self, socket: &Socket) -> io::Error {
+    /// Writes the queued bytes until the socket fails. `reads` counts the reads from the socket.
+    pub(crate) async fn write_to(&self, socket: &Socket, reads: &AtomicU64) -> io::Error {
+        let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
+        let mut reads_at_write = None;
         let mut spare = BytesMut::new();
         loop {
             // One busy connection does not keep a worker from the others.
@@ -115,9 +123,15 @@ impl Outbox {
                 Err(empty) => {
                     spare = empty;
                     self.wake.notified().await;
+                    // A multi-thread runtime runs the writer right after each sender. A send before
+                    // the reply to the last one means several senders, so let the others go first.
+                    if has_workers && reads_at_write == Some(reads.load(Ordering::Relaxed)) {
+                        tokio::task::yield_now().await;
+                    }
                     continue;
                 }
             };
+            reads_at_write = Some(reads.load(Ordering::Relaxed));
             let mut done = 0;
             while done < batch.len() {
                 match socket.try_write(&batch[done..]) {

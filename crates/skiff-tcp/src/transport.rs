@@ -133,6 +133,17 @@ impl TcpTransport {
     }
 }
 
+/// The listen address with the port that was bound. A host name stays a name, so that peers follow
+/// changes of its DNS records.
+fn as_given(address: &str, bound: SocketAddr) -> String {
+    match address.rsplit_once(':') {
+        Some((host, _)) if address.parse::<SocketAddr>().is_err() && !host.contains(':') => {
+            format!("{host}:{}", bound.port())
+        }
+        _ => bound.to_string(),
+    }
+}
+
 fn why_not(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => "the port is in use; stop the process that listens on it, \
@@ -159,7 +170,7 @@ impl Transport for TcpTransport {
         let refused = |reason| TransportError::Listen { address: address.clone(), reason };
         let (listener, bound) = self.bind(&address).map_err(refused)?;
         let advertised = self.shared.settings.advertise.clone();
-        let advertised = advertised.unwrap_or_else(|| bound.to_string());
+        let advertised = advertised.unwrap_or_else(|| as_given(&address, bound));
         let listener = Arc::new(Listener::new(listener));
         let acceptor = Acceptor::new(self.shared.clone(), accepted);
         self.shared.runtime().spawn(acceptor.run(listener.clone()));

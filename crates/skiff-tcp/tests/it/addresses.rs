@@ -23,6 +23,12 @@ fn port_zero_gives_the_bound_address() {
 }
 
 #[test]
+fn a_host_name_is_advertised_as_given() {
+    let address = open(TcpTransport::builder(), "localhost:0").unwrap().unwrap();
+    assert!(address.starts_with("localhost:") && !address.ends_with(":0"), "{address}");
+}
+
+#[test]
 fn port_in_use_says_so() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
