@@ -1,0 +1,247 @@
+//! A node on a real network does not depend on the application's runtime or state machine.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use skiff::{At, Builder, Consistency, Event, Node, NodeError, StateMachine, tcp::TcpTransport};
+use tokio::{runtime::Runtime, task::JoinSet};
+
+use crate::{
+    address::free_address,
+    common::{soon, until},
+};
+
+/// Well above the election timeout of these clusters.
+const LONG: Duration = Duration::from_millis(1200);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Sleeper {
+    count: u64,
+    #[serde(skip)]
+    clones_slowly: AtomicBool,
+    #[serde(skip)]
+    is_marked: AtomicBool,
+}
+
+impl Clone for Sleeper {
+    fn clone(&self) -> Self {
+        if self.clones_slowly.load(Ordering::Relaxed) {
+            thread::sleep(LONG);
+        }
+        Self { count: self.count, ..Self::default() }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+enum Sleep {
+    Everywhere(Duration),
+    /// Only on a node whose state machine is marked.
+    IfMarked(Duration),
+}
+
+impl StateMachine for Sleeper {
+    type Command = Sleep;
+    type Response = u64;
+
+    fn apply(&mut self, command: Sleep, _: At) -> u64 {
+        tokio::runtime::Handle::try_current().expect("`apply` can use the application's runtime");
+        match command {
+            Sleep::IfMarked(_) if !self.is_marked.load(Ordering::Relaxed) => {}
+            Sleep::Everywhere(time) | Sleep::IfMarked(time) => thread::sleep(time),
+        }
+        self.count += 1;
+        self.count
+    }
+}
+
+fn runtime(workers: usize) -> Runtime {
+    let mut builder = match workers {
+        0 => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
+    builder.worker_threads(workers.max(1)).enable_all().build().unwrap()
+}
+
+/// Three nodes. The first leads and was started on `runtime`; the others have a quiet one.
+struct Cluster {
+    nodes: Vec<Node<Sleeper>>,
+    runtime: Runtime,
+    _quiet: Runtime,
+}
+
+impl Cluster {
+    fn start(workers: usize, configure: impl Fn(Builder<Sleeper>) -> Builder<Sleeper>) -> Self {
+        let (busy, quiet) = (runtime(workers), runtime(1));
+        let addresses = [(); 3].map(|()| free_address());
+        let start = |(at, runtime): (usize, &Runtime)| {
+            let builder = Node::builder()
+                .state_machine(Sleeper::default())
+                .id(format!("n{at}"))
+                .listen(&addresses[at])
+                .peers(addresses.clone())
+                .min_election_timeout(Duration::from_millis(450))
+                .max_election_timeout(Duration::from_millis(600))
+                .command_timeout(Duration::from_secs(15));
+            runtime.block_on(configure(builder).start()).unwrap()
+        };
+        let nodes: Vec<_> = [&busy, &quiet, &quiet].into_iter().enumerate().map(start).collect();
+        busy.block_on(soon("n0 leads", async {
+            while nodes.iter().any(|node| node.leader().is_none_or(|leader| leader.name != "n0")) {
+                for node in nodes.iter().filter(|node| node.state() == "leader") {
+                    let _retried = node.transfer_leadership(Some("n0")).await;
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }));
+        Self { nodes, runtime: busy, _quiet: quiet }
+    }
+
+    /// Whether there was an election while the leader's application ran `work`.
+    fn elects(&self, work: impl AsyncFnOnce(&Node<Sleeper>)) -> bool {
+        let term = self.nodes[0].term();
+        self.runtime.block_on(work(&self.nodes[0]));
+        self.nodes.iter().any(|node| node.term() != term)
+    }
+}
+
+async fn block_workers(_: &Node<Sleeper>) {
+    (0..2).map(|_| async { thread::sleep(LONG * 2) }).collect::<JoinSet<_>>().join_all().await;
+}
+
+fn slow_application_code_causes_no_election(workers: usize) {
+    let cluster = Cluster::start(workers, |builder| builder);
+    let slow_apply = async |node: &Node<Sleeper>| {
+        node.command(Sleep::Everywhere(LONG)).await.unwrap();
+    };
+    assert!(!cluster.elects(slow_apply));
+    let many_commands = async |node: &Node<Sleeper>| {
+        let submit = |_| node.submit(Sleep::Everywhere(LONG / 500)).unwrap();
+        for result in (0..500).map(submit).collect::<Vec<_>>() {
+            result.await.unwrap();
+        }
+    };
+    assert!(!cluster.elects(many_commands));
+    let slow_read = async |node: &Node<Sleeper>| {
+        node.read(Consistency::Linearizable, |_| thread::sleep(LONG)).await.unwrap();
+    };
+    assert!(!cluster.elects(slow_read));
+    let slow_clone = async |node: &Node<Sleeper>| {
+        let slow_down = |machine: &Sleeper| machine.clones_slowly.store(true, Ordering::Relaxed);
+        node.read(Consistency::Local, slow_down).await.unwrap();
+        node.snapshot().await.unwrap();
+    };
+    assert!(!cluster.elects(slow_clone));
+    let busy_tasks = async |_: &Node<Sleeper>| {
+        let task = |_| async {
+            for _ in 0..2 {
+                thread::sleep(Duration::from_millis(10));
+                tokio::task::yield_now().await;
+            }
+        };
+        (0..100).map(task).collect::<JoinSet<_>>().join_all().await;
+    };
+    assert!(!cluster.elects(busy_tasks));
+    assert!(!cluster.elects(block_workers));
+}
+
+#[test]
+fn slow_code_on_one_thread_causes_no_election() {
+    slow_application_code_causes_no_election(0);
+}
+
+#[test]
+fn slow_code_on_two_workers_causes_no_election() {
+    slow_application_code_causes_no_election(2);
+}
+
+#[test]
+fn without_isolation_a_blocked_runtime_loses_the_leadership() {
+    assert!(Cluster::start(0, |builder| builder.isolated(false)).elects(block_workers));
+}
+
+#[test]
+fn a_tcp_transport_built_by_the_application_moves_to_the_thread_of_its_node() {
+    let (application, other) = (runtime(0), runtime(0));
+    let transport = application.block_on(async { TcpTransport::new().unwrap() });
+    let (local, (accept, accepted)) = (free_address(), std::sync::mpsc::channel());
+    let local = skiff::transport::Local { listen: Some(local), ..Default::default() };
+    let handler = skiff::transport::Accepted::new(move |new| drop(accept.send(new)));
+    // `application` is never driven again, so only `other` can accept.
+    other.block_on(soon("a connection", async {
+        use skiff::transport::{Inbox, Transport};
+        let address = transport.open(local, handler).unwrap().unwrap();
+        let dialled = transport.connect(&address).unwrap();
+        dialled.listen(Inbox::new(drop));
+        while accepted.try_recv().is_err() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }));
+}
+
+#[test]
+fn a_stalled_leader_transfers_leadership_only_if_others_progress() {
+    let timeout = Some(Duration::from_millis(300));
+    let cluster = Cluster::start(0, |builder| builder.stall_timeout(timeout));
+    let slow_everywhere = async |node: &Node<Sleeper>| {
+        let result = node.submit(Sleep::Everywhere(LONG * 2)).unwrap();
+        until(node, |status| status.stalled_ms.is_some()).await;
+        let term = node.term();
+        tokio::time::sleep(LONG).await;
+        assert_eq!((node.term(), node.state().as_str()), (term, "leader"));
+        result.await.unwrap();
+    };
+    cluster.runtime.block_on(slow_everywhere(&cluster.nodes[0]));
+
+    let cluster = Cluster::start(0, |builder| builder.stall_timeout(timeout));
+    let stuck = &cluster.nodes[0];
+    cluster.runtime.block_on(soon("a transfer", async {
+        let mark = |machine: &Sleeper| machine.is_marked.store(true, Ordering::Relaxed);
+        stuck.read(Consistency::Local, mark).await.unwrap();
+        let mut events = stuck.events();
+        let result = stuck.submit(Sleep::IfMarked(LONG * 4)).unwrap();
+        while !matches!(events.next().await.unwrap(), Event::MachineStalled { .. }) {}
+        let status =
+            until(stuck, |status| status.leader.as_ref().is_some_and(|id| id != "n0")).await;
+        assert!(status.stalled_ms >= Some(300));
+        let next = cluster.nodes.iter().find(|node| status.leader.as_deref() == Some(node.id()));
+        assert_eq!(next.unwrap().command(Sleep::Everywhere(Duration::ZERO)).await.unwrap(), 2);
+        assert_eq!(result.await.unwrap(), 1);
+        while !matches!(events.next().await.unwrap(), Event::MachineResumed) {}
+    }));
+}
+
+#[test]
+fn a_node_ends_with_its_runtime_and_frees_its_directory_and_port() {
+    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    for (round, workers) in (1..=6).zip([0, 2].into_iter().cycle()) {
+        let application = runtime(workers);
+        let node = application.block_on(async {
+            let builder = Node::builder().state_machine(Sleeper::default()).bootstrap();
+            let node = builder.listen(&address).data_dir(dir.path()).start().await.unwrap();
+            assert_eq!(node.command(Sleep::Everywhere(Duration::ZERO)).await.unwrap(), round);
+            node
+        });
+        drop(application);
+        assert!(matches!(runtime(0).block_on(node.stopped()), Err(NodeError::Gone)));
+    }
+}
+
+#[test]
+fn a_stuck_state_machine_does_not_hang_the_shutdown_of_the_runtime() {
+    let (done, ended) = std::sync::mpsc::channel();
+    thread::spawn(move || {
+        runtime(0).block_on(async {
+            let builder = Node::builder().state_machine(Sleeper::default()).bootstrap();
+            let node = builder.listen(free_address()).start().await.unwrap();
+            let mut events = node.events();
+            let _never = node.submit(Sleep::Everywhere(Duration::from_secs(3600)));
+            while !matches!(events.next().await.unwrap(), Event::SlowMachine { .. }) {}
+        });
+        done.send(())
+    });
+    ended.recv_timeout(crate::common::PATIENCE).unwrap();
+}
