@@ -68,6 +68,7 @@ impl Entry {
     }
 
     /// Approximate size in memory, on disk and on the wire. All byte limits use this measure.
+    #[inline]
     #[must_use]
     pub fn size(&self) -> usize {
         Self::OVERHEAD + self.payload.size()
@@ -76,6 +77,7 @@ impl Entry {
 
 impl Payload {
     /// Approximate size in bytes.
+    #[inline]
     #[must_use]
     pub fn size(&self) -> usize {
         match self {

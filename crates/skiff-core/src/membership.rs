@@ -127,6 +127,7 @@ impl Membership {
     }
 
     /// Approximate size in bytes.
+    #[cold]
     #[must_use]
     pub fn size(&self) -> usize {
         let ids = self.voters.len() + self.outgoing.len() + self.learners.len();

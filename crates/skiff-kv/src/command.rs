@@ -104,6 +104,18 @@ impl Encoded for Command {
         Ok(out.freeze())
     }
 
+    fn check(bytes: &Bytes) -> Result<(), Malformed> {
+        // Most commands are valid puts, which can be checked without copying them.
+        if let [PUT, fields @ ..] = &bytes[..] {
+            let mut from = fields;
+            let has_key = take_bytes(&mut from).is_ok_and(|key| str::from_utf8(key).is_ok());
+            if has_key && take_bytes(&mut from).is_ok() && from.is_empty() {
+                return Ok(());
+            }
+        }
+        Self::decode(bytes).map(drop)
+    }
+
     fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
         let mut from = &bytes[..];
         let command = match take_u8(&mut from)? {

@@ -120,6 +120,7 @@ pub struct At {
 
 impl At {
     /// The context of the entry at `position`.
+    #[inline]
     #[must_use]
     pub fn new(instance: InstanceId, position: Position, time: LogTime) -> Self {
         Self { index: position.index, term: position.term, time, random: mix(instance, position) }
@@ -127,6 +128,7 @@ impl At {
 }
 
 /// Derives a pseudorandom number from replicated values, with two MurmurHash3 finalizer rounds.
+#[inline]
 fn mix(instance: InstanceId, position: Position) -> u64 {
     let [low, high] = halves(instance.0);
     let mut state = low ^ position.index.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);

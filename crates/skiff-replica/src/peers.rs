@@ -255,7 +255,8 @@ impl Peers {
                 | Body::Fetched(_)
                 | Body::Offer(_)
                 | Body::Piece(_)
-                | Body::Got(_),
+                | Body::Got(_)
+                | Body::Progress { .. },
                 None,
             ) => None,
             (_, None) => Some(Received::BeforeHello),

@@ -85,10 +85,16 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
 pub struct Raw(pub Bytes);
 
 impl Encoded for Raw {
+    #[inline]
     fn encode(&self) -> Result<Bytes, Malformed> {
         Ok(self.0.clone())
     }
 
+    fn check(_: &Bytes) -> Result<(), Malformed> {
+        Ok(())
+    }
+
+    #[inline]
     fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
         Ok(Self(bytes.clone()))
     }

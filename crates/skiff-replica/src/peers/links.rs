@@ -100,6 +100,8 @@ pub(crate) struct Seen {
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     links: BTreeMap<LinkId, Link>,
+    /// The `close_at` of each connection that has one, so that a deadline visits no other.
+    closing: BTreeMap<LinkId, Instant>,
     dials: Vec<Dial>,
     /// The preferred connection to each node.
     paths: BTreeMap<NodeId, LinkId>,
@@ -287,17 +289,19 @@ impl Links {
         is_first
     }
 
-    pub(super) fn linger(&mut self, link: LinkId, peer: Peer, until: Instant) {
-        if let Some(link) = self.links.get_mut(&link) {
+    pub(super) fn linger(&mut self, id: LinkId, peer: Peer, until: Instant) {
+        if let Some(link) = self.links.get_mut(&id) {
+            self.closing.insert(id, until);
             (link.is_up, link.peer, link.close_at) = (true, Some(peer), Some(until));
         }
     }
 
     /// Marks a connection as down. Returns the node on it, if that was its last connection.
-    pub(super) fn down(&mut self, link: LinkId) -> Option<Peer> {
-        let link = self.links.get_mut(&link)?;
+    pub(super) fn down(&mut self, id: LinkId) -> Option<Peer> {
+        let link = self.links.get_mut(&id)?;
         (link.is_up, link.genesis_sent_at) = (false, None);
         let peer = link.peer.take()?;
+        self.closing.remove(&id);
         if link.close_at.take().is_some() || peer.is_client() {
             return None;
         }
@@ -313,6 +317,7 @@ impl Links {
             (dial.link, dial.redial_at) = (None, redial_at);
         }
         self.links.remove(&link);
+        self.closing.remove(&link);
     }
 
     pub(super) fn forget_node(&mut self, node: NodeId) {
@@ -342,7 +347,7 @@ impl Links {
 
     pub(super) fn deadline(&self) -> Option<Instant> {
         let redials = self.dials.iter().filter_map(|dial| dial.redial_at);
-        redials.chain(self.links.values().filter_map(|link| link.close_at)).min()
+        redials.chain(self.closing.values().copied()).min()
     }
 
     fn choose_path(&mut self, node: NodeId) {

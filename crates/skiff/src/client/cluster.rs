@@ -1,7 +1,7 @@
 //! A client's connections, and its choice of the node to contact next.
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -36,7 +36,7 @@ pub(super) struct Cluster {
     pub(super) name: String,
     transport: Box<dyn Transport>,
     pub(super) addresses: Vec<String>,
-    links: Mutex<HashMap<String, Arc<Link>>>,
+    links: Mutex<BTreeMap<String, Arc<Link>>>,
     pub(super) instances: Arc<Instances>,
     /// Notified whenever a node completes its handshake.
     up: watch::Sender<()>,
@@ -232,7 +232,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         let links = self.links.get_mut().unwrap_or_else(PoisonError::into_inner);
-        links.drain().for_each(|(_, link)| link.close());
+        std::mem::take(links).values().for_each(|link| link.close());
         self.transport.shutdown();
     }
 }

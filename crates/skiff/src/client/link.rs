@@ -1,7 +1,7 @@
 //! A client's connection to one node, and the requests that wait on it.
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU32, Ordering},
@@ -76,7 +76,7 @@ enum Node {
 #[derive(Default)]
 struct InFlight {
     last_id: u64,
-    requests: HashMap<u64, oneshot::Sender<Answer>>,
+    requests: BTreeMap<u64, oneshot::Sender<Answer>>,
 }
 
 impl Link {
