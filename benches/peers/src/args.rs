@@ -1,0 +1,80 @@
+//! Command-line options.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Parser, ValueEnum, value_parser};
+
+/// Benchmarks Skiff against openraft, raft-rs and etcd, and prints Markdown tables.
+#[derive(Debug, Parser)]
+pub(crate) struct Args {
+    /// Comma-separated suites to run. Default: all
+    #[arg(long, value_enum, value_delimiter = ',')]
+    suite: Vec<Suite>,
+    /// Trials per figure. Default: 3, and 1 for scaling
+    #[arg(long, value_parser = value_parser!(u32).range(1..))]
+    rounds: Option<u32>,
+    /// Length of a trial, after a warm-up of a fifth of it. Default: 1, and 2 for durable
+    #[arg(long, value_parser = parse_seconds)]
+    seconds: Option<Duration>,
+    /// Comma-separated numbers of callers. Default: 1,64,256,1024; 1,64 for shapes; 64 for scaling
+    #[arg(long, value_delimiter = ',', value_parser = value_parser!(u64).range(1..=4096))]
+    callers: Vec<u64>,
+    /// Run every suite briefly to check that it works. The figures mean nothing
+    #[arg(long)]
+    pub(crate) smoke: bool,
+    /// Measure a wider list of peer settings in every round, and print each
+    #[arg(long)]
+    pub(crate) tune: bool,
+    /// Directory for the SVG charts
+    #[arg(long, value_name = "DIR")]
+    pub(crate) charts: Option<PathBuf>,
+    /// The skiff binary. Default: build it in the repository root
+    #[arg(long, value_name = "PATH")]
+    pub(crate) skiff: Option<PathBuf>,
+    /// The etcd binary. Default: unpack Debian's package next to this program
+    #[arg(long, value_name = "PATH")]
+    pub(crate) etcd: Option<PathBuf>,
+    /// Directory for the servers' data; must be on a disk. Default: next to this program
+    #[arg(long)]
+    pub(crate) dir: Option<PathBuf>,
+    /// Run one job, given as JSON, and print its result
+    #[arg(long, hide = true)]
+    pub(crate) child: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Suite {
+    Memory,
+    Durable,
+    Restart,
+    Shapes,
+    Scaling,
+}
+
+impl Args {
+    pub(crate) fn suites(&self) -> Vec<Suite> {
+        if self.suite.is_empty() { Suite::value_variants().to_vec() } else { self.suite.clone() }
+    }
+
+    pub(crate) fn rounds(&self, default: u32) -> usize {
+        self.rounds.unwrap_or(if self.smoke { 1 } else { default }) as usize
+    }
+
+    pub(crate) fn duration(&self, default_seconds: u64) -> Duration {
+        let millis = if self.smoke { 100 } else { default_seconds * 1000 };
+        self.seconds.unwrap_or(Duration::from_millis(millis))
+    }
+
+    pub(crate) fn callers(&self, default: &[u64]) -> Vec<u64> {
+        match (self.callers.is_empty(), self.smoke) {
+            (false, _) => self.callers.clone(),
+            (true, true) => vec![4],
+            (true, false) => default.to_vec(),
+        }
+    }
+}
+
+fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.parse().ok().filter(|seconds| (0.01..=3600.0).contains(seconds));
+    seconds.map(Duration::from_secs_f64).ok_or("expected a number from 0.01 to 3600")
+}

@@ -1,0 +1,198 @@
+//! openraft, called through `Raft::client_write`.
+
+mod log;
+mod machine;
+mod network;
+
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
+
+use anyhow::Result;
+use bytes::Bytes;
+use openraft::{
+    Config, EmptyNode, OptionalSend, RaftTypeConfig, SnapshotPolicy, impls, vote::RaftLeaderId,
+};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Builder;
+
+use self::{log::Log, machine::Machine, network::Network};
+use super::{Cluster, Runtime};
+use crate::{
+    load::Caller,
+    payload::{self, Deposit, Encoding, Tally},
+};
+
+/// Entries between snapshots, and entries kept after one.
+const LOG_ENTRIES: u64 = 20_000;
+
+/// Differs from `declare_raft_types!` in its lighter responder, node and leader ID.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Types;
+
+impl RaftTypeConfig for Types {
+    type D = Command;
+    type R = u64;
+    type NodeId = u64;
+    type Node = EmptyNode;
+    type Term = u64;
+    type LeaderId = impls::leader_id_std::LeaderId<u64, u64>;
+    type Vote = impls::Vote<Self::LeaderId>;
+    type Payload = impls::EntryPayload<Command, u64, EmptyNode>;
+    type Entry = impls::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
+    type Responder<T: OptionalSend + 'static> = impls::OneshotResponder<Self, T>;
+    type Batch<T: OptionalSend + 'static> = impls::InlineBatch<T>;
+    type AsyncRuntime = impls::TokioRuntime;
+    type ErrorSource = impls::BoxedErrorSource;
+}
+
+type Raft = openraft::Raft<Types, Machine>;
+
+/// openraft replicates typed values, so in one process it never serializes a [`Deposit`].
+#[derive(Clone, Debug)]
+enum Command {
+    Raw(Bytes),
+    Typed(Deposit),
+}
+
+impl Command {
+    fn checksum(&self) -> u64 {
+        match self {
+            Self::Raw(bytes) => payload::checksum(bytes),
+            Self::Typed(deposit) => deposit.checksum(),
+        }
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    /// Workers of a separate runtime for the nodes. With 0 they share the callers' runtime.
+    workers: usize,
+    max_payload_entries: u64,
+    /// Whether appends are pipelined with `Raft::stream_append`.
+    streamed: bool,
+    broadcast_on_append: bool,
+}
+
+impl Settings {
+    pub(crate) fn candidates(runtime: Runtime, tune: bool) -> Vec<Self> {
+        let base = Self {
+            workers: 0,
+            max_payload_entries: 4096,
+            streamed: false,
+            broadcast_on_append: false,
+        };
+        let mut all = vec![base, Self { workers: 1, ..base }];
+        if tune {
+            all.extend([
+                Self { workers: 2, ..base },
+                Self { max_payload_entries: 300, ..base },
+                Self { streamed: true, ..base },
+                Self { streamed: true, workers: 1, ..base },
+                Self { broadcast_on_append: true, ..base },
+            ]);
+        }
+        all.retain(|settings| settings.workers == 0 || runtime == Runtime::TwoWorkers);
+        all
+    }
+}
+
+impl fmt::Display for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.workers {
+            0 => write!(f, "shared runtime")?,
+            workers => write!(f, "own {workers}-worker runtime")?,
+        }
+        write!(f, ", payload {}", self.max_payload_entries)?;
+        f.write_str(if self.streamed { ", streamed" } else { "" })?;
+        f.write_str(if self.broadcast_on_append { ", early broadcast" } else { "" })
+    }
+}
+
+pub(crate) struct Nodes {
+    /// The first is the leader.
+    nodes: Vec<Raft>,
+    encoding: Encoding,
+}
+
+impl Nodes {
+    pub(crate) async fn start(settings: Settings, encoding: Encoding) -> Result<Self> {
+        let nodes = if settings.workers == 0 {
+            bootstrap(settings).await?
+        } else {
+            let mut builder = Builder::new_multi_thread();
+            let runtime = builder.worker_threads(settings.workers).enable_all().build()?;
+            // Runs until the process exits; a runtime cannot be dropped inside another.
+            Box::leak(Box::new(runtime)).spawn(bootstrap(settings)).await??
+        };
+        Ok(Self { nodes, encoding })
+    }
+}
+
+async fn bootstrap(settings: Settings) -> Result<Vec<Raft>> {
+    let config = Config {
+        // The heartbeat interval is also the timeout of an append.
+        heartbeat_interval: 200,
+        election_timeout_min: 2000,
+        election_timeout_max: 4000,
+        max_payload_entries: settings.max_payload_entries,
+        broadcast_submitted_on_append: Some(settings.broadcast_on_append),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(LOG_ENTRIES),
+        max_in_snapshot_log_to_keep: LOG_ENTRIES,
+        replication_lag_threshold: 4 * LOG_ENTRIES,
+        ..Config::default()
+    };
+    let config = Arc::new(config.validate()?);
+    let network = Network::new(settings.streamed);
+    let mut nodes = Vec::new();
+    for id in 0..3 {
+        let (config, network) = (Arc::clone(&config), network.clone());
+        nodes.push(Raft::new(id, config, network, Log::default(), Machine::default()).await?);
+    }
+    network.connect(&nodes);
+    nodes[0].initialize(BTreeSet::from([0, 1, 2])).await?;
+    for node in &nodes {
+        let wait = node.wait(Some(Duration::from_secs(20)));
+        wait.applied_index_at_least(Some(1), "the leader's first entry").await?;
+    }
+    Ok(nodes)
+}
+
+impl Cluster for Nodes {
+    type Caller = Writer;
+
+    fn caller(&self) -> Writer {
+        Writer { leader: self.nodes[0].clone(), encoding: self.encoding }
+    }
+
+    async fn tallies(&self) -> Result<Vec<Tally>> {
+        let mut tallies = Vec::new();
+        for node in &self.nodes {
+            let tally = node.with_state_machine(|machine| Box::pin(async { machine.tally() }));
+            tallies.push(tally.await?);
+        }
+        Ok(tallies)
+    }
+}
+
+pub(crate) struct Writer {
+    leader: Raft,
+    encoding: Encoding,
+}
+
+impl Caller for Writer {
+    const TIMED: bool = false;
+
+    async fn call(&mut self, id: u64) -> Result<u64> {
+        let command = match self.encoding {
+            Encoding::Raw => Command::Raw(payload::raw(id)),
+            Encoding::Serde => Command::Typed(Deposit::new(id)),
+        };
+        let checksum = command.checksum();
+        payload::check_response(checksum, self.leader.client_write(command).await?.data)
+    }
+}

@@ -1,0 +1,56 @@
+//! Clusters of `skiff serve` or etcd processes on loopback.
+
+mod client;
+mod cluster;
+mod delay;
+mod environment;
+pub(crate) mod etcd;
+mod values;
+
+use std::fmt;
+
+pub(crate) use self::{
+    client::Client,
+    cluster::{Cluster, Layout},
+    environment::Environment,
+    values::{Values, key},
+};
+use crate::report::SKIFF;
+
+pub(crate) const ETCD: &str = "etcd";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum System {
+    Skiff,
+    Etcd,
+}
+
+impl System {
+    pub(crate) const ALL: [Self; 2] = [Self::Skiff, Self::Etcd];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Skiff => SKIFF,
+            Self::Etcd => ETCD,
+        }
+    }
+
+    /// The numbers of connections to try.
+    pub(crate) fn connections(self, callers: u64, tune: bool) -> Vec<Connections> {
+        let counts: &[u64] = match (self, tune) {
+            (Self::Skiff, _) => &[1],
+            (Self::Etcd, false) => &[1, 4],
+            (Self::Etcd, true) => &[1, 2, 4, 16, 64],
+        };
+        counts.iter().copied().filter(|count| *count <= callers).map(Connections).collect()
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Connections(pub(crate) u64);
+
+impl fmt::Display for Connections {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} connection{}", self.0, if self.0 == 1 { "" } else { "s" })
+    }
+}

@@ -1,0 +1,236 @@
+//! Starts, inspects and kills the processes of one cluster.
+
+use std::{
+    env,
+    fs::{self, File},
+    io,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    path::PathBuf,
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use tempfile::TempDir;
+
+use super::{Client, Environment, System, client::State, delay::Proxy, etcd::TXN_PUTS};
+use crate::{child::Process, wait};
+
+/// etcd's default number of entries between snapshots.
+const ETCD_SNAPSHOT_COUNT: u64 = 100_000;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Layout {
+    pub(crate) nodes: usize,
+    /// One way, between nodes only.
+    pub(crate) delay: Duration,
+    /// Whether etcd is tuned for restart time and memory instead of throughput.
+    pub(crate) for_restart: bool,
+}
+
+struct Member {
+    name: String,
+    client: SocketAddr,
+    /// The same as `client` for Skiff.
+    peer: SocketAddr,
+    proxy: Option<Proxy>,
+}
+
+impl Member {
+    fn advertised(&self) -> SocketAddr {
+        self.proxy.as_ref().map_or(self.peer, Proxy::address)
+    }
+}
+
+/// Dropping it kills the processes and then removes their data.
+pub(crate) struct Cluster {
+    processes: Vec<Process>,
+    members: Vec<Member>,
+    system: System,
+    layout: Layout,
+    program: PathBuf,
+    /// Unique, which keeps out other nodes on this machine.
+    name: String,
+    dir: TempDir,
+}
+
+impl Cluster {
+    pub(crate) fn create(
+        environment: &Environment,
+        system: System,
+        layout: Layout,
+    ) -> Result<Self> {
+        let dir = tempfile::Builder::new().prefix("peers-").tempdir_in(&environment.data)?;
+        let name = dir.path().file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
+        // Held until all ports are chosen, so that none is chosen twice.
+        let mut reserved = Vec::new();
+        let mut free_address = || {
+            let listener = bind()?;
+            let address = listener.local_addr()?;
+            reserved.push(listener);
+            io::Result::Ok(address)
+        };
+        let mut members = Vec::new();
+        for number in 1..=layout.nodes {
+            let client = free_address()?;
+            let peer = if system == System::Etcd { free_address()? } else { client };
+            let proxy =
+                (!layout.delay.is_zero()).then(|| Proxy::start(bind()?, peer, layout.delay));
+            members.push(Member {
+                name: format!("n{number}"),
+                client,
+                peer,
+                proxy: proxy.transpose()?,
+            });
+        }
+        let program = match system {
+            System::Skiff => environment.skiff.clone(),
+            System::Etcd => environment.etcd.clone(),
+        };
+        // An earlier cluster's dirty pages must not slow this one.
+        rustix::fs::syncfs(File::open(dir.path())?)?;
+        Ok(Self { processes: Vec::new(), members, system, layout, program, name, dir })
+    }
+
+    /// Starts all nodes, on their existing data if there is any.
+    pub(crate) fn start(&mut self) -> Result<()> {
+        for member in &self.members {
+            let mut command = Command::new(&self.program);
+            // Both servers read options from the environment.
+            let is_option = |name: &str| name.starts_with("ETCD_") || name.starts_with("SKIFF_");
+            for (name, _) in env::vars_os().filter(|(name, _)| is_option(&name.to_string_lossy())) {
+                command.env_remove(name);
+            }
+            match self.system {
+                System::Skiff => self.configure_skiff(member, &mut command),
+                System::Etcd => self.configure_etcd(member, &mut command),
+            }
+            command.arg("--data-dir").arg(self.dir.path().join(&member.name));
+            let log = File::create(self.log_path(member))?;
+            let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
+            let child =
+                child.with_context(|| format!("cannot start {}", self.program.display()))?;
+            self.processes.push(Process(child));
+        }
+        Ok(())
+    }
+
+    fn configure_skiff(&self, member: &Member, command: &mut Command) {
+        let peers: Vec<_> = self.members.iter().map(|peer| peer.advertised().to_string()).collect();
+        command.args(["serve", "--id", &member.name, "--cluster", &self.name]);
+        command.args(["--listen", &member.peer.to_string(), "--peers", &peers.join(",")]);
+        if member.proxy.is_some() {
+            command.args(["--advertise", &member.advertised().to_string()]);
+        }
+    }
+
+    fn configure_etcd(&self, member: &Member, command: &mut Command) {
+        let url = |address| format!("http://{address}");
+        let entry = |peer: &Member| format!("{}={}", peer.name, url(peer.advertised()));
+        let peers: Vec<_> = self.members.iter().map(entry).collect();
+        command
+            .args(["--name", &member.name, "--initial-cluster-token", &self.name])
+            .args(["--initial-cluster", &peers.join(",")])
+            .args(["--listen-client-urls", &url(member.client)])
+            .args(["--advertise-client-urls", &url(member.client)])
+            .args(["--listen-peer-urls", &url(member.peer)])
+            .args(["--initial-advertise-peer-urls", &url(member.advertised())])
+            .args(["--log-level", "error", "--quota-backend-bytes", &(8_u64 << 30).to_string()]);
+        if self.layout.for_restart {
+            command.args(["--heartbeat-interval", "50", "--election-timeout", "300"]);
+            // A transaction is one entry, so this snapshots as often as single puts would.
+            command.args(["--snapshot-count", &(ETCD_SNAPSHOT_COUNT / TXN_PUTS).to_string()]);
+        } else {
+            command.env("GOGC", "400");
+        }
+    }
+
+    /// Kills all nodes with `SIGKILL`.
+    pub(crate) fn kill(&mut self) {
+        for process in &mut self.processes {
+            let _already_exited = process.0.kill();
+        }
+        self.processes.clear();
+    }
+
+    pub(crate) const fn nodes(&self) -> usize {
+        self.members.len()
+    }
+
+    /// A new connection to a node, which bypasses its proxy.
+    pub(crate) fn client(&self, node: usize) -> Result<Client> {
+        Client::new(self.system, &self.name, self.members[node].client)
+    }
+
+    async fn on_each_node<T>(&self, call: impl AsyncFn(Client) -> Result<T>) -> Result<Vec<T>> {
+        try_join_all((0..self.nodes()).map(async |node| call(self.client(node)?).await)).await
+    }
+
+    /// Waits until all nodes have applied the same entries. Returns the leader.
+    pub(crate) async fn wait_until_caught_up(&self) -> Result<usize> {
+        let caught_up = async || {
+            let all = self.on_each_node(async |mut client| client.progress().await).await?;
+            ensure!(all.iter().all(|node| node.applied == all[0].applied), "lagging: {all:?}");
+            all.iter().position(|node| node.is_leader).context("no leader")
+        };
+        let leader = wait::until("all nodes to catch up", caught_up).await;
+        leader.with_context(|| format!("the cluster is not ready{}", self.log_tails()))
+    }
+
+    pub(crate) async fn connect_to_leader(&self, connections: u64) -> Result<Vec<Client>> {
+        let leader = self.wait_until_caught_up().await?;
+        (0..connections).map(|_| self.client(leader)).collect()
+    }
+
+    /// Waits until all replicas report the same contents.
+    pub(crate) async fn agreed_state(&self) -> Result<State> {
+        self.wait_until_caught_up().await?;
+        let agreed = async || {
+            let all = self.on_each_node(async |mut client| client.state().await).await?;
+            ensure!(all.iter().all(|state| *state == all[0]), "the replicas differ: {all:?}");
+            Ok(all[0])
+        };
+        wait::until("the replicas to agree", agreed).await
+    }
+
+    /// Checks that every replica holds this value.
+    pub(crate) async fn check_value(&self, key: &str, expected: &Bytes) -> Result<()> {
+        let values =
+            self.on_each_node(async |mut client| client.get_local(key.into()).await).await?;
+        for (member, value) in self.members.iter().zip(values) {
+            ensure!(
+                value.as_ref() == Some(expected),
+                "{} has a wrong value for {key}",
+                member.name
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) fn mean_resident_mib(&self) -> Result<f64> {
+        let mut kib = 0.0;
+        for process in &self.processes {
+            let status = fs::read_to_string(format!("/proc/{}/status", process.0.id()))?;
+            let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+            kib +=
+                line.context("a node has exited")?.trim_end_matches("kB").trim().parse::<f64>()?;
+        }
+        Ok(kib / 1024.0 / self.nodes() as f64)
+    }
+
+    fn log_path(&self, member: &Member) -> PathBuf {
+        self.dir.path().join(format!("{}.log", member.name))
+    }
+
+    /// The last line of each node's log, for error messages.
+    pub(crate) fn log_tails(&self) -> String {
+        let tail = |member: &Member| {
+            let log = fs::read_to_string(self.log_path(member)).unwrap_or_default();
+            format!("\n  {}: {}", member.name, log.lines().last().unwrap_or_default())
+        };
+        self.members.iter().map(tail).collect()
+    }
+}

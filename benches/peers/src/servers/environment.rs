@@ -1,0 +1,73 @@
+//! Locates the server binaries and the data directory.
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::args::Args;
+
+const PACKAGE_DIR: &str = env!("CARGO_MANIFEST_DIR");
+/// The `statfs` types of tmpfs and ramfs.
+const MEMORY_FILE_SYSTEMS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
+
+pub(crate) struct Environment {
+    pub(super) skiff: PathBuf,
+    pub(super) etcd: PathBuf,
+    pub(super) data: PathBuf,
+}
+
+impl Environment {
+    pub(crate) fn new(args: &Args) -> Result<Self> {
+        let program = env::current_exe()?;
+        let data = args.dir.clone().unwrap_or_else(|| program.with_file_name("peers-data"));
+        fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
+        ensure!(
+            !MEMORY_FILE_SYSTEMS.contains(&(rustix::fs::statfs(&data)?.f_type as u32)),
+            "{} is in memory, where a sync costs nothing; pass --dir",
+            data.display()
+        );
+        let unpacked = program.with_file_name("etcd-debian");
+        let etcd = args.etcd.clone().map_or_else(|| fetch_etcd(&unpacked), Ok)?;
+        let skiff = args.skiff.clone().map_or_else(build_skiff, Ok)?;
+        Ok(Self { skiff, etcd, data })
+    }
+
+    pub(crate) fn versions(&self) -> Result<[String; 2]> {
+        let version = |program: &Path| {
+            let text = output(Command::new(program).arg("--version"))?;
+            anyhow::Ok(text.lines().next().unwrap_or_default().replace(" Version:", ""))
+        };
+        Ok([version(&self.etcd)?, version(&self.skiff)?])
+    }
+}
+
+fn build_skiff() -> Result<PathBuf> {
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["build", "--release", "--message-format=json-render-diagnostics"]);
+    let messages = output(cargo.current_dir(Path::new(PACKAGE_DIR).join("../..")))?;
+    let executable = |line| {
+        let message: serde_json::Value = serde_json::from_str(line).ok()?;
+        message["executable"].as_str().map(PathBuf::from).filter(|path| path.ends_with("skiff"))
+    };
+    messages.lines().find_map(executable).context("cargo built no skiff binary; pass --skiff")
+}
+
+fn fetch_etcd(dir: &Path) -> Result<PathBuf> {
+    let binary = dir.join("usr/bin/etcd");
+    if !binary.exists() {
+        output(Command::new(Path::new(PACKAGE_DIR).join("fetch-etcd.sh")).arg(dir))
+            .context("cannot fetch Debian's etcd; pass --etcd")?;
+    }
+    Ok(binary)
+}
+
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot run {command:?}"))?;
+    ensure!(output.status.success(), "{command:?} ended with {}", output.status);
+    Ok(String::from_utf8(output.stdout)?)
+}

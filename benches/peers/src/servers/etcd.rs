@@ -1,0 +1,82 @@
+//! A gRPC client for the few etcd calls that the suites need.
+
+mod messages;
+
+use std::{net::SocketAddr, time::Duration};
+
+use anyhow::{Context, Result};
+use bytes::Bytes;
+use http::uri::PathAndQuery;
+use tonic::{
+    Request,
+    client::Grpc,
+    transport::{Channel, Endpoint},
+};
+use tonic_prost::ProstCodec;
+
+use self::messages::{
+    Empty, HashKvResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse,
+    TxnRequest,
+};
+use super::client::{Progress, State};
+
+/// etcd's default limit on the operations in a transaction.
+pub(crate) const TXN_PUTS: u64 = 128;
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Clones share one connection, which is opened on first use.
+#[derive(Clone)]
+pub(crate) struct Etcd(Grpc<Channel>);
+
+impl Etcd {
+    pub(super) fn new(address: SocketAddr) -> Result<Self> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?.timeout(TIMEOUT);
+        Ok(Self(Grpc::new(endpoint.connect_lazy())))
+    }
+
+    async fn call<Q, A>(&mut self, method: &'static str, request: Q) -> Result<A>
+    where
+        Q: prost::Message + 'static,
+        A: prost::Message + Default + 'static,
+    {
+        self.0.ready().await?;
+        let path = PathAndQuery::from_static(method);
+        Ok(self.0.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
+    }
+
+    pub(super) async fn put(&mut self, key: String, value: Bytes) -> Result<()> {
+        self.call("/etcdserverpb.KV/Put", PutRequest { key, value }).await.map(|Empty {}| ())
+    }
+
+    pub(super) async fn put_all(&mut self, pairs: Vec<(String, Bytes)>) -> Result<()> {
+        let put = |(key, value)| RequestOp { put: Some(PutRequest { key, value }) };
+        let request = TxnRequest { success: pairs.into_iter().map(put).collect() };
+        self.call("/etcdserverpb.KV/Txn", request).await.map(|Empty {}| ())
+    }
+
+    async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse> {
+        self.call("/etcdserverpb.KV/Range", request).await
+    }
+
+    pub(super) async fn get_local(&mut self, key: String) -> Result<Option<Bytes>> {
+        let request = RangeRequest { key, serializable: true, ..RangeRequest::default() };
+        Ok(self.range(request).await?.kvs.pop().map(|pair| pair.value))
+    }
+
+    pub(super) async fn progress(&mut self) -> Result<Progress> {
+        let status: StatusResponse =
+            self.call("/etcdserverpb.Maintenance/Status", Empty {}).await?;
+        let member = status.header.context("the response has no header")?.member_id;
+        Ok(Progress { is_leader: status.leader == member, applied: status.raft_applied_index })
+    }
+
+    pub(super) async fn state(&mut self) -> Result<State> {
+        // From the key "\0" to the end "\0" means all keys.
+        let (key, range_end) = ("\0".to_owned(), "\0".to_owned());
+        let all = RangeRequest { key, range_end, serializable: true, count_only: true };
+        let keys = self.range(all).await?.count;
+        let hash: HashKvResponse = self.call("/etcdserverpb.Maintenance/HashKV", Empty {}).await?;
+        let writes = hash.header.context("the response has no header")?.revision;
+        Ok(State { writes, keys, digest: hash.hash.into() })
+    }
+}

@@ -1,0 +1,65 @@
+//! Throughput of the three libraries with memory logs.
+
+use std::time::Duration;
+
+use super::{CALLERS, ROUNDS, rotated};
+use crate::{
+    args::Args,
+    child::{self, Job},
+    libraries::{Library, Runtime, Trial, openraft, raft_rs},
+    payload::Encoding,
+    report::{Metric, Report, Row, SKIFF},
+};
+
+const OPENRAFT: &str = "openraft";
+const RAFT_RS: &str = "raft-rs";
+const GROUPS: [(&str, Runtime, Encoding); 4] = [
+    ("two workers, raw", Runtime::TwoWorkers, Encoding::Raw),
+    ("two workers, serde", Runtime::TwoWorkers, Encoding::Serde),
+    ("current thread, raw", Runtime::CurrentThread, Encoding::Raw),
+    ("current thread, serde", Runtime::CurrentThread, Encoding::Serde),
+];
+
+pub(super) async fn run(args: &Args) -> Report {
+    let mut report = Report {
+        name: "memory",
+        title: "Three nodes in one process, memory logs, 64-byte commands".into(),
+        axis: "Callers",
+        systems: &[SKIFF, OPENRAFT, RAFT_RS],
+        metrics: const { &[Metric::higher("Commands/s")] },
+        ..Report::default()
+    };
+    let duration = args.duration(1);
+    let limit = 2 * duration + Duration::from_secs(90);
+    for round in 0..args.rounds(ROUNDS) {
+        for (group, runtime, encoding) in GROUPS {
+            for callers in args.callers(&CALLERS) {
+                let row = Row::new(group, callers);
+                let contestants = contestants(&report, &row, runtime, args.tune);
+                for (system, setting, library) in rotated(contestants, round) {
+                    let job = Job::Memory(Trial { library, runtime, encoding, callers, duration });
+                    report.record(&row, system, &setting, child::run(&job, None, limit).await);
+                }
+            }
+        }
+    }
+    report
+}
+
+fn contestants(
+    report: &Report,
+    row: &Row,
+    runtime: Runtime,
+    tune: bool,
+) -> Vec<(&'static str, String, Library)> {
+    let mut all = vec![(SKIFF, String::new(), Library::Skiff)];
+    let candidates = openraft::Settings::candidates(runtime, tune);
+    for settings in report.shortlist(row, OPENRAFT, candidates, tune) {
+        all.push((OPENRAFT, settings.to_string(), Library::Openraft(settings)));
+    }
+    let candidates = raft_rs::Settings::candidates(runtime, tune);
+    for settings in report.shortlist(row, RAFT_RS, candidates, tune) {
+        all.push((RAFT_RS, settings.to_string(), Library::RaftRs(settings)));
+    }
+    all
+}
