@@ -61,14 +61,14 @@ impl Args {
     }
 
     pub(crate) fn duration(&self, default_seconds: u64) -> Duration {
-        let millis = if self.smoke { 100 } else { default_seconds * 1000 };
+        let millis = if self.smoke { 150 } else { default_seconds * 1000 };
         self.seconds.unwrap_or(Duration::from_millis(millis))
     }
 
     pub(crate) fn callers(&self, default: &[u64]) -> Vec<u64> {
         match (self.callers.is_empty(), self.smoke) {
             (false, _) => self.callers.clone(),
-            (true, true) => vec![4],
+            (true, true) => vec![64],
             (true, false) => default.to_vec(),
         }
     }

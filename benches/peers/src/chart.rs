@@ -93,14 +93,14 @@ fn draw_panel(area: &Area<'_>, report: &Report, group: &str, index: usize) -> Re
         let middle = left + width / 2.0;
         plot.draw(&Rectangle::new([(left, 0.0), (left + width, spread.median)], colour.filled()))?;
         plot.draw(&PathElement::new([(middle, spread.min), (middle, spread.max)], BLACK))?;
-        let label = Text::new(short(spread.median), (0, -3), centred(12, VPos::Bottom));
+        let label = Text::new(short(spread.median), (0, -3), centred(11, VPos::Bottom));
         plot.draw(&(EmptyElement::at((middle, spread.max)) + label))?;
     }
     let origin = area.get_base_pixel();
     for (position, row) in rows.iter().enumerate() {
         let (x, y) = chart.backend_coord(&(position as f64 + 0.5, 0.0));
         let at = (x - origin.0, y - origin.1 + 8);
-        area.draw(&Text::new(row.label.as_str(), at, centred(14, VPos::Top)))?;
+        area.draw(&Text::new(row.label.as_str(), at, centred(13, VPos::Top)))?;
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Three nodes of one Raft library in this process, with memory logs.
 
 pub(crate) mod openraft;
+mod pipeline;
 pub(crate) mod raft_rs;
 pub(crate) mod skiff;
 
@@ -38,6 +39,8 @@ pub(crate) trait Cluster {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Library {
     Skiff,
+    /// One task that keeps `callers` commands in flight.
+    SkiffPipelined,
     Openraft(openraft::Settings),
     RaftRs(raft_rs::Settings),
 }
@@ -69,11 +72,11 @@ impl Trial {
         };
         runtime?.block_on(async {
             match (self.library, self.encoding) {
-                (Library::Skiff, Encoding::Raw) => {
-                    self.measure(skiff::Nodes::<skiff::RawTally>::start(1).await?).await
+                (Library::Skiff | Library::SkiffPipelined, Encoding::Raw) => {
+                    self.measure_skiff::<skiff::RawTally>().await
                 }
-                (Library::Skiff, Encoding::Serde) => {
-                    self.measure(skiff::Nodes::<skiff::SerdeTally>::start(1).await?).await
+                (Library::Skiff | Library::SkiffPipelined, Encoding::Serde) => {
+                    self.measure_skiff::<skiff::SerdeTally>().await
                 }
                 (Library::Openraft(settings), encoding) => {
                     self.measure(openraft::Nodes::start(settings, encoding).await?).await
@@ -83,6 +86,17 @@ impl Trial {
                 }
             }
         })
+    }
+
+    async fn measure_skiff<M: skiff::Machine>(self) -> Result<f64> {
+        let nodes = skiff::Nodes::<M>::start(1).await?;
+        if matches!(self.library, Library::Skiff) {
+            return self.measure(nodes).await;
+        }
+        let task = pipeline::run(nodes.caller(), self.callers as usize, self.duration);
+        let (per_second, acknowledged) = tokio::spawn(task).await??;
+        nodes.check(acknowledged).await?;
+        Ok(per_second)
     }
 
     async fn measure(self, cluster: impl Cluster) -> Result<f64> {

@@ -39,10 +39,12 @@ impl System {
     pub(crate) fn connections(self, callers: u64, tune: bool) -> Vec<Connections> {
         let counts: &[u64] = match (self, tune) {
             (Self::Skiff, _) => &[1],
-            (Self::Etcd, false) => &[1, 4],
+            (Self::Etcd, false) => &[2, 16],
             (Self::Etcd, true) => &[1, 2, 4, 16, 64],
         };
-        counts.iter().copied().filter(|count| *count <= callers).map(Connections).collect()
+        let mut counts: Vec<u64> = counts.iter().map(|count| callers.min(*count)).collect();
+        counts.dedup();
+        counts.into_iter().map(Connections).collect()
     }
 }
 

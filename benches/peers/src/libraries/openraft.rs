@@ -86,14 +86,14 @@ impl Settings {
             streamed: false,
             broadcast_on_append: false,
         };
-        let mut all = vec![base, Self { workers: 1, ..base }];
+        let mut all =
+            vec![base, Self { broadcast_on_append: true, ..base }, Self { workers: 1, ..base }];
         if tune {
             all.extend([
                 Self { workers: 2, ..base },
                 Self { max_payload_entries: 300, ..base },
                 Self { streamed: true, ..base },
                 Self { streamed: true, workers: 1, ..base },
-                Self { broadcast_on_append: true, ..base },
             ]);
         }
         all.retain(|settings| settings.workers == 0 || runtime == Runtime::TwoWorkers);

@@ -50,10 +50,10 @@ impl Settings {
             max_inflight: 256,
             skip_bcast_commit: true,
         };
-        let mut all = vec![base, Self { placement: Placement::Threads, ..base }];
+        let mut all = vec![base, Self { placement: Placement::OneTask, ..base }];
         if tune {
             all.extend([
-                Self { placement: Placement::OneTask, ..base },
+                Self { placement: Placement::Threads, ..base },
                 Self { batch_proposals: false, ..base },
                 Self { batch_append: false, ..base },
                 Self { max_inflight: 4, ..base },

@@ -46,7 +46,7 @@ pub(super) async fn run(args: &Args, environment: &Environment) -> Report {
 pub(super) async fn run_shapes(args: &Args, environment: &Environment) -> Report {
     let report = report("shapes", "Durable puts; three nodes and 256 B unless stated");
     let (callers, duration) = (args.callers(&[1, 64]), args.duration(1));
-    let shapes = if args.smoke { &[SHAPES[0], SHAPES[1], SHAPES[5]][..] } else { &SHAPES };
+    let shapes = if args.smoke { &SHAPES[..3] } else { &SHAPES };
     Comparison { args, environment, callers, duration, report }.run(shapes).await
 }
 

@@ -13,6 +13,8 @@ use crate::{
 
 const OPENRAFT: &str = "openraft";
 const RAFT_RS: &str = "raft-rs";
+/// Commands in flight in the pipelined row.
+const PIPELINE_DEPTH: u64 = 1024;
 const GROUPS: [(&str, Runtime, Encoding); 4] = [
     ("two workers, raw", Runtime::TwoWorkers, Encoding::Raw),
     ("two workers, serde", Runtime::TwoWorkers, Encoding::Serde),
@@ -41,6 +43,10 @@ pub(super) async fn run(args: &Args) -> Report {
                     report.record(&row, system, &setting, child::run(&job, None, limit).await);
                 }
             }
+            let (library, callers) = (Library::SkiffPipelined, PIPELINE_DEPTH);
+            let job = Job::Memory(Trial { library, runtime, encoding, callers, duration });
+            let row = Row::new(group, "one task, pipelined");
+            report.record(&row, SKIFF, "", child::run(&job, None, limit).await);
         }
     }
     report

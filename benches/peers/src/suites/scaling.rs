@@ -23,7 +23,7 @@ const ENDS: [u64; 4] = [10_000, 100_000, 1_000_000, 10_000_000];
 /// Commands per window.
 const WINDOW: u64 = 8192;
 /// Stretches the timers under Callgrind, where the defaults would cause elections.
-const CALLGRIND_SLOWDOWN: u32 = 20;
+const CALLGRIND_SLOWDOWN: u32 = 10;
 const TIMEOUT: Duration = Duration::from_secs(1800);
 
 pub(super) async fn run(args: &Args) -> Result<Report> {
