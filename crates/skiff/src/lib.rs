@@ -54,6 +54,7 @@ mod guides {
         Guarantees: "guarantees.md",
         Options: "options.md",
         Providers: "providers.md",
+        Runtime: "runtime.md",
         Skiff2014: "skiff-2014.md",
         StateMachines: "state-machines.md",
     }

@@ -26,8 +26,8 @@ pub trait Snapshots: StateMachine {
     /// The name of the snapshot encoding. A snapshot with another name is rejected.
     const CODEC: &'static str = "own";
 
-    /// Whether the state machine runs on its own thread. One that blocks on I/O or is otherwise
-    /// slow must, or it would delay heartbeats. An in-memory one is faster without.
+    /// Whether the state machine runs on its own thread even if its node is not isolated. One that
+    /// blocks must, or it would delay the heartbeats of such a node.
     const OWN_THREAD: bool = true;
 
     /// Whether the state machine is persistent and needs calls to [`checkpoint`](Self::checkpoint).

@@ -39,7 +39,7 @@ use crate::{
     threads::{self, ExitWait},
 };
 
-/// How long a node that is dropped with its runtime waits for the state machine's thread, so that
+/// How long a node that ends waits for the state machine's thread, so that no `apply` follows and
 /// the state machine's files are free for a restart. A stuck thread is left behind.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -178,13 +178,14 @@ impl MachineLane {
         self.busy_since.take_if(|since| now.since(*since) > nanos(limit)).map(|_| *last)
     }
 
-    /// Ends the task's queue at once. The returned future waits for a durable state machine's final
-    /// checkpoint, which shortens the next start, and then closes the state machine.
+    /// Ends the task's queue at once. The returned future waits for the task. That includes a
+    /// durable state machine's final checkpoint, which shortens the next start, and its closing.
     pub(super) fn close(self, span: Span) -> impl Future<Output = Result<(), NodeError>> {
         let Self { task, slot, is_durable, thread, .. } = self;
         thread.into_iter().for_each(ExitWait::skip);
         async move {
             if !is_durable {
+                let _ended_or_stuck = tokio::time::timeout(EXIT_TIMEOUT, task).await;
                 return Ok(());
             }
             let ended = tokio::time::timeout(CHECKPOINT_TIMEOUT, task).await;

@@ -7,7 +7,7 @@ mod snapshot_task;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -87,8 +87,8 @@ impl Storage {
     /// The snapshot store, and the queue of the task that writes to it.
     pub(super) fn snapshots(
         &self,
-    ) -> (Arc<dyn SnapshotStore>, mpsc::UnboundedSender<SnapshotWork>) {
-        (Arc::clone(&self.snapshots), self.snapshot_task.sender().clone())
+    ) -> (Weak<dyn SnapshotStore>, mpsc::UnboundedSender<SnapshotWork>) {
+        (Arc::downgrade(&self.snapshots), self.snapshot_task.sender().clone())
     }
 
     /// Whether a blocking job is running.

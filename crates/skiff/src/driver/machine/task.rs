@@ -3,7 +3,7 @@
 
 use std::{
     mem,
-    sync::{Arc, PoisonError},
+    sync::{Arc, PoisonError, Weak},
     time::Instant,
 };
 
@@ -87,7 +87,8 @@ pub(crate) struct MachineTask {
     pub(super) latency: Histogram,
     /// The number of sessions, and the size of their cached responses.
     pub(super) sessions: [Gauge; 2],
-    pub(super) store: Arc<dyn SnapshotStore>,
+    /// Weak, so that a stuck state machine does not keep the data directory locked.
+    pub(super) store: Weak<dyn SnapshotStore>,
     pub(super) snapshots: mpsc::UnboundedSender<SnapshotWork>,
 }
 
@@ -268,7 +269,7 @@ impl MachineTask {
     /// Restores from the snapshot store on a blocking thread, because a snapshot may be large.
     async fn restore_snapshot(&self, position: Position, node: NodeId) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
-        let store = Arc::clone(&self.store);
+        let Some(store) = self.store.upgrade() else { return };
         let restored =
             tokio::task::spawn_blocking(move || machine.restore_snapshot(&*store, position, node));
         let result = match restored.await {
