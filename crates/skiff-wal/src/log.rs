@@ -435,9 +435,9 @@ impl<D: Disk> Log<D> {
         if self.spare.len() <= SPARE_MIN {
             return;
         }
-        let space = self.directory.disk().space().ok().flatten();
-        let is_ample = space.is_some_and(|space| space.free >= AMPLE_SPACE);
-        let kept = if is_ample { SPARE_MAX } else { SPARE_MIN };
+        let disk = self.directory.disk();
+        let is_ample = disk.space().ok().flatten().is_some_and(|space| space.free >= AMPLE_SPACE);
+        let kept = if is_ample && !disk.is_copy_on_write() { SPARE_MAX } else { SPARE_MIN };
         let too_many = self.spare.split_off(self.spare.len().min(kept));
         if !too_many.is_empty() {
             self.supply.remove(too_many);

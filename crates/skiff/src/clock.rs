@@ -46,6 +46,20 @@ impl Clock {
     }
 }
 
+/// Finds out whether the current runtime's clock is paused.
+pub(crate) struct PauseProbe(Instant, std::time::Instant);
+
+impl PauseProbe {
+    pub(crate) fn start() -> Self {
+        Self(Instant::now(), std::time::Instant::now())
+    }
+
+    /// Whether real time has passed since the start, but none on the runtime's clock.
+    pub(crate) fn is_paused(&self) -> bool {
+        !self.1.elapsed().is_zero() && self.0.elapsed().is_zero()
+    }
+}
+
 /// Thirty years: effectively unlimited, yet too short to overflow any clock.
 pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 

@@ -184,7 +184,7 @@ impl Driver {
         inbox.close();
         self.handle_batch(&mut inbox, usize::MAX);
         self.run_jobs();
-        let machine = self.machine.close(node_span(&self.replica));
+        let machine = self.machine.close(self.now, node_span(&self.replica));
         self.network.shutdown();
         self.telemetry.close();
         drop((self.replica, self.callers));
@@ -231,6 +231,7 @@ impl Driver {
                 self.emit(Event::SlowMachine { applied, given });
             }
             self.storage.streams().expire();
+            self.callers.wake_overdue();
         }
         self.storage.check_space_if_due(self.now);
         self.ticked_at.after(nanos(TICK_INTERVAL))
@@ -425,8 +426,9 @@ impl Driver {
     }
 
     fn emit(&mut self, event: Event) {
-        self.telemetry.emit(&self.replica, event);
+        // The status first: a subscriber on another thread may read it at once.
         self.publish_status();
+        self.telemetry.emit(&self.replica, event);
     }
 
     fn publish_status(&mut self) {

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    clock::{Clock, nanos},
+    clock::{Clock, PauseProbe, nanos},
     driver::{
         Components, Driver,
         callers::Callers,
@@ -149,6 +149,7 @@ impl Startup {
             Some(dir) => Provider::new(DiskPersistence::new(dir)),
             None => Provider::new(MemoryPersistence::new()),
         });
+        let probe = PauseProbe::start();
         let (store, mut start) = open(&options, provider.persistence).await?;
         if is_init
             && (start.identity.standing != Standing::Fresh || start.identity.instance.is_some())
@@ -170,7 +171,9 @@ impl Startup {
             None => default_transport(&options)?,
         };
         let payload_max = options.check_envelope_size(transport.envelope_max())?;
-        let is_isolated = options.isolated.unwrap_or_else(|| !transport.is_in_process());
+        // With a paused clock, the callers' timeouts would not wait for a node in real time.
+        let is_isolated =
+            options.isolated.unwrap_or_else(|| !transport.is_in_process() && !probe.is_paused());
         let thread = is_isolated.then(NodeThread::spawn).transpose();
         let thread = thread.map_err(|error| StartError::Thread { reason: error.to_string() })?;
         // The sockets, tasks and clock created from here on belong to the node's runtime.
@@ -212,7 +215,8 @@ impl Startup {
         let network =
             Network::new(transport, options.max_client_queue_bytes, mailbox.clone(), &metrics);
         let storage = Storage::new(store, provider.may_block, clock, mailbox.clone(), &metrics);
-        let own_thread = (is_isolated || machine_type.own_thread).then_some(&application);
+        let relay = (is_isolated || machine_type.own_thread).then(|| Relay::spawn(&application));
+        let own_thread = relay.clone().map(|relay| (&application, relay));
         let machine = MachineLane::new(
             (machine, query),
             own_thread,
@@ -222,8 +226,7 @@ impl Startup {
             events.clone(),
             &metrics,
         );
-        let wakeups = Wakeups::new(is_isolated.then(|| Relay::spawn(&application)));
-        let (slot, callers) = (machine.slot(), Callers::new(calls.clone(), wakeups));
+        let (slot, callers) = (machine.slot(), Callers::new(calls.clone(), Wakeups::new(relay)));
         let telemetry = Telemetry::new(metrics, events.clone(), status);
         let components = Components { network, storage, machine, callers, telemetry };
         let driver =

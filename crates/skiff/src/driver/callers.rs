@@ -115,6 +115,11 @@ impl Callers {
         self.wakeups.flush();
     }
 
+    /// Wakes the callers that the application's runtime has not woken yet.
+    pub(crate) fn wake_overdue(&self) {
+        self.wakeups.bypass_relay();
+    }
+
     /// Appends a caller and returns its token.
     pub(crate) fn insert(&mut self, caller: Caller) -> Token {
         self.queue.push_back(Some(caller));

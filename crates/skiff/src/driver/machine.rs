@@ -5,7 +5,14 @@ mod source;
 mod space_guard;
 mod task;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use skiff_replica::{Apply, Event, Index, Instant, Refused, ReplicaError, Token};
 use tokio::{
@@ -50,15 +57,30 @@ pub(crate) enum Initial {
     Deferred(MachineSource),
 }
 
+/// Ends the state machine's work when dropped, however the node ends.
+struct Teardown {
+    slot: MachineSlot,
+    /// Whether the state machine stores its own data. Its files are then released.
+    is_durable: bool,
+    is_abandoned: Arc<AtomicBool>,
+}
+
+impl Drop for Teardown {
+    fn drop(&mut self) {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+        if self.is_durable {
+            self.slot.close();
+        }
+    }
+}
+
 pub(crate) struct MachineLane {
     work: mpsc::UnboundedSender<(Work, Option<Hold>)>,
-    /// Present if the state machine has its own thread. Dropped after `work`, which ends it.
+    teardown: Teardown,
+    /// Present if the state machine has its own thread. Dropped after the fields that end it.
     thread: Option<ExitWait>,
     clock: Clock,
     task: MachineHandle,
-    slot: MachineSlot,
-    /// Whether the state machine stores its own data.
-    is_durable: bool,
     opener: Option<oneshot::Sender<Vec<String>>>,
     /// The last index and the local callers of each batch in flight.
     batches: VecDeque<(Index, Option<BatchWaiters>)>,
@@ -68,10 +90,10 @@ pub(crate) struct MachineLane {
 
 impl MachineLane {
     /// With `application`, the state machine gets its own thread, which serves callers on that
-    /// runtime. Otherwise it is a task on the current runtime.
+    /// runtime through that relay. Otherwise it is a task on the current runtime.
     pub(crate) fn new(
         (initial, query): (Initial, Option<QueryFn>),
-        application: Option<&Handle>,
+        application: Option<(&Handle, Relay)>,
         clock: Clock,
         storage: &Storage,
         mailbox: &Mailbox,
@@ -86,13 +108,17 @@ impl MachineLane {
             let (runtime, subscriber) = (runtime.clone(), threads::subscriber());
             (OwnThread { runtime, subscriber, running }, exit)
         };
-        let (own_thread, thread) = application.map(own_thread).unzip();
+        let (runtime, relay) = application.unzip();
+        let (own_thread, thread) = runtime.map(own_thread).unzip();
+        let is_abandoned = Arc::default();
         let spawn = {
-            let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(application.map(Relay::spawn)));
+            let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(relay));
+            let is_abandoned = Arc::clone(&is_abandoned);
             let (done, latency) = (metrics.local.done.clone(), metrics.apply.clone());
             let (sessions, (store, snapshots)) = (metrics.session_gauges(), storage.snapshots());
             move |machine| {
                 let task = MachineTask {
+                    is_abandoned,
                     wakeups,
                     results: Vec::new(),
                     machine,
@@ -122,13 +148,13 @@ impl MachineLane {
                 (tokio::spawn(deferred.open(spawn)), Some(opener))
             }
         };
-        let is_durable = machine_type.is_durable;
+        let teardown = Teardown { slot, is_durable: machine_type.is_durable, is_abandoned };
         let batches = VecDeque::new();
-        Self { work, thread, clock, task, slot, is_durable, opener, batches, busy_since: None }
+        Self { work, teardown, thread, clock, task, opener, batches, busy_since: None }
     }
 
     pub(crate) fn slot(&self) -> MachineSlot {
-        self.slot.clone()
+        self.teardown.slot.clone()
     }
 
     /// Takes the sender that opens a deferred state machine. It carries the store's warnings.
@@ -180,16 +206,22 @@ impl MachineLane {
 
     /// Ends the task's queue at once. The returned future waits for the task. That includes a
     /// durable state machine's final checkpoint, which shortens the next start, and its closing.
-    pub(super) fn close(self, span: Span) -> impl Future<Output = Result<(), NodeError>> {
-        let Self { task, slot, is_durable, thread, .. } = self;
+    pub(super) fn close(
+        self,
+        now: Instant,
+        span: Span,
+    ) -> impl Future<Output = Result<(), NodeError>> {
+        let Self { task, teardown, thread, clock, .. } = self;
+        let hold = thread.as_ref().and_then(|_| clock.hold(now));
         thread.into_iter().for_each(ExitWait::skip);
         async move {
-            if !is_durable {
+            let _hold = hold;
+            if !teardown.is_durable {
                 let _ended_or_stuck = tokio::time::timeout(EXIT_TIMEOUT, task).await;
                 return Ok(());
             }
             let ended = tokio::time::timeout(CHECKPOINT_TIMEOUT, task).await;
-            let _gone = spawn_blocking(move || slot.close()).await;
+            let _gone = spawn_blocking(move || drop(teardown)).await;
             match ended {
                 Ok(Ok(Err(reason))) => {
                     Err(ReplicaError::MachineState { action: "keep", reason }.into())
@@ -212,10 +244,7 @@ impl MachineLane {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        sync::{Arc, Mutex},
-        task::Poll,
-    };
+    use std::{sync::Mutex, task::Poll};
 
     use super::*;
     use crate::driver::{
@@ -230,8 +259,11 @@ mod tests {
             thread: None,
             clock: Clock::start(),
             task: tokio::spawn(async { Ok(()) }),
-            slot: MachineSlot::new(),
-            is_durable: false,
+            teardown: Teardown {
+                slot: MachineSlot::new(),
+                is_durable: false,
+                is_abandoned: Arc::default(),
+            },
             opener: None,
             batches: VecDeque::from([(Index(3), None), (Index(5), Some(callers))]),
             busy_since: Some(Instant(0)),

@@ -135,6 +135,14 @@ impl Mailbox {
         }
     }
 
+    /// Sends an input, and leaves the wake-up to a following [`put_all`](Self::put_all).
+    pub(crate) fn input_without_wakeup(&self, input: Input) {
+        let mut queues = self.queues();
+        if !queues.is_closed {
+            queues.messages.push_back(Message::Input(input));
+        }
+    }
+
     /// Sends all of `messages` with one wake-up, and leaves it empty.
     pub(crate) fn put_all(&self, messages: &mut Vec<Message>) {
         let mut queues = self.queues();
@@ -143,7 +151,9 @@ impl Mailbox {
             return messages.clear();
         }
         queues.messages.extend(messages.drain(..));
-        Self::notify(queues);
+        if !queues.messages.is_empty() {
+            Self::notify(queues);
+        }
     }
 
     pub(crate) fn input(&self, input: Input) {

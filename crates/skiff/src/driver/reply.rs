@@ -11,7 +11,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Waker, ready},
 };
 
 use bytes::Bytes;
@@ -185,9 +185,12 @@ impl<T> Future for Receiver<T> {
     type Output = Option<T>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
+        // A task whose results are always ready must still yield to the others.
+        let budget = ready!(tokio::task::coop::poll_proceed(context));
         let Self { slot, cancels } = self.get_mut();
         match &mut slot.state().value {
             Value::Final(value) => {
+                budget.made_progress();
                 *cancels = false;
                 return Poll::Ready(value.take());
             }

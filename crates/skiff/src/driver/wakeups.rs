@@ -3,7 +3,11 @@
 //! Waking a task from outside its runtime costs a system call. A node's threads therefore pass a
 //! batch of wake-ups to one task on the application's runtime, which performs them there.
 
-use std::{mem, task::Waker};
+use std::{
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::Waker,
+};
 
 use tokio::{runtime::Handle, sync::mpsc};
 
@@ -20,13 +24,45 @@ impl Drop for Wakeup {
 
 /// A task that performs wake-ups on the application's runtime. It ends with its last handle.
 #[derive(Clone)]
-pub(crate) struct Relay(mpsc::UnboundedSender<Vec<Wakeup>>);
+pub(crate) struct Relay {
+    queue: Arc<Mutex<Queue>>,
+    task: mpsc::Sender<()>,
+}
+
+#[derive(Default)]
+struct Queue {
+    wakeups: Vec<Wakeup>,
+    /// The task has not run since wake-ups were found waiting for it. Callers may be on another
+    /// runtime, so they are woken directly meanwhile.
+    is_late: bool,
+}
+
+fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
+    queue.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 impl Relay {
     pub(crate) fn spawn(runtime: &Handle) -> Self {
-        let (sender, mut batches) = mpsc::unbounded_channel();
-        runtime.spawn(async move { while batches.recv().await.is_some() {} });
-        Self(sender)
+        let (queue, (task, mut requests)) = (Arc::default(), mpsc::channel(1));
+        let shared = Arc::downgrade(&queue);
+        runtime.spawn(async move {
+            while requests.recv().await.is_some()
+                && let Some(queue) = shared.upgrade()
+            {
+                let _woken = mem::take(&mut *lock(&queue));
+            }
+        });
+        Self { queue, task }
+    }
+
+    /// Takes the wake-ups, unless the task is late or gone.
+    fn offer(&self, wakeups: &mut Vec<Wakeup>) {
+        let mut queue = lock(&self.queue);
+        if !queue.is_late && !self.task.is_closed() {
+            queue.wakeups.append(wakeups);
+            drop(queue);
+            let _already_requested = self.task.try_send(());
+        }
     }
 }
 
@@ -51,13 +87,20 @@ impl Wakeups {
 
     /// Performs the collected wake-ups. A single one skips the relay, which would only delay it.
     pub(crate) fn flush(&mut self) {
-        match &self.relay {
-            Some(Relay(relay)) if self.pending.len() > 1 => {
-                let next = Vec::with_capacity(self.pending.len());
-                let _woken_here = relay.send(mem::replace(&mut self.pending, next));
-            }
-            _ => self.pending.clear(),
+        if let Some(relay) = self.relay.as_ref().filter(|_| self.pending.len() > 1) {
+            relay.offer(&mut self.pending);
         }
+        self.pending.clear();
+    }
+
+    /// Performs the wake-ups that wait for the relay. Called periodically, because the relay's
+    /// runtime may be blocked or not driven at all.
+    pub(crate) fn bypass_relay(&self) {
+        let Some(relay) = &self.relay else { return };
+        let mut queue = lock(&relay.queue);
+        let woken = mem::take(&mut queue.wakeups);
+        queue.is_late |= !woken.is_empty();
+        drop(queue);
     }
 }
 
@@ -104,5 +147,18 @@ pub(super) mod tests {
         assert_eq!(count.get(), 11);
         drop(runtime);
         assert_eq!(wake(10), 21);
+    }
+
+    #[test]
+    fn a_relay_that_does_not_run_is_bypassed() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let mut wakeups = Wakeups::new(Some(Relay::spawn(runtime.handle())));
+        let count = Arc::new(Count::default());
+        for woken_at_once in [0, 4] {
+            (0..2).for_each(|_| wakeups.push(Wakeup(Some(Arc::clone(&count).into()))));
+            wakeups.flush();
+            assert_eq!(count.get(), woken_at_once);
+            wakeups.bypass_relay();
+        }
     }
 }

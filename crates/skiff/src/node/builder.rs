@@ -235,7 +235,7 @@ impl<M: Snapshots> Builder<M> {
     /// Whether the node runs on its own threads: one for Raft and the sockets, and one for the
     /// state machine. Heartbeats and elections then depend neither on the application's runtime nor
     /// on a slow `apply`, read closure or snapshot. Default: `true`, except on an in-process
-    /// transport.
+    /// transport or if tokio's clock is paused.
     ///
     /// With `false`, the node runs as tasks on the runtime that starts it, and follows that
     /// runtime's clock. This saves thread switches if nothing else on the runtime is slow.

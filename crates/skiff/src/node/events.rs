@@ -51,7 +51,14 @@ impl Watch {
     }
 
     /// Waits for a status that satisfies `wanted`; `None` if the node stops first.
-    pub async fn wait_for(&mut self, wanted: impl FnMut(&Status) -> bool) -> Option<Status> {
-        self.0.wait_for(wanted).await.ok().map(|status| status.clone())
+    pub async fn wait_for(&mut self, mut wanted: impl FnMut(&Status) -> bool) -> Option<Status> {
+        loop {
+            // `wanted` gets a copy, because the node cannot publish while the status is borrowed.
+            let status = self.0.borrow_and_update().clone();
+            if wanted(&status) {
+                return Some(status);
+            }
+            self.0.changed().await.ok()?;
+        }
     }
 }

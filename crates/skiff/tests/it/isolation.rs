@@ -146,6 +146,26 @@ fn slow_application_code_causes_no_election(workers: usize) {
     };
     assert!(!cluster.elects(busy_tasks));
     assert!(!cluster.elects(block_workers));
+    let slow_predicate = async |node: &Node<Sleeper>| {
+        let wanted = |_: &skiff::Status| {
+            thread::sleep(LONG);
+            node.term() > 0
+        };
+        node.watch().wait_for(wanted).await.unwrap();
+    };
+    assert!(!cluster.elects(slow_predicate));
+}
+
+#[test]
+fn callers_do_not_depend_on_the_runtime_that_started_the_node() {
+    let cluster = Cluster::start(0, |builder| builder);
+    let command = |node: Node<Sleeper>| async move {
+        node.command(Sleep::Everywhere(Duration::from_millis(1))).await.unwrap()
+    };
+    runtime(0).block_on(soon("all responses", async {
+        let callers: JoinSet<_> = (0..50).map(|_| command(cluster.nodes[0].clone())).collect();
+        assert_eq!(callers.join_all().await.into_iter().max(), Some(50));
+    }));
 }
 
 #[test]

@@ -51,3 +51,13 @@ async fn the_clock_waits_for_the_disk() {
     }
     assert!(began.elapsed() < Duration::from_millis(150), "{:?}", began.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_listening_node_serves_and_stops_under_a_paused_clock() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Node::builder().state_machine(Counter::default()).data_dir(dir.path());
+    let node = builder.listen("127.0.0.1:0").bootstrap().start().await.unwrap();
+    node.ready_within(Duration::from_secs(5)).await.unwrap();
+    assert_eq!(node.command(1).await.unwrap(), 1);
+    node.stop().await.unwrap();
+}

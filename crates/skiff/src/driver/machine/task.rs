@@ -3,15 +3,18 @@
 
 use std::{
     mem,
-    sync::{Arc, PoisonError, Weak},
+    sync::{
+        Arc, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Instant,
 };
 
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
-    Apply, CommandError, Event, Index, Input, MachineError, Mark, NotKept, Outcome, Position,
-    Refused, Sessions, Token,
+    Apply, ApplyError, CommandError, Event, Index, Input, MachineError, Mark, NotKept, Outcome,
+    Position, Refused, Sessions, Token,
     core::{NodeId, Payload},
     is_remote,
     storage::{LogReader, SnapshotMeta, SnapshotStore},
@@ -32,7 +35,6 @@ use crate::{
     driver::{
         callers::{BatchWaiters, Waiter},
         mailbox::{Mailbox, Message},
-        requeue,
         storage::{BackupStreams, SnapshotWork},
         wakeups::Wakeups,
     },
@@ -75,6 +77,8 @@ pub(crate) struct OwnThread {
 
 pub(crate) struct MachineTask {
     pub(super) machine: SharedMachine,
+    /// Set when the node has ended. The remaining jobs are then dropped.
+    pub(super) is_abandoned: Arc<AtomicBool>,
     pub(super) wakeups: Wakeups,
     /// Results that go to the driver with the next flush.
     pub(super) results: Vec<Message>,
@@ -135,7 +139,9 @@ impl MachineTask {
         self.stop_on_corruption().await;
         let mut last = Ok(());
         let mut scrubbing = None;
-        while let Some((one, _hold)) = work.recv().await {
+        while let Some((one, _hold)) = work.recv().await
+            && !self.is_abandoned.load(Ordering::Relaxed)
+        {
             match one {
                 Work::Apply { apply, callers } => self.apply(&apply, callers.as_ref()).await,
                 Work::Capture => self.capture().await,
@@ -163,18 +169,15 @@ impl MachineTask {
             self.flush();
             if !work.is_empty() {
                 // Let the answered callers and the driver run before the next job.
-                requeue().await;
+                tokio::task::yield_now().await;
             }
         }
         last
     }
 
-    /// Passes the results to the driver, and then wakes the callers, so that a caller's next
-    /// request finds its command applied.
+    /// Wakes the driver and the callers for the results so far.
     fn flush(&mut self) {
-        if !self.results.is_empty() {
-            self.mailbox.put_all(&mut self.results);
-        }
+        self.mailbox.put_all(&mut self.results);
         self.wakeups.flush();
     }
 
@@ -193,6 +196,11 @@ impl MachineTask {
         self.measure(machine.sessions());
         drop(machine);
         self.latency.record(Since(began));
+        // Before any response, so that its caller finds the command applied in the node's status.
+        if let Ok(index) = result {
+            self.emit_applied(apply);
+            self.mailbox.input_without_wakeup(Input::Applied { index });
+        }
         let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));
         let callers = callers.map(|mut all| mem::take(&mut *all)).unwrap_or_default();
         let mut callers = callers.into_iter().peekable();
@@ -221,20 +229,13 @@ impl MachineTask {
                 }
             }
         }
-        let input = match result {
-            Ok(index) => {
-                self.emit_applied(apply);
-                Input::Applied { index }
+        if let Err(ApplyError { index, reason }) = result {
+            for (_, waiter) in callers {
+                let error = CommandError::Stopped { outcome: Outcome::Unknown, position: None };
+                self.wakeups.push(waiter.refuse(error));
             }
-            Err(error) => {
-                for (_, waiter) in callers {
-                    let error = CommandError::Stopped { outcome: Outcome::Unknown, position: None };
-                    self.wakeups.push(waiter.refuse(error));
-                }
-                Input::MachineFailed { index: error.index, reason: error.reason }
-            }
-        };
-        self.results.push(Message::Input(input));
+            self.results.push(Message::Input(Input::MachineFailed { index, reason }));
+        }
     }
 
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
