@@ -72,6 +72,14 @@ fn states(totals: &Totals, coverage: Coverage) -> impl Iterator<Item = (&'static
         ("corruptions of the last batch", coverage.tails_corrupted),
         ("repeated corruptions of one disk", coverage.repeated_corruptions),
         ("bootstraps after a wipe", coverage.bootstraps_after_wipe),
+        ("ordered commands", coverage.ordered_commands),
+        ("pipelined ordered commands", coverage.ordered_pipelined),
+        ("forwarded ordered commands", coverage.ordered_forwarded),
+        ("bulk requests", coverage.bulk_requests),
+        ("stalled state machines", coverage.machines_stalled),
+        ("transfers by a stalled leader", coverage.stall_transfers),
+        ("stalls of all state machines", coverage.stalls_of_all),
+        ("delayed commit indexes", coverage.commits_delayed),
     ])
 }
 
