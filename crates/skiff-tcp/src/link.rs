@@ -34,6 +34,9 @@ const LOOKS: u32 = 4;
 /// When one socket has ended, what is left is read for so long at most.
 const LINGER: Duration = Duration::from_millis(50);
 
+/// A reader lets the other tasks run after this many messages from one read.
+const BURST: usize = 1024;
+
 /// Where a link tells what it receives.
 pub(crate) trait Receiver: Send + Sync + 'static {
     fn tell(&self, signal: Signal);
@@ -239,7 +242,12 @@ async fn deliver(
     to: &impl Receiver,
     turn: &mut Option<Turn>,
 ) -> Result<(), Ended> {
+    let mut count = 0_usize;
     while let Some(payload) = frames.next().map_err(Ended::Frame)? {
+        count += 1;
+        if count.is_multiple_of(BURST) {
+            tokio::task::yield_now().await;
+        }
         if payload.is_empty() {
             continue;
         }

@@ -40,7 +40,7 @@ use crate::{
 };
 
 /// The most messages, and the most requests, that are handled before the replica's jobs run.
-const BATCH_MAX: usize = 4096;
+const BATCH_MAX: usize = 2048;
 /// Interval between status updates while no event forces one.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between transport ticks.
@@ -112,8 +112,8 @@ impl Driver {
         tokio::pin!(timer);
         loop {
             self.run_jobs();
-            self.network.flush(self.now, &self.replica);
             self.admit_clients();
+            self.network.flush(self.now, &self.replica);
             self.callers.wake();
             if let Some(ended) = self.ended.take() {
                 return self.shut_down(ended, inbox).await;
@@ -186,8 +186,7 @@ impl Driver {
         self.run_jobs();
         let machine = self.machine.close(self.now, node_span(&self.replica));
         self.network.shutdown();
-        self.telemetry.close();
-        drop((self.replica, self.callers));
+        drop((self.telemetry, self.replica, self.callers));
         let stored = self.storage.close().await;
         let checkpointed = machine.await;
         stored.map_err(NodeError::from).and(ended).and(checkpointed)

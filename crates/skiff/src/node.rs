@@ -214,7 +214,9 @@ impl<M: Snapshots> Node<M> {
     /// # Errors
     ///
     /// If the command cannot be encoded, the node has stopped, or its
-    /// [queue](crate::Builder::max_queue_bytes) is full. The command then has no effect.
+    /// [queue](crate::Builder::max_queue_bytes) is full. The command then has no effect. All
+    /// other errors come from the future, including [`CommandError::Busy`] if too many earlier
+    /// commands are unfinished.
     ///
     /// # Example
     ///

@@ -61,13 +61,15 @@ impl Telemetry {
         self.metrics.measure(&status, queued_bytes, batches);
         self.status.send_replace(status);
     }
+}
 
+impl Drop for Telemetry {
     /// Publishes the final status, which keeps the last known log indexes.
-    pub(crate) fn close(mut self) {
+    fn drop(&mut self) {
         self.status.send_modify(|status| {
             State::Idle.as_str().clone_into(&mut status.state);
             (status.leader, status.leader_address, status.waiting_calls) = (None, None, 0);
-            status.tolerates = None;
+            (status.tolerates, status.stalled_ms) = (None, None);
             status.peers.iter_mut().for_each(|peer| peer.connected = false);
         });
         self.metrics.measure(&self.status.borrow(), 0, 0);

@@ -1,7 +1,8 @@
-//! The transport, its connections, and flow control for remote clients.
+//! The transport, its connections, and flow control for remote clients and forwarded requests.
 
 mod backlog;
 mod client_queues;
+mod forwarding;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,6 +17,7 @@ use tracing::{Span, debug, warn};
 use self::{
     backlog::{Backlog, size_of},
     client_queues::{ClientQueues, Decision},
+    forwarding::Forwarding,
 };
 use super::mailbox::Mailbox;
 use crate::telemetry::{NodeMetrics, RequestCounters, node_span};
@@ -51,6 +53,7 @@ pub(crate) struct Network {
     /// The number of connections accepted so far.
     accepted: u64,
     backlog: Backlog,
+    forwarding: Forwarding,
     clients: ClientQueues,
     mailbox: Mailbox,
     requests: RequestCounters,
@@ -70,6 +73,7 @@ impl Network {
             links: BTreeMap::new(),
             accepted: 0,
             backlog: Backlog::default(),
+            forwarding: Forwarding::default(),
             clients: ClientQueues::new(client_budget),
             mailbox,
             requests: metrics.remote.clone(),
@@ -115,6 +119,7 @@ impl Network {
     /// Drops the requests and responses that are queued for a connection.
     pub(super) fn forget_queues(&mut self, link: LinkId) {
         self.backlog.forget(link);
+        self.forwarding.forget(link);
         self.clients.forget(link);
     }
 
@@ -137,7 +142,13 @@ impl Network {
             }
             self.clients.answered(link, size_of(&envelope), now);
         }
-        self.enqueue(link, envelope, now, node);
+        let admitted = match &envelope.body {
+            Body::Request(request) => self.forwarding.admit(link, Token(request.id), envelope),
+            _ => Some(envelope),
+        };
+        if let Some(envelope) = admitted {
+            self.enqueue(link, envelope, now, node);
+        }
     }
 
     fn enqueue(&mut self, link: LinkId, envelope: Envelope, now: Instant, node: &impl LocalNode) {
@@ -214,8 +225,11 @@ impl Network {
         }
     }
 
-    /// Sends as much of the backlog as fits, if a retry is due.
+    /// Sends the forwarded requests that fit their window, and if a retry is due, the backlog.
     pub(super) fn flush(&mut self, now: Instant, node: &impl LocalNode) {
+        for (link, request) in self.forwarding.release(|token| node.is_pending(token)) {
+            self.enqueue(link, request, now, node);
+        }
         if now < self.backlog.due() {
             return;
         }

@@ -244,9 +244,9 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// How long the state machine may make no progress before the node reports it as
-    /// [stalled](Event::MachineStalled). A stalled leader transfers leadership to a voter that has
-    /// applied the entries in question. `None` disables both. Default: 5 s.
+    /// How long the state machine may take to finish its next batch of commands before the node
+    /// reports it as [stalled](Event::MachineStalled). A stalled leader transfers leadership to a
+    /// voter that has applied those commands. `None` disables both. Default: 5 s.
     pub const fn stall_timeout(mut self, timeout: Option<Duration>) -> Self {
         self.options.stall_timeout = timeout;
         self

@@ -142,6 +142,10 @@ pub(crate) fn log(event: &Event) {
             found.index,
             found.different.join(", ")
         ),
+        Event::SlowMachine { applied, given } => warn!(
+            target: TARGET,
+            "the state machine is slow: it has applied the entries up to index {applied} of {given}"
+        ),
         Event::MachineStalled { applied, .. } => warn!(
             target: TARGET,
             "the state machine has made no progress since index {applied}; if this node leads, it \
@@ -152,7 +156,6 @@ pub(crate) fn log(event: &Event) {
         Event::Reverted { .. }
         | Event::NeedsSnapshot { .. }
         | Event::SlowDisk { .. }
-        | Event::SlowMachine { .. }
         | Event::MendRefused { .. }
         | Event::LoadFailed { .. }
         | Event::MachineReplaced { .. }

@@ -247,6 +247,7 @@ fn a_node_ends_with_its_runtime_and_frees_its_directory_and_port() {
         });
         drop(application);
         assert!(matches!(runtime(0).block_on(node.stopped()), Err(NodeError::Gone)));
+        assert_eq!(node.state(), "idle");
     }
 }
 

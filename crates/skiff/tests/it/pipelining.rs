@@ -10,7 +10,7 @@ use std::{
 
 use skiff::{
     CommandError, Consistency, Node, Outcome,
-    transport::{Envelope, MemoryNetwork},
+    transport::{Body, Envelope, MemoryNetwork},
 };
 use tokio::task::JoinSet;
 
@@ -83,6 +83,37 @@ async fn the_order_holds_through_a_follower_with_mixed_sizes_and_transfers() {
         }
     }
     assert!(successes > 1_000, "{successes}");
+}
+
+#[tokio::test]
+async fn a_burst_reaches_the_leader_in_portions() {
+    let network = MemoryNetwork::new();
+    let timeout = std::time::Duration::from_secs(5);
+    let nodes = start(&network, &["a", "b", "c"], |builder| {
+        let builder = builder.min_election_timeout(timeout / 5).max_election_timeout(timeout / 4);
+        builder.forward_commands(true).command_timeout(timeout * 12)
+    })
+    .await;
+    let leader = leader(&nodes).await;
+    let follower = nodes.iter().find(|node| node.id() != leader.id()).unwrap();
+    follower.command(0).await.unwrap();
+    let (unanswered, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let (sent, peak) = (Arc::clone(&unanswered), Arc::clone(&most));
+    network.lose(follower.id(), leader.id(), move |envelope: &Envelope| {
+        if let Body::Request(_) = envelope.body {
+            peak.fetch_max(sent.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
+        }
+        false
+    });
+    network.lose(leader.id(), follower.id(), move |envelope: &Envelope| {
+        unanswered.fetch_sub(matches!(envelope.body, Body::Answer(_)).into(), Ordering::Relaxed);
+        false
+    });
+    let results: Vec<_> = (0..20_000).map(|_| follower.submit(1).unwrap()).collect();
+    for (result, count) in results.into_iter().zip(1..) {
+        assert_eq!(result.await.unwrap(), count);
+    }
+    assert_eq!(most.load(Ordering::Relaxed), 2048);
 }
 
 /// With one worker the order of tasks is reproducible, and a woken task still runs next.
