@@ -34,8 +34,9 @@ const LOOKS: u32 = 4;
 /// When one socket has ended, what is left is read for so long at most.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// A reader lets the other tasks run after this many messages from one read.
-const BURST: usize = 1024;
+/// A reader lets the other tasks run after this many messages in a row. A large batch then moves
+/// through client, leader and followers in parts, and they work at the same time.
+const BURST: usize = 128;
 
 /// Where a link tells what it receives.
 pub(crate) trait Receiver: Send + Sync + 'static {
@@ -213,19 +214,20 @@ enum Turn {
 impl Strand {
     async fn read(&self, to: &impl Receiver, limit: usize, turn: Turn) -> Ended {
         let mut frames = Frames::new(limit);
-        let mut turn = Some(turn);
+        let (mut turn, mut burst) = (Some(turn), 0);
         loop {
             match self.socket.try_read(frames.room()) {
                 Ok(bytes) => {
                     frames.took(bytes);
                     self.heard.fetch_add(1, Ordering::Relaxed);
-                    if let Err(ended) = deliver(&mut frames, to, &mut turn).await {
+                    if let Err(ended) = deliver(&mut frames, to, &mut turn, &mut burst).await {
                         return ended;
                     }
                     // One busy connection does not keep a worker from the others.
                     tokio::task::coop::consume_budget().await;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    burst = 0;
                     if let Err(error) = self.socket.readable().await {
                         return Ended::Io(error);
                     }
@@ -236,16 +238,18 @@ impl Strand {
     }
 }
 
-/// Tells everything that has arrived as a whole; the first of it when it is its turn.
+/// Delivers all complete frames; the first one when it is this socket's turn. `burst` counts the
+/// frames since the task last yielded.
 async fn deliver(
     frames: &mut Frames,
     to: &impl Receiver,
     turn: &mut Option<Turn>,
+    burst: &mut usize,
 ) -> Result<(), Ended> {
-    let mut count = 0_usize;
     while let Some(payload) = frames.next().map_err(Ended::Frame)? {
-        count += 1;
-        if count.is_multiple_of(BURST) {
+        *burst += 1;
+        if *burst > BURST {
+            *burst = 1;
             tokio::task::yield_now().await;
         }
         if payload.is_empty() {
