@@ -68,8 +68,8 @@ async fn the_order_holds_through_a_follower_with_mixed_sizes_and_transfers() {
     let mut transfers = JoinSet::new();
     for number in 0..3_000 {
         if number % 300 == 0 {
-            for node in nodes.iter().filter(|node| node.state() == "leader").cloned() {
-                let to = format!("n{}", number / 300 % 3);
+            for node in nodes.iter().filter(|node| node.state() == "leader") {
+                let (node, to) = (node.clone(), format!("n{}", number / 300 % 3));
                 transfers.spawn(async move { node.transfer_leadership(Some(&to)).await });
             }
         }
