@@ -356,6 +356,7 @@ impl<'w, 't> World<'w, 't> {
         }
         self.nodes[node].offers.clear();
         self.look(node)?;
+        self.look_at_stall(node)?;
         self.arm(node);
         let turn = if self.calm { 0 } else { self.plan.knobs.turn_max };
         if turn > 0 {
@@ -391,7 +392,6 @@ impl<'w, 't> World<'w, 't> {
         let transfer = raft.transferring().filter(|_| self.now > resumed + transfers::SLACK);
         self.judges.named("transfers", transfers::look(transfer, shown))?;
         self.look_at_leaving(node)?;
-        self.look_at_stall(node)?;
         if raft.is_leader() && self.times_commits() {
             self.healing.commit_delay.look(raft, self.now);
         }

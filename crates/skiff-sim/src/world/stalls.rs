@@ -75,9 +75,11 @@ impl World<'_, '_> {
         self.judges.named("stalls", must(agrees, || format!("the health contradicts {event:?}")))
     }
 
+    /// Call it only once all of the node's jobs have run, because its events are among them.
     pub(super) fn look_at_stall(&self, node: usize) -> Step {
         let state = &self.nodes[node];
-        match (&state.process, self.policy.stall_timeout) {
+        let member = state.process.as_ref().filter(|process| process.replica.raft().is_some());
+        match (member, self.policy.stall_timeout) {
             (Some(process), Some(timeout)) if self.now > state.resumed + SLACK => {
                 let found = process.stalls.look(state.clock.shows(self.now), timeout);
                 self.judges.named("stalls", found)
