@@ -7,7 +7,7 @@ use std::{
         Arc, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -45,6 +45,10 @@ use crate::{
 /// After a larger response the task waits until the driver has counted it against the clients'
 /// budget. Otherwise one batch could encode any number of them.
 const LARGE_RESPONSE: usize = 32 << 10;
+
+/// The task runs queued jobs for this long before it yields. If it yielded after each, callers
+/// would return one batch at a time, and small batches would never merge again.
+const TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// The state machine's task. Its result is that of the last checkpoint.
 pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
@@ -138,10 +142,11 @@ impl MachineTask {
     async fn run(mut self, mut work: Queue) -> Result<(), String> {
         self.stop_on_corruption().await;
         let mut last = Ok(());
-        let mut scrubbing = None;
+        let (mut scrubbing, mut slice) = (None, None);
         while let Some((one, _hold)) = work.recv().await
             && !self.is_abandoned.load(Ordering::Relaxed)
         {
+            let began = slice.take().unwrap_or_else(Instant::now);
             match one {
                 Work::Apply { apply, callers } => self.apply(&apply, callers.as_ref()).await,
                 Work::Capture => self.capture().await,
@@ -167,8 +172,13 @@ impl MachineTask {
                 Work::Query { token, query, .. } => self.answer(token, &query).await,
             }
             self.flush();
-            if !work.is_empty() {
-                // Let the answered callers and the driver run before the next job.
+            if work.is_empty() {
+                continue;
+            }
+            if began.elapsed() < TIME_SLICE {
+                slice = Some(began);
+            } else {
+                // Let the answered callers, the driver and the sockets run before the next job.
                 tokio::task::yield_now().await;
             }
         }
