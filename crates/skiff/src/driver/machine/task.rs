@@ -15,7 +15,7 @@ use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
     Apply, ApplyError, CommandError, Event, Index, Input, MachineError, Mark, NotKept, Outcome,
     Position, Refused, Sessions, Token,
-    core::{NodeId, Payload},
+    core::{Entry, NodeId, Payload},
     is_remote,
     storage::{LogReader, SnapshotMeta, SnapshotStore},
 };
@@ -49,6 +49,8 @@ const LARGE_RESPONSE: usize = 32 << 10;
 /// The task runs queued jobs for this long before it yields. If it yielded after each, callers
 /// would return one batch at a time, and small batches would never merge again.
 const TIME_SLICE: Duration = Duration::from_millis(1);
+/// A batch above this size ends the time slice: it gains nothing from merging with the next.
+const LARGE_BATCH: usize = 256 << 10;
 
 /// The state machine's task. Its result is that of the last checkpoint.
 pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
@@ -147,6 +149,8 @@ impl MachineTask {
             && !self.is_abandoned.load(Ordering::Relaxed)
         {
             let began = slice.take().unwrap_or_else(Instant::now);
+            let is_large =
+                matches!(&one, Work::Apply { apply, .. } if size_of(apply) > LARGE_BATCH);
             match one {
                 Work::Apply { apply, callers } => self.apply(&apply, callers.as_ref()).await,
                 Work::Capture => self.capture().await,
@@ -175,7 +179,7 @@ impl MachineTask {
             if work.is_empty() {
                 continue;
             }
-            if began.elapsed() < TIME_SLICE {
+            if !is_large && began.elapsed() < TIME_SLICE {
                 slice = Some(began);
             } else {
                 // Let the answered callers, the driver and the sockets run before the next job.
@@ -360,6 +364,10 @@ impl MachineTask {
             let _dropped = taken.await;
         }
     }
+}
+
+fn size_of(apply: &Apply) -> usize {
+    apply.entries.iter().map(Entry::size).sum()
 }
 
 async fn blocking<T: Send + 'static>(
