@@ -121,7 +121,10 @@ fn help_after(words: &[&str]) -> Result<String, String> {
 /// All pages for people who use the program or build it.
 fn pages() -> Vec<(String, String)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name());
+    let files = fs::read_dir(folder)
+        .unwrap()
+        .filter(|entry| entry.as_ref().unwrap().path().is_file())
+        .map(|file| file.unwrap().file_name());
     let names = files.map(|file| format!("docs/{}", file.to_str().unwrap()));
     let names = names.chain(["README.md".to_owned(), "CONTRIBUTING.md".to_owned()]);
     names.map(|name| (name.clone(), read(&name))).collect()
