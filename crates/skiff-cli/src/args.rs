@@ -4,9 +4,11 @@ use clap::{Parser, Subcommand};
 
 use crate::{
     commands::{
-        admin, backup, bench, demo, init, keys, log, member, recover, serve, sim, snapshot, status,
+        admin, backup, bench, cert, completions, demo, doctor, init, keys, log, member, recover,
+        serve, sim, snapshot, status,
     },
     error::EXIT_CODES,
+    logging::Logging,
 };
 
 /// A replicated key-value store built on the Skiff Raft library.
@@ -16,15 +18,12 @@ use crate::{
 #[derive(Debug, Parser)]
 #[command(name = "skiff", version, after_help = EXIT_CODES)]
 pub(crate) struct Cli {
-    /// Log level for stderr: error, warn, info, debug, trace, or a filter such as skiff_tcp=debug
-    #[arg(long, global = true, env = "SKIFF_LOG", default_value = DEFAULT_LOG, value_name = "LEVEL")]
-    pub(crate) log: String,
+    #[command(flatten)]
+    pub(crate) logging: Logging,
 
     #[command(subcommand)]
     pub(crate) command: Command,
 }
-
-pub(crate) const DEFAULT_LOG: &str = "warn";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -41,19 +40,6 @@ Example:
     Init(init::Init),
 
     /// Run a node of the key-value store until Ctrl-C
-    #[command(after_help = "\
-Example, three nodes on one machine, each in its own terminal:
-  skiff serve --data-dir n1 --listen 127.0.0.1:7001 --peers 127.0.0.1:7002,127.0.0.1:7003
-  skiff serve --data-dir n2 --listen 127.0.0.1:7002 --peers 127.0.0.1:7001,127.0.0.1:7003
-  skiff serve --data-dir n3 --listen 127.0.0.1:7003 --peers 127.0.0.1:7001,127.0.0.1:7002
-
-A single durable node:
-  skiff init --data-dir n1
-  skiff serve --data-dir n1
-The same, for data that does not fit in memory:
-  skiff serve --data-dir n1 --engine redb
-A single in-memory node, for development:
-  skiff serve --dev")]
     Serve(Box<serve::Serve>),
 
     /// Set the value of a key
@@ -64,6 +50,9 @@ Example:
   skiff put greeting hello --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   skiff put picture - < picture.png")]
     Put(keys::Put),
+
+    /// Set or delete a key only if it has the expected value
+    Cas(keys::Cas),
 
     /// Print the value of a key
     #[command(after_help = "\
@@ -89,12 +78,16 @@ Example:
     List(keys::List),
 
     /// Show the status of nodes
-    #[command(after_help = "\
-Exit code 1 if no node responds, or if two instances of the cluster are running.
-
-Example:
-  skiff status --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
     Status(status::StatusArgs),
+
+    /// Check the cluster's health, and name each problem and its remedy
+    Doctor(doctor::Doctor),
+
+    /// Create, renew, revoke and inspect TLS certificates
+    Cert(cert::Cert),
+
+    /// Print a shell completion script
+    Completions(completions::Completions),
 
     /// Transfer leadership to another node
     #[command(after_help = "\
@@ -127,13 +120,6 @@ Example:
     Outcome(admin::Outcome),
 
     /// Run three nodes, kill the leader repeatedly under load, and verify that no write is lost
-    #[command(after_help = "\
-Runs three child processes with durable logs, and removes their data afterwards. Exit code 5 if an
-acknowledged write is missing or the nodes diverge.
-
-Example:
-  skiff demo
-  skiff demo --commands 50000 --kill 10 --seed 7")]
     Demo(demo::Demo),
 
     /// Measure throughput and latency against this machine's lower bound

@@ -6,6 +6,7 @@ mod connect;
 mod error;
 mod filesystem;
 mod local_cluster;
+mod logging;
 mod output;
 mod parse;
 mod platform;
@@ -20,7 +21,8 @@ use tracing_subscriber::EnvFilter;
 
 use args::{Cli, Command};
 use commands::{
-    admin, backup, bench, demo, init, keys, log, member, recover, serve, sim, snapshot, status,
+    admin, backup, bench, cert, completions, demo, doctor, init, keys, log, member, recover, serve,
+    sim, snapshot, status,
 };
 use error::Failure;
 
@@ -30,8 +32,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 fn main() -> ExitCode {
     let cli = Cli::parse();
     // Simulated disks fail constantly, so the simulator logs nothing by default.
-    let log = match (&cli.command, cli.log.as_str()) {
-        (Command::Sim(_), args::DEFAULT_LOG) => "off",
+    let log = match (&cli.command, cli.logging.log.as_str()) {
+        (Command::Sim(_), logging::DEFAULT_LOG) => "off",
         (_, log) => log,
     };
     let result =
@@ -55,6 +57,10 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Delete(args) => block_on_command(keys::delete(args)),
         Command::List(args) => block_on_command(keys::list(args)),
         Command::Status(args) => block_on_command(status::run(args)),
+        Command::Doctor(args) => block_on_command(doctor::run(args)),
+        Command::Cert(args) => cert::run(&args),
+        Command::Completions(args) => completions::run(&args),
+        Command::Cas(args) => block_on_command(keys::cas(args)),
         Command::Transfer(args) => block_on_command(admin::transfer(args)),
         Command::Compare(args) => block_on_command(admin::compare(args)),
         Command::Outcome(args) => block_on_command(admin::outcome(args)),

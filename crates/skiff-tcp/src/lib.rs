@@ -2,6 +2,7 @@
 #![warn(clippy::print_stdout)]
 
 mod accept;
+mod address;
 mod admission;
 mod backoff;
 mod complaints;
@@ -18,8 +19,11 @@ mod platform;
 mod preamble;
 mod settings;
 mod socket;
+#[cfg(feature = "tls")]
+pub mod tls;
 mod transport;
 
+pub use address::{Address, AddressError};
 pub use counters::TcpCounters;
 pub use settings::TcpBuilder;
 pub use socket::Security;

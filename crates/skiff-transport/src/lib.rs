@@ -7,6 +7,7 @@ pub mod conformance;
 mod envelope;
 mod memory;
 mod pending;
+mod status;
 mod transport;
 pub mod wire;
 
@@ -18,6 +19,7 @@ pub use envelope::{
     Request, SessionAsk, SnapshotPiece, Standing,
 };
 pub use memory::{MemoryNetwork, MemoryTransport};
+pub use status::{CertificateStatus, ConnectionError, LinkStatus, TlsStatus};
 pub use transport::{
     Accepted, Connection, Inbox, Local, NotSent, Signal, Transport, TransportError,
 };

@@ -5,7 +5,10 @@ use std::{fmt, sync::Arc};
 use skiff_core::{Instant, NodeId};
 use thiserror::Error;
 
-use crate::envelope::Envelope;
+use crate::{
+    envelope::Envelope,
+    status::{ConnectionError, TlsStatus},
+};
 
 /// The identity of the node that opens a transport.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,6 +59,18 @@ pub trait Transport: Send + Sync {
 
     /// Returns cumulative counters, such as connections accepted or refused, under stable names.
     fn counts(&self) -> Vec<(&'static str, u64)> {
+        Vec::new()
+    }
+
+    /// Returns the TLS configuration and the open connections, or `None` without TLS. Called up to
+    /// 20 times per second.
+    fn tls_status(&self) -> Option<TlsStatus> {
+        None
+    }
+
+    /// Returns the reason why each outgoing connection is down, and recent refusals of incoming
+    /// connections. Called up to 20 times per second.
+    fn connection_errors(&self) -> Vec<ConnectionError> {
         Vec::new()
     }
 

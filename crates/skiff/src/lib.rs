@@ -32,6 +32,9 @@ pub use skiff_replica::{
 };
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;
+#[cfg(feature = "tls")]
+pub use skiff_tcp::tls;
+pub use skiff_tcp::{Address, AddressError};
 pub use skiff_wal as disk;
 pub use status::{MemberStatus, PeerStatus, SnapshotTransfer, Status};
 pub use telemetry::{METRICS, Metric, MetricKind};

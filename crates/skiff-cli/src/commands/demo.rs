@@ -23,6 +23,13 @@ use crate::{
 };
 
 #[derive(Args, Debug)]
+#[command(after_help = "\
+Runs three child processes with durable logs, and removes their data afterwards. Exit code 5 if an
+acknowledged write is missing or the nodes diverge.
+
+Example:
+  skiff demo
+  skiff demo --commands 50000 --kill 10 --seed 7")]
 pub(crate) struct Demo {
     /// Number of commands to write
     #[arg(long, default_value_t = 10_000, value_name = "COUNT")]

@@ -14,6 +14,13 @@ use crate::{
     output,
 };
 
+#[derive(clap::Args, Debug)]
+pub(crate) struct Cas {}
+
+pub(crate) async fn cas(_: Cas) -> Result<(), crate::error::Failure> {
+    Err(crate::error::Failure::failed("not implemented"))
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct Put {
     /// Key to set

@@ -15,6 +15,11 @@ use crate::{
 };
 
 #[derive(Args, Debug)]
+#[command(after_help = "\
+Exit code 1 if no node responds, or if two instances of the cluster are running.
+
+Example:
+  skiff status --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     nodes: Nodes,

@@ -5,12 +5,17 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod addresses;
 mod architecture;
 mod backups;
 #[cfg(target_os = "linux")]
 mod big_snapshots;
+mod certs;
 mod cluster;
+mod commands;
 mod compat;
+mod config;
+mod doctor;
 mod door;
 #[cfg(target_os = "linux")]
 mod endings;
@@ -25,6 +30,7 @@ mod log_tools;
 mod members;
 mod mending;
 mod outages;
+mod page;
 mod pitfalls;
 mod pitfalls_doc;
 mod refusals;
@@ -32,5 +38,6 @@ mod sim;
 #[cfg(target_os = "linux")]
 mod slow_readers;
 mod strangers;
+mod tls;
 mod tools;
 mod transfers;

@@ -8,6 +8,19 @@ use super::engine::Engine;
 use crate::parse::size::{self, Amount};
 
 #[derive(Args, Debug)]
+#[command(after_help = "\
+Example, three nodes on one machine, each in its own terminal:
+  skiff serve --data-dir n1 --listen 127.0.0.1:7001 --peers 127.0.0.1:7002,127.0.0.1:7003
+  skiff serve --data-dir n2 --listen 127.0.0.1:7002 --peers 127.0.0.1:7001,127.0.0.1:7003
+  skiff serve --data-dir n3 --listen 127.0.0.1:7003 --peers 127.0.0.1:7001,127.0.0.1:7002
+
+A single durable node:
+  skiff init --data-dir n1
+  skiff serve --data-dir n1
+The same, for data that does not fit in memory:
+  skiff serve --data-dir n1 --engine redb
+A single in-memory node, for development:
+  skiff serve --dev")]
 pub(crate) struct Serve {
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
