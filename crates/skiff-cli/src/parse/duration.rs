@@ -1,22 +1,73 @@
 //! Durations.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// Parses a positive duration such as `500ms`, `3s` or `2m`. A plain number means seconds.
+const FORMS: &str = "use a form such as 500ms, 3s, 1m30s or 1h";
+const TOO_LONG: &str = "it is too long";
+const NOT_POSITIVE: &str = "it must be greater than zero";
+
+/// Parses a positive duration such as `500ms`, `1m30s` or `1h`. A plain number means seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("invalid duration `{text}`: use a form such as 500ms, 3s or 2m");
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: f64 = digits.parse().map_err(|_| invalid())?;
-    let seconds = match &text[digits.len()..] {
-        "ms" => number / 1e3,
-        "s" | "" => number,
-        "m" => number * 60.0,
-        _ => return Err(invalid()),
+    let trimmed = text.trim();
+    let duration = match plain_seconds(trimmed) {
+        Some(seconds) if seconds.is_nan() => Err(FORMS),
+        Some(seconds) if seconds < 0.0 => Err(NOT_POSITIVE),
+        Some(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| TOO_LONG),
+        None if trimmed.starts_with('-') => Err(NOT_POSITIVE),
+        None if trimmed.is_empty() => Err(FORMS),
+        None => sum_of_terms(trimmed),
     };
-    match Duration::try_from_secs_f64(seconds) {
-        Ok(duration) if !duration.is_zero() => Ok(duration),
-        _ => Err(invalid()),
+    duration
+        .and_then(check_range)
+        .map_err(|reason| format!("invalid duration `{}`: {reason}", text.escape_debug()))
+}
+
+/// Parses one floating-point number followed by `ms`, `s`, `m` or nothing. `humantime` rejects
+/// several such forms: `5`, `.5s`, `1e3ms`.
+fn plain_seconds(text: &str) -> Option<f64> {
+    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let number: f64 = digits.parse().ok()?;
+    match &text[digits.len()..] {
+        "ms" => Some(number / 1e3),
+        "s" | "" => Some(number),
+        "m" => Some(number * 60.0),
+        _ => None,
     }
+}
+
+/// Adds up terms such as `1m` and `30s`. Given the whole text, `humantime` reads `1 30s` as 130
+/// seconds and can panic on overflow.
+fn sum_of_terms(mut text: &str) -> Result<Duration, &'static str> {
+    let mut sum = Duration::ZERO;
+    while !text.is_empty() {
+        let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.').trim_start();
+        let rest = unit.trim_start_matches(char::is_alphabetic);
+        match &unit[..unit.len() - rest.len()] {
+            "" => return Err(FORMS),
+            "M" => return Err("`M` is ambiguous; use `m` for minutes, or `months`"),
+            _ => {}
+        }
+        let term = &text[..text.len() - rest.len()];
+        let duration = humantime::parse_duration(term).map_err(|error| match error {
+            humantime::DurationError::NumberOverflow if term.contains('.') => {
+                "it is too long or too precise; use whole numbers, as in 1h30m"
+            }
+            humantime::DurationError::NumberOverflow => TOO_LONG,
+            _ => FORMS,
+        })?;
+        sum = sum.checked_add(duration).ok_or(TOO_LONG)?;
+        text = rest.trim_start();
+    }
+    Ok(sum)
+}
+
+fn check_range(duration: Duration) -> Result<Duration, &'static str> {
+    if duration.is_zero() {
+        return Err(NOT_POSITIVE);
+    }
+    // Deadlines are computed by addition, which panics on overflow.
+    let deadline = duration.checked_mul(2).and_then(|twice| Instant::now().checked_add(twice));
+    deadline.map(|_| duration).ok_or(TOO_LONG)
 }
 
 #[cfg(test)]
@@ -24,13 +75,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_read_as_people_write_them() {
-        assert_eq!(parse("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(parse("3s"), Ok(Duration::from_secs(3)));
-        assert_eq!(parse("2m"), Ok(Duration::from_secs(120)));
-        assert_eq!(parse("0.5"), Ok(Duration::from_millis(500)));
-        for invalid in ["", "s", "0", "0ms", "-1s", "3h", "3 s", "nan", "1e400", "ten"] {
-            assert!(parse(invalid).is_err(), "{invalid}");
+    fn durations_are_read_as_people_write_them() {
+        for (text, millis) in [
+            ("500ms", 500),
+            ("3s", 3000),
+            ("2m", 120_000),
+            ("7", 7000),
+            ("0.5", 500),
+            (".5s", 500),
+            ("+2.s", 2000),
+            ("1e3ms", 1000),
+            ("1.5m", 90_000),
+            ("1h", 3_600_000),
+            ("1.5h", 5_400_000),
+            ("1m30s", 90_000),
+            (" 1 min 30 s\r", 90_000),
+            ("2000µs", 2),
+            ("30d", 30 * 86_400_000),
+        ] {
+            assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+    }
+
+    #[test]
+    fn each_mistake_is_named() {
+        for (reason, texts) in [
+            (FORMS, &["", "s", "nan", "NaNs", "inf", "ten", "1m30", "1 30s", "1,5s", "1h-5m"][..]),
+            (NOT_POSITIVE, &["0", "0ms", "0h", "-0", "-1s", "-1h", "1e-12"]),
+            (TOO_LONG, &["1e400", "1e19", "99999999999999999999h", "18446744073709551615s1000ms"]),
+            ("ambiguous", &["5M"]),
+        ] {
+            for text in texts {
+                assert!(parse(text).unwrap_err().contains(reason), "{text}: {:?}", parse(text));
+            }
         }
     }
 }

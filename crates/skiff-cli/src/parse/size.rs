@@ -1,25 +1,29 @@
 //! Byte sizes and entry counts.
 
-const UNITS: [(&str, u64); 8] = [
-    ("kib", 1 << 10),
-    ("mib", 1 << 20),
-    ("gib", 1 << 30),
-    ("tib", 1 << 40),
-    ("kb", 1000),
-    ("mb", 1_000_000),
-    ("gb", 1_000_000_000),
-    ("b", 1),
-];
+use bytesize::{ByteSize, KIB};
 
-/// Parses a size such as `512KiB`, `64MiB` or `1GB`.
+/// Parses a size such as `512KiB`, `64Mi`, `1.5GiB` or `1GB`. Units ignore case; those with an `i`
+/// are powers of 1024, the others powers of 1000.
 pub(crate) fn parse(text: &str) -> Result<u64, String> {
-    let invalid = || format!("invalid size `{text}`: use a form such as 512KiB, 64MiB or 2GB");
-    let lower = text.to_ascii_lowercase();
-    let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = UNITS.iter().find(|(name, _)| *name == &lower[digits.len()..]);
-    let (_, unit) = unit.ok_or_else(invalid)?;
-    let number: u64 = digits.parse().map_err(|_| invalid())?;
-    number.checked_mul(*unit).ok_or_else(|| format!("size `{text}` is too large"))
+    let invalid = |reason: &str| format!("invalid size `{}`: {reason}", text.escape_debug());
+    let size = text.trim();
+    let size = size.strip_prefix('+').unwrap_or(size);
+    if size.starts_with('-') {
+        return Err(invalid("it must not be negative"));
+    }
+    if size.parse::<u64>().is_ok() {
+        return Err(invalid(&format!("the unit is missing, as in {size}B or {size}MiB")));
+    }
+    let ByteSize(bytes) =
+        size.parse().map_err(|_| invalid("use a form such as 512KiB, 64MiB or 1.5GB"))?;
+    // `bytesize` saturates on overflow, and rounds down.
+    match bytes {
+        u64::MAX if size.trim_end_matches(['b', 'B']).parse() != Ok(u64::MAX) => {
+            Err(invalid("it is too large"))
+        }
+        0 if size.contains(|c| matches!(c, '1'..='9')) => Err(invalid("it is less than one byte")),
+        _ => Ok(bytes),
+    }
 }
 
 /// An entry count, a byte size, or both.
@@ -32,7 +36,7 @@ pub(crate) struct Amount {
 /// Parses `100000`, `64MiB`, or both separated by a comma.
 pub(crate) fn parse_amount(text: &str) -> Result<Amount, String> {
     let mut amount = Amount::default();
-    for part in text.split(',') {
+    for part in text.split(',').map(str::trim) {
         let is_count = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
         let (slot, number) = if is_count {
             let number = part.parse().map_err(|_| format!("count `{part}` is too large"))?;
@@ -41,9 +45,17 @@ pub(crate) fn parse_amount(text: &str) -> Result<Amount, String> {
             let number = parse(part).map_err(|error| {
                 format!("{error}; an entry count is also accepted, or both, as in 100000,64MiB")
             })?;
+            if !part.ends_with(['b', 'B', 'i', 'I']) {
+                return Err(format!(
+                    "`{}` could be a count or a size: write a count in digits, as in 100000, and \
+                     a size with its full unit, as in 100kB",
+                    part.escape_debug()
+                ));
+            }
             (&mut amount.bytes, number)
         };
         if slot.replace(number).is_some() {
+            let text = text.escape_debug();
             return Err(format!("invalid amount `{text}`: use at most one count and one size"));
         }
     }
@@ -86,16 +98,8 @@ pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
 }
 
 /// Formats a size with a binary unit.
-#[expect(clippy::cast_precision_loss, reason = "rounded to tenths anyway")]
 pub(crate) fn format(bytes: u64) -> String {
-    let unit = UNITS[..4].iter().rev().find(|(_, unit)| bytes >= *unit);
-    match unit {
-        Some((name, unit)) => {
-            let name = format!("{}iB", name[..1].to_uppercase());
-            format!("{:.1} {name}", bytes as f64 / *unit as f64)
-        }
-        None => format!("{bytes} bytes"),
-    }
+    if bytes < KIB { format!("{bytes} bytes") } else { ByteSize(bytes).display().iec().to_string() }
 }
 
 #[cfg(test)]
@@ -108,9 +112,30 @@ mod tests {
         assert_eq!(parse("64mib"), Ok(64 << 20));
         assert_eq!(parse("2GB"), Ok(2_000_000_000));
         assert_eq!(parse("10b"), Ok(10));
-        for invalid in ["", "64", "MiB", "-1MiB", "1.5GiB", "1 MiB", "64MiBs", "99999999999TiB"] {
-            assert!(parse(invalid).is_err(), "{invalid}");
+        assert_eq!(parse("+3kb"), Ok(3000));
+        assert_eq!(parse("0B"), Ok(0));
+        assert_eq!(parse("18446744073709551615b"), Ok(u64::MAX));
+        assert_eq!(parse("64Mi"), Ok(64 << 20));
+        assert_eq!(parse("64M"), Ok(64_000_000));
+        assert_eq!(parse("1.5GiB"), Ok(3 << 29));
+        assert_eq!(parse(" 1 MiB\r"), Ok(1 << 20));
+        for (invalid, reason) in [
+            ("", "such as"),
+            ("MiB", "such as"),
+            ("64MiBs", "such as"),
+            ("NaNMiB", "such as"),
+            ("1.2.3MB", "such as"),
+            ("64", "unit is missing"),
+            ("-1MiB", "negative"),
+            ("0.5B", "less than one byte"),
+            ("99999999999TiB", "too large"),
+            ("16.5EiB", "too large"),
+            ("18446744073709551616b", "too large"),
+        ] {
+            assert!(parse(invalid).unwrap_err().contains(reason), "{invalid}");
         }
+        assert_eq!(format(1024), "1.0 KiB");
+        assert_eq!(format(1 << 30), "1.0 GiB");
         assert_eq!(format(1536), "1.5 KiB");
         assert_eq!(format(17), "17 bytes");
     }
@@ -121,7 +146,8 @@ mod tests {
         assert_eq!(parse_amount("1000"), amount(Some(1000), None));
         assert_eq!(parse_amount("1KiB"), amount(None, Some(1024)));
         assert_eq!(parse_amount("1KiB,7"), amount(Some(7), Some(1024)));
-        for invalid in ["", "1,2", "1KiB,2KiB", "1,2KiB,3", "x", "1,", "never"] {
+        assert_eq!(parse_amount("7, 1.5Ki"), amount(Some(7), Some(1536)));
+        for invalid in ["", "1,2", "1KiB,2KiB", "1,2KiB,3", "x", "1,", "never", "100k", "1M"] {
             assert!(parse_amount(invalid).is_err(), "{invalid}");
         }
         assert_eq!(parse_snapshot_after("never"), amount(None, None));
