@@ -122,6 +122,16 @@ pub struct Health {
     /// Nanoseconds without progress, if the state machine is
     /// [stalled](crate::Event::MachineStalled).
     pub stalled: Option<u64>,
+    /// Whether the node's own disk is too full for writes.
+    pub disk_full: bool,
+    /// The highest feature level that the node supports.
+    pub feature_level: u32,
+    /// The `max_election_timeout` in nanoseconds.
+    pub election_timeout: u64,
+    /// The node that answers at each dialled address whose connection is up.
+    pub reached: BTreeMap<String, NodeId>,
+    /// Why the node at a dialled address was rejected.
+    pub rejections: BTreeMap<String, String>,
 }
 
 /// A recent contact with another instance of the cluster.

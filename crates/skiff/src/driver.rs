@@ -35,7 +35,7 @@ use self::{
 use crate::{
     clock::{Clock, nanos},
     error::NodeError,
-    status::Status,
+    status::{MILLISECOND, Status},
     telemetry::{Telemetry, node_span},
 };
 
@@ -65,6 +65,7 @@ pub(crate) struct Driver {
     mailbox: Mailbox,
     clock: Clock,
     now: Instant,
+    started_at: Instant,
     ticked_at: Instant,
     published_at: Instant,
     /// A batch that takes longer to apply is reported as slow.
@@ -96,6 +97,7 @@ impl Driver {
             mailbox,
             clock,
             now,
+            started_at: now,
             ticked_at: now,
             published_at: now,
             slow_apply,
@@ -193,6 +195,9 @@ impl Driver {
     }
 
     fn step(&mut self, input: Input) {
+        if let Input::Persisted { write } | Input::WriteFailed { write, .. } = &input {
+            self.storage.write_ended(*write, self.now);
+        }
         match &input {
             Input::Applied { index } => self.machine.applied(*index, self.now),
             // The replica retries a recoverable failure, and reports it only once.
@@ -399,7 +404,7 @@ impl Driver {
             }
 
             Job::Describe { token } => {
-                let status = Status::of(&self.replica);
+                let status = self.status();
                 let result = serde_json::to_vec(&status).map(Bytes::from).map_err(|error| {
                     Refused::Undecodable { reason: error.to_string(), outcome: Outcome::NotApplied }
                 });
@@ -425,16 +430,30 @@ impl Driver {
     }
 
     fn emit(&mut self, event: Event) {
+        self.telemetry.observe(&self.replica, &event);
         // The status first: a subscriber on another thread may read it at once.
         self.publish_status();
         self.telemetry.emit(&self.replica, event);
+    }
+
+    fn status(&mut self) -> Status {
+        Status {
+            uptime_ms: Some(self.now.since(self.started_at) / MILLISECOND),
+            data_bytes: self.storage.data_bytes(),
+            recent_write: self.storage.write_times().recent(self.now),
+            pending_write: self.storage.write_times().pending(self.now),
+            tls: self.network.transport().tls_status(),
+            connection_errors: self.network.transport().connection_errors(),
+            ..self.telemetry.describe(&self.replica)
+        }
     }
 
     fn publish_status(&mut self) {
         self.published_at = self.now;
         let (counts, batches) =
             (self.network.transport().counts(), self.machine.batches_in_flight());
-        self.telemetry.publish(&self.replica, &counts, self.mailbox.queued(), batches);
+        let status = self.status();
+        self.telemetry.publish(&self.replica, status, &counts, self.mailbox.queued(), batches);
     }
 }
 

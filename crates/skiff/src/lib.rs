@@ -36,7 +36,7 @@ pub use skiff_tcp as tcp;
 pub use skiff_tcp::tls;
 pub use skiff_tcp::{Address, AddressError};
 pub use skiff_wal as disk;
-pub use status::{MemberStatus, PeerStatus, SnapshotTransfer, Status};
+pub use status::{LogWrite, MemberStatus, PeerStatus, SnapshotTransfer, Status};
 pub use telemetry::{METRICS, Metric, MetricKind};
 
 /// Compiles the programs in the top-level README.

@@ -1,7 +1,10 @@
 //! A node's status, for operators and as JSON.
 
 use serde::{Deserialize, Serialize};
-use skiff_replica as replica;
+use skiff_replica::{
+    self as replica, Comparison,
+    transport::{ConnectionError, TlsStatus},
+};
 
 /// A node's status, from [`Node::status`](crate::Node::status) and
 /// [`Node::watch`](crate::Node::watch). The field names are also its JSON keys.
@@ -90,9 +93,46 @@ pub struct Status {
     /// Milliseconds for which the state machine has made no progress, once that exceeds the
     /// [stall timeout](crate::Builder::stall_timeout).
     pub stalled_ms: Option<u64>,
+    /// The version of the `skiff` crate that the node runs; `None` if it is too old to report it.
+    pub version: Option<String>,
+    /// The highest feature level that the node supports, if it reports it.
+    pub feature_level: Option<u32>,
+    /// Milliseconds since the node started, if it reports them.
+    pub uptime_ms: Option<u64>,
+    /// The node's `max_election_timeout` in milliseconds, if it reports it.
+    pub election_timeout_ms: Option<u64>,
+    /// The size in bytes of the files in the log's directory, without the space that is
+    /// preallocated for the log. Measured once per second; `None` for a store without a directory.
+    #[doc(alias = "data size")]
+    pub data_bytes: Option<u64>,
+    /// Whether the node's own disk is too full for writes. [`writes_refused`](Self::writes_refused)
+    /// has the details.
+    pub disk_full: bool,
+    /// The median, by duration, of the last three log writes; `None` after 15 seconds without one.
+    #[doc(alias = "fsync latency")]
+    pub recent_write: Option<LogWrite>,
+    /// The oldest log write in flight.
+    pub pending_write: Option<LogWrite>,
+    /// The latest comparison that found diverged members, until they rejoin or agree again.
+    pub divergence: Option<Comparison>,
+    /// The TLS configuration and the open connections; `None` without TLS.
+    pub tls: Option<TlsStatus>,
+    /// Why outgoing connections are down, and recent refusals of incoming ones.
+    pub connection_errors: Vec<ConnectionError>,
 }
 
-const MILLISECOND: u64 = 1_000_000;
+/// One write to the log, including its sync.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LogWrite {
+    /// The milliseconds that it took, or has taken so far.
+    pub ms: u64,
+    /// The size of its entries in bytes.
+    pub bytes: u64,
+}
+
+pub(crate) const MILLISECOND: u64 = 1_000_000;
 
 /// A member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,6 +182,12 @@ pub struct PeerStatus {
     pub trails_by_ms: Option<u64>,
     /// The snapshot that is being sent to it or received from it.
     pub transfer: Option<SnapshotTransfer>,
+    /// Whether this node's own connection to the member's address is up. A member can be
+    /// [connected](Self::connected) without it, if it dialled this node. `None` for a non-member,
+    /// and if this node does not report it.
+    pub address_reachable: Option<bool>,
+    /// Why this node rejected the node that it found at the address.
+    pub rejection: Option<String>,
 }
 
 /// The progress of a snapshot transfer.
@@ -162,9 +208,24 @@ impl Status {
         for member in &mut status.members {
             let node = replica::core::NodeId(u128::from_str_radix(&member.node, 16).unwrap_or(0));
             member.machine_version = health.machine_versions.get(&node).copied().unwrap_or(0);
+            let is_member = |peer: &&mut PeerStatus| {
+                peer.id.as_ref() == Some(&member.name) && peer.address == member.address
+            };
+            for peer in status.peers.iter_mut().filter(is_member) {
+                // During a replacement, two members can share a name and an address.
+                let is_reached = health.reached.get(&peer.address) == Some(&node);
+                peer.address_reachable = peer.address_reachable.max(Some(is_reached));
+            }
+        }
+        for peer in &mut status.peers {
+            peer.rejection = health.rejections.get(&peer.address).cloned();
         }
         let conflict = health.conflicts.iter().find(|conflict| conflict.fails_readiness);
         Self {
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            feature_level: Some(health.feature_level),
+            election_timeout_ms: Some(health.election_timeout / MILLISECOND),
+            disk_full: health.disk_full,
             replaying: health.replaying,
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
             writes_refused: health.writes_refused,
@@ -277,5 +338,6 @@ fn peer_status(from: replica::PeerStatus, transfers: &[replica::TransferStatus])
             kept: transfer.kept,
             size: transfer.size,
         }),
+        ..PeerStatus::default()
     }
 }

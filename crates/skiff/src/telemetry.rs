@@ -1,11 +1,13 @@
 //! Publishes a node's events, status, log lines and metrics.
 
+mod divergence;
 mod logging;
 mod metrics;
 
 use skiff_replica::{Event, Replica, Standing, State};
 use tokio::sync::{broadcast, watch};
 
+use self::divergence::Divergence;
 pub use self::metrics::{METRICS, Metric, MetricKind};
 pub(crate) use self::{
     logging::node_span,
@@ -17,6 +19,7 @@ pub(crate) struct Telemetry {
     metrics: NodeMetrics,
     events: broadcast::Sender<Event>,
     status: watch::Sender<Status>,
+    divergence: Option<Divergence>,
 }
 
 impl Telemetry {
@@ -25,7 +28,7 @@ impl Telemetry {
         events: broadcast::Sender<Event>,
         status: watch::Sender<Status>,
     ) -> Self {
-        Self { metrics, events, status }
+        Self { metrics, events, status, divergence: None }
     }
 
     pub(crate) const fn metrics(&mut self) -> &mut NodeMetrics {
@@ -35,6 +38,20 @@ impl Telemetry {
     /// The last published status.
     pub(crate) fn status(&self) -> Status {
         self.status.borrow().clone()
+    }
+
+    /// Records what an event adds to the status.
+    pub(crate) fn observe(&mut self, replica: &Replica, event: &Event) {
+        if let Event::ReplicasDiffer(comparison) = event {
+            self.divergence = Some(Divergence::new(comparison.clone(), &Status::of(replica)));
+        }
+    }
+
+    /// The replica's current status, with what earlier events have added.
+    pub(crate) fn describe(&mut self, replica: &Replica) -> Status {
+        let status = Status::of(replica);
+        self.divergence = self.divergence.take().and_then(|found| found.unresolved(&status));
+        Status { divergence: self.divergence.as_ref().map(Divergence::comparison), ..status }
     }
 
     /// Logs an event, counts it and sends it to the subscribers.
@@ -48,6 +65,7 @@ impl Telemetry {
     pub(crate) fn publish(
         &mut self,
         replica: &Replica,
+        status: Status,
         transport: &[(&'static str, u64)],
         queued_bytes: usize,
         batches: usize,
@@ -56,7 +74,6 @@ impl Telemetry {
         if replica.raft().is_none() && self.status.borrow().last > 0 && !removed {
             return; // The replica has stopped and dropped its core. Keep the last log indexes.
         }
-        let status = Status::of(replica);
         self.metrics.measure_transport(transport);
         self.metrics.measure(&status, queued_bytes, batches);
         self.status.send_replace(status);
@@ -69,8 +86,12 @@ impl Drop for Telemetry {
         self.status.send_modify(|status| {
             State::Idle.as_str().clone_into(&mut status.state);
             (status.leader, status.leader_address, status.waiting_calls) = (None, None, 0);
-            (status.tolerates, status.stalled_ms) = (None, None);
-            status.peers.iter_mut().for_each(|peer| peer.connected = false);
+            (status.tolerates, status.stalled_ms, status.pending_write) = (None, None, None);
+            for peer in &mut status.peers {
+                peer.connected = false;
+                peer.address_reachable = peer.address_reachable.and(Some(false));
+            }
+            status.tls.iter_mut().for_each(|tls| tls.links.clear());
         });
         self.metrics.measure(&self.status.borrow(), 0, 0);
     }

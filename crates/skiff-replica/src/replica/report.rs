@@ -69,8 +69,18 @@ pub(super) fn health(phase: &Phase, replaying: bool, cx: &Context) -> Health {
     let members = view.members.into_iter().flat_map(|members| &members.nodes);
     let versions = members.map(|(id, node)| (*id, cx.peers.machine_version(*id, node, &cx.local)));
     let quorum = || full_quorum(view.raft?, cx.links(), &cx.local);
+    let dials = || cx.links().dials().iter();
+    let reached =
+        dials().filter_map(|dial| Some((dial.address.clone(), cx.links().peer(dial.link?)?.node)));
+    let rejections =
+        dials().filter_map(|dial| Some((dial.address.clone(), dial.rejection.clone()?)));
     Health {
         replaying,
+        disk_full: cx.space().detached().is_none() && cx.space().refuses(0).is_some(),
+        feature_level: cx.local.settings.feature_level,
+        election_timeout: cx.local.timeouts.election,
+        reached: reached.collect(),
+        rejections: rejections.collect(),
         writes_refused: cx.space().refuses(0).or_else(quorum),
         detached: cx.space().detached().map(str::to_owned),
         conflicts: cx.peers.conflicts(cx.local.now),

@@ -1,9 +1,11 @@
 //! The log store and the snapshot store: writes, reads and free-space checks.
 
 mod backup_streams;
+mod data_size;
 mod disk_lane;
 mod loading;
 mod snapshot_task;
+mod write_times;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -23,7 +25,9 @@ use tokio::{sync::mpsc, task::spawn_blocking};
 use tracing::{Span, warn};
 
 pub(super) use self::{backup_streams::BackupStreams, snapshot_task::SnapshotWork};
-use self::{disk_lane::DiskLane, snapshot_task::SnapshotTask};
+use self::{
+    data_size::DataSize, disk_lane::DiskLane, snapshot_task::SnapshotTask, write_times::WriteTimes,
+};
 use super::{
     mailbox::{Mailbox, Message},
     shutdown::SNAPSHOT_TIMEOUT,
@@ -47,6 +51,8 @@ pub(crate) struct Storage {
     space_checked_at: Option<Instant>,
     /// Whether a check is in flight. It can take long on a network file system.
     is_checking_space: bool,
+    data_size: DataSize,
+    write_times: WriteTimes,
     mailbox: Mailbox,
     write_latency: Histogram,
     bytes_in: Counter,
@@ -69,6 +75,8 @@ impl Storage {
             streams: BackupStreams::default(),
             space_checked_at: None,
             is_checking_space: false,
+            data_size: DataSize::default(),
+            write_times: WriteTimes::default(),
             mailbox,
             write_latency: metrics.write.clone(),
             bytes_in: metrics.snapshot_bytes_in.clone(),
@@ -91,6 +99,18 @@ impl Storage {
         (Arc::downgrade(&self.snapshots), self.snapshot_task.sender().clone())
     }
 
+    pub(super) fn data_bytes(&self) -> Option<u64> {
+        self.data_size.bytes()
+    }
+
+    pub(super) const fn write_times(&self) -> &WriteTimes {
+        &self.write_times
+    }
+
+    pub(super) fn write_ended(&mut self, write: WriteId, now: Instant) {
+        self.write_times.end(write, now);
+    }
+
     /// Whether a blocking job is running.
     pub(super) const fn is_busy(&self) -> bool {
         self.lane.is_busy()
@@ -111,6 +131,7 @@ impl Storage {
 
     /// Starts a write. A log under repair may write synchronously, so that goes through the lane.
     pub(super) fn write(&mut self, write: Write, is_repair: bool, now: Instant) -> Option<Input> {
+        self.write_times.start(&write, now);
         let hold = self.lane.may_block().then(|| self.clock.hold(now)).flatten();
         let (id, mailbox, began) = (write.id, self.mailbox.clone(), std::time::Instant::now());
         let latency = self.write_latency.clone();
@@ -208,11 +229,15 @@ impl Storage {
             return;
         }
         let (reader, mailbox) = (self.reader(), self.mailbox.clone());
+        let data_size = self.lane.may_block().then(|| self.data_size.clone());
         let check = move || {
             let room = catch_unwind(AssertUnwindSafe(|| reader.room())).unwrap_or_default();
             let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
             mailbox
                 .put(Message::Detached(present.ok().and_then(Result::err).map(|e| e.to_string())));
+            if let Some((size, room)) = data_size.zip(room.as_ref()) {
+                size.measure(room);
+            }
             mailbox.input(Input::Room { room });
         };
         if self.lane.may_block() { drop(spawn_blocking(check)) } else { check() }

@@ -79,6 +79,18 @@ pub const METRICS: &[Metric] = &[
     metric(G, "skiff_machine_queue_batches", None, &[], "Batches queued or being applied"),
     metric(G, "skiff_sessions", None, &[], "Sessions, including expired ones not yet removed"),
     metric(G, "skiff_session_bytes", BYTES, &[], "Size of the cached session responses"),
+    metric(G, "skiff_tls_certificate_not_before_seconds", SECONDS, &[],
+        "Unix time from which the node's certificate is valid"),
+    metric(G, "skiff_tls_certificate_not_after_seconds", SECONDS, &[],
+        "Unix time at which the node's certificate expires"),
+    metric(G, "skiff_tls_ca_not_before_seconds", SECONDS, &[],
+        "Unix time from which the trusted CA that expires first is valid"),
+    metric(G, "skiff_tls_ca_not_after_seconds", SECONDS, &[],
+        "Unix time at which the first trusted CA expires"),
+    metric(G, "skiff_tls_reload_failed", None, &[],
+        "1 if the latest TLS reload was rejected, otherwise 0"),
+    metric(G, "skiff_tls_required", None, &[],
+        "1 if plaintext connections are refused, otherwise 0"),
     metric(G, "skiff_peer_connected", None, &["peer"], "1 if the peer is connected, otherwise 0"),
     metric(G, "skiff_peer_last_contact_seconds", SECONDS, &["peer"],
         "Time since the peer's last message"),
@@ -297,6 +309,11 @@ impl NodeMetrics {
         }
         self.refused.absolute(status.refused);
         let known = |value: Option<u64>| value.map_or(f64::NAN, number);
+        let tls = status.tls.as_ref();
+        let own = tls.map(|tls| &tls.certificate);
+        let ca = tls.and_then(|tls| tls.authorities.iter().min_by_key(|ca| ca.not_after));
+        let time = |at: Option<i64>| known(at.map(|at| u64::try_from(at).unwrap_or(0)));
+        let flag = |is_set: bool| f64::from(u8::from(is_set));
         for (name, gauge) in &self.gauges {
             gauge.set(match *name {
                 "skiff_term" => number(status.term),
@@ -319,6 +336,14 @@ impl NodeMetrics {
                 "skiff_waiting_calls" => number(status.waiting_calls as u64),
                 "skiff_waiting_bytes" => number(status.waiting_bytes as u64),
                 "skiff_machine_queue_batches" => number(batches as u64),
+                "skiff_tls_certificate_not_before_seconds" => time(own.map(|own| own.not_before)),
+                "skiff_tls_certificate_not_after_seconds" => time(own.map(|own| own.not_after)),
+                "skiff_tls_ca_not_before_seconds" => time(ca.map(|ca| ca.not_before)),
+                "skiff_tls_ca_not_after_seconds" => time(ca.map(|ca| ca.not_after)),
+                "skiff_tls_reload_failed" => {
+                    flag(tls.is_some_and(|tls| tls.reload_error.is_some()))
+                }
+                "skiff_tls_required" => flag(tls.is_some_and(|tls| tls.mode == "require")),
                 _ => continue,
             });
         }

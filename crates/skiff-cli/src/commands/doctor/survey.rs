@@ -1,0 +1,256 @@
+//! Discovers the members of a cluster from any of its addresses, and collects their statuses.
+
+use std::{
+    net::SocketAddr,
+    time::{Duration, SystemTime},
+};
+
+use serde::Serialize;
+use skiff::{Client, MemberStatus, ReadError, Status};
+use skiff_kv::Kv;
+use tokio::{
+    net::lookup_host,
+    task::JoinSet,
+    time::{Instant, timeout, timeout_at},
+};
+
+use super::text::shell_word;
+
+/// The longest wait for a discovered address, and for a member that the others report as down.
+pub(crate) const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The most addresses that are discovered, whatever the nodes report.
+const DISCOVERED_MAX: usize = 256;
+/// The longest wait for the name lookups that match unresponsive addresses to members.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The nodes of a cluster at one moment. All text in it comes from the network, unescaped.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Survey {
+    /// When the survey ended, in seconds since the Unix epoch.
+    pub(crate) taken_at: i64,
+    /// Each node once: those at the given addresses in their order, then the others by name.
+    pub(crate) nodes: Vec<SurveyedNode>,
+    /// The connection flags of the commands in findings, quoted for a shell.
+    #[serde(skip)]
+    pub(crate) flags: String,
+    /// The result for each given address, including those that lead to the same node.
+    #[serde(skip)]
+    pub(crate) given: Vec<SurveyedNode>,
+}
+
+/// A node, or an address at which none responded.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct SurveyedNode {
+    /// The address that was queried.
+    pub(crate) address: String,
+    /// Whether the address came from a membership rather than from the caller.
+    pub(crate) discovered: bool,
+    /// The node's name, from its status or from the membership.
+    pub(crate) name: Option<String>,
+    /// The node ID, from the same source.
+    pub(crate) node: Option<String>,
+    pub(crate) status: Option<Status>,
+    /// Why there is no status.
+    pub(crate) error: Option<String>,
+    /// The error's code if the node or the client refused the query; `None` after a timeout.
+    pub(crate) error_code: Option<String>,
+}
+
+impl Survey {
+    /// The statuses of the nodes that responded.
+    pub(crate) fn statuses(&self) -> impl Iterator<Item = &Status> + Clone {
+        self.nodes.iter().filter_map(|node| node.status.as_ref())
+    }
+
+    /// The leader with the highest term. A deposed leader may still report itself as leader.
+    pub(crate) fn leader(&self) -> Option<&Status> {
+        self.statuses().filter(|status| status.state == "leader").max_by_key(|status| status.term)
+    }
+
+    /// The status with the most recent membership.
+    pub(crate) fn reference(&self) -> Option<&Status> {
+        newest(self.statuses())
+    }
+}
+
+impl SurveyedNode {
+    fn new(address: String, member: Option<&MemberStatus>) -> Self {
+        Self {
+            address,
+            discovered: member.is_some(),
+            name: member.map(|member| member.name.clone()),
+            node: member.map(|member| member.node.clone()),
+            ..Self::default()
+        }
+    }
+
+    fn record(&mut self, reply: Result<Status, ReadError>) {
+        match reply {
+            Ok(status) => {
+                (self.name, self.node) = (Some(status.id.clone()), Some(status.node.clone()));
+                self.status = Some(status);
+            }
+            Err(ReadError::Disconnected | ReadError::Timeout) => {
+                self.error = Some("no response".to_owned());
+            }
+            Err(error) => {
+                self.error_code = Some(error.code().to_owned());
+                self.error = Some(error.to_string());
+            }
+        }
+    }
+
+    const fn is_pending(&self) -> bool {
+        self.status.is_none() && self.error.is_none()
+    }
+}
+
+/// Queries `seeds` and every member that they lead to, concurrently. A seed has the client's
+/// timeout to respond, and a discovered address [`DISCOVERY_TIMEOUT`].
+pub(crate) async fn survey(client: &Client<Kv>, seeds: &[String]) -> Survey {
+    survey_within(client, seeds, DISCOVERY_TIMEOUT).await
+}
+
+/// Like [`survey`], with another timeout for discovered addresses.
+pub(crate) async fn survey_within(
+    client: &Client<Kv>,
+    seeds: &[String],
+    limit: Duration,
+) -> Survey {
+    let mut nodes: Vec<_> = seeds.iter().map(|at| SurveyedNode::new(at.clone(), None)).collect();
+    let (mut queries, mut started) = (JoinSet::new(), 0);
+    let mut deadline = Instant::now() + limit;
+    loop {
+        for (position, node) in nodes.iter().enumerate().skip(started) {
+            let (client, address) = (client.clone(), node.address.clone());
+            queries.spawn(async move { (position, client.status(&address).await) });
+            deadline = Instant::now() + limit;
+        }
+        started = nodes.len();
+        let pending = || nodes.iter().filter(|node| node.is_pending());
+        let next = if pending().any(|node| !node.discovered && !is_down(&nodes, &node.address)) {
+            queries.join_next().await
+        } else if pending().any(|node| !node.discovered || !has_responded(&nodes, &node.node)) {
+            timeout_at(deadline, queries.join_next()).await.unwrap_or(None)
+        } else {
+            None
+        };
+        let Some(Ok((position, reply))) = next else { break };
+        let members = reply.as_ref().map(|status| status.members.clone()).unwrap_or_default();
+        nodes[position].record(reply);
+        for member in members {
+            let is_known = has_responded(&nodes, &Some(member.node.clone()))
+                || nodes.iter().any(|node| node.address == member.address);
+            if !is_known && !member.address.is_empty() && nodes.len() < seeds.len() + DISCOVERED_MAX
+            {
+                nodes.push(SurveyedNode::new(member.address.clone(), Some(&member)));
+            }
+        }
+    }
+    drop(queries);
+    nodes.iter_mut().filter(|node| node.is_pending()).for_each(|node| {
+        node.record(Err(ReadError::Timeout));
+    });
+    let members = current_members(&nodes);
+    let _late = timeout(LOOKUP_TIMEOUT, identify(&mut nodes, &members)).await;
+    let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Survey {
+        taken_at: i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX),
+        given: nodes.iter().filter(|node| !node.discovered).cloned().collect(),
+        nodes: merge(nodes, &members),
+        flags: format!("--nodes {}", shell_word(&seeds.join(","))),
+    }
+}
+
+fn newest<'a>(statuses: impl Iterator<Item = &'a Status>) -> Option<&'a Status> {
+    let members = statuses.filter(|status| !status.members.is_empty());
+    members.max_by_key(|one| {
+        (one.standing == "member", one.leader.is_some(), one.term, one.state == "leader", one.last)
+    })
+}
+
+fn has_responded(nodes: &[SurveyedNode], id: &Option<String>) -> bool {
+    nodes.iter().any(|node| node.status.is_some() && node.node == *id)
+}
+
+/// Whether some nodes know a peer at this address, and none is in contact with it.
+fn is_down(nodes: &[SurveyedNode], address: &str) -> bool {
+    let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
+    let peers = statuses.flat_map(|status| &status.peers);
+    let mut views = peers.filter(|peer| peer.address == address).peekable();
+    views.peek().is_some() && views.all(|peer| !peer.connected)
+}
+
+/// The most recent membership of each instance.
+fn current_members(nodes: &[SurveyedNode]) -> Vec<MemberStatus> {
+    let statuses = || nodes.iter().filter_map(|node| node.status.as_ref());
+    let mut instances: Vec<_> = statuses().map(|status| &status.instance).collect();
+    instances.sort();
+    instances.dedup();
+    let newest = |instance: &Option<String>| {
+        newest(statuses().filter(|status| status.instance == *instance))
+    };
+    instances.into_iter().filter_map(newest).flat_map(|status| status.members.clone()).collect()
+}
+
+/// Finds the member behind each address without a response, however the address is spelt.
+async fn identify(nodes: &mut [SurveyedNode], members: &[MemberStatus]) {
+    let assign = |node: &mut SurveyedNode, member: Option<&MemberStatus>| {
+        node.name = member.map(|member| member.name.clone());
+        node.node = member.map(|member| member.node.clone());
+    };
+    for node in nodes.iter_mut().filter(|node| node.status.is_none()) {
+        assign(node, members.iter().find(|member| member.address == node.address));
+    }
+    let resolve = async |address: &str| -> Vec<SocketAddr> {
+        lookup_host(address).await.map(Iterator::collect).unwrap_or_default()
+    };
+    for node in nodes.iter_mut().filter(|node| node.node.is_none() && !node.discovered) {
+        for member in members {
+            let (given, known) = (resolve(&node.address).await, resolve(&member.address).await);
+            if given.iter().any(|address| known.contains(address)) {
+                assign(node, Some(member));
+                break;
+            }
+        }
+    }
+}
+
+/// Keeps one entry per node, and adds the members that could not be queried at all.
+fn merge(nodes: Vec<SurveyedNode>, members: &[MemberStatus]) -> Vec<SurveyedNode> {
+    let mut merged = Vec::<SurveyedNode>::new();
+    for node in nodes {
+        let is_same = |other: &&mut SurveyedNode| match (&other.status, &node.status) {
+            // Copies of one data directory share a node ID.
+            (Some(one), Some(two)) => (&one.node, &one.address) == (&two.node, &two.address),
+            _ if node.node.is_some() && other.node == node.node => {
+                // A given address that fails is reported even if the member responds elsewhere.
+                node.status.is_none() && (node.discovered || other.status.is_none())
+                    || other.discovered
+            }
+            _ => other.address == node.address,
+        };
+        match merged.iter_mut().find(is_same) {
+            Some(other) if other.status.is_none() && node.status.is_some() => *other = node,
+            Some(_) => {}
+            // The address came from an outdated membership.
+            None if node.discovered && node.node.is_none() => {}
+            None => merged.push(node),
+        }
+    }
+    for member in members {
+        if !merged.iter().any(|node| node.node.as_ref() == Some(&member.node)) {
+            let mut node = SurveyedNode::new(member.address.clone(), Some(member));
+            let is_taken = |node: &SurveyedNode| node.address == member.address;
+            let error = match merged.iter().find(|node| is_taken(node) && node.status.is_some()) {
+                _ if member.address.is_empty() => "the member does not listen",
+                Some(_) => "another node responds at this address",
+                None => "no response",
+            };
+            node.error = Some(error.to_owned());
+            merged.push(node);
+        }
+    }
+    merged.sort_by_key(|node| node.discovered.then(|| node.name.clone()));
+    merged
+}
