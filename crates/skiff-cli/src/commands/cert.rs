@@ -1,8 +1,25 @@
-//! `skiff cert`.
+//! `skiff cert`: a certificate authority for one cluster, kept in a directory tree.
 
-#[derive(clap::Args, Debug)]
-pub(crate) struct Cert {}
+mod args;
+mod authority;
+mod files;
+mod holders;
+mod names;
+mod record;
+mod report;
+mod rotation;
+mod tree;
 
-pub(crate) fn run(_: &Cert) -> Result<(), crate::error::Failure> {
-    Err(crate::error::Failure::failed("not implemented"))
+use self::args::Action;
+pub(crate) use self::args::Cert;
+use crate::error::Failure;
+
+pub(crate) fn run(args: &Cert) -> Result<(), Failure> {
+    match &args.action {
+        Action::Init(args) => holders::init(args),
+        Action::Add(args) => holders::add(args),
+        Action::Renew(args) => holders::renew(args),
+        Action::Revoke(args) => holders::revoke(args),
+        Action::RotateCa(args) => rotation::run(args),
+    }
 }

@@ -1,0 +1,127 @@
+//! Private directories, atomic file replacement and the lock of a tree.
+
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
+    io::{self, ErrorKind, Write},
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, bail};
+
+pub(super) const CA: &str = "ca.crt";
+pub(super) const CERT: &str = "tls.crt";
+pub(super) const KEY: &str = "tls.key";
+pub(super) const CRL: &str = "crl.pem";
+
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+const LOCK_RETRY: Duration = Duration::from_millis(20);
+
+/// Creates `dir` and its missing ancestors, accessible only to their owner.
+pub(super) fn create_dir(dir: &Path) -> Result<()> {
+    if dir.is_dir() {
+        return Ok(());
+    }
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    let created = builder.recursive(true).create(dir).and_then(|()| sync_parent(dir));
+    created.with_context(|| format!("cannot create the directory {}", dir.display()))
+}
+
+/// Whether anything is at `path`, including a dangling symbolic link.
+pub(super) fn exists(path: &Path) -> bool {
+    path.symlink_metadata().is_ok()
+}
+
+/// Reads a text file, without a byte-order mark and with Unix line endings.
+pub(super) fn read(path: &Path) -> Result<String> {
+    let context = || format!("cannot read {}", path.display());
+    let text = fs::read_to_string(path).with_context(context)?;
+    Ok(text.replace('\u{feff}', "").replace("\r\n", "\n"))
+}
+
+/// Atomically and durably gives `path` the contents `text`. The caller holds the tree's lock.
+pub(super) fn write(path: &Path, text: &str) -> Result<()> {
+    if read(path).is_ok_and(|current| current == text) {
+        return Ok(());
+    }
+    replace(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    // The name is fixed, so that a rerun removes what an interrupted command left.
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let temporary = path.with_file_name(format!(".{name}.new"));
+    ignore_missing(fs::remove_file(&temporary))?;
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(
+        &mut options,
+        if name.ends_with(".key") { 0o600 } else { 0o644 },
+    );
+    let mut file = options.write(true).create_new(true).open(&temporary)?;
+    #[cfg(unix)]
+    keep_owner(&file, path);
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    drop(file);
+    fs::rename(&temporary, path)?;
+    sync_parent(path)
+}
+
+/// Keeps a key readable for its service account when root replaces it.
+#[cfg(unix)]
+fn keep_owner(file: &File, replaced: &Path) {
+    use std::os::unix::fs::{MetadataExt, fchown};
+    if let Ok(old) = replaced.metadata() {
+        let _only_root_may = fchown(file, Some(old.uid()), Some(old.gid()));
+    }
+}
+
+pub(super) fn rename(from: &Path, to: &Path) -> Result<()> {
+    let moved = fs::rename(from, to).and_then(|()| sync_parent(to));
+    moved.with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
+}
+
+/// Removes a file or a directory, if it exists.
+pub(super) fn remove(path: &Path) -> Result<()> {
+    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    ignore_missing(removed).with_context(|| format!("cannot remove {}", path.display()))
+}
+
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    // Windows cannot open a directory as a file.
+    if cfg!(windows) {
+        return Ok(());
+    }
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(parent.unwrap_or_else(|| Path::new(".")))?.sync_all()
+}
+
+/// Waits for an exclusive lock, which lasts until the file is closed or the process ends.
+pub(super) fn lock(path: &Path) -> Result<File> {
+    let context = || format!("cannot lock {}", path.display());
+    let file = OpenOptions::new().append(true).read(true).create(true).open(path);
+    let file = file.with_context(context)?;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::Error(error)) => return Err(error).with_context(context),
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                thread::park_timeout(LOCK_RETRY);
+            }
+            Err(TryLockError::WouldBlock) => bail!(
+                "another `skiff cert` command has held {} for {LOCK_TIMEOUT:?}; try again when it \
+                 has ended",
+                path.display()
+            ),
+        }
+    }
+}
