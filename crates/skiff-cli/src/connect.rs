@@ -1,56 +1,130 @@
 //! Connection options and status queries shared by the client commands.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-use clap::Args;
-use skiff::{Client, ReadError, Status};
+use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind};
+use skiff::{Address, Client, ReadError, Status, Tls};
 use skiff_kv::Kv;
 use tokio::task::JoinSet;
 
 use crate::{error::Failure, parse::duration};
 
-/// The cluster to contact, and the request timeout.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct Nodes {
-    /// Comma-separated node addresses; a subset of the cluster is enough
-    #[arg(
-        long,
-        env = "SKIFF_NODES",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:7001",
-        value_name = "ADDRESSES"
-    )]
-    pub(crate) nodes: Vec<String>,
-    /// Cluster name
-    #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
-    pub(crate) cluster: String,
-    /// Request timeout, as in 500ms, 3s or 2m
+const DEFAULT_CLUSTER: &str = "skiff";
+
+#[derive(Args)]
+struct NodesArgs {
+    /// Comma-separated node addresses; a subset of the cluster, or a TCP load balancer, is enough
+    #[arg(long, env = "SKIFF_NODES", default_value = "127.0.0.1:7001", value_name = "ADDRESSES")]
+    nodes: Vec<String>,
+    /// Cluster name. Default: the certificate's, or `skiff`
+    #[arg(long, env = "SKIFF_CLUSTER", value_name = "NAME")]
+    cluster: Option<String>,
+    /// Directory with the client's ca.crt, tls.crt and tls.key, such as certs/admin
+    #[arg(long, env = "SKIFF_TLS", value_name = "DIR")]
+    tls: Option<std::ffi::OsString>,
+    /// Request timeout, as in 500ms, 3s or 1m30s
     #[arg(long, default_value = "3s", value_parser = duration::parse, value_name = "DURATION")]
+    timeout: Duration,
+}
+
+/// The cluster to contact, and the request timeout.
+#[derive(Clone, Debug)]
+pub(crate) struct Nodes {
+    /// At least one valid address.
+    pub(crate) nodes: Vec<String>,
+    /// The cluster's name, if one was given.
+    cluster: Option<String>,
+    pub(crate) tls: Option<PathBuf>,
     pub(crate) timeout: Duration,
+}
+
+impl Args for Nodes {
+    fn augment_args(command: Command) -> Command {
+        NodesArgs::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        NodesArgs::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for Nodes {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let NodesArgs { nodes, cluster, tls, timeout } = NodesArgs::from_arg_matches(matches)?;
+        let invalid = |reason: String| clap::Error::raw(ErrorKind::ValueValidation, reason);
+        let nodes = Address::list(&nodes.join(","))
+            .map_err(|error| invalid(format!("--nodes (or SKIFF_NODES): {error}")))?;
+        if nodes.is_empty() {
+            return Err(invalid(
+                "--nodes (or SKIFF_NODES) is empty; expected HOST:PORT".to_owned(),
+            ));
+        }
+        Ok(Self {
+            nodes: nodes.into_iter().map(Into::into).collect(),
+            cluster: cluster.filter(|name| !name.is_empty()),
+            tls: tls.filter(|dir| !dir.is_empty()).map(Into::into),
+            timeout,
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
 }
 
 impl Nodes {
     pub(crate) fn client(&self) -> Result<Client<Kv>, Failure> {
-        if let Some(empty) = self.nodes.iter().find(|node| node.is_empty()) {
-            return Err(Failure::usage(format!("an address in --nodes is empty: `{empty}`")));
-        }
-        let client = Client::new(&*self.cluster, self.nodes.iter().cloned());
+        let addresses = self.nodes.iter().cloned();
+        let client = match &self.tls {
+            Some(dir) => Client::with_tls(self.credentials(dir)?, addresses),
+            None => Client::new(self.cluster.as_deref().unwrap_or(DEFAULT_CLUSTER), addresses),
+        };
         Ok(client.map_err(Failure::start)?.with_timeout(self.timeout))
+    }
+
+    fn credentials(&self, dir: &std::path::Path) -> Result<Tls, Failure> {
+        let tls = Tls::from_dir(dir).map_err(Failure::usage)?;
+        match self.cluster.as_ref().filter(|name| **name != tls.identity().cluster) {
+            None => Ok(tls),
+            Some(name) => Err(Failure::usage(format!(
+                "the certificate {} is not for cluster {name:?}; omit --cluster and SKIFF_CLUSTER, \
+                 or use a certificate of that cluster",
+                tls.identity()
+            ))),
+        }
     }
 
     /// The error message for when no node responds within the timeout.
     pub(crate) fn unreachable_message(&self) -> String {
+        let cluster = match (&self.tls, &self.cluster) {
+            (Some(_), _) => "the certificate's cluster".to_owned(),
+            (None, name) => format!("cluster `{}`", name.as_deref().unwrap_or(DEFAULT_CLUSTER)),
+        };
+        let (addresses, timeout) = (self.addresses(), self.timeout);
         format!(
-            "no response from {} within {:?}; are the nodes running, and in cluster `{}`?",
-            self.addresses(),
-            self.timeout,
-            self.cluster
+            "no response from {addresses} within {timeout:?}; are the nodes running, and in {cluster}?"
         )
     }
 
     /// The addresses in the form that `--nodes` accepts.
     pub(crate) fn addresses(&self) -> String {
         self.nodes.join(",")
+    }
+
+    /// The options that make a printed command reach the same cluster, quoted for a shell.
+    pub(crate) fn flags(&self) -> String {
+        let cluster = self.cluster.as_ref().map(|name| format!(" --cluster {}", quote(name)));
+        let tls = self.tls.as_ref().map(|dir| format!(" --tls {}", quote(&dir.to_string_lossy())));
+        format!("--nodes {}{}", quote(&self.addresses()), tls.or(cluster).unwrap_or_default())
+    }
+}
+
+fn quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/".contains(c);
+    if word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 

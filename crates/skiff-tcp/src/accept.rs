@@ -1,5 +1,4 @@
-//! Listens, and makes connections of the sockets that arrive: those with one id are one, each with a lane of
-//! its own.
+//! Accepts sockets, and joins those with the same identity and connection ID into connections.
 
 use std::{
     collections::HashMap,
@@ -23,9 +22,9 @@ use crate::{
     link::Link,
     listener::Listener,
     platform,
-    preamble::{Lane, MAGIC, Preamble, PreambleError, VERSIONS, Welcome, common_version},
+    preamble::{Flags, Lane, Preamble, PreambleError, VERSIONS, Welcome, common_version},
     settings::Settings,
-    socket::Socket,
+    socket::{SecurityError, Socket, TLS_HANDSHAKE, refuse},
     transport::Shared,
 };
 
@@ -37,8 +36,11 @@ pub(crate) struct Acceptor {
     shared: Arc<Shared>,
     accepted: Accepted,
     admission: Arc<Admission>,
-    waiting: Mutex<HashMap<u128, Waiting>>,
+    waiting: Mutex<HashMap<Key, Waiting>>,
 }
+
+/// The proven identity, or `None` for plaintext, and the connection ID.
+type Key = (Option<String>, u128);
 
 /// The first socket of a connection waits for the others.
 struct Waiting {
@@ -60,6 +62,11 @@ fn connections_max(settings: &Settings) -> usize {
 pub(crate) fn clients_max(settings: &Settings) -> usize {
     let connections = connections_max(settings);
     (connections - connections / 4).min(Semaphore::MAX_PERMITS)
+}
+
+/// The limit of accepted sockets.
+pub(crate) fn sockets_max(settings: &Settings) -> usize {
+    connections_max(settings).saturating_mul(Lane::ALL.len())
 }
 
 impl Acceptor {
@@ -96,10 +103,10 @@ impl Acceptor {
     fn take(self: &Arc<Self>, stream: TcpStream, from: IpAddr) {
         let Some(permit) = self.admission.admit(from) else {
             count(&self.shared.tally.refused_over_limit);
-            self.complain(from, "too many connections");
+            self.complain(from, "too many connections", false);
             return;
         };
-        let Ok(socket) = Socket::accepted(stream, self.shared.settings.security, permit) else {
+        let Ok(socket) = Socket::accepted(stream, permit) else {
             return;
         };
         let acceptor = self.clone();
@@ -112,39 +119,84 @@ impl Acceptor {
         });
     }
 
-    fn complain(&self, from: IpAddr, reason: &str) {
-        if self.shared.complaints.may(&from.to_string()) {
+    fn complain(&self, from: IpAddr, reason: &str, is_tls: bool) {
+        self.shared.connections.refused(from, reason, is_tls);
+        if self.shared.complaints.may(&format!("{from} {reason}")) {
             tracing::warn!(node = self.shared.node(), peer = %from, reason, "connection refused");
         }
     }
 
     async fn introduce(&self, socket: Socket, from: IpAddr) {
         let tally = &self.shared.tally;
-        match timeout(self.shared.settings.handshake_timeout, self.join(socket)).await {
-            Ok(Ok(Some(link))) => self.hand_over(link, from),
-            Ok(Ok(None)) => {}
-            Ok(Err(error)) => {
-                match error.get_ref().and_then(|error| error.downcast_ref()) {
-                    Some(PreambleError::Version { .. }) => count(&tally.refused_version),
-                    Some(_) => count(&tally.refused_garbage),
-                    // It just went away.
-                    None => return,
+        let error =
+            match timeout(self.shared.settings.handshake_timeout, self.greet(socket, from)).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error,
+                Err(_) => {
+                    count(&tally.handshake_timeouts);
+                    return self.complain(from, "handshake timed out", false);
                 }
-                self.complain(from, &error.to_string());
-            }
-            Err(_) => {
-                count(&tally.handshake_timeouts);
-                self.complain(from, "handshake timed out");
-            }
-        }
+            };
+        let is_tls = SecurityError::caused(&error);
+        count(match (error.get_ref().and_then(|error| error.downcast_ref()), error.kind()) {
+            _ if is_tls => &tally.refused_tls,
+            (Some(PreambleError::Version { .. }), _) => &tally.refused_version,
+            (Some(_), _) | (_, io::ErrorKind::InvalidData) => &tally.refused_garbage,
+            (_, io::ErrorKind::QuotaExceeded) => &tally.refused_over_limit,
+            // The remote party closed the socket.
+            _ => return,
+        });
+        self.complain(from, &error.to_string(), is_tls);
     }
 
-    /// Reads what the socket is for. The first of a connection waits here for the others.
-    async fn join(&self, socket: Socket) -> io::Result<Option<Arc<Link>>> {
+    async fn greet(&self, socket: Socket, from: IpAddr) -> io::Result<()> {
+        let socket = self.secure(socket, from).await?;
         let preamble = self.read_preamble(&socket).await?;
+        let sockets =
+            if preamble.flags.single { vec![socket] } else { self.join(&preamble, socket).await? };
+        if sockets.is_empty() {
+            return Ok(());
+        }
+        let sockets: Vec<_> = sockets.into_iter().map(Arc::new).collect();
+        let renewal = preamble.flags.renewal && self.renew(preamble.connection, &sockets);
+        let (version, flags) =
+            (common_version(&preamble.versions).ok(), Flags { renewal, ..preamble.flags });
+        for socket in &sockets {
+            socket.write(&Welcome { versions: VERSIONS, version, flags }.encode()).await?;
+        }
+        if !preamble.flags.renewal {
+            self.hand_over(Link::new(preamble.connection, sockets), from);
+        }
+        Ok(())
+    }
+
+    async fn secure(&self, socket: Socket, from: IpAddr) -> io::Result<Socket> {
+        if let Some(tls) = &self.shared.tls {
+            let session = tls.accept(&socket, from).await?;
+            return Ok(socket.secured(session));
+        }
+        if socket.peek().await? == TLS_HANDSHAKE {
+            refuse(socket.stream(), &no_welcome()).await;
+            return Err(SecurityError::io("the remote side uses TLS, and this node does not"));
+        }
+        Ok(socket)
+    }
+
+    /// Offers new sockets to the open connection with this ID. Returns whether there is one.
+    fn renew(&self, id: u128, sockets: &[Arc<Socket>]) -> bool {
+        let incoming = self.shared.connections.all().into_iter().filter(|state| state.is_incoming);
+        let mut links = incoming.filter_map(|state| state.current_link());
+        links.any(|link| link.id == id && link.renew(sockets.to_vec(), false).is_ok())
+    }
+
+    /// The first socket of a connection waits for the others, and gets all three. They get none.
+    async fn join(&self, preamble: &Preamble, socket: Socket) -> io::Result<Vec<Socket>> {
+        let key = (socket.identity().map(str::to_owned), preamble.connection);
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        let Some(mine) = self.meet(&preamble, socket, sender) else { return Ok(None) };
-        let place = Place { acceptor: self, connection: preamble.connection };
+        let Some(mine) = self.meet(&key, preamble.lane, socket, sender) else {
+            return Ok(Vec::new());
+        };
+        let place = Place { acceptor: self, key };
         let mut others = Vec::with_capacity(Lane::ALL.len());
         while others.len() + 1 < Lane::ALL.len() {
             let other = tokio::select! {
@@ -157,27 +209,14 @@ impl Acceptor {
         drop(place);
         others.push((preamble.lane, mine));
         others.sort_by_key(|(lane, _)| lane.place());
-        let sockets: Vec<Socket> = others.into_iter().map(|(_, socket)| socket).collect();
-        let sockets = <[Socket; Lane::ALL.len()]>::try_from(sockets);
-        // No lane was let in twice.
-        let sockets = sockets.map_err(|_| io::ErrorKind::UnexpectedEof)?;
-        let version = common_version(&preamble.versions).ok();
-        let welcome = Welcome { versions: VERSIONS, version }.encode();
-        for socket in &sockets {
-            socket.write(&welcome).await?;
-        }
-        Ok(Some(Link::new(sockets)))
+        Ok(others.into_iter().map(|(_, socket)| socket).collect())
     }
 
     async fn read_preamble(&self, socket: &Socket) -> io::Result<Preamble> {
-        let bytes = socket.read(&MAGIC).await.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => io::Error::other(PreambleError::Magic),
-            _ => error,
-        })?;
-        let preamble = Preamble::decode(&bytes);
+        let preamble = Preamble::decode(&socket.read_greeting().await?);
         if let Err(PreambleError::Version { .. }) = &preamble {
-            // So that the other side can say what is wrong.
-            socket.write(&Welcome { versions: VERSIONS, version: None }.encode()).await?;
+            // Lets the other side report both ranges.
+            socket.write(&no_welcome()).await?;
         }
         preamble.map_err(io::Error::other)
     }
@@ -185,19 +224,19 @@ impl Acceptor {
     /// Gives the socket to the one that waits for it, or back if it is the first.
     fn meet(
         &self,
-        preamble: &Preamble,
+        key: &Key,
+        lane: Lane,
         socket: Socket,
         others: mpsc::UnboundedSender<(Lane, Socket)>,
     ) -> Option<Socket> {
-        let (lane, connection) = (preamble.lane, preamble.connection);
         let mut waiting = self.waiting();
-        let Some(first) = waiting.get_mut(&connection) else {
-            waiting.insert(connection, Waiting { lanes: vec![lane], others });
+        let Some(first) = waiting.get_mut(key) else {
+            waiting.insert(key.clone(), Waiting { lanes: vec![lane], others });
             return Some(socket);
         };
         if first.lanes.contains(&lane) {
             // The same lane twice: all are dropped.
-            waiting.remove(&connection);
+            waiting.remove(key);
             return None;
         }
         first.lanes.push(lane);
@@ -205,19 +244,19 @@ impl Acceptor {
         // If it gave up meanwhile, this socket is closed, and the other side sees it.
         let _ = first.others.send((lane, socket));
         if is_last {
-            waiting.remove(&connection);
+            waiting.remove(key);
         }
         None
     }
 
-    fn waiting(&self) -> MutexGuard<'_, HashMap<u128, Waiting>> {
+    fn waiting(&self) -> MutexGuard<'_, HashMap<Key, Waiting>> {
         // Nothing panics with this lock held.
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn hand_over(&self, link: Arc<Link>, from: IpAddr) {
         count(&self.shared.tally.accepted);
-        let (state, inbox) = State::new(self.shared.clone(), from.to_string());
+        let (state, inbox) = State::new(self.shared.clone(), from.to_string(), true);
         if !state.attach(link.clone()) {
             return;
         }
@@ -236,14 +275,19 @@ impl Acceptor {
     }
 }
 
+/// The welcome that refuses a socket.
+fn no_welcome() -> [u8; Welcome::LENGTH] {
+    Welcome { versions: VERSIONS, version: None, flags: Flags::default() }.encode()
+}
+
 /// Gives a place among those that wait free, however the waiting ends.
 struct Place<'a> {
     acceptor: &'a Acceptor,
-    connection: u128,
+    key: Key,
 }
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        self.acceptor.waiting().remove(&self.connection);
+        self.acceptor.waiting().remove(&self.key);
     }
 }

@@ -16,7 +16,7 @@ const LABEL_MAX: usize = 63;
 /// A validated `HOST:PORT`. A host name stays a name, and is resolved at each connection attempt.
 ///
 /// Whitespace around an address is dropped. Parsing with [`FromStr`] accepts only addresses that
-/// can be dialled; [`Address::listen`] also accepts wildcard hosts and port 0.
+/// other hosts can dial. [`dial`](Self::dial) and [`listen`](Self::listen) accept more.
 ///
 /// ```
 /// use skiff_tcp::Address;
@@ -70,7 +70,22 @@ impl Address {
         Ok(Self { text: text.to_owned(), host_end: host.len(), port })
     }
 
-    /// Parses a list of addresses to dial, separated by commas or whitespace. Empty items, as after
+    /// Parses an address that only this host dials. It may be a wildcard, which most systems treat
+    /// as the local host.
+    ///
+    /// # Errors
+    ///
+    /// If `text` is not `HOST:PORT`, or the port is 0.
+    pub fn dial(text: &str) -> Result<Self, AddressError> {
+        let address = Self::listen(text)?;
+        if address.port == 0 {
+            let reason = "cannot connect to port 0; use the port that the node listens on";
+            return Err(AddressError::new(&address.text, reason));
+        }
+        Ok(address)
+    }
+
+    /// Parses a list of addresses to [dial](Self::dial), separated by commas or whitespace. Empty items, as after
     /// a trailing comma, and repetitions are dropped.
     ///
     /// # Errors
@@ -79,7 +94,7 @@ impl Address {
     pub fn list(text: &str) -> Result<Vec<Self>, AddressError> {
         let mut addresses = Vec::new();
         for item in text.split(|c| c == ',' || is_blank(c)).filter(|item| !item.is_empty()) {
-            let address = item.parse()?;
+            let address = Self::dial(item)?;
             if !addresses.contains(&address) {
                 addresses.push(address);
             }
@@ -116,15 +131,13 @@ impl FromStr for Address {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let address = Self::listen(text)?;
-        let reason = if address.ip().is_some_and(|ip| ip.is_unspecified()) {
-            "a wildcard address can be listened on but not dialled; use the host's name or IP address"
-        } else if address.port == 0 {
-            "cannot connect to port 0; use the port that the node listens on"
-        } else {
-            return Ok(address);
-        };
-        Err(AddressError::new(&address.text, reason))
+        let address = Self::dial(text)?;
+        if address.ip().is_some_and(|ip| ip.is_unspecified()) {
+            let reason =
+                "other hosts cannot dial a wildcard address; use the host's name or IP address";
+            return Err(AddressError::new(&address.text, reason));
+        }
+        Ok(address)
     }
 }
 

@@ -1,60 +1,102 @@
-//! A connection as its user has it: over the links that carry it, one after another.
+//! A connection, which outlives the links that carry it one after another.
 
 use std::{
-    fmt,
+    fmt, io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
 
-use skiff_transport::{
-    Body, Connection, Envelope, Hello, Inbox, NotSent, Signal, Standing, wire::WireError,
-};
+use skiff_transport::{Connection, ConnectionError, Envelope, Hello, Inbox, NotSent, Signal};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     counters::count,
-    link::{Ended, Link, Receiver},
+    inbound::Inbound,
+    link::{Ended, Link},
+    registry::{Key, connection_error},
+    socket::SecurityError,
     transport::Shared,
 };
 
 /// The handle. Closes when dropped.
 pub(crate) struct TcpConnection(pub(crate) Arc<State>);
 
-/// What the handle and the connection's task share.
+/// The state that the handle and the connection's task share.
 pub(crate) struct State {
     pub(crate) shared: Arc<Shared>,
-    /// Whom it leads to, for people.
+    /// The dialled address, or the source IP address.
     pub(crate) peer: String,
+    pub(crate) is_incoming: bool,
     pub(crate) stop: CancellationToken,
     pub(crate) is_first_attempt: AtomicBool,
+    key: Key,
     link: Mutex<Option<Arc<Link>>>,
     inbox: Mutex<Option<oneshot::Sender<Inbox>>>,
-    /// That of a client.
+    /// A client's place in the quota.
     place: Mutex<Option<OwnedSemaphorePermit>>,
+    /// The remote party's latest hello on this link, if the transport has TLS credentials.
+    hello: Mutex<Option<Arc<Hello>>>,
+    error: Mutex<Option<ConnectionError>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Nothing panics with these locks held.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl State {
-    /// With the way by which its inbox will come.
-    pub(crate) fn new(shared: Arc<Shared>, peer: String) -> (Arc<Self>, oneshot::Receiver<Inbox>) {
+    /// Also returns the channel on which the connection's inbox will arrive.
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        peer: String,
+        is_incoming: bool,
+    ) -> (Arc<Self>, oneshot::Receiver<Inbox>) {
         let (sender, receiver) = oneshot::channel();
-        let stop = shared.stop.child_token();
-        let inbox = Mutex::new(Some(sender));
-        let (link, place) = (Mutex::default(), Mutex::default());
-        let is_first_attempt = AtomicBool::new(true);
-        (Arc::new(Self { shared, peer, stop, is_first_attempt, link, inbox, place }), receiver)
+        let state = Arc::new_cyclic(|state| Self {
+            key: shared.connections.insert(is_incoming, state.clone()),
+            stop: shared.stop.child_token(),
+            shared,
+            peer,
+            is_incoming,
+            is_first_attempt: AtomicBool::new(true),
+            link: Mutex::default(),
+            inbox: Mutex::new(Some(sender)),
+            place: Mutex::default(),
+            hello: Mutex::default(),
+            error: Mutex::default(),
+        });
+        (state, receiver)
     }
 
-    fn link(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
-        // Nothing panics with this lock held.
-        self.link.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn current_link(&self) -> Option<Arc<Link>> {
+        lock(&self.link).clone()
     }
 
-    /// From now on sends by `link`. False if it was closed meanwhile.
+    pub(crate) fn last_hello(&self) -> Option<Arc<Hello>> {
+        lock(&self.hello).clone()
+    }
+
+    pub(crate) fn set_hello(&self, hello: Hello) {
+        *lock(&self.hello) = Some(Arc::new(hello));
+    }
+
+    pub(crate) fn last_error(&self) -> Option<ConnectionError> {
+        lock(&self.error).clone()
+    }
+
+    /// Records the result of the latest attempt to dial.
+    pub(crate) fn set_error(&self, error: Option<&io::Error>) {
+        *lock(&self.error) = error.map(|error| {
+            connection_error(&self.peer, false, &error.to_string(), SecurityError::caused(error))
+        });
+    }
+
+    /// Sends through `link` from now on. Returns `false` if the connection is closed.
     pub(crate) fn attach(&self, link: Arc<Link>) -> bool {
-        let mut place = self.link();
+        let mut place = lock(&self.link);
         let open = !self.stop.is_cancelled();
         if open {
             *place = Some(link);
@@ -62,9 +104,9 @@ impl State {
         open
     }
 
-    /// Tells `inbox` of one link from its beginning to its end.
+    /// Runs one link until it ends, and reports to `inbox`.
     pub(crate) async fn carry(self: &Arc<Self>, link: &Arc<Link>, inbox: &Inbox) {
-        let to = Arc::new(Open { state: self.clone(), inbox: inbox.clone() });
+        let to = Arc::new(Inbound::new(self.clone(), inbox.clone()));
         let (node, peer) = (self.shared.node(), &*self.peer);
         tracing::debug!(node, peer, "connection up");
         to.tell(Signal::Up);
@@ -81,27 +123,23 @@ impl State {
         }
     }
 
-    /// Whether there is room for whom this is from: a client says so before it wants anything.
-    fn has_place(&self, signal: &Signal) -> bool {
-        let is_client = |hello: &Hello| hello.standing == Standing::Client;
-        let says_so = matches!(signal, Signal::Received(Envelope { body: Body::Hello(hello), .. }) if is_client(hello));
-        if !says_so {
-            return true;
-        }
-        let mut place = self.place.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Takes a place in the client quota, unless it has one. Returns `false` if none is free.
+    pub(crate) fn take_client_place(&self) -> bool {
+        let mut place = lock(&self.place);
         if place.is_none() {
             *place = Arc::clone(&self.shared.clients).try_acquire_owned().ok();
         }
         place.is_some()
     }
 
-    /// Ends the link there is, if any, whoever still holds it.
+    /// Ends the current link, if any, even if it is still shared.
     pub(crate) fn detach(&self) {
-        let link = self.link().take();
+        let link = lock(&self.link).take();
         if let Some(link) = link {
             link.shut();
         }
-        drop(self.place.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(lock(&self.place).take());
+        drop(lock(&self.hello).take());
     }
 
     fn count(&self, ended: &Ended) {
@@ -110,6 +148,13 @@ impl State {
             Ended::Frame(_) | Ended::Envelope(_) => &tally.bad_frames,
             Ended::Silent => &tally.silent,
             Ended::Stalled => &tally.stalled,
+            Ended::OverQuota => return count(&tally.refused_over_limit),
+            Ended::Forbidden(reason) => {
+                if let Ok(from) = self.peer.parse() {
+                    self.shared.connections.refused(from, reason, true);
+                }
+                &tally.refused_tls
+            }
             Ended::Io(_) | Ended::Broken => return,
         };
         count(counter);
@@ -120,33 +165,9 @@ impl State {
     }
 }
 
-/// Tells an inbox, as long as the connection is not closed.
-struct Open {
-    state: Arc<State>,
-    inbox: Inbox,
-}
-
-impl Receiver for Open {
-    fn tell(&self, signal: Signal) {
-        if self.state.stop.is_cancelled() {
-            return;
-        }
-        if self.state.has_place(&signal) {
-            return self.inbox.tell(signal);
-        }
-        // It turns to another node.
-        count(&self.state.shared.tally.refused_over_limit);
-        self.inbox.tell(Signal::Down("too many client connections".to_owned()));
-        self.state.stop.cancel();
-    }
-
-    fn unknown(&self, error: &WireError) {
-        let State { shared, peer, .. } = &*self.state;
-        shared.tally.unknown_envelopes.fetch_add(1, Ordering::Relaxed);
-        if shared.complaints.may(peer) {
-            let node = shared.node();
-            tracing::warn!(node, %peer, reason = %error, "dropped an unknown message; the peer may run a newer version");
-        }
+impl Drop for State {
+    fn drop(&mut self) {
+        self.shared.connections.remove(self.key);
     }
 }
 
@@ -155,7 +176,7 @@ impl Connection for TcpConnection {
         if self.0.stop.is_cancelled() {
             return Err(NotSent::Down);
         }
-        let link = self.0.link().clone().ok_or(NotSent::Down)?;
+        let link = self.0.current_link().ok_or(NotSent::Down)?;
         let sent = link.send(&envelope, &self.0.shared.settings);
         if sent == Err(NotSent::TooLarge) && self.0.shared.complaints.may(&self.0.peer) {
             let limit = self.0.shared.settings.max_frame;
@@ -166,9 +187,9 @@ impl Connection for TcpConnection {
     }
 
     fn listen(&self, to: Inbox) {
-        let sender = self.0.inbox.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let sender = lock(&self.0.inbox).take();
         if let Some(sender) = sender {
-            // The task is gone if the connection is closed: then there is nothing to tell.
+            // The task is gone if the connection is closed, and then there is nothing to report.
             let _ = sender.send(to);
         }
     }
@@ -179,11 +200,15 @@ impl Connection for TcpConnection {
     }
 
     fn queued_bytes(&self) -> usize {
-        self.0.link().as_ref().map_or(0, |link| link.queued_bytes())
+        self.0.current_link().map_or(0, |link| link.queued_bytes())
     }
 
     fn is_first_attempt(&self) -> bool {
         self.0.is_first_attempt.load(Ordering::Relaxed)
+    }
+
+    fn last_error(&self) -> Option<ConnectionError> {
+        self.0.last_error()
     }
 }
 

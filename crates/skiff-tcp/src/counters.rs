@@ -55,6 +55,13 @@ counters! {
     silent,
     /// Connections closed because the peer read no pending data within the idle timeout.
     stalled,
+    /// Sockets refused and connections closed, by either side, because of a certificate, a role or
+    /// the TLS mode.
+    refused_tls,
+    /// Requests denied because the certificate's role does not allow them.
+    denied,
+    /// Outgoing connections that moved to new sockets after a change of TLS credentials.
+    renewed,
 }
 
 /// Counts one more.

@@ -1,13 +1,14 @@
-//! Dials a peer, again and again.
+//! Dials an address, redials when the link ends, and replaces outdated sockets.
 
 use std::{
+    convert::Infallible,
     io,
     net::SocketAddr,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
-use skiff_transport::{Inbox, TransportError};
+use skiff_transport::Inbox;
 use tokio::{
     sync::oneshot,
     time::{sleep, timeout},
@@ -18,36 +19,20 @@ use crate::{
     connection::State,
     counters::count,
     link::Link,
-    preamble::{Lane, MAGIC, Preamble, PreambleError, VERSIONS, Welcome},
-    socket::Socket,
+    preamble::{Flags, Lane, Preamble, PreambleError, VERSIONS, Welcome},
+    socket::{SecurityError, Socket, TLS_ALERT},
     transport::Shared,
 };
 
-/// How long a name may take to be resolved. The system's own lookup cannot be stopped, and holds a
-/// thread: so it is not begun anew too often.
+/// How long a name may take to be resolved. The system's own lookup cannot be cancelled and holds a
+/// thread, so it is not restarted often.
 const RESOLVE: Duration = Duration::from_secs(5);
 
-/// Checks that `address` is a host and a port. Whether the host exists may change any time.
-pub(crate) fn check_address(address: &str) -> Result<(), TransportError> {
-    let wrong = |reason: &str| {
-        let (address, reason) = (address.to_owned(), reason.to_owned());
-        Err(TransportError::Address { address, reason })
-    };
-    let Some((host, port)) = address.rsplit_once(':') else {
-        return wrong("expected HOST:PORT, as in `localhost:7000`");
-    };
-    if host.is_empty() {
-        return wrong("the host is missing");
-    }
-    if host.contains(':') && !(host.starts_with('[') && host.ends_with(']')) {
-        return wrong("an IPv6 address needs brackets, as in `[::1]:7000`");
-    }
-    match port.parse::<u16>() {
-        Ok(0) => wrong("cannot connect to port 0"),
-        Ok(_) => Ok(()),
-        Err(_) => wrong("the port must be a number from 1 to 65535"),
-    }
-}
+/// The least time after which a client assumes that a silent listener waits for all three lanes.
+const FALLBACK_DELAY: Duration = Duration::from_millis(50);
+
+/// The initial and the maximum delay between attempts to replace a link's sockets.
+const RENEWAL_BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 
 /// Keeps a connection to `state.peer` until it is closed.
 pub(crate) async fn keep_dialling(state: Arc<State>, inbox: oneshot::Receiver<Inbox>) {
@@ -64,85 +49,209 @@ async fn dial_until_dropped(state: &Arc<State>, inbox: oneshot::Receiver<Inbox>)
     let Ok(inbox) = inbox.await else { return };
     let mut backoff = Backoff::new(state.shared.settings.backoff);
     loop {
-        match dial(&state.shared, &state.peer).await {
+        match connect(state).await {
             Ok(link) => {
                 if !state.attach(link.clone()) {
                     return;
                 }
+                state.set_error(None);
                 count(&state.shared.tally.dialled);
                 let began = Instant::now();
-                state.carry(&link, &inbox).await;
-                // One that the other side refuses at once is not worth another try at once.
+                tokio::select! {
+                    () = state.carry(&link, &inbox) => {}
+                    never = renew_on_request(state, &link) => match never {},
+                }
+                // A link that the other side ends at once does not reset the backoff.
                 if began.elapsed() > backoff.most() {
                     backoff.reset();
                 }
             }
-            Err(error) => {
-                if error.kind() == io::ErrorKind::TimedOut {
-                    count(&state.shared.tally.connect_timeouts);
-                }
-                if state.shared.complaints.may(&state.peer) {
-                    let node = state.shared.node();
-                    tracing::info!(node, peer = %state.peer, reason = %error, "cannot connect; retrying");
-                }
-            }
+            Err(error) => report(state, &error, "cannot connect; retrying"),
         }
         state.is_first_attempt.store(false, Ordering::Relaxed);
         sleep(backoff.delay()).await;
     }
 }
 
-/// Tries each address that the name stands for now.
-async fn dial(shared: &Shared, peer: &str) -> io::Result<Arc<Link>> {
-    let addresses = match timeout(RESOLVE, tokio::net::lookup_host(peer)).await {
-        Ok(addresses) => addresses?,
-        Err(_) => return Err(io::Error::new(io::ErrorKind::TimedOut, "host lookup timed out")),
-    };
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no addresses");
-    for address in addresses {
-        match dial_one(shared, address).await {
-            Ok(link) => return Ok(link),
-            Err(error) => last = error,
-        }
+fn report(state: &State, error: &io::Error, message: &str) {
+    let (shared, peer, node) = (&state.shared, &state.peer, state.shared.node());
+    state.set_error(Some(error));
+    let is_tls = SecurityError::caused(error);
+    if is_tls {
+        count(&shared.tally.refused_tls);
+    } else if error.kind() == io::ErrorKind::TimedOut {
+        count(&shared.tally.connect_timeouts);
     }
-    Err(last)
-}
-
-async fn dial_one(shared: &Shared, address: SocketAddr) -> io::Result<Arc<Link>> {
-    let settings = &shared.settings;
-    let socket = || Socket::dial(address, settings.security, settings.connect_timeout);
-    let (control, bulk, snapshots) = tokio::try_join!(socket(), socket(), socket())?;
-    let sockets = [control, bulk, snapshots];
-    match timeout(settings.handshake_timeout, greet(shared, &sockets)).await {
-        Ok(greeted) => greeted.map(|()| Link::new(sockets)),
-        Err(_) => {
-            count(&shared.tally.handshake_timeouts);
-            Err(io::Error::other("handshake timed out"))
-        }
+    // A client returns these errors to its caller.
+    if is_tls && shared.is_node() && shared.complaints.may(&format!("TLS {peer}")) {
+        tracing::warn!(node, %peer, reason = %error, "{message}");
+    } else if shared.complaints.may(peer) {
+        tracing::info!(node, %peer, reason = %error, "{message}");
     }
 }
 
-async fn greet(shared: &Shared, sockets: &[Socket; Lane::ALL.len()]) -> io::Result<()> {
-    let mut connection = [0; 16];
-    getrandom::fill(&mut connection).map_err(io::Error::other)?;
-    let connection = u128::from_ne_bytes(connection);
-    for (lane, socket) in Lane::ALL.into_iter().zip(sockets) {
-        let preamble = Preamble { versions: VERSIONS, lane, connection };
-        socket.write(&preamble.encode()).await?;
+async fn connect(state: &State) -> io::Result<Arc<Link>> {
+    let mut id = [0; 16];
+    getrandom::fill(&mut id).map_err(io::Error::other)?;
+    // A client has no heartbeats to protect, and one socket passes through a load balancer.
+    let flags = Flags { single: !state.shared.is_node(), renewal: false };
+    let dialler = Dialler { shared: &state.shared, id: u128::from_ne_bytes(id), flags };
+    Ok(Link::new(dialler.id, dialler.dial(&state.peer).await?))
+}
+
+/// Replaces the link's sockets whenever either side has new credentials. The old sockets stay in
+/// use until that succeeds. Behind a load balancer it takes several attempts to reach the same node.
+async fn renew_on_request(state: &State, link: &Link) -> Infallible {
+    let flags = Flags { single: link.is_single(), renewal: true };
+    let dialler = Dialler { shared: &state.shared, id: link.id, flags };
+    let mut backoff = Backoff::new(RENEWAL_BACKOFF);
+    loop {
+        link.renewal_requested().await;
+        match dialler.dial(&state.peer).await.and_then(|sockets| link.renew(sockets, true)) {
+            Ok(()) => {
+                count(&state.shared.tally.renewed);
+                state.set_error(None);
+                backoff.reset();
+            }
+            Err(error) => {
+                report(state, &error, "cannot apply new TLS credentials to a connection; retrying");
+                sleep(backoff.delay()).await;
+            }
+        }
     }
-    for socket in sockets {
-        let welcome = socket.read(&MAGIC).await.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => io::Error::other(PreambleError::Magic),
-            _ => error,
-        });
-        let welcome = Welcome::decode(&welcome?);
-        let counter = match &welcome {
-            Ok(_) => continue,
-            Err(PreambleError::Version { .. }) => &shared.tally.refused_version,
-            Err(_) => &shared.tally.refused_garbage,
+}
+
+struct Dialler<'a> {
+    shared: &'a Shared,
+    id: u128,
+    flags: Flags,
+}
+
+impl Dialler<'_> {
+    /// Tries each address that the name stands for now.
+    async fn dial(&self, peer: &str) -> io::Result<Vec<Arc<Socket>>> {
+        let addresses = match timeout(RESOLVE, tokio::net::lookup_host(peer)).await {
+            Ok(addresses) => addresses?,
+            Err(_) => return Err(io::Error::new(io::ErrorKind::TimedOut, "host lookup timed out")),
         };
-        count(counter);
-        return welcome.map(drop).map_err(io::Error::other);
+        let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no addresses");
+        for address in addresses {
+            match self.dial_one(address).await {
+                Ok(sockets) => return Ok(sockets.into_iter().map(Arc::new).collect()),
+                // A refused certificate says more than another address without a listener.
+                Err(_) if SecurityError::caused(&last) => {}
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
     }
-    Ok(())
+
+    async fn dial_one(&self, address: SocketAddr) -> io::Result<Vec<Socket>> {
+        let settings = &self.shared.settings;
+        let socket = || Socket::dial(address, settings.connect_timeout);
+        let began = Instant::now();
+        let (greeted, hint) = if self.flags.single {
+            let greeting = self.greet_single(socket().await?, address, began.elapsed());
+            (timeout(settings.handshake_timeout, greeting).await, "")
+        } else {
+            let greeting = self.greet_lanes(tokio::try_join!(socket(), socket(), socket())?);
+            let hint = "; the node may be paused, or a load balancer may split the three sockets";
+            (timeout(settings.handshake_timeout, greeting).await, hint)
+        };
+        greeted.unwrap_or_else(|_| {
+            count(&self.shared.tally.handshake_timeouts);
+            Err(io::Error::other(format!("handshake timed out{hint}")))
+        })
+    }
+
+    async fn greet_lanes(&self, sockets: (Socket, Socket, Socket)) -> io::Result<Vec<Socket>> {
+        let (control, bulk, snapshots) = tokio::try_join!(
+            self.introduce(sockets.0, Lane::Control),
+            self.introduce(sockets.1, Lane::Bulk),
+            self.introduce(sockets.2, Lane::Snapshots),
+        )?;
+        if [&bulk, &snapshots].iter().any(|other| other.identity() != control.identity()) {
+            return Err(io::Error::other(
+                "the three sockets reached different nodes; nodes cannot connect to each other \
+                 through a load balancer",
+            ));
+        }
+        let sockets = vec![control, bulk, snapshots];
+        for socket in &sockets {
+            self.read_welcome(socket).await?;
+        }
+        Ok(sockets)
+    }
+
+    /// Offers one socket. A version without that option ignores the offer and waits for the other
+    /// two lanes, so they follow if no welcome arrives. Such a version has no TLS.
+    async fn greet_single(
+        &self,
+        control: Socket,
+        address: SocketAddr,
+        round_trip: Duration,
+    ) -> io::Result<Vec<Socket>> {
+        let control = self.introduce(control, Lane::Control).await?;
+        let may_be_old = control.proof().is_none() && !self.flags.renewal;
+        let lane = async |lane| {
+            let socket = Socket::dial(address, self.shared.settings.connect_timeout).await?;
+            let preamble = self.preamble(lane, Flags::default());
+            socket.write(&preamble).await.map(|()| socket)
+        };
+        let others = async {
+            sleep(FALLBACK_DELAY.max(round_trip * 3)).await;
+            tokio::try_join!(lane(Lane::Bulk), lane(Lane::Snapshots))
+        };
+        let (flags, others) = tokio::select! {
+            biased;
+            flags = self.read_welcome(&control) => (flags?, None),
+            Ok(others) = others, if may_be_old => (self.read_welcome(&control).await?, Some(others)),
+        };
+        if flags.single {
+            return Ok(vec![control]);
+        }
+        let (bulk, snapshots) = others.ok_or_else(|| io::Error::other(PreambleError::Early))?;
+        self.read_welcome(&bulk).await?;
+        self.read_welcome(&snapshots).await?;
+        Ok(vec![control, bulk, snapshots])
+    }
+
+    fn preamble(&self, lane: Lane, flags: Flags) -> [u8; Preamble::LENGTH] {
+        Preamble { versions: VERSIONS, lane, flags, connection: self.id }.encode()
+    }
+
+    /// Runs the TLS handshake, if any, and sends the preamble.
+    async fn introduce(&self, socket: Socket, lane: Lane) -> io::Result<Socket> {
+        let session = match &self.shared.tls {
+            Some(tls) => tls.connect(&socket).await?,
+            None => None,
+        };
+        let socket = socket.secured(session);
+        socket.write(&self.preamble(lane, self.flags)).await?;
+        Ok(socket)
+    }
+
+    /// Returns the options that the listener has agreed to.
+    async fn read_welcome(&self, socket: &Socket) -> io::Result<Flags> {
+        let bytes = socket.read_greeting().await.map_err(|error| {
+            if socket.proof().is_none() && socket.take_unread().first() == Some(&TLS_ALERT) {
+                return SecurityError::io(
+                    "the node requires TLS; connect with a certificate (`--tls DIR`) whose \
+                     directory has no `mode` file that says `accept`",
+                );
+            }
+            error
+        })?;
+        let welcome = Welcome::decode(&bytes).map_err(|error| {
+            count(match error {
+                PreambleError::Version { .. } => &self.shared.tally.refused_version,
+                _ => &self.shared.tally.refused_garbage,
+            });
+            io::Error::other(error)
+        })?;
+        if self.flags.renewal && !welcome.flags.renewal {
+            return Err(io::Error::other("the address now leads to another process"));
+        }
+        Ok(welcome.flags)
+    }
 }

@@ -45,9 +45,37 @@ pub(crate) fn put_envelope(envelope: &Envelope, limit: usize, out: &mut BytesMut
     true
 }
 
-/// Appends a frame without payload: a sign of life.
-pub(crate) fn put_ping(out: &mut BytesMut) {
-    out.put_slice(&header(0, crc32c::crc32c(&[])));
+/// A frame for the transport itself. Its payload is not a valid envelope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Marker {
+    Keepalive,
+    /// The last frame on this socket. The lane continues on the socket that replaces it.
+    Switch,
+    /// The listener has a new certificate, and asks the dialler to replace the sockets.
+    Renew,
+}
+
+impl Marker {
+    const fn payload(self) -> &'static [u8] {
+        match self {
+            Self::Keepalive => &[],
+            Self::Switch => &[0, 1],
+            Self::Renew => &[0, 2],
+        }
+    }
+
+    pub(crate) fn of(payload: &[u8]) -> Option<Self> {
+        let mut markers = [Self::Keepalive, Self::Switch, Self::Renew].into_iter();
+        markers.find(|marker| marker.payload() == payload)
+    }
+
+    /// Appends the marker as one frame.
+    pub(crate) fn put(self, out: &mut BytesMut) {
+        let payload = self.payload();
+        let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+        out.put_slice(&header(length, crc32c::crc32c(payload)));
+        out.put_slice(payload);
+    }
 }
 
 pub(crate) fn header(length: u32, checksum: u32) -> [u8; HEADER] {
@@ -157,7 +185,7 @@ mod tests {
         let mut sent = BytesMut::new();
         for envelope in &all {
             assert!(put_envelope(envelope, LIMIT, &mut sent));
-            put_ping(&mut sent);
+            Marker::Keepalive.put(&mut sent);
         }
         for cut in [1000, 4096, 65_537, sent.len()] {
             let mut frames = Frames::new(LIMIT);

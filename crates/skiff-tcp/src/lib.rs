@@ -4,6 +4,7 @@
 mod accept;
 mod address;
 mod admission;
+mod audit;
 mod backoff;
 mod complaints;
 mod connection;
@@ -12,13 +13,19 @@ mod dial;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
+mod inbound;
 mod link;
 mod listener;
 mod outbox;
 mod platform;
 mod preamble;
+mod registry;
 mod settings;
 mod socket;
+mod strand;
+#[cfg(not(feature = "tls"))]
+#[path = "no_tls.rs"]
+mod tls;
 #[cfg(feature = "tls")]
 pub mod tls;
 mod transport;

@@ -1,31 +1,27 @@
-//! A connection as long as it holds: three sockets, each with a reader and a writer, and one that
-//! watches whether the other side lives.
+//! A connection while it is up: three lanes, or one for a client. Each has a reader and a writer,
+//! and one more task watches for timeouts.
 
 use std::{
     fmt, io,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
-use skiff_transport::{
-    Envelope, NotSent, Signal,
-    wire::{self, WireError},
-};
+use skiff_transport::{Envelope, NotSent, wire::WireError};
 use tokio::{
+    sync::Notify,
     task::JoinSet,
     time::{MissedTickBehavior, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    frame::{FrameError, Frames},
-    outbox::{Outbox, Progress},
+    frame::{FrameError, Marker},
+    outbox::Progress,
     preamble::Lane,
     settings::Settings,
     socket::Socket,
+    strand::{Strand, Turn},
 };
 
 /// A sign of life is sent, and looked for, so many times within the idle timeout.
@@ -34,13 +30,12 @@ const LOOKS: u32 = 4;
 /// When one socket has ended, what is left is read for so long at most.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// A reader lets the other tasks run after this many messages in a row. A large batch then moves
-/// through client, leader and followers in parts, and they work at the same time.
-const BURST: usize = 128;
-
-/// Where a link tells what it receives.
+/// The destination of a link's input. An error ends the link.
 pub(crate) trait Receiver: Send + Sync + 'static {
-    fn tell(&self, signal: Signal);
+    /// A lane begins to read from this socket.
+    fn start(&self, socket: &Socket) -> Result<(), Ended>;
+
+    fn receive(&self, envelope: Envelope, socket: &Socket) -> Result<(), Ended>;
 
     /// The other side sent something of a kind that this version does not know.
     fn unknown(&self, error: &WireError);
@@ -58,6 +53,10 @@ pub(crate) enum Ended {
     Stalled,
     /// A part of it panicked.
     Broken,
+    /// The client quota is exhausted.
+    OverQuota,
+    /// The remote party's certificate, or the lack of one, does not allow the link.
+    Forbidden(String),
 }
 
 impl fmt::Display for Ended {
@@ -69,39 +68,91 @@ impl fmt::Display for Ended {
             Self::Silent => f.write_str("no data received within the idle timeout"),
             Self::Stalled => f.write_str("the peer read no data within the idle timeout"),
             Self::Broken => f.write_str("a connection task panicked"),
+            Self::OverQuota => f.write_str("too many client connections"),
+            Self::Forbidden(reason) => f.write_str(reason),
         }
     }
 }
 
-/// One of the sockets.
-#[derive(Debug)]
-struct Strand {
-    socket: Socket,
-    outbox: Outbox,
-    /// How many times something was read.
-    heard: AtomicU64,
-}
-
-impl Strand {
-    fn new(socket: Socket) -> Self {
-        Self { socket, outbox: Outbox::default(), heard: AtomicU64::new(0) }
-    }
-}
-
-/// The sockets of a connection, one for each lane.
 #[derive(Debug)]
 pub(crate) struct Link {
-    strands: [Strand; Lane::ALL.len()],
+    /// The connection ID of the preamble.
+    pub(crate) id: u128,
+    strands: Vec<Strand>,
+    renewal: Notify,
+    forbidden: CancellationToken,
+    why_forbidden: OnceLock<String>,
 }
 
 impl Link {
-    /// Of these sockets, in the order of [`Lane::ALL`].
-    pub(crate) fn new(sockets: [Socket; Lane::ALL.len()]) -> Arc<Self> {
-        Arc::new(Self { strands: sockets.map(Strand::new) })
+    /// Takes one socket, or three in the order of [`Lane::ALL`].
+    pub(crate) fn new(id: u128, sockets: Vec<Arc<Socket>>) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            strands: sockets.into_iter().map(Strand::new).collect(),
+            renewal: Notify::new(),
+            forbidden: CancellationToken::new(),
+            why_forbidden: OnceLock::new(),
+        })
     }
 
-    const fn strand(&self, lane: Lane) -> &Strand {
-        &self.strands[lane.place()]
+    pub(crate) const fn is_single(&self) -> bool {
+        self.strands.len() == 1
+    }
+
+    fn strand(&self, lane: Lane) -> &Strand {
+        &self.strands[if self.is_single() { 0 } else { lane.place() }]
+    }
+
+    /// All sockets in use, some of them twice.
+    pub(crate) fn sockets(&self) -> Vec<Arc<Socket>> {
+        self.strands.iter().flat_map(Strand::sockets).collect()
+    }
+
+    /// Ends the link because its credentials are no longer acceptable.
+    #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "plaintext has no credentials"))]
+    pub(crate) fn end(&self, reason: String) {
+        self.why_forbidden.get_or_init(|| reason);
+        self.forbidden.cancel();
+    }
+
+    /// Makes the dialler replace the sockets.
+    #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "plaintext has no credentials"))]
+    pub(crate) fn request_renewal(&self, is_incoming: bool) {
+        if is_incoming {
+            self.strand(Lane::Control).outbox.send_marker(Marker::Renew);
+        } else {
+            self.renewal.notify_one();
+        }
+    }
+
+    /// Waits for a request that arrives while no replacement is in progress. Requests repeat.
+    pub(crate) async fn renewal_requested(&self) {
+        loop {
+            self.renewal.notified().await;
+            if !self.strands.iter().any(Strand::is_switching) {
+                return;
+            }
+        }
+    }
+
+    /// Provides the sockets that replace the current ones. The identity must stay the same, except
+    /// in a move from or to plaintext.
+    pub(crate) fn renew(&self, sockets: Vec<Arc<Socket>>, is_dialler: bool) -> io::Result<()> {
+        let (old, new) = (self.sockets(), sockets.first().and_then(|socket| socket.identity()));
+        let mut proven = old.iter().filter_map(|socket| socket.identity());
+        if sockets.len() != self.strands.len()
+            || proven.any(|old| new.is_some_and(|new| new != old))
+        {
+            return Err(io::Error::other("the new sockets belong to another identity"));
+        }
+        for (strand, socket) in self.strands.iter().zip(sockets) {
+            strand.set_next(socket.clone());
+            if is_dialler {
+                strand.outbox.switch_to(&socket);
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn send(&self, envelope: &Envelope, settings: &Settings) -> Result<(), NotSent> {
@@ -121,7 +172,7 @@ impl Link {
     ) -> Ended {
         let mut parts = JoinSet::new();
         let greeted = CancellationToken::new();
-        for lane in Lane::ALL {
+        for lane in Lane::ALL.into_iter().take(self.strands.len()) {
             let (link, to, limit) = (self.clone(), to.clone(), settings.max_frame);
             let turn = match lane {
                 Lane::Control => Turn::First(greeted.clone()),
@@ -129,16 +180,13 @@ impl Link {
                     Turn::Second(greeted.clone(), settings.idle_timeout / 2)
                 }
             };
-            parts.spawn(
-                async move { (Part::Reader, link.strand(lane).read(&*to, limit, turn).await) },
-            );
+            parts.spawn(async move {
+                (Part::Reader, link.strand(lane).read(&*to, limit, turn, &link.renewal).await)
+            });
             let link = self.clone();
             parts.spawn(async move {
                 let strand = link.strand(lane);
-                (
-                    Part::Other,
-                    Ended::Io(strand.outbox.write_to(&strand.socket, &strand.heard).await),
-                )
+                (Part::Other, Ended::Io(strand.outbox.write(&strand.heard).await))
             });
         }
         let (link, settings) = (self.clone(), settings.clone());
@@ -147,7 +195,7 @@ impl Link {
             Some(Ok((part, Ended::Io(error)))) => {
                 // What the other side said last may still be there to be read.
                 let ended = usize::from(part == Part::Reader);
-                let readers = Lane::ALL.len() - ended;
+                let readers = self.strands.len() - ended;
                 let _ = timeout(LINGER, readers_end(readers, &mut parts)).await;
                 Ended::Io(error)
             }
@@ -162,9 +210,7 @@ impl Link {
     /// is busy with ends when the writer does.
     pub(crate) fn shut(&self) {
         for strand in &self.strands {
-            if strand.outbox.last_words(&strand.socket) {
-                strand.socket.shut();
-            }
+            strand.outbox.close();
         }
     }
 
@@ -173,9 +219,11 @@ impl Link {
     async fn watch(&self, settings: &Settings) -> Ended {
         let mut looks = tokio::time::interval(settings.idle_timeout / LOOKS);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut watched = self.strands.each_ref().map(Watched::new);
+        let mut watched: Vec<_> = self.strands.iter().map(Watched::new).collect();
         loop {
-            looks.tick().await;
+            if self.forbidden.run_until_cancelled(looks.tick()).await.is_none() {
+                return Ended::Forbidden(self.why_forbidden.get().cloned().unwrap_or_default());
+            }
             for one in &mut watched {
                 if let Some(ended) = one.look() {
                     return ended;
@@ -203,75 +251,6 @@ async fn readers_end(mut readers: usize, parts: &mut JoinSet<(Part, Ended)>) {
     }
 }
 
-/// In which order the sockets begin to tell: what is said first, who it is that speaks, goes by
-/// control, and must not be overtaken.
-enum Turn {
-    First(CancellationToken),
-    /// But it waits no longer than this.
-    Second(CancellationToken, Duration),
-}
-
-impl Strand {
-    async fn read(&self, to: &impl Receiver, limit: usize, turn: Turn) -> Ended {
-        let mut frames = Frames::new(limit);
-        let (mut turn, mut burst) = (Some(turn), 0);
-        loop {
-            match self.socket.try_read(frames.room()) {
-                Ok(bytes) => {
-                    frames.took(bytes);
-                    self.heard.fetch_add(1, Ordering::Relaxed);
-                    if let Err(ended) = deliver(&mut frames, to, &mut turn, &mut burst).await {
-                        return ended;
-                    }
-                    // One busy connection does not keep a worker from the others.
-                    tokio::task::coop::consume_budget().await;
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    burst = 0;
-                    if let Err(error) = self.socket.readable().await {
-                        return Ended::Io(error);
-                    }
-                }
-                Err(error) => return Ended::Io(error),
-            }
-        }
-    }
-}
-
-/// Delivers all complete frames; the first one when it is this socket's turn. `burst` counts the
-/// frames since the task last yielded.
-async fn deliver(
-    frames: &mut Frames,
-    to: &impl Receiver,
-    turn: &mut Option<Turn>,
-    burst: &mut usize,
-) -> Result<(), Ended> {
-    while let Some(payload) = frames.next().map_err(Ended::Frame)? {
-        *burst += 1;
-        if *burst > BURST {
-            *burst = 1;
-            tokio::task::yield_now().await;
-        }
-        if payload.is_empty() {
-            continue;
-        }
-        let decoded = wire::decode(payload);
-        let turn = turn.take();
-        if let (Ok(_), Some(Turn::Second(other, most))) = (&decoded, &turn) {
-            let _ = timeout(*most, other.cancelled()).await;
-        }
-        match decoded {
-            Ok(envelope) => to.tell(Signal::Received(envelope)),
-            Err(error) if error.is_unknown() => to.unknown(&error),
-            Err(error) => return Err(Ended::Envelope(error)),
-        }
-        if let Some(Turn::First(other)) = turn {
-            other.cancel();
-        }
-    }
-    Ok(())
-}
-
 /// What was last seen of one socket.
 struct Watched<'a> {
     strand: &'a Strand,
@@ -291,7 +270,9 @@ impl<'a> Watched<'a> {
         self.quiet = if heard == self.heard { self.quiet + 1 } else { 0 };
         self.heard = heard;
         let progress = self.strand.outbox.progress();
-        let moved = progress.unsent == 0 || progress.written != self.progress.written;
+        let moved = progress.unsent == 0
+            || (progress.written, progress.encrypted)
+                != (self.progress.written, self.progress.encrypted);
         self.stuck = if moved { 0 } else { self.stuck + 1 };
         if progress.written == self.progress.written {
             self.strand.outbox.ping();

@@ -8,19 +8,23 @@
 use std::{
     io,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use skiff_transport::{Body, Envelope, NotSent};
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
     sync::Notify,
 };
 
-use crate::{frame, settings::Settings, socket::Socket};
+use crate::{
+    frame::{self, Marker},
+    settings::Settings,
+    socket::Socket,
+};
 
 /// A buffer that has grown above this is not kept.
 const KEPT: usize = 1 << 20;
@@ -28,14 +32,18 @@ const KEPT: usize = 1 << 20;
 const KEPT_FOR_CLIENT: usize = 16 << 10;
 
 /// The bytes that wait to be sent on one socket.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Outbox {
     state: Mutex<State>,
     wake: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
+    /// The socket for the next batch.
+    socket: Arc<Socket>,
+    /// The socket that replaces it after that batch.
+    next: Option<Arc<Socket>>,
     waiting: BytesMut,
     /// Bytes that the writer has taken and not written yet.
     writing: usize,
@@ -62,9 +70,39 @@ impl State {
 pub(crate) struct Progress {
     pub(crate) unsent: usize,
     pub(crate) written: u64,
+    /// See [`Socket::encrypted_bytes`].
+    pub(crate) encrypted: u64,
 }
 
 impl Outbox {
+    pub(crate) fn new(socket: Arc<Socket>) -> Self {
+        let state = State {
+            socket,
+            next: None,
+            waiting: BytesMut::new(),
+            writing: 0,
+            batch: 0,
+            answers: false,
+            busy: false,
+            written: 0,
+            closed: false,
+        };
+        Self { state: Mutex::new(state), wake: Notify::new() }
+    }
+
+    pub(crate) fn socket(&self) -> Arc<Socket> {
+        self.state().socket.clone()
+    }
+
+    /// Ends the current socket with a marker after the next batch, and continues on `socket`.
+    pub(crate) fn switch_to(&self, socket: &Arc<Socket>) {
+        let mut state = self.state();
+        if !Arc::ptr_eq(&state.socket, socket) {
+            state.next = Some(socket.clone());
+            self.wake(state);
+        }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         // Nothing panics with this lock held.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -93,11 +131,19 @@ impl Outbox {
         Ok(())
     }
 
-    /// A sign of life, unless something is on its way anyhow.
+    /// Queues a keepalive, unless other data is queued.
     pub(crate) fn ping(&self) {
         let mut state = self.state();
         if state.unsent() == 0 && !state.closed {
-            frame::put_ping(&mut state.waiting);
+            Marker::Keepalive.put(&mut state.waiting);
+            self.wake(state);
+        }
+    }
+
+    pub(crate) fn send_marker(&self, marker: Marker) {
+        let mut state = self.state();
+        if !state.closed {
+            marker.put(&mut state.waiting);
             self.wake(state);
         }
     }
@@ -111,14 +157,14 @@ impl Outbox {
     }
 
     /// Writes the queued bytes until the socket fails. `reads` counts the reads from the socket.
-    pub(crate) async fn write_to(&self, socket: &Socket, reads: &AtomicU64) -> io::Error {
+    pub(crate) async fn write(&self, reads: &AtomicU64) -> io::Error {
         let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
         let mut reads_at_write = None;
         let mut spare = BytesMut::new();
         loop {
             // One busy connection does not keep a worker from the others.
             tokio::task::coop::consume_budget().await;
-            let batch = match self.take(spare) {
+            let (batch, socket) = match self.take(spare) {
                 Ok(batch) => batch,
                 Err(empty) => {
                     spare = empty;
@@ -140,7 +186,7 @@ impl Outbox {
                         self.wrote(written);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                        if let Err(error) = socket.writable().await {
+                        if let Err(error) = socket.stream().writable().await {
                             return error;
                         }
                     }
@@ -153,11 +199,15 @@ impl Outbox {
 
     /// All that waits, with `spare` in its place; or `spare` back if nothing does. From then on
     /// whoever puts something here wakes the writer: under this lock, so that none is missed.
-    fn take(&self, mut spare: BytesMut) -> Result<BytesMut, BytesMut> {
+    fn take(&self, mut spare: BytesMut) -> Result<(BytesMut, Arc<Socket>), BytesMut> {
         spare.clear();
         let mut state = self.state();
         if spare.capacity() > if state.answers { KEPT_FOR_CLIENT } else { KEPT } {
             spare = BytesMut::new();
+        }
+        let next = state.next.take();
+        if next.is_some() {
+            Marker::Switch.put(&mut state.waiting);
         }
         state.batch = state.waiting.len();
         state.busy = !state.waiting.is_empty();
@@ -165,7 +215,11 @@ impl Outbox {
             return Err(spare);
         }
         state.writing = state.waiting.len();
-        Ok(std::mem::replace(&mut state.waiting, spare))
+        let socket = state.socket.clone();
+        if let Some(next) = next {
+            state.socket = next;
+        }
+        Ok((std::mem::replace(&mut state.waiting, spare), socket))
     }
 
     fn wrote(&self, bytes: usize) {
@@ -181,21 +235,28 @@ impl Outbox {
 
     pub(crate) fn progress(&self) -> Progress {
         let state = self.state();
-        Progress { unsent: state.unsent(), written: state.written }
+        Progress {
+            unsent: state.unsent(),
+            written: state.written,
+            encrypted: state.socket.encrypted_bytes(),
+        }
     }
 
-    /// Writes what goes at once, before the socket is closed. False if the writer is at it: then
-    /// the socket is to be left to it.
-    pub(crate) fn last_words(&self, socket: &Socket) -> bool {
+    /// Writes what the socket takes without waiting, and closes it. A socket that the writer is
+    /// using closes when the writer ends.
+    pub(crate) fn close(&self) {
         let mut state = self.state();
         state.closed = true;
-        let left = state.writing == 0;
-        if left && !state.waiting.is_empty() {
-            // What does not go at once is lost, as anything may be that was only queued. It must
-            // not be there for the writer to send a second time.
-            let waiting = std::mem::take(&mut state.waiting);
-            let _ = socket.try_write(&waiting);
+        if state.writing > 0 {
+            return;
         }
-        left
+        // The rest is lost, as any queued data may be. The writer must not send it a second time.
+        let mut waiting = std::mem::take(&mut state.waiting);
+        while let Some(Ok(written)) =
+            (!waiting.is_empty()).then(|| state.socket.try_write(&waiting))
+        {
+            waiting.advance(written);
+        }
+        state.socket.shut();
     }
 }

@@ -62,11 +62,31 @@ impl fmt::Display for Lane {
     }
 }
 
+/// Options that a dialler requests and the listener confirms. Unknown ones are ignored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Flags {
+    /// This one socket carries all lanes.
+    pub(crate) single: bool,
+    /// The sockets replace those of the open connection with the same ID.
+    pub(crate) renewal: bool,
+}
+
+impl Flags {
+    const fn encode(self) -> u8 {
+        self.single as u8 | (self.renewal as u8) << 1
+    }
+
+    const fn decode(byte: u8) -> Self {
+        Self { single: byte & 1 != 0, renewal: byte & 2 != 0 }
+    }
+}
+
 /// What the dialling side says first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Preamble {
     pub(crate) versions: RangeInclusive<u16>,
     pub(crate) lane: Lane,
+    pub(crate) flags: Flags,
     /// Random: joins the sockets of one connection.
     pub(crate) connection: u128,
 }
@@ -77,6 +97,7 @@ pub(crate) struct Welcome {
     pub(crate) versions: RangeInclusive<u16>,
     /// The version that is spoken from here on; `None`: there is none that both speak.
     pub(crate) version: Option<u16>,
+    pub(crate) flags: Flags,
 }
 
 /// Why the first bytes are not what they must be.
@@ -120,6 +141,7 @@ impl Preamble {
         bytes[8..10].copy_from_slice(&self.versions.start().to_le_bytes());
         bytes[10..12].copy_from_slice(&self.versions.end().to_le_bytes());
         bytes[12] = self.lane.number();
+        bytes[13] = self.flags.encode();
         bytes[16..32].copy_from_slice(&self.connection.to_le_bytes());
         seal(&mut bytes);
         bytes
@@ -138,7 +160,12 @@ impl Preamble {
         };
         let mut connection = [0; 16];
         connection.copy_from_slice(&bytes[16..32]);
-        Ok(Self { versions, lane, connection: u128::from_le_bytes(connection) })
+        Ok(Self {
+            versions,
+            lane,
+            flags: Flags::decode(bytes[13]),
+            connection: u128::from_le_bytes(connection),
+        })
     }
 }
 
@@ -151,6 +178,7 @@ impl Welcome {
         bytes[8..10].copy_from_slice(&self.versions.start().to_le_bytes());
         bytes[10..12].copy_from_slice(&self.versions.end().to_le_bytes());
         bytes[12..14].copy_from_slice(&self.version.unwrap_or(0).to_le_bytes());
+        bytes[14] = self.flags.encode();
         seal(&mut bytes);
         bytes
     }
@@ -160,7 +188,9 @@ impl Welcome {
         let versions = number(bytes, 8)..=number(bytes, 10);
         let version = number(bytes, 12);
         match version {
-            version if VERSIONS.contains(&version) => Ok(Self { versions, version: Some(version) }),
+            version if VERSIONS.contains(&version) => {
+                Ok(Self { versions, version: Some(version), flags: Flags::decode(bytes[14]) })
+            }
             _ => Err(PreambleError::Version { theirs: versions }),
         }
     }
@@ -190,7 +220,7 @@ mod tests {
     use super::*;
 
     fn preamble(versions: RangeInclusive<u16>) -> Preamble {
-        Preamble { versions, lane: Lane::Bulk, connection: 0x0102_0304 }
+        Preamble { versions, lane: Lane::Bulk, flags: Flags::default(), connection: 0x0102_0304 }
     }
 
     /// The bytes, one by one: a change here is another protocol.
@@ -204,13 +234,20 @@ mod tests {
         let mut expected = *b"\x89SKIFF\r\n\x01\0\x01\0\x01\0\0\0....";
         let checksum = crc32c::crc32c(&expected[..16]).to_le_bytes();
         expected[16..].copy_from_slice(&checksum);
-        assert_eq!(Welcome { versions: 1..=1, version: Some(1) }.encode(), expected);
+        assert_eq!(
+            Welcome { versions: 1..=1, version: Some(1), flags: Flags::default() }.encode(),
+            expected
+        );
     }
 
     #[test]
     fn both_come_back() {
         assert_eq!(Preamble::decode(&preamble(1..=9).encode()), Ok(preamble(1..=9)));
-        let welcome = Welcome { versions: 1..=4, version: Some(1) };
+        let welcome = Welcome {
+            versions: 1..=4,
+            version: Some(1),
+            flags: Flags { single: true, renewal: true },
+        };
         assert_eq!(Welcome::decode(&welcome.encode()), Ok(welcome));
     }
 
@@ -230,7 +267,7 @@ mod tests {
         let text =
             "no common protocol version: the peer supports versions 7 to 9, this build version 1";
         assert_eq!(error.to_string(), text);
-        let refused = Welcome { versions: 2..=2, version: None }.encode();
+        let refused = Welcome { versions: 2..=2, version: None, flags: Flags::default() }.encode();
         let text = "no common protocol version: the peer supports version 2, this build version 1";
         assert_eq!(Welcome::decode(&refused).unwrap_err().to_string(), text);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use skiff_transport::TransportError;
 use tokio::runtime::Handle;
 
-use crate::{socket::Security, transport::TcpTransport};
+use crate::{address::Address, socket::Security, tls::Tls, transport::TcpTransport};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -17,7 +17,7 @@ pub(crate) struct Settings {
     pub(crate) connect_timeout: Duration,
     pub(crate) idle_timeout: Duration,
     pub(crate) backoff: (Duration, Duration),
-    pub(crate) security: Security,
+    pub(crate) tls: Option<Tls>,
     pub(crate) insecure: bool,
     pub(crate) advertise: Option<String>,
 }
@@ -33,7 +33,7 @@ impl Default for Settings {
             connect_timeout: Duration::from_millis(700),
             idle_timeout: Duration::from_secs(2),
             backoff: (Duration::from_millis(20), Duration::from_millis(250)),
-            security: Security::Plain,
+            tls: None,
             insecure: false,
             advertise: None,
         }
@@ -64,7 +64,7 @@ impl TcpBuilder {
 
     /// Sets the maximum number of incoming connections. Default: 4,096.
     ///
-    /// Each uses three file descriptors, and together they get at most three quarters of the
+    /// A node's uses three file descriptors and a client's one, and together they get at most three quarters of the
     /// process limit (`ulimit -n`). Clients get at most three quarters of the connections, so that
     /// members can always connect.
     pub const fn connections(mut self, count: usize) -> Self {
@@ -104,14 +104,22 @@ impl TcpBuilder {
         self
     }
 
-    /// Sets how connections are secured. Default: [`Security::Plain`].
-    pub const fn security(mut self, security: Security) -> Self {
-        self.settings.security = security;
+    /// Has no effect: connections are [`Security::Plain`] unless the builder has TLS credentials.
+    pub const fn security(self, security: Security) -> Self {
+        let Security::Plain = security;
+        self
+    }
+
+    /// Secures all connections with mutual TLS, as far as the [mode](crate::tls::Mode) says. A node
+    /// needs a peer certificate with its own cluster and name. Default: no TLS.
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.settings.tls = Some(tls);
         self
     }
 
     /// Allows listening on a non-loopback address, although connections are neither encrypted nor
-    /// authenticated.
+    /// authenticated. It is not needed with TLS, and an error if TLS is required.
     pub const fn insecure(mut self, allowed: bool) -> Self {
         self.settings.insecure = allowed;
         self
@@ -135,9 +143,13 @@ impl TcpBuilder {
     /// # Errors
     ///
     /// Fails if there is no runtime, a size or connection limit is zero, `max_frame` is 4 GiB or
-    /// more, the initial backoff is zero or above the maximum, or `idle_timeout` is below 4 ms.
+    /// more, the initial backoff is zero or above the maximum, `idle_timeout` is below 4 ms, or
+    /// the advertised address cannot be dialled.
     pub fn build(self) -> Result<TcpTransport, TransportError> {
-        let settings = self.settings;
+        let mut settings = self.settings;
+        if let Some(address) = &mut settings.advertise {
+            *address = address.parse::<Address>()?.into();
+        }
         let zero = [settings.max_frame, settings.queue, settings.connections];
         if zero.contains(&0) || settings.connections_per_address == 0 {
             let reason = "tcp: `max_frame`, `queue`, `connections` and `connections_per_address` \

@@ -1,17 +1,32 @@
-//! The one place that reads and writes sockets: where encryption will go.
+//! A connected socket, with or without TLS.
 
-use std::{future::Future, io, time::Duration};
+use std::{
+    io,
+    net::{Shutdown, SocketAddr},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use bytes::BytesMut;
 use socket2::SockRef;
-use tokio::{
-    net::{TcpStream, ToSocketAddrs},
-    time::timeout,
+use thiserror::Error;
+use tokio::{net::TcpStream, time::timeout};
+
+use crate::{
+    admission::Permit,
+    platform,
+    preamble::{MAGIC, PreambleError},
+    tls::{Proof, Session},
 };
 
-use crate::{admission::Permit, platform, preamble::PreambleError};
+/// The first bytes of a TLS handshake record and of a TLS alert record.
+pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
+pub(crate) const TLS_ALERT: u8 = 0x15;
 
-/// How connections are secured.
+/// How long a refused socket stays open, so that a reset does not overtake the reason.
+const REFUSAL_LINGER: Duration = Duration::from_millis(250);
+
+/// How connections are secured if [`TcpBuilder`](crate::TcpBuilder) has no TLS credentials.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Security {
@@ -20,70 +35,103 @@ pub enum Security {
     Plain,
 }
 
-/// One socket that is connected.
+/// A failure caused by certificates or TLS settings, which a retry alone does not fix.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub(crate) struct SecurityError(String);
+
+impl SecurityError {
+    pub(crate) fn io(reason: impl Into<String>) -> io::Error {
+        io::Error::other(Self(reason.into()))
+    }
+
+    pub(crate) fn caused(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<Self>())
+    }
+}
+
+/// One reader and one writer may use a socket at the same time.
 #[derive(Debug)]
 pub(crate) struct Socket {
     stream: TcpStream,
-    /// What an accepted one counts for, as long as it lives.
+    tls: Option<Session>,
+    /// Plaintext that the handshake has read but not consumed.
+    unread: Mutex<BytesMut>,
+    /// An accepted socket's place in the connection limits.
     _permit: Option<Permit>,
 }
 
 impl Socket {
-    /// An accepted one.
-    pub(crate) fn accepted(
-        stream: TcpStream,
-        security: Security,
-        permit: Permit,
-    ) -> io::Result<Self> {
-        Self::new(stream, security, Some(permit))
+    pub(crate) fn accepted(stream: TcpStream, permit: Permit) -> io::Result<Self> {
+        Self::new(stream, Some(permit))
     }
 
     /// Connects to `address` within `limit`.
-    pub(crate) async fn dial(
-        address: impl ToSocketAddrs,
-        security: Security,
-        limit: Duration,
-    ) -> io::Result<Self> {
+    pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<Self> {
         match timeout(limit, TcpStream::connect(address)).await {
-            Ok(stream) => Self::new(stream?, security, None),
+            Ok(stream) => Self::new(stream?, None),
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")),
         }
     }
 
-    fn new(stream: TcpStream, security: Security, permit: Option<Permit>) -> io::Result<Self> {
-        let Security::Plain = security;
+    fn new(stream: TcpStream, permit: Option<Permit>) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let socket = SockRef::from(&stream);
         socket.set_keepalive(true)?;
         platform::limit_unsent_bytes(&socket)?;
-        Ok(Self { stream, _permit: permit })
+        Ok(Self { stream, tls: None, unread: Mutex::default(), _permit: permit })
     }
 
-    /// Writes what goes at once; never waits.
+    pub(crate) const fn stream(&self) -> &TcpStream {
+        &self.stream
+    }
+
+    /// Passes all further traffic through `session`, if there is one.
+    pub(crate) fn secured(self, session: Option<Session>) -> Self {
+        Self { tls: session, ..self }
+    }
+
+    /// The remote party's verified certificate; `None` for plaintext.
+    pub(crate) fn proof(&self) -> Option<&Proof> {
+        self.tls.as_ref().map(Session::proof)
+    }
+
+    /// The remote party's identity as a URI; `None` for plaintext.
+    pub(crate) fn identity(&self) -> Option<&str> {
+        self.proof().map(Proof::uri)
+    }
+
+    /// Writes without waiting, and returns how many bytes have reached the kernel. After
+    /// `WouldBlock` the next call must pass the same bytes, because TLS may have sent a part.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        self.stream.try_write(bytes)
-    }
-
-    /// Reads what is there, at least one byte; never waits. An end is an error.
-    pub(crate) fn try_read(&self, into: &mut BytesMut) -> io::Result<usize> {
-        match self.stream.try_read_buf(into)? {
-            0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")),
-            bytes => Ok(bytes),
+        match &self.tls {
+            Some(session) => session.try_write(&self.stream, bytes),
+            None => self.stream.try_write(bytes),
         }
     }
 
-    pub(crate) fn writable(&self) -> impl Future<Output = io::Result<()>> {
-        self.stream.writable()
+    /// The encrypted bytes sent so far. It advances while `try_write` reports `WouldBlock`.
+    pub(crate) fn encrypted_bytes(&self) -> u64 {
+        self.tls.as_ref().map_or(0, Session::sent_bytes)
     }
 
-    pub(crate) fn readable(&self) -> impl Future<Output = io::Result<()>> {
-        self.stream.readable()
+    /// Reads without waiting, and returns the number of bytes that arrived. With TLS, fewer or none
+    /// may be appended. The end of the stream is an error.
+    pub(crate) fn try_read(&self, into: &mut BytesMut) -> io::Result<usize> {
+        let read = match &self.tls {
+            Some(session) => session.try_read(&self.stream, into),
+            None => self.stream.try_read_buf(into),
+        };
+        match read? {
+            0 => Err(closed()),
+            bytes => Ok(bytes),
+        }
     }
 
     /// Writes all of `bytes`.
     pub(crate) async fn write(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            self.writable().await?;
+            self.stream.writable().await?;
             match self.try_write(bytes) {
                 Ok(written) => bytes = &bytes[written..],
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -93,44 +141,87 @@ impl Socket {
         Ok(())
     }
 
-    /// Reads exactly `LENGTH` bytes. Ends as soon as they do not begin as `magic`.
-    pub(crate) async fn read<const LENGTH: usize>(&self, magic: &[u8]) -> io::Result<[u8; LENGTH]> {
-        let mut bytes = [0; LENGTH];
-        let mut read = 0;
-        while read < LENGTH {
-            self.readable().await?;
-            match self.stream.try_read(&mut bytes[read..]) {
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(more) => read += more,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-            }
-            let known = read.min(magic.len());
-            if bytes[..known] != magic[..known] {
-                return Err(io::ErrorKind::InvalidData.into());
-            }
-        }
-        Ok(bytes)
+    fn unread(&self) -> MutexGuard<'_, BytesMut> {
+        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the other side goes away, or says something although it has to wait.
-    pub(crate) async fn gone(&self) -> io::Error {
+    /// Takes the bytes that arrived together with the handshake.
+    pub(crate) fn take_unread(&self) -> BytesMut {
+        std::mem::take(&mut *self.unread())
+    }
+
+    async fn read_more(&self) -> io::Result<()> {
+        self.stream.readable().await?;
+        tokio::task::coop::consume_budget().await;
+        match self.try_read(&mut self.unread()) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads a preamble or a welcome. Fails at the first byte that differs from the magic.
+    pub(crate) async fn read_greeting<const LENGTH: usize>(&self) -> io::Result<[u8; LENGTH]> {
         loop {
-            if let Err(error) = self.readable().await {
+            {
+                let mut unread = self.unread();
+                if unread.iter().zip(MAGIC).any(|(got, expected)| *got != expected) {
+                    return Err(io::Error::other(PreambleError::Magic));
+                }
+                if let Some(greeting) = unread.first_chunk().copied() {
+                    drop(unread.split_to(LENGTH));
+                    return Ok(greeting);
+                }
+            }
+            self.read_more().await?;
+        }
+    }
+
+    /// Waits for the first byte on the wire, without consuming it.
+    pub(crate) async fn peek(&self) -> io::Result<u8> {
+        let mut byte = [0];
+        if self.stream.peek(&mut byte).await? == 0 { Err(closed()) } else { Ok(byte[0]) }
+    }
+
+    /// Waits until the remote party closes the socket, or sends data before its turn.
+    pub(crate) async fn gone(&self) -> io::Error {
+        while self.unread().is_empty() {
+            if let Err(error) = self.read_more().await {
                 return error;
             }
-            match self.stream.try_read(&mut [0]) {
-                Ok(0) => return io::ErrorKind::UnexpectedEof.into(),
-                Ok(_) => return io::Error::other(PreambleError::Early),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return error,
-            }
         }
+        io::Error::other(PreambleError::Early)
     }
 
-    /// Ends both directions now, whoever still holds the socket.
+    /// Ends both directions now, even if the socket is still shared.
     pub(crate) fn shut(&self) {
-        // It may be dead already, and then there is nothing left to end.
-        let _ = SockRef::from(&self.stream).shutdown(std::net::Shutdown::Both);
+        if let Some(session) = &self.tls {
+            session.close(&self.stream);
+        }
+        // It may be closed already.
+        let _ = SockRef::from(&self.stream).shutdown(Shutdown::Both);
     }
+}
+
+pub(crate) fn closed() -> io::Error {
+    io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")
+}
+
+/// Sends `reply` and discards input until the remote party closes. Closing with unread input would
+/// send a reset, which can destroy the reply.
+pub(crate) async fn refuse(stream: &TcpStream, reply: &[u8]) {
+    let _ = timeout(REFUSAL_LINGER, async {
+        stream.writable().await?;
+        stream.try_write(reply)?;
+        SockRef::from(stream).shutdown(Shutdown::Write)?;
+        loop {
+            stream.readable().await?;
+            tokio::task::coop::consume_budget().await;
+            match stream.try_read(&mut [0; 1024]) {
+                Ok(0) => return Ok(()),
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                _ => {}
+            }
+        }
+    })
+    .await;
 }

@@ -6,18 +6,23 @@ use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
-use skiff_transport::{Accepted, Connection, Local, Transport, TransportError};
+use skiff_transport::{
+    Accepted, Connection, ConnectionError, Local, TlsStatus, Transport, TransportError,
+};
 use tokio::{net::TcpListener, runtime::Handle, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    accept::{Acceptor, clients_max},
+    accept::{Acceptor, clients_max, sockets_max},
+    address::Address,
     complaints::Complaints,
     connection::{State, TcpConnection},
     counters::{Tally, TcpCounters},
     dial,
     listener::Listener,
+    registry::Registry,
     settings::{Settings, TcpBuilder},
+    tls::Endpoint,
 };
 
 /// What everything in a transport shares.
@@ -30,6 +35,8 @@ pub(crate) struct Shared {
     fallback: Handle,
     pub(crate) tally: Tally,
     pub(crate) complaints: Complaints,
+    pub(crate) connections: Registry,
+    pub(crate) tls: Option<Endpoint>,
     pub(crate) stop: CancellationToken,
     /// The places for clients.
     pub(crate) clients: Arc<Semaphore>,
@@ -40,6 +47,11 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn runtime(&self) -> &Handle {
         self.runtime.get().unwrap_or(&self.fallback)
+    }
+
+    /// Whether a node has opened the transport. Otherwise it is a client's.
+    pub(crate) fn is_node(&self) -> bool {
+        self.node.get().is_some()
     }
 
     /// The name of the node; empty if it has none.
@@ -75,6 +87,8 @@ impl TcpTransport {
             fallback,
             tally: Tally::default(),
             complaints: Complaints::default(),
+            connections: Registry::default(),
+            tls: settings.tls.clone().map(|tls| Endpoint::new(tls, sockets_max(&settings))),
             stop: CancellationToken::new(),
             clients: Arc::new(Semaphore::new(clients_max(&settings))),
             node: OnceLock::new(),
@@ -89,9 +103,9 @@ impl TcpTransport {
         self.shared.tally.read()
     }
 
-    fn bind(&self, address: &str) -> Result<(TcpListener, SocketAddr), String> {
-        let resolved = address.to_socket_addrs().map_err(|error| {
-            format!("invalid address: {error}; expected HOST:PORT, as in `127.0.0.1:7000`")
+    fn bind(&self, address: &Address) -> Result<(TcpListener, SocketAddr), String> {
+        let resolved = address.as_str().to_socket_addrs().map_err(|error| {
+            format!("cannot resolve the host name: {error}; use a name or address of this host")
         })?;
         let mut last = "the host name has no addresses".to_owned();
         for at in resolved {
@@ -114,12 +128,12 @@ impl TcpTransport {
     }
 
     fn check_exposure(&self, at: SocketAddr) -> Result<(), String> {
-        if at.ip().is_loopback() || self.shared.settings.insecure {
+        if at.ip().is_loopback() || self.shared.settings.insecure || self.shared.tls.is_some() {
             return Ok(());
         }
         Err("the address is not a loopback address, and connections are neither encrypted nor \
-             authenticated; listen on 127.0.0.1, or accept the risk with `--insecure` on the \
-             command line or `.insecure(true)` in code"
+             authenticated; use TLS (`--tls DIR` on the command line or `.tls(..)` in code), listen on \
+             127.0.0.1, or accept the risk with `--insecure` or `.insecure(true)`"
             .to_owned())
     }
 
@@ -135,12 +149,10 @@ impl TcpTransport {
 
 /// The listen address with the port that was bound. A host name stays a name, so that peers follow
 /// changes of its DNS records.
-fn as_given(address: &str, bound: SocketAddr) -> String {
-    match address.rsplit_once(':') {
-        Some((host, _)) if address.parse::<SocketAddr>().is_err() && !host.contains(':') => {
-            format!("{host}:{}", bound.port())
-        }
-        _ => bound.to_string(),
+fn as_given(address: &Address, bound: SocketAddr) -> String {
+    match address.ip() {
+        Some(_) => bound.to_string(),
+        None => format!("{}:{}", address.host(), bound.port()),
     }
 }
 
@@ -161,13 +173,18 @@ fn why_not(error: &io::Error) -> String {
 
 impl Transport for TcpTransport {
     fn open(&self, local: Local, accepted: Accepted) -> Result<Option<String>, TransportError> {
+        if let Some(tls) = &self.shared.tls {
+            tls.check_node(&local, self.shared.settings.insecure)?;
+        }
         // The first name stays: there is one node to a transport.
         let _named = self.shared.node.set(local.name);
         if let Ok(current) = Handle::try_current() {
             self.shared.runtime.get_or_init(|| current);
         }
+        self.shared.tls.iter().for_each(|tls| tls.supervise(&self.shared));
         let Some(address) = local.listen else { return Ok(None) };
         let refused = |reason| TransportError::Listen { address: address.clone(), reason };
+        let address = Address::listen(&address).map_err(|error| refused(error.reason))?;
         let (listener, bound) = self.bind(&address).map_err(refused)?;
         let advertised = self.shared.settings.advertise.clone();
         let advertised = advertised.unwrap_or_else(|| as_given(&address, bound));
@@ -179,11 +196,12 @@ impl Transport for TcpTransport {
     }
 
     fn connect(&self, address: &str) -> Result<Arc<dyn Connection>, TransportError> {
-        dial::check_address(address)?;
+        let address = Address::dial(address)?;
         if self.shared.stop.is_cancelled() {
             return Err(TransportError::Closed("the transport is shut down"));
         }
-        let (state, inbox) = State::new(self.shared.clone(), address.to_owned());
+        self.shared.tls.iter().for_each(|tls| tls.supervise(&self.shared));
+        let (state, inbox) = State::new(self.shared.clone(), address.into(), false);
         self.shared.runtime().spawn(dial::keep_dialling(state.clone(), inbox));
         Ok(Arc::new(TcpConnection(state)))
     }
@@ -194,6 +212,14 @@ impl Transport for TcpTransport {
 
     fn counts(&self) -> Vec<(&'static str, u64)> {
         self.counters().named()
+    }
+
+    fn tls_status(&self) -> Option<TlsStatus> {
+        self.shared.tls.as_ref().map(Endpoint::status)
+    }
+
+    fn connection_errors(&self) -> Vec<ConnectionError> {
+        self.shared.connections.errors()
     }
 
     fn shutdown(&self) {

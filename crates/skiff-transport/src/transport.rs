@@ -117,6 +117,11 @@ pub trait Connection: Send + Sync {
     fn is_first_attempt(&self) -> bool {
         false
     }
+
+    /// Why the latest attempt to connect failed; `None` once one has succeeded.
+    fn last_error(&self) -> Option<ConnectionError> {
+        None
+    }
 }
 
 /// An event on a connection. [`Up`](Self::Up) and [`Down`](Self::Down) alternate, and envelopes

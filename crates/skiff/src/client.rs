@@ -2,6 +2,7 @@
 
 mod admin;
 mod backup;
+mod balancer;
 mod cluster;
 mod commands;
 mod hedging;
@@ -14,9 +15,9 @@ use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use skiff_replica::{
     CommandError, Encoded, Malformed, Queries, ReadError, Refused, StateMachine,
-    transport::{Ask, Consistency, Transport},
+    transport::{Ask, ConnectionError, Consistency, Transport, TransportError},
 };
-use skiff_tcp::TcpTransport;
+use skiff_tcp::{Address, TcpBuilder, TcpTransport};
 use tokio::time::Instant;
 
 use self::{
@@ -62,19 +63,52 @@ impl<M> fmt::Debug for Client<M> {
 impl<M> Client<M> {
     /// Creates a TCP client, which connects on first use. A subset of the members' addresses is
     /// enough, because they report the leader's address. If the advertised addresses are
-    /// unreachable, as behind a gateway, list a reachable address for every node.
+    /// unreachable, list a reachable address for every node, or that of a TCP load balancer.
     ///
     /// # Errors
     ///
-    /// If `addresses` is empty, there is no tokio runtime, or the system's random source fails.
+    /// If `addresses` is empty or holds an invalid [`Address`], there is no tokio runtime, or the
+    /// system's random source fails.
     pub fn new<A: Into<String>>(
         cluster: impl Into<String>,
+        addresses: impl IntoIterator<Item = A>,
+    ) -> Result<Self, StartError> {
+        Self::over_tcp(TcpTransport::builder(), cluster.into(), addresses)
+    }
+
+    /// Like [`new`](Self::new), with mutual TLS. The certificate names the cluster, and its
+    /// [role](crate::tls::Role) limits the requests: others fail with the code `EDENIED`. If every
+    /// node refuses the certificate, requests fail at once with the code `ETLS`.
+    ///
+    /// # Errors
+    ///
+    /// As [`new`](Self::new).
+    #[cfg(feature = "tls")]
+    pub fn with_tls<A: Into<String>>(
+        tls: crate::Tls,
+        addresses: impl IntoIterator<Item = A>,
+    ) -> Result<Self, StartError> {
+        let cluster = tls.identity().cluster.clone();
+        Self::over_tcp(TcpTransport::builder().tls(tls), cluster, addresses)
+    }
+
+    fn over_tcp<A: Into<String>>(
+        tcp: TcpBuilder,
+        cluster: String,
         addresses: impl IntoIterator<Item = A>,
     ) -> Result<Self, StartError> {
         if tokio::runtime::Handle::try_current().is_err() {
             return Err(StartError::NoRuntime);
         }
-        Self::over(TcpTransport::builder().build()?, cluster, addresses)
+        let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
+        let addresses = Address::list(&addresses.join(",")).map_err(TransportError::from)?;
+        Self::over(tcp.build()?, cluster, addresses)
+    }
+
+    /// Why the latest attempt to connect to each unreachable node failed. It explains a timeout.
+    #[must_use]
+    pub fn connection_errors(&self) -> Vec<ConnectionError> {
+        self.cluster.transport.connection_errors()
     }
 
     /// Like [`new`](Self::new), with another transport.

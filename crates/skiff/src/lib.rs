@@ -33,7 +33,7 @@ pub use skiff_replica::{
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;
 #[cfg(feature = "tls")]
-pub use skiff_tcp::tls;
+pub use skiff_tcp::tls::{self, Tls};
 pub use skiff_tcp::{Address, AddressError};
 pub use skiff_wal as disk;
 pub use status::{LogWrite, MemberStatus, PeerStatus, SnapshotTransfer, Status};

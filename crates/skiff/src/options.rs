@@ -3,6 +3,7 @@
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use skiff_replica::{Admission, storage::OnLostData};
+use skiff_tcp::{Address, AddressError};
 use thiserror::Error;
 
 /// The bytes of an envelope that are reserved for everything except the command.
@@ -129,6 +130,9 @@ pub struct Options {
     pub isolated: Option<bool>,
     /// See [`Builder::stall_timeout`](crate::Builder::stall_timeout).
     pub stall_timeout: Option<Duration>,
+    /// See [`Builder::tls`](crate::Builder::tls).
+    #[cfg(feature = "tls")]
+    pub tls: Option<crate::Tls>,
 }
 
 impl Default for Options {
@@ -175,6 +179,8 @@ impl Default for Options {
             max_client_queue_bytes: 96 << 20,
             isolated: None,
             stall_timeout: Some(Duration::from_secs(5)),
+            #[cfg(feature = "tls")]
+            tls: None,
         }
     }
 }
@@ -231,6 +237,28 @@ pub enum OptionsError {
     /// [`init`](crate::Builder::init) was called on a node that keeps its data in memory.
     #[error("`init` stores the new cluster, so it needs `data_dir` or `persistence`")]
     InitWithoutStorage,
+    /// An address of a node that uses TCP is invalid.
+    #[error("{option}: {error}")]
+    #[non_exhaustive]
+    Address {
+        /// The option: `listen`, `advertise` or `peers`.
+        option: &'static str,
+        /// The mistake.
+        error: AddressError,
+    },
+    /// The name of a new node or cluster contains a control character.
+    #[error(
+        "the name {0:?} contains a control character; remove it, and check the source of the name \
+         for Windows line ends"
+    )]
+    ControlCharacter(String),
+    /// The TLS credentials contradict another option.
+    #[cfg(feature = "tls")]
+    #[error(transparent)]
+    Tls(#[from] crate::tls::TlsError),
+    /// TLS is set, but the node does not use TCP.
+    #[error("`tls` secures TCP connections, so it needs `listen`")]
+    TlsWithoutListen,
 }
 
 impl Options {
@@ -247,6 +275,12 @@ impl Options {
             return Err(OptionsError::EmptyCluster);
         }
         self.validate_peers()?;
+        self.clone().normalize_addresses()?;
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            let name = self.id.as_ref().unwrap_or(&tls.identity().name);
+            tls.check_node(&self.cluster, name, self.insecure)?;
+        }
         if self.bootstrap && self.forbid_bootstrap {
             return Err(OptionsError::Both("bootstrap", "forbid_bootstrap"));
         }
@@ -294,6 +328,39 @@ impl Options {
             return Err(OptionsError::CommandTooLarge { wanted, limit });
         }
         Ok(limit)
+    }
+
+    /// Parses the addresses of a node that uses TCP, and drops the whitespace around them. Other
+    /// transports have their own address formats.
+    pub(crate) fn normalize_addresses(&mut self) -> Result<(), OptionsError> {
+        let Some(listen) = &mut self.listen else { return Ok(()) };
+        let invalid = |option| move |error| OptionsError::Address { option, error };
+        *listen = Address::listen(listen).map_err(invalid("listen"))?.into();
+        if let Some(address) = &mut self.advertise {
+            *address = address.parse::<Address>().map_err(invalid("advertise"))?.into();
+        }
+        if let Some(peers) = &mut self.peers {
+            let parsed = Address::list(&peers.join(",")).map_err(invalid("peers"))?;
+            if parsed.is_empty() && !peers.is_empty() {
+                return Err(OptionsError::EmptyPeer);
+            }
+            *peers = parsed.into_iter().map(Into::into).collect();
+        }
+        Ok(())
+    }
+
+    /// Checks the names that a node without data would store.
+    pub(crate) fn check_new_names(&self) -> Result<(), OptionsError> {
+        let mut names = self.id.iter().chain([&self.cluster]);
+        let invalid = names.find(|name| name.contains(char::is_control));
+        invalid.map_or(Ok(()), |name| Err(OptionsError::ControlCharacter(name.clone())))
+    }
+
+    pub(crate) const fn has_tls(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
     }
 
     fn validate_peers(&self) -> Result<(), OptionsError> {

@@ -29,7 +29,7 @@ use crate::{
         wakeups::{Relay, Wakeups},
     },
     error::{NodeError, StartError},
-    options::Options,
+    options::{Options, OptionsError},
     random::{random_u64, random_u128},
     recover::RecoverError,
     status::Status,
@@ -140,6 +140,13 @@ impl Startup {
             mut policy,
             is_init,
         } = self;
+        if options.has_tls() && options.listen.is_none() && !is_init {
+            return Err(OptionsError::TlsWithoutListen.into());
+        }
+        // Stored names stay usable whatever they contain. Check a directory before writing to it.
+        if options.data_dir.as_ref().is_some_and(|dir| !dir.join("IDENTITY").exists()) {
+            options.check_new_names()?;
+        }
         let machine_type = machine.machine_type;
         let lone = transport.is_none()
             && options.listen.is_none()
@@ -151,9 +158,9 @@ impl Startup {
         });
         let probe = PauseProbe::start();
         let (store, mut start) = open(&options, provider.persistence).await?;
-        if is_init
-            && (start.identity.standing != Standing::Fresh || start.identity.instance.is_some())
-        {
+        if start.identity.standing == Standing::Fresh && start.identity.instance.is_none() {
+            options.check_new_names()?;
+        } else if is_init {
             return Err(StartError::AlreadyInitialised { name: start.identity.name });
         }
         // Open the state machine after the store. Until the directory is locked, its files may
@@ -318,6 +325,10 @@ fn default_transport(options: &Options) -> Result<Arc<dyn Transport>, StartError
         let mut tcp = TcpTransport::builder().insecure(options.insecure);
         if let Some(address) = &options.advertise {
             tcp = tcp.advertise(address);
+        }
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &options.tls {
+            tcp = tcp.tls(tls.clone());
         }
         Ok(Arc::new(tcp.build()?))
     } else {

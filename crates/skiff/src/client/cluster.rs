@@ -19,8 +19,9 @@ use tokio::{
 };
 
 use super::{
+    balancer::Redials,
     instances::Instances,
-    link::{Attempt, Link, refusal},
+    link::{Attempt, FAILURE_POLL, Link, refusal},
 };
 use crate::{error::StartError, random::random_u64};
 
@@ -34,7 +35,7 @@ const SURVEY_INTERVAL: Duration = Duration::from_millis(1);
 /// The state that all clones of a client share.
 pub(super) struct Cluster {
     pub(super) name: String,
-    transport: Box<dyn Transport>,
+    pub(super) transport: Box<dyn Transport>,
     pub(super) addresses: Vec<String>,
     links: Mutex<BTreeMap<String, Arc<Link>>>,
     pub(super) instances: Arc<Instances>,
@@ -108,6 +109,7 @@ impl Cluster {
 
     /// Prefers the address after `address` from now on.
     pub(super) fn rotate(&self, address: &str) {
+        self.redial(address);
         let at = self.addresses.iter().position(|one| one == address);
         let next = at.map_or(0, |at| (at + 1) % self.addresses.len());
         if let Some(next) = self.addresses.get(next) {
@@ -128,11 +130,19 @@ impl Cluster {
             Refused::NotLeader { leader: Some(leader) }
                 if !leader.address.is_empty() && leader.address != address =>
             {
-                let leader = self.connected_at(&leader.address);
-                self.prefer(leader.clone());
+                let known = self.connected_at(&leader.address);
+                self.prefer(known.clone());
                 // Wait only briefly: the hint may name a leader that is gone.
-                if let Ok(link) = self.link(&leader) {
-                    link.wait_up(pause).await;
+                let is_up = match self.link(&known) {
+                    Ok(link) => link.wait_up(pause).await,
+                    Err(_) => false,
+                };
+                if !is_up {
+                    tokio::time::sleep_until(pause).await;
+                    // Another request may have reached the leader through the same address.
+                    if self.connected_at(&leader.address) != address {
+                        self.redial(address);
+                    }
                 }
             }
             Refused::NotLeader { .. } | Refused::Stopped { outcome: Outcome::NotApplied, .. } => {
@@ -167,12 +177,15 @@ impl Cluster {
                     Err(reason) => refused = Some(reason),
                 }
             }
+            let is_tls = |one: &Refused| matches!(one, Refused::Other(one) if one.code == "ETLS");
+            let tls_failure = refused.clone().filter(is_tls);
             if let (Some(refused), false) = (refused, may_connect) {
                 return Err(refused);
             }
-            if timeout_at(deadline, up.changed()).await.is_err() {
-                let outcome = Outcome::NotApplied;
-                return Err(Refused::Timeout { outcome, position: None });
+            let poll = deadline.min(Instant::now() + FAILURE_POLL);
+            if timeout_at(poll, up.changed()).await.is_err() && poll == deadline {
+                let timeout = Refused::Timeout { outcome: Outcome::NotApplied, position: None };
+                return Err(tls_failure.unwrap_or(timeout));
             }
         }
     }
@@ -221,11 +234,25 @@ impl Cluster {
             }
             stays
         });
-        let (instance, on_hello) = (Arc::clone(&self.instances), self.up.clone());
-        let link = Link::open(&*self.transport, address, &self.name, instance, on_hello)
-            .map_err(|error| refusal("EADDRESS", error.to_string()))?;
+        let link = self.dial(address, Redials::first())?;
         links.insert(address.to_owned(), Arc::clone(&link));
         Ok(link)
+    }
+
+    /// Replaces the link to an address that may be a load balancer. The old link closes when its
+    /// last request ends.
+    fn redial(&self, address: &str) {
+        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(link) = links.get_mut(address) else { return };
+        if let Some(Ok(new)) = link.redial().map(|redials| self.dial(address, redials)) {
+            *link = new;
+        }
+    }
+
+    fn dial(&self, address: &str, redials: Redials) -> Result<Arc<Link>, Refused> {
+        let (instances, on_hello) = (Arc::clone(&self.instances), self.up.clone());
+        Link::open(&*self.transport, address, &self.name, instances, on_hello, redials)
+            .map_err(|error| refusal("EADDRESS", error.to_string()))
     }
 }
 

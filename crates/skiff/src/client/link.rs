@@ -6,6 +6,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -22,7 +23,10 @@ use tokio::{
     time::Instant,
 };
 
-use super::instances::Instances;
+use super::{balancer::Redials, instances::Instances};
+
+/// A failed attempt to connect sends no signal, so a waiting request checks for one this often.
+pub(super) const FAILURE_POLL: Duration = Duration::from_millis(20);
 
 /// The encoded response to a request, or the reason for its rejection.
 type Answer = Result<Bytes, Refused>;
@@ -44,6 +48,7 @@ pub(super) struct Link {
     /// The longest request that can be sent, in bytes.
     limit: usize,
     state: Arc<State>,
+    redials: Redials,
 }
 
 struct State {
@@ -87,6 +92,7 @@ impl Link {
         cluster: &str,
         instances: Arc<Instances>,
         on_hello: watch::Sender<()>,
+        redials: Redials,
     ) -> Result<Arc<Self>, TransportError> {
         let connection = transport.connect(address)?;
         let state = Arc::new(State {
@@ -106,14 +112,39 @@ impl Link {
                 to.on_signal(&*connection, signal);
             }
         }));
-        Ok(Arc::new(Self { connection, limit: transport.envelope_max(), state }))
+        Ok(Arc::new(Self { connection, limit: transport.envelope_max(), state, redials }))
     }
 
     /// Waits for the node's hello. Returns whether the node accepts requests by `until`.
     pub(super) async fn wait_up(&self, until: Instant) -> bool {
         let mut node = self.state.node.subscribe();
-        let known = node.wait_for(|node| !matches!(node, Node::Unknown));
-        tokio::time::timeout_at(until, known).await.is_ok() && self.is_up()
+        while self.tls_failure().is_none() {
+            let known = node.wait_for(|node| !matches!(node, Node::Unknown));
+            let poll = until.min(Instant::now() + FAILURE_POLL);
+            if tokio::time::timeout_at(poll, known).await.is_ok() || poll == until {
+                break;
+            }
+        }
+        self.is_up()
+    }
+
+    /// The error to report if certificates or TLS settings prevent the connection.
+    fn tls_failure(&self) -> Option<Refused> {
+        if self.state.connected.load(Ordering::Relaxed) {
+            return None;
+        }
+        let error = self.connection.last_error().filter(|error| error.tls)?;
+        Some(refusal("ETLS", format!("cannot connect to {}: {}", error.address, error.reason)))
+    }
+
+    /// The record for a new link to the same address, if that might reach another node and is due.
+    pub(super) fn redial(&self) -> Option<Redials> {
+        match &*self.state.node.borrow() {
+            Node::Up(advertised) if *advertised != self.state.address => {
+                self.redials.next(advertised)
+            }
+            _ => None,
+        }
     }
 
     /// Whether the node is connected and accepts requests.
@@ -157,7 +188,7 @@ impl Link {
         self.ask(ask, deadline).await
     }
 
-    /// The error to report if the node belongs to another cluster or instance.
+    /// The error to report if the node belongs to another cluster or instance, or TLS fails.
     pub(super) fn refused(&self) -> Option<Refused> {
         let (address, ours) = (&self.state.address, &self.state.cluster);
         match &*self.state.node.borrow() {
@@ -171,7 +202,8 @@ impl Link {
                 "EOTHERINSTANCE",
                 self.state.instances.describe_conflict(*theirs, address),
             )),
-            Node::Unknown | Node::Up(_) | Node::Leaving => None,
+            Node::Unknown => self.tls_failure(),
+            Node::Up(_) | Node::Leaving => None,
         }
     }
 

@@ -28,6 +28,8 @@ use crate::{
 #[must_use]
 pub struct Builder<M: Snapshots = KeepsNothing> {
     options: Options,
+    /// Whether the cluster's name was set, so that a certificate does not supply it.
+    has_cluster: bool,
     machine: MachineSource,
     transport: Option<Arc<dyn Transport>>,
     persistence: Option<Provider>,
@@ -45,6 +47,7 @@ impl Builder {
     pub(crate) fn new() -> Self {
         Self {
             options: Options::default(),
+            has_cluster: false,
             machine: MachineSource::ready(KeepsNothing),
             transport: None,
             persistence: None,
@@ -73,8 +76,16 @@ impl<M: Snapshots> Builder<M> {
     }
 
     fn with_machine<N: Snapshots>(self, machine: MachineSource) -> Builder<N> {
-        let Self { options, transport, persistence, .. } = self;
-        Builder { options, machine, transport, persistence, query: None, typed: PhantomData }
+        let Self { options, has_cluster, transport, persistence, .. } = self;
+        Builder {
+            options,
+            has_cluster,
+            machine,
+            transport,
+            persistence,
+            query: None,
+            typed: PhantomData,
+        }
     }
 
     /// Lets clients and other nodes send [`Queries`] to the state machine.
@@ -96,6 +107,7 @@ impl<M: Snapshots> Builder<M> {
     /// The cluster's name. Nodes of other clusters are rejected. Default: `skiff`.
     pub fn cluster(mut self, cluster: impl Into<String>) -> Self {
         self.options.cluster = cluster.into();
+        self.has_cluster = true;
         self
     }
 
@@ -114,7 +126,7 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// Uses TCP and listens on this address, such as `127.0.0.1:7001`. Port 0 picks a free port.
-    /// There is no TLS, so a non-loopback address requires [`insecure`](Self::insecure).
+    /// A non-loopback address requires [`tls`](Self::tls) or [`insecure`](Self::insecure).
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.options.listen = Some(address.into());
         self
@@ -124,6 +136,21 @@ impl<M: Snapshots> Builder<M> {
     /// container. Default: the [listen](Self::listen) address.
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.options.advertise = Some(address.into());
+        self
+    }
+
+    /// Secures all connections with mutual TLS. The certificate must have the peer role, and
+    /// supplies the defaults of [`id`](Self::id) and [`cluster`](Self::cluster).
+    ///
+    /// ```no_run
+    /// # async fn start() -> Result<(), Box<dyn std::error::Error>> {
+    /// let tls = skiff::Tls::from_dir("certs/a")?;
+    /// let node = skiff::Node::builder().tls(tls).listen("a.example.com:7001").start().await?;
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: crate::Tls) -> Self {
+        self.options.tls = Some(tls);
         self
     }
 
@@ -381,11 +408,22 @@ impl<M: Snapshots> Builder<M> {
     /// # Errors
     ///
     /// If an option is invalid, or two options conflict.
-    pub fn build(self) -> Result<Idle<M>, OptionsError> {
-        self.options.validate()?;
+    pub fn build(mut self) -> Result<Idle<M>, OptionsError> {
         if self.transport.is_some() && self.options.listen.is_some() {
             return Err(OptionsError::Both("transport", "listen"));
         }
+        if self.transport.is_some() && self.options.has_tls() {
+            return Err(OptionsError::Both("transport", "tls"));
+        }
+        #[cfg(feature = "tls")]
+        if let Some(identity) = self.options.tls.as_ref().map(|tls| tls.identity().clone()) {
+            self.options.id.get_or_insert(identity.name);
+            if !self.has_cluster {
+                self.options.cluster = identity.cluster;
+            }
+        }
+        self.options.validate()?;
+        self.options.normalize_addresses()?;
         if self.persistence.is_some() && self.options.data_dir.is_some() {
             return Err(OptionsError::Both("persistence", "data_dir"));
         }

@@ -1,0 +1,128 @@
+//! Checks each received envelope against the sender's role and the client quota, and delivers it.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use skiff_transport::{
+    Answer, Body, Envelope, Hello, Inbox, Refusal, Request, Signal, Standing, wire::WireError,
+};
+
+use crate::{
+    audit,
+    connection::State,
+    counters::count,
+    link::{Ended, Receiver},
+    socket::Socket,
+};
+
+/// The result of authorizing an envelope.
+#[derive(Debug, PartialEq, Eq)]
+#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "plaintext has no roles"))]
+pub(crate) enum Verdict {
+    Allow,
+    /// Answer the request with this message instead of delivering it.
+    Deny(String),
+    /// End the link for this reason.
+    Close(String),
+}
+
+/// The receiving end of one link.
+pub(crate) struct Inbound {
+    state: Arc<State>,
+    inbox: Inbox,
+    is_reading_backup: AtomicBool,
+}
+
+impl Inbound {
+    pub(crate) const fn new(state: Arc<State>, inbox: Inbox) -> Self {
+        Self { state, inbox, is_reading_backup: AtomicBool::new(false) }
+    }
+
+    /// Delivers a signal, unless the connection is closed.
+    pub(crate) fn tell(&self, signal: Signal) {
+        if !self.state.stop.is_cancelled() {
+            self.inbox.tell(signal);
+        }
+    }
+
+    fn require_client_place(&self) -> Result<(), Ended> {
+        self.state.take_client_place().then_some(()).ok_or(Ended::OverQuota)
+    }
+
+    fn deny(&self, envelope: &Envelope, message: String) -> Result<(), Ended> {
+        let State { shared, peer, .. } = &*self.state;
+        let Body::Request(request) = &envelope.body else { return Err(Ended::Forbidden(message)) };
+        count(&shared.tally.denied);
+        if shared.complaints.may(&message) {
+            let node = shared.node();
+            tracing::warn!(target: audit::TARGET, node, %peer, reason = message, "request denied");
+        }
+        let refusal = Refusal { code: "EDENIED".to_owned(), message, ..Refusal::default() };
+        let body = Body::Answer(Box::new(Answer { id: request.id, result: Err(refusal) }));
+        let sent =
+            self.state.current_link().map(|link| link.send(&anonymous(body), &shared.settings));
+        sent.and_then(Result::ok).ok_or(Ended::Stalled)
+    }
+
+    fn audit(&self, request: &Request, socket: &Socket) {
+        let is_reading = || self.is_reading_backup.swap(true, Ordering::Relaxed);
+        if let Some(request) = audit::describe(request, is_reading) {
+            let (node, peer) = (self.state.shared.node(), &self.state.peer);
+            let identity = socket.identity().unwrap_or("none (plaintext)");
+            tracing::info!(target: audit::TARGET, node, %peer, identity, request, "admin request");
+        }
+    }
+}
+
+impl Receiver for Inbound {
+    fn start(&self, socket: &Socket) -> Result<(), Ended> {
+        let Some(proof) = socket.proof() else { return Ok(()) };
+        // A link that moves from plaintext to TLS must prove what it has claimed so far.
+        if let Some(hello) = self.state.last_hello() {
+            let hello = anonymous(Body::Hello(Box::new(Hello::clone(&hello))));
+            if let Verdict::Deny(reason) | Verdict::Close(reason) = proof.authorize(&hello) {
+                return Err(Ended::Forbidden(reason));
+            }
+        }
+        if proof.is_client() { self.require_client_place() } else { Ok(()) }
+    }
+
+    fn receive(&self, envelope: Envelope, socket: &Socket) -> Result<(), Ended> {
+        match socket.proof().map(|proof| proof.authorize(&envelope)) {
+            None | Some(Verdict::Allow) => {}
+            Some(Verdict::Deny(message)) => return self.deny(&envelope, message),
+            Some(Verdict::Close(reason)) => return Err(Ended::Forbidden(reason)),
+        }
+        let has_tls = self.state.shared.tls.is_some();
+        match &envelope.body {
+            Body::Hello(hello) => {
+                if hello.standing == Standing::Client {
+                    self.require_client_place()?;
+                }
+                if has_tls {
+                    self.state.set_hello(Hello::clone(hello));
+                }
+            }
+            Body::Request(request) if has_tls => self.audit(request, socket),
+            _ => {}
+        }
+        self.tell(Signal::Received(envelope));
+        Ok(())
+    }
+
+    fn unknown(&self, error: &WireError) {
+        let State { shared, peer, .. } = &*self.state;
+        count(&shared.tally.unknown_envelopes);
+        if shared.complaints.may(peer) {
+            let node = shared.node();
+            tracing::warn!(node, %peer, reason = %error, "dropped an unknown message; the peer may run a newer version");
+        }
+    }
+}
+
+/// An envelope without node IDs.
+fn anonymous(body: Body) -> Envelope {
+    Envelope { group: 0, from: Default::default(), to: Default::default(), boot: 0, body }
+}

@@ -1,0 +1,83 @@
+//! Stands in for the `tls` module when that feature is off. No value of these types can exist.
+
+use std::{io, net::IpAddr, sync::Arc};
+
+use bytes::BytesMut;
+use skiff_transport::{Envelope, Local, TlsStatus, TransportError};
+use tokio::net::TcpStream;
+
+use crate::{inbound::Verdict, socket::Socket, transport::Shared};
+
+#[derive(Clone, Debug)]
+pub(crate) enum Tls {}
+
+#[derive(Debug)]
+pub(crate) enum Endpoint {}
+
+#[derive(Debug)]
+pub(crate) enum Session {}
+
+#[derive(Debug)]
+pub(crate) enum Proof {}
+
+impl Endpoint {
+    pub(crate) fn new(tls: Tls, _sockets: usize) -> Self {
+        match tls {}
+    }
+
+    pub(crate) fn check_node(&self, _: &Local, _insecure: bool) -> Result<(), TransportError> {
+        match *self {}
+    }
+
+    pub(crate) async fn accept(&self, _: &Socket, _: IpAddr) -> io::Result<Option<Session>> {
+        match *self {}
+    }
+
+    pub(crate) async fn connect(&self, _: &Socket) -> io::Result<Option<Session>> {
+        match *self {}
+    }
+
+    pub(crate) fn supervise(&self, _: &Arc<Shared>) {
+        match *self {}
+    }
+
+    pub(crate) fn status(&self) -> TlsStatus {
+        match *self {}
+    }
+}
+
+impl Session {
+    pub(crate) fn proof(&self) -> &Proof {
+        match *self {}
+    }
+
+    pub(crate) fn try_write(&self, _: &TcpStream, _: &[u8]) -> io::Result<usize> {
+        match *self {}
+    }
+
+    pub(crate) fn try_read(&self, _: &TcpStream, _: &mut BytesMut) -> io::Result<usize> {
+        match *self {}
+    }
+
+    pub(crate) fn sent_bytes(&self) -> u64 {
+        match *self {}
+    }
+
+    pub(crate) fn close(&self, _: &TcpStream) {
+        match *self {}
+    }
+}
+
+impl Proof {
+    pub(crate) fn uri(&self) -> &str {
+        match *self {}
+    }
+
+    pub(crate) fn is_client(&self) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn authorize(&self, _: &Envelope) -> Verdict {
+        match *self {}
+    }
+}

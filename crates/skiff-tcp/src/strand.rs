@@ -1,0 +1,170 @@
+//! One lane of a link: its socket, its send queue and its reader.
+//!
+//! The socket can be replaced without losing or reordering a frame. Each side ends its output on the
+//! old socket with a `Switch` marker and continues on the new one; the dialler goes first.
+
+use std::{
+    io,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use skiff_transport::wire;
+use tokio::{sync::Notify, time::timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    frame::{Frames, Marker},
+    link::{Ended, Receiver},
+    outbox::Outbox,
+    socket::Socket,
+};
+
+/// A reader lets the other tasks run after this many messages in a row. A large batch then moves
+/// through client, leader and followers in parts, and they work at the same time.
+const BURST: usize = 128;
+
+#[derive(Debug)]
+pub(crate) struct Strand {
+    pub(crate) outbox: Outbox,
+    /// The number of reads.
+    pub(crate) heard: AtomicU64,
+    input: Mutex<Input>,
+}
+
+#[derive(Debug)]
+struct Input {
+    socket: Arc<Socket>,
+    /// The socket to continue on after a `Switch` marker.
+    next: Option<Arc<Socket>>,
+}
+
+/// The order in which the lanes begin to deliver. The hello on the control lane must come first.
+pub(crate) enum Turn {
+    First(CancellationToken),
+    /// Waits for the first lane for at most this long.
+    Second(CancellationToken, Duration),
+}
+
+impl Strand {
+    pub(crate) fn new(socket: Arc<Socket>) -> Self {
+        let outbox = Outbox::new(socket.clone());
+        Self { outbox, heard: AtomicU64::new(0), input: Mutex::new(Input { socket, next: None }) }
+    }
+
+    fn input(&self) -> MutexGuard<'_, Input> {
+        self.input.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The sockets in use for reading and for writing, which differ during a replacement.
+    pub(crate) fn sockets(&self) -> [Arc<Socket>; 2] {
+        let reading = self.input().socket.clone();
+        [reading, self.outbox.socket()]
+    }
+
+    pub(crate) fn is_switching(&self) -> bool {
+        self.input().next.is_some()
+    }
+
+    pub(crate) fn set_next(&self, socket: Arc<Socket>) {
+        self.input().next = Some(socket);
+    }
+
+    /// Delivers envelopes until the link ends. Notifies `renewal` if the remote side asks for one.
+    pub(crate) async fn read(
+        &self,
+        to: &impl Receiver,
+        limit: usize,
+        turn: Turn,
+        renewal: &Notify,
+    ) -> Ended {
+        let mut reader = Reader { to, renewal, turn: Some(turn), burst: 0 };
+        loop {
+            let socket = self.input().socket.clone();
+            if let Err(ended) = reader.until_switch(&socket, limit, &self.heard).await {
+                return ended;
+            }
+            let mut input = self.input();
+            let Some(next) = input.next.take() else {
+                return Ended::Io(io::Error::other("the peer switched to an unknown socket"));
+            };
+            self.outbox.switch_to(&next);
+            input.socket = next;
+        }
+    }
+}
+
+struct Reader<'a, R> {
+    to: &'a R,
+    renewal: &'a Notify,
+    turn: Option<Turn>,
+    /// The frames since the task last yielded.
+    burst: usize,
+}
+
+impl<R: Receiver> Reader<'_, R> {
+    /// Bytes after the marker are discarded, so that none is attributed to the next socket.
+    async fn until_switch(
+        &mut self,
+        socket: &Socket,
+        limit: usize,
+        heard: &AtomicU64,
+    ) -> Result<(), Ended> {
+        self.to.start(socket)?;
+        let mut frames = Frames::new(limit);
+        frames.room().extend_from_slice(&socket.take_unread());
+        while !self.deliver(&mut frames, socket).await? {
+            // One busy connection does not keep a worker from the others.
+            tokio::task::coop::consume_budget().await;
+            match socket.try_read(frames.room()) {
+                Ok(bytes) => {
+                    frames.took(bytes);
+                    heard.fetch_add(1, Ordering::Relaxed);
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.burst = 0;
+                    socket.stream().readable().await.map_err(Ended::Io)?;
+                }
+                Err(error) => return Err(Ended::Io(error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Delivers all complete frames. Returns `true` at a `Switch` marker.
+    async fn deliver(&mut self, frames: &mut Frames, socket: &Socket) -> Result<bool, Ended> {
+        while let Some(payload) = frames.next().map_err(Ended::Frame)? {
+            self.burst += 1;
+            if self.burst > BURST {
+                self.burst = 1;
+                tokio::task::yield_now().await;
+            }
+            match Marker::of(&payload) {
+                Some(Marker::Keepalive) => continue,
+                Some(Marker::Switch) => return Ok(true),
+                Some(Marker::Renew) => {
+                    self.renewal.notify_one();
+                    continue;
+                }
+                None => {}
+            }
+            let decoded = wire::decode(payload);
+            let turn = self.turn.take();
+            if let (Ok(_), Some(Turn::Second(other, most))) = (&decoded, &turn) {
+                let _ = timeout(*most, other.cancelled()).await;
+            }
+            match decoded {
+                Ok(envelope) => self.to.receive(envelope, socket)?,
+                Err(error) if error.is_unknown() => self.to.unknown(&error),
+                Err(error) => return Err(Ended::Envelope(error)),
+            }
+            if let Some(Turn::First(other)) = turn {
+                other.cancel();
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,203 @@
+//! Reads certificates, and describes why one was rejected.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, UNIX_EPOCH},
+};
+
+use rustls::{
+    CertificateError, Error,
+    pki_types::{CertificateDer, UnixTime},
+};
+use skiff_transport::{CertificateStatus, Envelope};
+use x509_parser::{certificate::X509Certificate, prelude::FromDer};
+
+use super::{Identity, Mode, PEER_DNS_NAME, Role, authorize::authorize, credentials::Credentials};
+use crate::inbound::Verdict;
+
+pub(super) type Chain = Arc<[CertificateDer<'static>]>;
+
+/// What the remote party of a socket proved in the handshake.
+#[derive(Debug)]
+pub(crate) struct Proof {
+    identity: Identity,
+    pub(super) summary: CertificateStatus,
+    pub(super) chain: Chain,
+    /// The earliest expiry in the chain.
+    expires: i64,
+    /// The chain that this side presented.
+    own_chain: Chain,
+    /// Whether the remote party accepted the socket.
+    is_server: bool,
+    verified_at: UnixTime,
+    /// The generation of the credentials that last verified the chain.
+    generation: AtomicU64,
+}
+
+impl Proof {
+    /// Checks the identity in a chain that the handshake, begun at `began`, has verified.
+    pub(super) fn new(
+        chain: &[CertificateDer<'static>],
+        is_server: bool,
+        began: UnixTime,
+        own: &Credentials,
+    ) -> Result<Self, String> {
+        let refused = |reason| format!("the remote certificate is unusable: {reason}");
+        let (identity, summary) = describe_holder(chain).map_err(refused)?;
+        if identity.cluster != own.identity.cluster {
+            return Err(format!(
+                "the remote certificate belongs to cluster `{}`, the local one to `{}`",
+                identity.cluster, own.identity.cluster
+            ));
+        }
+        if is_server && identity.role != Role::Peer {
+            return Err(format!(
+                "the remote certificate {identity} is a client's and cannot serve"
+            ));
+        }
+        let others = chain.iter().filter_map(|der| summarize(der).ok());
+        let (starts, expires) = others.fold((i64::MIN, i64::MAX), |(starts, expires), one| {
+            (starts.max(one.not_before), expires.min(one.not_after))
+        });
+        // The chain may have become valid only during the handshake.
+        let starts = Duration::from_secs(starts.try_into().unwrap_or(0));
+        let verified_at = began.max(UnixTime::since_unix_epoch(starts).min(UnixTime::now()));
+        Ok(Self {
+            identity,
+            summary,
+            chain: chain.into(),
+            expires,
+            own_chain: Arc::clone(&own.chain),
+            is_server,
+            verified_at,
+            generation: AtomicU64::new(own.generation),
+        })
+    }
+
+    pub(crate) fn uri(&self) -> &str {
+        &self.summary.subject
+    }
+
+    pub(crate) fn is_client(&self) -> bool {
+        self.identity.role != Role::Peer
+    }
+
+    pub(crate) fn authorize(&self, envelope: &Envelope) -> Verdict {
+        authorize(&self.identity, envelope)
+    }
+
+    /// Whether this side would present another certificate now, or none.
+    pub(super) fn is_outdated(&self, own: &Credentials) -> bool {
+        self.own_chain != own.chain || (self.is_server && own.pem.mode == Mode::Accept)
+    }
+
+    /// Whether [`check`](Self::check) has to verify signatures.
+    pub(super) fn needs_verification(&self, own: &Credentials) -> bool {
+        self.generation.load(Ordering::Relaxed) < own.generation
+    }
+
+    /// Checks that the socket may stay open. Expiry ends only a client's connections: ending those
+    /// between members would turn a late renewal into an outage.
+    pub(super) fn check(&self, own: &Credentials, now: i64) -> Result<(), String> {
+        let uri = self.uri();
+        if self.is_client() && self.expires < now {
+            return Err(format!("the certificate {uri} expired at {}", date(self.expires)));
+        }
+        if self.needs_verification(own) {
+            own.verify(&self.chain, self.is_server, self.verified_at)
+                .map_err(|error| format!("the certificate {uri} {}", rejection(&error)))?;
+            self.generation.store(own.generation, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// Reads the identity and the summary of a chain's first certificate.
+pub(super) fn describe_holder(
+    chain: &[CertificateDer<'_>],
+) -> Result<(Identity, CertificateStatus), String> {
+    let der = chain.first().ok_or("there is no certificate")?;
+    let parsed = webpki::EndEntityCert::try_from(der).map_err(|error| {
+        format!("it is not an X.509 version 3 certificate with extensions ({error})")
+    })?;
+    let uris: Vec<&str> = parsed.valid_uri_names().collect();
+    let [uri] = uris[..] else {
+        return Err(format!(
+            "it has {} URI names, and needs exactly one: skiff://CLUSTER/ROLE/NAME",
+            uris.len()
+        ));
+    };
+    let identity = uri.parse::<Identity>().map_err(|error| error.to_string())?;
+    let mut summary = summarize(der)?;
+    summary.subject = identity.to_string();
+    Ok((identity, summary))
+}
+
+pub(super) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
+    let parsed = X509Certificate::from_der(der).map(|(_, parsed)| parsed);
+    parsed.map_err(|error| format!("a certificate is malformed ({error})"))
+}
+
+pub(super) fn summarize(der: &CertificateDer<'_>) -> Result<CertificateStatus, String> {
+    let parsed = parse(der)?;
+    let printable = |name: String| name.replace(char::is_control, "\u{fffd}");
+    let mut summary = CertificateStatus::default();
+    summary.subject = printable(parsed.subject().to_string());
+    summary.issuer = printable(parsed.issuer().to_string());
+    summary.serial = parsed.serial.to_str_radix(16);
+    summary.not_before = parsed.validity().not_before.timestamp();
+    summary.not_after = parsed.validity().not_after.timestamp();
+    Ok(summary)
+}
+
+/// The current time in seconds since the Unix epoch.
+pub(super) fn now() -> i64 {
+    seconds(UnixTime::now())
+}
+
+fn seconds(time: UnixTime) -> i64 {
+    time.as_secs().try_into().unwrap_or(i64::MAX)
+}
+
+/// Formats seconds since the Unix epoch as in RFC 3339.
+pub(super) fn date(seconds: i64) -> String {
+    const END_OF_9999: i64 = 253_402_300_799;
+    let since_epoch = Duration::from_secs(seconds.clamp(0, END_OF_9999).unsigned_abs());
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch).to_string()
+}
+
+/// Completes the sentence "the certificate ...".
+pub(super) fn rejection(error: &Error) -> String {
+    use CertificateError as E;
+    let Error::InvalidCertificate(error) = error else { return format!("is unusable: {error}") };
+    match error {
+        E::ExpiredContext { not_after, .. } => {
+            format!("expired at {}; renew it with `skiff cert renew`", date(seconds(*not_after)))
+        }
+        E::NotValidYetContext { not_before, time } => format!(
+            "is not valid before {}, and the local clock shows {}",
+            date(seconds(*not_before)),
+            date(seconds(*time))
+        ),
+        E::Revoked => "is revoked; issue a new one with `skiff cert add`".to_owned(),
+        E::UnknownIssuer | E::BadSignature => {
+            "was issued by an unknown CA, which is not in the local ca.crt; any intermediate CA \
+             must follow the certificate in tls.crt"
+                .to_owned()
+        }
+        E::UnknownRevocationStatus => {
+            "has an issuer for which the local crl.pem holds no revocation list".to_owned()
+        }
+        E::NotValidForName | E::NotValidForNameContext { .. } => {
+            format!("lacks the DNS name {PEER_DNS_NAME}, which a node's certificate needs")
+        }
+        E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
+            "lacks an extended key usage: a client needs clientAuth, a node also serverAuth"
+                .to_owned()
+        }
+        other => format!("is unusable: {other}"),
+    }
+}

@@ -1,0 +1,118 @@
+//! A transport's use of its credentials: the handshakes of dialled and accepted sockets.
+
+use std::{
+    io,
+    net::IpAddr,
+    sync::{Arc, Mutex, Once},
+};
+
+use rustls::{ClientConnection, ServerConnection};
+use skiff_transport::{LinkStatus, Local, TlsStatus, TransportError};
+use tokio::sync::Semaphore;
+
+use super::{Mode, Session, Tls, budget::Budget, credentials::peer_name, lock, supervisor};
+use crate::{
+    preamble::{MAGIC, PreambleError},
+    socket::{SecurityError, Socket, TLS_ALERT, TLS_HANDSHAKE, refuse},
+    transport::Shared,
+};
+
+/// A fatal `unexpected_message` alert, the reply to plaintext.
+const PLAINTEXT_ALERT: [u8; 7] = [TLS_ALERT, 3, 3, 0, 2, 2, 10];
+
+#[derive(Debug)]
+pub(crate) struct Endpoint {
+    pub(super) tls: Tls,
+    /// The open connections, as of the supervisor's last round.
+    pub(super) links: Mutex<Vec<LinkStatus>>,
+    budget: Budget,
+    turns: Semaphore,
+    supervised: Once,
+}
+
+impl Endpoint {
+    /// `sockets` is the limit of accepted sockets.
+    pub(crate) fn new(tls: Tls, sockets: usize) -> Self {
+        let (budget, turns) = (Budget::new(sockets), Semaphore::new(1));
+        Self { tls, links: Mutex::default(), budget, turns, supervised: Once::new() }
+    }
+
+    /// Checks that the credentials belong to the node that opens the transport.
+    pub(crate) fn check_node(&self, node: &Local, insecure: bool) -> Result<(), TransportError> {
+        let checked = self.tls.check_node(&node.cluster, &node.name, insecure);
+        checked.map_err(|error| TransportError::Other(error.to_string()))
+    }
+
+    /// Returns `None` for a plaintext socket that the mode allows.
+    pub(crate) async fn accept(
+        &self,
+        socket: &Socket,
+        from: IpAddr,
+    ) -> io::Result<Option<Session>> {
+        let mut slot = self.budget.enter(from);
+        tokio::select! {
+            biased;
+            () = slot.displaced() => Err(io::Error::new(
+                io::ErrorKind::QuotaExceeded,
+                "too many unfinished TLS handshakes",
+            )),
+            session = self.accept_admitted(socket) => session,
+        }
+    }
+
+    async fn accept_admitted(&self, socket: &Socket) -> io::Result<Option<Session>> {
+        let first = socket.peek().await?;
+        let own = self.tls.credentials();
+        if first == TLS_HANDSHAKE {
+            let connection = ServerConnection::new(own.server.clone()).map_err(io::Error::other)?;
+            let turns = Some(&self.turns);
+            return Session::establish(connection.into(), socket.stream(), &own, turns)
+                .await
+                .map(Some);
+        }
+        if first != MAGIC[0] {
+            return Err(io::Error::other(PreambleError::Magic));
+        }
+        if own.pem.mode != Mode::Require {
+            return Ok(None);
+        }
+        refuse(socket.stream(), &PLAINTEXT_ALERT).await;
+        Err(SecurityError::io("the remote side connected in plaintext, and TLS is required"))
+    }
+
+    /// Returns `None` if the mode dials in plaintext. A failed handshake never leads to plaintext.
+    pub(crate) async fn connect(&self, socket: &Socket) -> io::Result<Option<Session>> {
+        let own = self.tls.credentials();
+        if own.pem.mode == Mode::Accept {
+            return Ok(None);
+        }
+        let connection = ClientConnection::new(own.client.clone(), peer_name());
+        let mut connection = connection.map_err(io::Error::other)?;
+        let mut hello = Vec::new();
+        while connection.wants_write() {
+            connection.write_tls(&mut hello)?;
+        }
+        socket.write(&hello).await?;
+        let first = socket.peek().await.map_err(|error| {
+            let hint = "the node may be stopping, or may run a version without TLS";
+            io::Error::new(error.kind(), format!("{error} during the TLS handshake; {hint}"))
+        })?;
+        if first == MAGIC[0] {
+            return Err(SecurityError::io(
+                "the node does not use TLS; start it with `--tls`, or connect without TLS",
+            ));
+        }
+        Session::establish(connection.into(), socket.stream(), &own, None).await.map(Some)
+    }
+
+    /// Starts the tasks that reload the credentials and apply them to open connections, once.
+    pub(crate) fn supervise(&self, shared: &Arc<Shared>) {
+        self.supervised.call_once(|| supervisor::spawn(shared, &self.tls));
+    }
+
+    pub(crate) fn status(&self) -> TlsStatus {
+        let mut status = self.tls.status();
+        status.links.clone_from(&lock(&self.links));
+        status
+    }
+}

@@ -1,0 +1,190 @@
+//! Credentials as text, and the directory that holds them.
+
+use std::{
+    fmt, fs,
+    io::{self, Read},
+    path::Path,
+    str::FromStr,
+};
+
+use rustls::pki_types::pem::{self, PemObject};
+
+use super::TlsError;
+
+pub(super) const CA: &str = "ca.crt";
+pub(super) const CERT: &str = "tls.crt";
+pub(super) const KEY: &str = "tls.key";
+pub(super) const CRL: &str = "crl.pem";
+const MODE: &str = "mode";
+
+/// The largest file that is read, in bytes.
+const FILE_MAX: u64 = 4 << 20;
+
+/// Which connections use TLS. A plaintext cluster migrates through the modes in this order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Mode {
+    /// Accepts TLS and plaintext, and dials in plaintext. Nothing is protected.
+    Accept,
+    /// Accepts TLS and plaintext, and dials with TLS. Nothing is protected.
+    Dial,
+    /// Uses only TLS.
+    #[default]
+    Require,
+}
+
+impl Mode {
+    /// The mode's name in the `mode` file.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Accept => "accept",
+            Self::Dial => "dial",
+            Self::Require => "require",
+        }
+    }
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl FromStr for Mode {
+    type Err = TlsError;
+
+    fn from_str(text: &str) -> Result<Self, TlsError> {
+        parse_mode(text).map_err(|reason| TlsError::Invalid { path: MODE.into(), reason })
+    }
+}
+
+fn parse_mode(text: &str) -> Result<Mode, String> {
+    let mut modes = [Mode::Accept, Mode::Dial, Mode::Require].into_iter();
+    modes.find(|mode| mode.as_str().eq_ignore_ascii_case(text.trim())).ok_or_else(|| {
+        let shown: String = text.trim().chars().take(20).collect();
+        format!("unknown TLS mode {shown:?}; write `accept`, `dial` or `require`")
+    })
+}
+
+/// Credentials as PEM text. CRLF line ends, byte-order marks and indentation are accepted.
+#[derive(Clone, PartialEq, Eq)]
+#[must_use]
+pub struct Pem {
+    pub(super) ca: Vec<u8>,
+    pub(super) cert: Vec<u8>,
+    pub(super) key: Vec<u8>,
+    pub(super) crl: Option<Vec<u8>>,
+    pub(super) mode: Mode,
+}
+
+impl Pem {
+    /// Takes the trusted CA certificates, the holder's certificate followed by any intermediate
+    /// CAs, and its unencrypted private key (PKCS #8, PKCS #1 or SEC 1).
+    pub fn new(ca: impl Into<Vec<u8>>, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
+        Self { ca: ca.into(), cert: cert.into(), key: key.into(), crl: None, mode: Mode::Require }
+    }
+
+    /// Sets the revocation lists: one for each trusted and each intermediate CA. Default: none.
+    pub fn crl(mut self, crl: impl Into<Vec<u8>>) -> Self {
+        self.crl = Some(crl.into());
+        self
+    }
+
+    /// Sets the mode. Default: [`Mode::Require`].
+    pub const fn mode(mut self, mode: Mode) -> Self {
+        self.mode = mode;
+        self
+    }
+
+    pub(super) fn read(dir: &Path) -> Result<Self, TlsError> {
+        let unreadable = |reason: String| TlsError::Read { path: dir.to_owned(), reason };
+        let expected = format!("expected a directory with {CA}, {CERT} and {KEY}");
+        match fs::metadata(dir) {
+            Ok(metadata) if metadata.is_dir() => {}
+            Ok(_) => return Err(unreadable(format!("it is a file; {expected}"))),
+            Err(error) => return Err(unreadable(format!("{error}; {expected}"))),
+        }
+        let required = |name: &str| {
+            read_file(&dir.join(name))?.ok_or_else(|| TlsError::Read {
+                path: dir.join(name),
+                reason: format!(
+                    "the file is missing; {expected}, such as the directory of one node or client \
+                     that `skiff cert init` creates"
+                ),
+            })
+        };
+        let mut pem = Self::new(required(CA)?, required(CERT)?, required(KEY)?);
+        pem.crl = read_file(&dir.join(CRL))?;
+        if let Some(bytes) = read_file(&dir.join(MODE))? {
+            pem.mode = parse_mode(&decode(&bytes))
+                .map_err(|reason| TlsError::Invalid { path: dir.join(MODE), reason })?;
+        }
+        Ok(pem)
+    }
+}
+
+impl fmt::Debug for Pem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pem").field("mode", &self.mode).finish_non_exhaustive()
+    }
+}
+
+/// Returns `None` if the file does not exist.
+fn read_file(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
+    let read = || {
+        // Opening a FIFO would block.
+        if !fs::metadata(path)?.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let mut bytes = Vec::new();
+        if fs::File::open(path)?.take(FILE_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_MAX {
+            return Err(io::Error::other("it exceeds the limit of 4 MiB"));
+        }
+        Ok(bytes)
+    };
+    let reason = match read() {
+        Ok(bytes) => return Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            "permission denied; give the directory and its files to the user that runs Skiff".into()
+        }
+        Err(error) => error.to_string(),
+    };
+    Err(TlsError::Read { path: path.to_owned(), reason })
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte-order mark, and drops all byte-order marks.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
+        String::from_utf16_lossy(&units)
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    };
+    text.replace('\u{feff}', "")
+}
+
+/// Parses all sections of one kind, of which there must be at least one. The parser's own errors
+/// quote their input, which may be a key, and are therefore not passed on.
+pub(super) fn sections<T: PemObject>(bytes: &[u8], kind: &str) -> Result<Vec<T>, String> {
+    // Files that were concatenated without a final newline have two markers on one line.
+    let text = decode(bytes).replace("----------BEGIN", "-----\n-----BEGIN");
+    let text: String = text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect();
+    if text.contains("ENCRYPTED PRIVATE KEY-----") || text.contains("Proc-Type: 4,ENCRYPTED") {
+        return Err("the key is encrypted; decrypt it with `openssl pkey`".to_owned());
+    }
+    match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if found.is_empty() => {
+            Err(format!("it contains no {kind} in PEM format, between `-----BEGIN` and `-----END`"))
+        }
+        Ok(found) => Ok(found),
+        Err(pem::Error::MissingSectionEnd { .. }) => {
+            Err("a PEM section has no end; the file is truncated or still being written".to_owned())
+        }
+        Err(_) => Err("a PEM section is malformed; copy the file again".to_owned()),
+    }
+}

@@ -1,0 +1,141 @@
+//! Reloads the credentials, and applies them to the open connections.
+
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+
+use skiff_transport::{CertificateStatus, LinkStatus, Standing};
+use tokio::{
+    task::{spawn_blocking, yield_now},
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    Mode, Pem, Tls,
+    certificate::{self, date},
+    credentials::Credentials,
+    lock,
+};
+use crate::{connection::State, socket::Socket, transport::Shared};
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+/// Changed files are used only if they are the same after this time. A bundle that is still being
+/// written can be valid and yet lack a CA.
+const SETTLE_TIME: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+/// The most entries in the status.
+const LINKS_MAX: usize = 64;
+
+pub(super) fn spawn(shared: &Arc<Shared>, tls: &Tls) {
+    let (runtime, shared, tls) = (shared.runtime(), Arc::clone(shared), tls.clone());
+    runtime.spawn(async move {
+        let work = async { tokio::join!(watch_files(&tls), watch_connections(&shared, &tls)) };
+        shared.stop.run_until_cancelled(work).await;
+    });
+}
+
+async fn watch_files(tls: &Tls) {
+    let Some(dir) = tls.dir() else { return };
+    loop {
+        sleep(RELOAD_INTERVAL).await;
+        let (tls, dir) = (tls.clone(), dir.to_owned());
+        // A rejection is logged, and kept for the status.
+        let _reported = spawn_blocking(move || tls.update(|| read_settled(&tls, &dir))).await;
+    }
+}
+
+/// Returns the current credentials while the files are changing.
+fn read_settled(tls: &Tls, dir: &Path) -> Result<Pem, super::TlsError> {
+    let (current, read) = (tls.credentials(), Pem::read(dir));
+    if read.as_ref() == Ok(&current.pem) {
+        return read;
+    }
+    std::thread::sleep(SETTLE_TIME);
+    if Pem::read(dir) == read { read } else { Ok(current.pem.clone()) }
+}
+
+async fn watch_connections(shared: &Shared, tls: &Tls) {
+    let mut changes = tls.0.current.subscribe();
+    let mut warned_at: Option<Instant> = None;
+    loop {
+        let own = Arc::clone(&changes.borrow_and_update());
+        let mut links = BTreeMap::<LinkStatus, usize>::new();
+        for state in shared.connections.all() {
+            if let Some(link) = check(&state, &own).await {
+                *links.entry(link).or_default() += 1;
+            }
+        }
+        if let Some(endpoint) = &shared.tls {
+            *lock(&endpoint.links) = summarize(links);
+        }
+        if warned_at.is_none_or(|at| at.elapsed() >= EXPIRY_WARNING_INTERVAL) {
+            warned_at = warn_of_expiry(&own).then(Instant::now);
+        }
+        let _either = timeout(CHECK_INTERVAL, changes.changed()).await;
+    }
+}
+
+/// Ends a connection that the credentials no longer allow, and starts the replacement of outdated
+/// sockets. Returns the connection's status if it is up.
+async fn check(state: &State, own: &Credentials) -> Option<LinkStatus> {
+    let link = state.current_link()?;
+    let sockets = link.sockets();
+    for socket in &sockets {
+        if socket.proof().is_some_and(|proof| proof.needs_verification(own)) {
+            // Verifying thousands of clients at once would delay heartbeats.
+            yield_now().await;
+        }
+        let allowed = match socket.proof() {
+            Some(proof) => proof.check(own, certificate::now()),
+            None if own.pem.mode == Mode::Require => Err("TLS is now required".to_owned()),
+            None => Ok(()),
+        };
+        if let Err(reason) = allowed {
+            link.end(reason);
+            return None;
+        }
+    }
+    let is_outdated = |socket: &Arc<Socket>| match socket.proof() {
+        Some(proof) => proof.is_outdated(own),
+        None => !state.is_incoming && own.pem.mode != Mode::Accept,
+    };
+    if sockets.iter().all(is_outdated) {
+        link.request_renewal(state.is_incoming);
+    }
+    let (hello, proof) = (state.last_hello(), sockets.first()?.proof());
+    let hello = hello.as_ref().filter(|hello| hello.standing != Standing::Client);
+    let mut status = LinkStatus::default();
+    status.client = hello.is_none() && state.is_incoming;
+    status.name = hello.map(|hello| hello.name.chars().take(256).collect()).unwrap_or_default();
+    (status.address, status.incoming) = (state.peer.clone(), state.is_incoming);
+    status.certificate = proof.map(|proof| proof.summary.clone());
+    Some(status)
+}
+
+/// Lists nodes first, then the clients that a migration or a rotation has yet to move: those in
+/// plaintext, and those with the oldest certificates.
+fn summarize(links: BTreeMap<LinkStatus, usize>) -> Vec<LinkStatus> {
+    let counted = links.into_iter().map(|(mut link, count)| {
+        link.count = count;
+        link
+    });
+    let mut links: Vec<LinkStatus> = counted.collect();
+    let issued = |link: &LinkStatus| link.certificate.as_ref().map(|one| one.not_before);
+    links.sort_by_key(|link| link.client.then(|| issued(link)));
+    links.truncate(LINKS_MAX);
+    links
+}
+
+/// Returns whether there was anything to warn of.
+fn warn_of_expiry(own: &Credentials) -> bool {
+    let all = own.status.authorities.iter().chain([&own.status.certificate]);
+    let expiring: Vec<_> = all.filter(|one| one.is_expiring(certificate::now())).collect();
+    for CertificateStatus { subject, not_after, .. } in &expiring {
+        tracing::warn!(
+            certificate = subject,
+            expires = date(*not_after),
+            "a TLS certificate is in the last fifth of its validity; replace it with `skiff cert \
+             renew`, or a CA with `skiff cert rotate-ca`"
+        );
+    }
+    !expiring.is_empty()
+}
