@@ -9,3 +9,6 @@ mod conformance;
 mod hostile;
 mod life;
 mod proxied;
+mod single_socket;
+#[cfg(feature = "tls")]
+mod tls;

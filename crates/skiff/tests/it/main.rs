@@ -6,9 +6,14 @@
 mod address;
 #[path = "../common/mod.rs"]
 mod common;
+#[path = "../../../skiff-tcp/tests/it/support/pki.rs"]
+mod pki;
 #[path = "../common/program.rs"]
 mod program;
+#[path = "../../../skiff-tcp/tests/it/support/relay.rs"]
+mod relay;
 
+mod addresses;
 mod backups;
 mod callers;
 mod cancelling;
@@ -37,4 +42,5 @@ mod snapshot_lane;
 mod snapshot_pitfalls;
 mod snapshots;
 mod store_faults;
+mod tls;
 mod versions;

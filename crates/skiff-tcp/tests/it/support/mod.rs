@@ -3,6 +3,10 @@
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
+#[cfg(feature = "tls")]
+pub(crate) mod pki;
+pub(crate) mod relay;
+
 use std::{
     collections::HashMap,
     io::{Read, Write},
@@ -60,20 +64,29 @@ impl Notes {
 
 impl Node {
     pub(crate) fn start(builder: TcpBuilder) -> Self {
+        Self::named(builder, "", "")
+    }
+
+    /// A transport that is not opened, like a client's.
+    pub(crate) fn client(builder: TcpBuilder) -> Self {
         let runtime = runtime();
         let transport =
             builder.runtime(runtime.handle().clone()).build().expect("the limits are sound");
-        let notes = Arc::new(Notes::default());
-        let noting = notes.clone();
+        Self { transport, address: String::new(), notes: Arc::default(), runtime: Some(runtime) }
+    }
+
+    pub(crate) fn named(builder: TcpBuilder, cluster: &str, name: &str) -> Self {
+        let mut node = Self::client(builder);
+        let noting = node.notes.clone();
         let accepted = Accepted::new(move |connection: Arc<dyn Connection>| {
             lock(&noting.told).accepted.push(connection.clone());
             let noting = noting.clone();
             connection.listen(Inbox::new(move |signal| noting.note(signal)));
         });
-        let local = Local { listen: Some("127.0.0.1:0".into()), ..Local::default() };
-        let address = transport.open(local, accepted).expect("it opens");
-        let address = address.expect("it listens");
-        Self { transport, address, notes, runtime: Some(runtime) }
+        let (cluster, name, listen) = (cluster.into(), name.into(), Some("127.0.0.1:0".into()));
+        let local = Local { cluster, name, listen, ..Local::default() };
+        node.address = node.transport.open(local, accepted).expect("it opens").expect("it listens");
+        node
     }
 
     pub(crate) fn dial(&self, address: &str) -> Arc<dyn Connection> {

@@ -1,0 +1,37 @@
+//! A client's connection is one socket, unless the listener is too old for that.
+
+use std::net::TcpListener;
+
+use skiff_tcp::TcpTransport;
+
+use crate::support::{Node, RawPeer, bulk, framed, heartbeat, piece, relay::Relay};
+
+#[test]
+fn a_client_passes_through_a_round_robin_balancer() {
+    let [a, b, c] = [(); 3].map(|()| Node::start(TcpTransport::builder()));
+    let client = Node::client(TcpTransport::builder());
+    let connection = client.dial(&Relay::to(&[&a.address, &b.address, &c.address]).address);
+    client.wait_up();
+    for envelope in [heartbeat(1), bulk(2, 1 << 20), piece(3, 10)] {
+        connection.send(envelope.clone()).unwrap();
+        a.wait_received(&envelope);
+    }
+}
+
+#[test]
+fn a_client_opens_three_sockets_to_an_old_listener() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = Node::client(TcpTransport::builder());
+    let connection = client.dial(&listener.local_addr().unwrap().to_string());
+    let mut old = RawPeer::accept(&listener);
+    client.wait_up();
+    connection.send(bulk(1, 10)).unwrap();
+    std::io::Write::write_all(&mut old.control, &framed(&heartbeat(2))).unwrap();
+    client.wait_received(&heartbeat(2));
+    let (expected, mut got) = (framed(&bulk(1, 10)), Vec::new());
+    while !got.ends_with(&expected) {
+        let mut byte = [0];
+        std::io::Read::read_exact(&mut old.bulk, &mut byte).unwrap();
+        got.extend(byte);
+    }
+}

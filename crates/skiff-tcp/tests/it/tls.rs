@@ -1,0 +1,102 @@
+//! Mutual TLS over real sockets.
+
+mod conformance;
+mod files;
+mod refusals;
+mod roles;
+mod rotation;
+
+use std::{
+    net::TcpStream,
+    sync::Arc,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
+use skiff_tcp::{
+    TcpTransport,
+    tls::{PEER_DNS_NAME, Role, Tls},
+};
+use skiff_transport::{Body, Envelope, Hello, Standing, Transport};
+
+use crate::support::{
+    DEADLINE, Node, heartbeat,
+    pki::{Ca, Holder},
+    raw,
+};
+
+/// A node or a client, according to the certificate's role.
+fn party(tls: &Tls) -> Node {
+    let builder = TcpTransport::builder().tls(tls.clone()).idle_timeout(DEADLINE);
+    let identity = tls.identity();
+    match identity.role {
+        Role::Peer => Node::named(builder, &identity.cluster, &identity.name),
+        _ => Node::client(builder),
+    }
+}
+
+fn envelope(body: Body) -> Envelope {
+    Envelope { body, ..heartbeat(0) }
+}
+
+fn hello(cluster: &str, name: &str, standing: Standing) -> Envelope {
+    let hello = Hello { cluster: cluster.into(), name: name.into(), standing, ..Hello::default() };
+    envelope(Body::Hello(Box::new(hello)))
+}
+
+#[track_caller]
+fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < DEADLINE, "timed out waiting for {what}");
+        sleep(Duration::from_millis(5));
+    }
+}
+
+/// Waits until the transport reports a TLS failure that contains `reason`.
+#[track_caller]
+fn reports(node: &Node, reason: &str) {
+    let began = Instant::now();
+    loop {
+        let errors = node.transport.connection_errors();
+        if errors.iter().any(|error| error.tls && error.reason.contains(reason)) {
+            return;
+        }
+        assert!(began.elapsed() < DEADLINE, "no {reason:?} in {errors:?}");
+        sleep(Duration::from_millis(5));
+    }
+}
+
+#[allow(deprecated, reason = "the provider that the transport uses")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+fn der(holder: &Holder) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
+    let cert = CertificateDer::from_pem_slice(holder.cert.as_bytes()).unwrap();
+    (vec![cert], PrivateKeyDer::from_pem_slice(holder.key.as_bytes()).unwrap())
+}
+
+/// A TLS socket that presents any certificate, or none.
+fn raw_tls(
+    address: &str,
+    ca: &Ca,
+    holder: Option<&Holder>,
+) -> StreamOwned<ClientConnection, TcpStream> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ca.pem.as_bytes()).unwrap()).unwrap();
+    let config =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let config = config.unwrap().with_root_certificates(roots);
+    let config = match holder.map(der) {
+        Some((chain, key)) => config.with_client_auth_cert(chain, key).unwrap(),
+        None => config.with_no_client_auth(),
+    };
+    let connection = ClientConnection::new(Arc::new(config), PEER_DNS_NAME.try_into().unwrap());
+    StreamOwned::new(connection.unwrap(), raw(address))
+}

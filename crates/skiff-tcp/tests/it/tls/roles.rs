@@ -1,0 +1,141 @@
+//! Every role against every kind of message.
+
+use std::collections::BTreeSet;
+
+use skiff_tcp::tls::Role;
+use skiff_transport::{Ask, Body, Envelope, Outcome, Request, Signal, Standing, wire};
+
+use super::{envelope, hello, party};
+use crate::support::{Node, pki::Ca};
+
+const ROLES: [Role; 4] = [Role::Read, Role::Write, Role::Admin, Role::Peer];
+
+/// One example of each message in the protocol, by name.
+fn examples() -> impl Iterator<Item = (&'static str, Envelope)> {
+    include_str!("../../../../skiff-transport/src/wire/tests/golden.txt").lines().map(|line| {
+        let (name, hex) = line.split_once(": ").unwrap();
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+        (name, wire::decode((0..hex.len()).step_by(2).map(byte).collect()).unwrap())
+    })
+}
+
+fn least_role(name: &str) -> Role {
+    match name.strip_prefix("request ") {
+        Some("query" | "stale query" | "status" | "fate") => Role::Read,
+        Some("command" | "log time") => Role::Write,
+        Some(request) if request.ends_with("a session") => Role::Write,
+        Some("transfer" | "snapshot" | "backup" | "compare") => Role::Admin,
+        Some("add learner" | "add voter" | "remove" | "replace") => Role::Admin,
+        Some(other) => panic!("decide which role may send a request for {other}"),
+        None => Role::Peer,
+    }
+}
+
+#[derive(Debug, PartialEq)]
+enum Fate {
+    Delivered,
+    Denied(String),
+    Disconnected,
+}
+
+/// Sends an envelope on a new connection, and then a request that every role may send.
+fn fate(ca: &Ca, role: Role, sent: &Envelope) -> Fate {
+    let (server, sender) = (party(&ca.tls("peer/a")), party(&ca.tls(&format!("{role}/x"))));
+    let connection = sender.dial(&server.address);
+    sender.wait_up();
+    connection.send(sent.clone()).unwrap();
+    let status = Request { id: 4711, timeout_ms: 1, hops: 0, ask: Ask::Status };
+    let status = envelope(Body::Request(Box::new(status)));
+    // A peer's two messages may travel on different lanes.
+    let last =
+        if role == Role::Peer && !matches!(sent.body, Body::Hello(_)) { sent } else { &status };
+    let _down = connection.send(status.clone());
+    let is_last = |signal: &Signal| {
+        *signal == Signal::Received(last.clone()) || matches!(signal, Signal::Down(_))
+    };
+    server.wait("the last message", |told| told.iter().any(is_last).then_some(()));
+    let told = server.told();
+    if told.contains(&Signal::Received(sent.clone())) {
+        Fate::Delivered
+    } else if told.contains(&Signal::Received(status)) {
+        Fate::Denied(denial(&sender))
+    } else {
+        Fate::Disconnected
+    }
+}
+
+fn denial(client: &Node) -> String {
+    let refusal = client.wait("a denial", |told| match told.last()? {
+        Signal::Received(Envelope { body: Body::Answer(answer), .. }) => {
+            answer.result.clone().err()
+        }
+        _ => None,
+    });
+    assert_eq!((&*refusal.code, refusal.outcome), ("EDENIED", Outcome::NotApplied));
+    refusal.message
+}
+
+#[test]
+fn each_role_sends_exactly_its_messages() {
+    let (ca, mut tried) = (Ca::new("CA"), BTreeSet::new());
+    for (name, example) in examples().filter(|(_, one)| !matches!(one.body, Body::Hello(_))) {
+        let needed = least_role(name);
+        tried.insert(needed);
+        for role in ROLES {
+            match fate(&ca, role, &example) {
+                Fate::Delivered if role >= needed => {}
+                Fate::Disconnected if role < needed && needed == Role::Peer => {}
+                Fate::Denied(message)
+                    if role < needed && message.contains(&format!("needs the {needed} role")) => {}
+                other => panic!("{name} from {role}: {other:?}"),
+            }
+        }
+    }
+    assert_eq!(tried, ROLES.into());
+}
+
+#[test]
+fn a_hello_must_match_the_certificate() {
+    let ca = Ca::new("CA");
+    for role in ROLES {
+        for standing in [Standing::Client, Standing::Fresh, Standing::Member, Standing::Removed] {
+            for (cluster, name) in [("orders", "x"), ("orders", "y"), ("other", "x")] {
+                let is_true = standing == Standing::Client || (role == Role::Peer && name == "x");
+                let expected = if is_true && cluster == "orders" {
+                    Fate::Delivered
+                } else {
+                    Fate::Disconnected
+                };
+                let fate = fate(&ca, role, &hello(cluster, name, standing));
+                assert_eq!(fate, expected, "{role} as {standing:?} {name} of {cluster}");
+            }
+        }
+    }
+}
+
+#[test]
+fn later_hellos_and_those_of_a_server_are_checked_too() {
+    let ca = Ca::new("CA");
+    let (server, client) = (party(&ca.tls("peer/a")), party(&ca.tls("read/x")));
+    let _connection = client.dial(&server.address);
+    server.wait_up();
+    for name in ["a", "b"] {
+        server.accepted()[0].send(hello("orders", name, Standing::Member)).unwrap();
+    }
+    assert!(client.wait_down().contains(r#"skiff://orders/peer/a claimed to be the node "b""#));
+    assert_eq!(client.told()[1], Signal::Received(hello("orders", "a", Standing::Member)));
+    assert!(matches!(client.told()[2], Signal::Down(_)));
+}
+
+#[test]
+fn the_client_quota_goes_by_the_certificate() {
+    let ca = Ca::new("CA");
+    let builder = skiff_tcp::TcpTransport::builder().connections(8).tls(ca.tls("peer/a"));
+    let (server, client) = (Node::named(builder, "orders", "a"), party(&ca.tls("read/x")));
+    // These clients send no hello.
+    let _connections: Vec<_> = (0..7).map(|_| client.dial(&server.address)).collect();
+    assert_eq!(server.wait_down(), "too many client connections");
+    let member = party(&ca.tls("peer/b"));
+    let _connection = member.dial(&server.address);
+    member.wait_up();
+}
