@@ -178,7 +178,7 @@ fn split(text: &str) -> Result<(&str, u16), String> {
     };
     check_host(host)?;
     let port = port.parse().ok().filter(|_| !port.starts_with('+'));
-    Ok((host, port.ok_or("the port must be a number from 1 to 65535")?))
+    Ok((host, port.ok_or("the port must be a number from 1 to 65535; expected HOST:PORT")?))
 }
 
 /// Recognises the address syntax of other programs.
