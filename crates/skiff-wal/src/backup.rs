@@ -3,6 +3,7 @@
 //!
 //! A backup is a [snapshot](crate::Snapshots) file whose header also contains the cluster name.
 
+mod reader;
 mod recover;
 mod restore;
 mod staging;
@@ -17,15 +18,16 @@ use bytes::Bytes;
 use skiff_storage::{SnapshotInfo, SnapshotSource, StoreError, measure};
 
 pub use self::{
+    reader::BackupReader,
     recover::{LockedDirectory, is_recovery_interrupted},
-    restore::{Restore, RestoreError, is_in_empty_directory, restore},
+    restore::{Restore, RestoreError, is_in_empty_directory, restore, restore_from},
     survivor::Survivor,
 };
 use crate::{
     disk::{self, Disk, DiskFile, files::FileDisk},
     snapshot::{
         content::Content,
-        head::{self, BadHead, Head},
+        head::{self, Head},
     },
 };
 
@@ -218,13 +220,7 @@ impl<D: Disk> Backup<D> {
         let unreadable = |error| StoreError::io("read", &path, error);
         let file = disk.open(name).map_err(unreadable)?;
         let end = file.size().map_err(unreadable)?;
-        let head = Head::read(&file, end, &path).map_err(|bad| match bad {
-            BadHead::Damaged(offset, reason) => {
-                let (path, reason) = (path.clone(), reason.to_owned());
-                StoreError::Corrupt { path, offset, index: None, reason }
-            }
-            BadHead::Failed(error) => error,
-        })?;
+        let head = Head::read(&file, end, &path).map_err(|bad| bad.into_error(&path))?;
         Ok(Self { path, file, head, end })
     }
 

@@ -1,5 +1,7 @@
 //! Backs up a running cluster to a file, and restores a new cluster from such a file.
 
+mod restore;
+
 use std::{
     future::Future,
     path::{Path, PathBuf},
@@ -8,20 +10,16 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Index, InstanceId, Lineage, MachineFormat, NoSnapshot, Outcome, SnapshotError, Snapshots, Term,
-    core::NodeId,
-    storage::{SnapshotInfo, SnapshotMeta, SnapshotSource, StoreError},
+    Index, InstanceId, NoSnapshot, Outcome, SnapshotError, Term,
+    storage::{SnapshotInfo, SnapshotMeta, StoreError},
     transport::{Ask, Body, Offer, wire},
 };
-use skiff_wal::{
-    LogId, Options,
-    backup::{Backup, BackupWriter, CompleteBackup, RestoreError as NotRestored},
-    disk::files::FileDisk,
-};
+use skiff_wal::backup::{BackupWriter, CompleteBackup};
 use thiserror::Error;
 use tokio::task::spawn_blocking;
 
-use crate::random::random_u128;
+pub use self::restore::{Restore, RestoreError, Restored, restore, restore_from};
+pub(crate) use self::restore::{check_machine_format, is_valid_name};
 
 /// The bytes to request at a time.
 const CHUNK_BYTES: u32 = 1 << 20;
@@ -215,144 +213,4 @@ pub(crate) fn invalid_response(what: &str) -> SnapshotError {
         why: NoSnapshot::Failed,
         message: format!("invalid backup response from the node: {what}"),
     }
-}
-
-/// The options of a [`restore()`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restore {
-    /// The name of the only member. Nodes tell it apart from a node of the old instance with the
-    /// same name, but operators may not, so avoid the name of one that still runs.
-    pub name: String,
-    /// The address that the member will listen on.
-    pub address: String,
-    /// The cluster's name; `None` keeps the name in the backup.
-    pub cluster: Option<String>,
-}
-
-/// A completed restore.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Restored {
-    /// The cluster's name.
-    pub cluster: String,
-    /// The new instance of the cluster.
-    pub instance: InstanceId,
-    /// The instance that was backed up.
-    pub backed_up: InstanceId,
-    /// The index of the last entry in the restored state.
-    pub index: Index,
-    /// That entry's term.
-    pub term: Term,
-    /// The size of the state, in bytes.
-    pub size: u64,
-}
-
-/// Why a restore failed.
-#[derive(Clone, Debug, Error)]
-#[non_exhaustive]
-pub enum RestoreError {
-    /// The target directory is not empty.
-    #[error("{} is not empty: it contains `{found}`; choose a new or empty directory", path.display())]
-    NotEmpty {
-        /// The directory.
-        path: PathBuf,
-        /// One of the files in it.
-        found: String,
-    },
-    /// This state machine cannot read the state in the backup.
-    #[error("{reason}")]
-    OtherMachine {
-        /// The backup's format, and the format that the state machine reads.
-        reason: String,
-    },
-    /// Neither the file nor the options contain a cluster name.
-    #[error(
-        "the file is a snapshot, not a backup, and contains no cluster name; specify the \
-         cluster name"
-    )]
-    NoCluster,
-    /// The backup is corrupt, or an I/O operation failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-}
-
-impl RestoreError {
-    /// Whether the directory may have changed. After an I/O error it may hold part or all of the
-    /// backup.
-    #[must_use]
-    pub const fn outcome(&self) -> Outcome {
-        match self {
-            Self::NotEmpty { .. } | Self::OtherMachine { .. } | Self::NoCluster => {
-                Outcome::NotApplied
-            }
-            Self::Store(_) => Outcome::Unknown,
-        }
-    }
-}
-
-/// Restores a backup into `data_dir`, which must be absent or empty. The directory becomes the only
-/// member of a new cluster instance, with the backup's state and client sessions. Start a node with
-/// state machine `M` on it, then add other members.
-///
-/// The new instance rejects nodes of the old one, and reports its entry positions as
-/// [`OtherInstance`](crate::Fate::OtherInstance). May block.
-///
-/// After a crash during the restore, a node either refuses the directory or starts as a new node.
-///
-/// # Errors
-///
-/// If the directory is not empty, the backup is corrupt, or `M` cannot read its state.
-pub fn restore<M: Snapshots>(
-    backup: &Path,
-    data_dir: &Path,
-    restore: &Restore,
-) -> Result<Restored, RestoreError> {
-    let backup = Backup::open(backup)?;
-    let info = backup.info().clone();
-    check_machine_format(&MachineFormat::of::<M>(), &info.meta)?;
-    let cluster = restore.cluster.as_deref().or_else(|| backup.cluster());
-    let cluster = cluster.ok_or(RestoreError::NoCluster)?.to_owned();
-    let instance = Lineage::of(info.meta.instance).restored(random_u128()?);
-    let member = skiff_wal::backup::Restore {
-        cluster: cluster.clone(),
-        name: restore.name.clone(),
-        address: restore.address.clone(),
-        node: NodeId(random_u128()?),
-        instance,
-        options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random_u128()?) },
-    };
-    skiff_wal::backup::restore(FileDisk::new(data_dir), &backup, &member).map_err(|error| {
-        match error {
-            NotRestored::NotEmpty { path, found } => RestoreError::NotEmpty { path, found },
-            NotRestored::Store(error) => error.into(),
-            error => StoreError::Other(error.to_string()).into(),
-        }
-    })?;
-    let (position, size) = (info.meta.position, info.size);
-    let (index, term) = (position.index, position.term);
-    Ok(Restored { cluster, instance, backed_up: info.meta.instance, index, term, size })
-}
-
-pub(crate) fn check_machine_format(
-    known: &MachineFormat,
-    meta: &SnapshotMeta,
-) -> Result<(), RestoreError> {
-    let (codec, version) = (&meta.codec, meta.machine_version);
-    if *codec != known.codec {
-        let reason = format!(
-            "the backup is encoded as `{codec}`, but this state machine reads `{}`; use the \
-             program that created the backup",
-            known.codec
-        );
-        return Err(RestoreError::OtherMachine { reason });
-    }
-    if version > known.version {
-        let reason = format!(
-            "the backup has version {version}, but this state machine supports only versions \
-             up to {}; use a newer program",
-            known.version
-        );
-        return Err(RestoreError::OtherMachine { reason });
-    }
-    Ok(())
 }

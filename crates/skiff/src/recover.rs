@@ -37,7 +37,10 @@ use skiff_wal::{
 use thiserror::Error;
 
 pub use self::export::backup;
-use crate::{backup::BackupError, random::random_u128};
+use crate::{
+    backup::{BackupError, is_valid_name},
+    random::random_u128,
+};
 
 /// Why a directory was not recovered or backed up. No error deletes an original file.
 #[derive(Clone, Debug, Error)]
@@ -62,6 +65,15 @@ pub enum RecoverError {
     /// The name of the node or of the cluster is empty, or cannot be read from the directory.
     #[error("the {0} name is empty or cannot be read from the directory: give it explicitly")]
     NoName(&'static str),
+    /// A new name contains a control character.
+    #[error("invalid {what} name {name:?}: it must not contain control characters")]
+    #[non_exhaustive]
+    InvalidName {
+        /// `node` or `cluster`.
+        what: &'static str,
+        /// The name as given.
+        name: String,
+    },
     /// The directory no longer matches the plan.
     #[error("{} changed after the recovery was planned: stop its node and try again", .0.display())]
     Changed(PathBuf),
@@ -164,7 +176,10 @@ impl Recovery {
         );
         let name = |given: &Option<String>, stored: Option<&String>, what| {
             let name = given.as_ref().or(stored).filter(|name| !name.is_empty());
-            name.cloned().ok_or(RecoverError::NoName(what))
+            match name.cloned().ok_or(RecoverError::NoName(what))? {
+                name if is_valid_name(&name) || stored == Some(&name) => Ok(name),
+                name => Err(RecoverError::InvalidName { what, name }),
+            }
         };
         let id = name(&self.id, identity.map(|identity| &identity.name), "node")?;
         let named = || membership.nodes.iter().find(|(_, node)| node.name == id).map(|(id, _)| *id);

@@ -1,24 +1,31 @@
 //! A folder made from a backup: that of the only member of a new instance of the cluster.
 
+use std::io::Read;
+
+use bytes::Bytes;
 use skiff_core::{Membership, Node, NodeId};
 use skiff_storage::{
-    Identity, InstanceId, Opening, SnapshotMeta, SnapshotSink, SnapshotSource, Standing, StoreError,
+    Identity, InstanceId, Opening, SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotSource,
+    Standing, StoreError,
 };
 use thiserror::Error;
 
-use super::{Backup, PIECE};
+use super::{Backup, BackupReader, PIECE};
 use crate::{
     disk::Disk,
+    files, identity,
     log::{Log, Options},
     open::Opened,
 };
+
+const LOCK: &str = "LOCK";
 
 /// Returns `true` if a directory that contains `name` still counts as empty. This holds for the
 /// lock file and for the entries that file systems put in the root of a new volume.
 #[must_use]
 pub fn is_in_empty_directory(name: &str) -> bool {
     const NAMES: [&str; 11] = [
-        "LOCK",
+        LOCK,
         "lost+found",
         ".snapshot",
         ".snapshots",
@@ -81,17 +88,71 @@ pub fn restore<D: Disk>(
     backup: &Backup<impl Disk>,
     restore: &Restore,
 ) -> Result<Identity, RestoreError> {
-    let listed = disk.list().map_err(|error| StoreError::io("list", disk.path(""), error))?;
-    let not_empty =
-        |found: &str| RestoreError::NotEmpty { path: disk.path(""), found: found.to_owned() };
-    if let Some(found) = listed.iter().find(|name| !is_in_empty_directory(name)) {
-        return Err(not_empty(found));
-    }
+    list_empty(&disk)?;
     backup.verify()?;
-    let created = create_member(disk.clone(), backup, restore)?;
-    let opened = created.ok_or_else(|| not_empty("IDENTITY"))?;
+    close(&disk, create_member(disk.clone(), backup, restore)?)
+}
+
+/// Like [`restore`], but reads the backup only once. If that fails, the files that were created are
+/// removed. `progress` receives the number of content bytes read so far.
+///
+/// # Errors
+///
+/// If the directory is not empty, the backup is corrupt or unreadable, or the disk fails.
+pub fn restore_from<D: Disk>(
+    disk: D,
+    backup: &mut BackupReader<&mut dyn Read>,
+    restore: &Restore,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Identity, RestoreError> {
+    let had_lock_file = list_empty(&disk)?.iter().any(|name| name == LOCK);
+    let info = backup.info().clone();
+    let mut read = |offset| {
+        progress(offset);
+        backup.next_chunk()
+    };
+    let created = create_from(disk.clone(), &info, &mut read, restore).inspect_err(|_| {
+        // The first error is the one to report. A node refuses a partial directory.
+        let _best_effort = roll_back(&disk, restore.node, had_lock_file);
+    });
+    close(&disk, created?)
+}
+
+/// Lists a directory that must count as empty.
+fn list_empty<D: Disk>(disk: &D) -> Result<Vec<String>, RestoreError> {
+    let listed = disk.list().map_err(|error| StoreError::io("list", disk.path(""), error))?;
+    match listed.iter().find(|name| !is_in_empty_directory(name)) {
+        Some(found) => Err(RestoreError::NotEmpty { path: disk.path(""), found: found.clone() }),
+        None => Ok(listed),
+    }
+}
+
+fn close<D: Disk>(disk: &D, created: Option<Opened<D>>) -> Result<Identity, RestoreError> {
+    let taken = || RestoreError::NotEmpty { path: disk.path(""), found: identity::NAME.to_owned() };
+    let opened = created.ok_or_else(taken)?;
     opened.log.close();
     Ok(opened.identity)
+}
+
+/// Removes the files of a failed restore of `node`, unless another process has taken the directory.
+fn roll_back<D: Disk>(disk: &D, node: NodeId, keeps_lock_file: bool) -> Option<()> {
+    let _lock = disk.lock().ok()?;
+    let owner = identity::read(disk).ok()?.map(|kept| kept.identity.node);
+    if owner.is_some_and(|owner| owner != node) {
+        return None;
+    }
+    let mut names = disk.list().ok()?;
+    names.retain(|name| files::holds_node_data(name) && name != identity::NAME);
+    names.retain(|name| owner.is_some() || name.ends_with(identity::UNFINISHED));
+    names.iter().try_for_each(|name| disk.remove(name)).and_then(|()| disk.sync_dir()).ok()?;
+    // Removed last: while it exists, a node refuses the incomplete directory.
+    if owner.is_some() {
+        disk.remove(identity::NAME).ok()?;
+    }
+    if !keeps_lock_file {
+        let _absent_on_some_disks = disk.remove(LOCK);
+    }
+    disk.sync_dir().ok()
 }
 
 /// Creates the directory of a sole member with this snapshot. `None` if another process created a
@@ -99,6 +160,16 @@ pub fn restore<D: Disk>(
 pub(super) fn create_member<D: Disk>(
     disk: D,
     backup: &dyn SnapshotSource,
+    restore: &Restore,
+) -> Result<Option<Opened<D>>, StoreError> {
+    create_from(disk, backup.info(), &mut |offset| backup.read_at(offset, PIECE), restore)
+}
+
+/// Like [`create_member`]. `read` returns the content at consecutive offsets, then an empty chunk.
+fn create_from<D: Disk>(
+    disk: D,
+    info: &SnapshotInfo,
+    read: &mut dyn FnMut(u64) -> Result<Bytes, StoreError>,
     restore: &Restore,
 ) -> Result<Option<Opened<D>>, StoreError> {
     let opening = Opening {
@@ -118,11 +189,10 @@ pub(super) fn create_member<D: Disk>(
     let instance = Some(restore.instance);
     let identity = Identity { standing: Standing::Member, instance, ..opened.identity.clone() };
     opened.log.identify(&identity)?;
-    let info = backup.info();
     let mut sink = opened.snapshots.begin(&meta(&info.meta, restore))?;
     let mut offset = 0;
     loop {
-        let piece = backup.read_at(offset, PIECE)?;
+        let piece = read(offset)?;
         if piece.is_empty() {
             break;
         }

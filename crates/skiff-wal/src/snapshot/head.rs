@@ -34,6 +34,18 @@ pub(crate) enum BadHead {
     Failed(StoreError),
 }
 
+impl BadHead {
+    pub(crate) fn into_error(self, path: &Path) -> StoreError {
+        match self {
+            Self::Damaged(offset, reason) => {
+                let (path, reason) = (path.to_owned(), reason.to_owned());
+                StoreError::Corrupt { path, offset, index: None, reason }
+            }
+            Self::Failed(error) => error,
+        }
+    }
+}
+
 impl Head {
     /// Reads and verifies the head of this file, which ends at `end`.
     pub(crate) fn read(file: &impl DiskFile, end: u64, path: &Path) -> Result<Self, BadHead> {
@@ -44,8 +56,19 @@ impl Head {
             bytes.truncate(read);
             Ok::<_, BadHead>(bytes)
         };
+        Self::read_with(read, path)
+    }
+
+    /// Reads and verifies a header through consecutive calls of `read(offset, length)`.
+    pub(crate) fn read_with(
+        mut read: impl FnMut(usize, usize) -> Result<Vec<u8>, BadHead>,
+        path: &Path,
+    ) -> Result<Self, BadHead> {
         let corrupt = |offset: usize, reason| Err(BadHead::Damaged(offset as u64, reason));
         let fixed = read(0, FIXED)?;
+        if let Some(reason) = foreign_format(&fixed) {
+            return corrupt(0, reason);
+        }
         let Some(mut parts) = fixed.get(MAGIC.len()..FIXED) else {
             return corrupt(fixed.len(), "its header is truncated");
         };
@@ -77,6 +100,18 @@ impl Head {
         let info = SnapshotInfo { meta, size, checksum: content_checksum };
         Ok(Self { info, cluster, length: head.len() as u64 })
     }
+}
+
+/// Recognises input that is commonly mistaken for a backup.
+const fn foreign_format(start: &[u8]) -> Option<&'static str> {
+    Some(match start {
+        [] => "its header is truncated: it is empty",
+        [0x1f, 0x8b, ..] => "it is compressed with gzip; decompress it with `gzip -dc`",
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => "it is compressed with zstd; decompress it with `zstd -dc`",
+        [0xfd, b'7', b'z', b'X', ..] => "it is compressed with xz; decompress it with `xz -dc`",
+        [b'B', b'Z', b'h', ..] => "it is compressed with bzip2; decompress it with `bzip2 -dc`",
+        _ => return None,
+    })
 }
 
 /// The bytes of a head.
