@@ -36,7 +36,10 @@ Example:
   skiff init --data-dir n1 --id n1
   skiff serve --data-dir n1 --listen 127.0.0.1:7001 --no-bootstrap
   skiff serve --data-dir n2 --listen 127.0.0.1:7002 --no-bootstrap --id n2
-  skiff member add 127.0.0.1:7002")]
+  skiff member add 127.0.0.1:7002
+
+With TLS, the node's certificate names the node and the cluster:
+  skiff init --data-dir n1 --tls certs/a --listen a.example:7001")]
     Init(init::Init),
 
     /// Run a node of the key-value store until Ctrl-C
@@ -44,28 +47,44 @@ Example:
 
     /// Set the value of a key
     #[command(after_help = "\
-Prints the previous value, if there was one.
+Prints the previous value, if there was one, unless --quiet is given. A value has at most 1 MiB.
 
 Example:
   skiff put greeting hello --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
-  skiff put picture - < picture.png")]
+  skiff put picture - --quiet < picture.png")]
     Put(keys::Put),
 
     /// Set or delete a key only if it has the expected value
+    #[command(after_help = "\
+The comparison and the write are one atomic step, executed exactly once. Prints nothing on success.
+After a mismatch, prints the current value to stdout, if the key exists.
+
+Exit codes:
+  0  the key was set or deleted
+  1  failure; nothing was written
+  4  the outcome is unknown
+  7  the condition did not hold; nothing was written
+
+Example:
+  skiff cas lock worker-1 --absent
+  skiff cas counter 8 --expect 7
+  skiff cas lock --delete --expect worker-1
+  skiff cas config - --expect-file old.json < new.json")]
     Cas(keys::Cas),
 
     /// Print the value of a key
     #[command(after_help = "\
-Exit code 3 if the key does not exist.
+Exit code 3 if the key does not exist. On a terminal, control characters and binary data are escaped.
 
 Example:
   skiff get greeting
+  skiff get picture --raw > picture.png
   skiff get greeting --local --nodes 127.0.0.1:7002")]
     Get(keys::Get),
 
     /// Delete a key
     #[command(after_help = "\
-Prints the deleted value. Exit code 3 if the key does not exist.
+Prints the deleted value, unless --quiet is given. Exit code 3 if the key does not exist.
 
 Example:
   skiff delete greeting")]
@@ -161,32 +180,38 @@ Example:
   skiff snapshot inspect n1")]
     Snapshot(snapshot::Snapshot),
 
-    /// Back up a running cluster to a file
+    /// Back up a running cluster to a file or a pipe
     #[command(after_help = "\
 A node takes a snapshot that includes every acknowledged write, and sends a copy. The file gets its
 final name once it is complete, synced and verified. Until then it is FILE.….unfinished, which an
 interrupted backup removes. --timeout limits how long a node may be silent, not the whole backup.
 Without a quorum, use --local or --data-dir.
 
+With `-`, the backup goes to stdout and the result to stderr. After a failure, the exit code is not
+0 and `skiff restore` rejects the partial output.
+
 Example:
   skiff backup orders.backup --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
-  skiff snapshot inspect orders.backup")]
+  skiff snapshot inspect orders.backup
+  skiff backup - | gzip > orders.backup.gz")]
     Backup(backup::Backup),
 
     /// Create a new single-node instance of the cluster from a backup
     #[command(after_help = "\
 Restores all keys and client sessions. The new instance does not confuse the old one's nodes or
 entry positions with its own. Starts nothing, but prints how to start the node and add others.
+A restore that fails or is interrupted removes the files that it created.
 
 Exit codes:
   0  success
   1  failure, including a backup from a different state machine
-  2  the directory is not empty
-  5  the backup is corrupt
+  2  the directory is not empty, or a name or address is invalid
+  5  the backup is corrupt, truncated or compressed
 
 Example:
   skiff restore orders.backup --data-dir r1 --id r1 --listen 127.0.0.1:7011
-  skiff serve --data-dir r1 --id r1 --listen 127.0.0.1:7011")]
+  skiff serve --data-dir r1 --id r1 --listen 127.0.0.1:7011
+  gzip -dc orders.backup.gz | skiff restore - --data-dir r2 --tls certs/a --listen a.example:7001")]
     Restore(backup::Restore),
 
     /// Create a new cluster from a stopped node's data after permanent loss of quorum

@@ -22,6 +22,8 @@ pub(crate) enum Exit {
     Corrupt = 5,
     /// The listen address cannot be bound.
     Listen = 6,
+    /// The condition of a compare-and-set did not hold.
+    Mismatch = 7,
     /// A signal interrupted the command.
     Interrupted = 130,
 }
@@ -35,6 +37,7 @@ Exit codes:
   4    a write was sent, but its outcome is unknown
   5    data is corrupt, lost, or diverged between nodes
   6    cannot listen on the address
+  7    compare-and-set found a different value; nothing was written
   130  interrupted";
 
 impl From<Exit> for ExitCode {
@@ -120,7 +123,9 @@ impl From<RecoverError> for Failure {
             RecoverError::NoName(_) => {
                 Self::usage(format!("{error}, with --id and --cluster of `skiff recover`"))
             }
-            RecoverError::NoData(_) | RecoverError::NotSkippable { .. } => Self::usage(error),
+            RecoverError::NoData(_)
+            | RecoverError::InvalidName { .. }
+            | RecoverError::NotSkippable { .. } => Self::usage(error),
             error => Self::failed(error),
         }
     }

@@ -1,10 +1,13 @@
 //! Results go to stdout, everything else to stderr. A closed pipe, as with `head`, is not an error.
+//! Control characters are escaped on a terminal.
 
+mod escape;
 mod next_steps;
+mod progress;
 
 use std::{
     fmt::Display,
-    io::{self, ErrorKind, Write},
+    io::{self, ErrorKind, IsTerminal, Write},
     ops::Range,
     sync::{
         Mutex, OnceLock, PoisonError,
@@ -17,13 +20,16 @@ use std::{
 use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 
-pub(crate) use self::next_steps::NextSteps;
+use self::escape::{escape, escape_json};
+pub(crate) use self::{escape::escaped, next_steps::NextSteps, progress::Progress};
 use crate::error::Failure;
 
 /// Lines beyond this many are dropped while the reader is stalled.
 const MAX_QUEUED_LINES: usize = 4096;
 /// How long to wait at exit for queued output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The control characters that are harmless on a terminal.
+const LAYOUT: [char; 2] = ['\n', '\t'];
 
 #[derive(Clone, Copy)]
 enum Stream {
@@ -77,6 +83,14 @@ fn set_printer(stream: Stream, lines: Option<SyncSender<Vec<u8>>>) {
     *PRINTERS[stream as usize].lock().unwrap_or_else(PoisonError::into_inner) = lines;
 }
 
+fn print_text(stream: Stream, bytes: Vec<u8>) {
+    let is_terminal = match stream {
+        Stream::Stdout => io::stdout().is_terminal(),
+        Stream::Stderr => io::stderr().is_terminal(),
+    };
+    print(stream, if is_terminal { escape(&bytes, &LAYOUT).into_bytes() } else { bytes });
+}
+
 fn print(stream: Stream, bytes: Vec<u8>) {
     let printer = PRINTERS[stream as usize].lock().unwrap_or_else(PoisonError::into_inner).clone();
     match printer {
@@ -108,7 +122,7 @@ pub(crate) fn check_written() -> Result<(), Failure> {
 
 /// Prints a line to stdout.
 pub(crate) fn line(text: impl Display) {
-    print(Stream::Stdout, format!("{text}\n").into_bytes());
+    print_text(Stream::Stdout, format!("{text}\n").into_bytes());
 }
 
 /// Prints bytes to stdout unchanged.
@@ -116,20 +130,25 @@ pub(crate) fn raw(bytes: &[u8]) {
     print(Stream::Stdout, bytes.to_vec());
 }
 
+/// Prints stored bytes to stdout: unchanged, unless stdout is a terminal.
+pub(crate) fn value(bytes: &[u8]) {
+    print_text(Stream::Stdout, bytes.to_vec());
+}
+
 /// Prints a value to stdout as one line of JSON.
 pub(crate) fn json(object: &impl Serialize) -> Result<(), Failure> {
-    line(serde_json::to_string(object).map_err(Failure::failed)?);
+    line(escape_json(&serde_json::to_string(object).map_err(Failure::failed)?));
     Ok(())
 }
 
 /// Prints a line to stderr.
 pub(crate) fn note(text: impl Display) {
-    print(Stream::Stderr, format!("{text}\n").into_bytes());
+    print_text(Stream::Stderr, format!("{text}\n").into_bytes());
 }
 
 /// Prints the error that ends the program.
 pub(crate) fn error(reason: &impl Display) {
-    note(format_args!("skiff: {reason}"));
+    note(escape(format!("skiff: {reason}").as_bytes(), &LAYOUT));
 }
 
 /// A borderless table whose columns in `numeric` are right-aligned.

@@ -56,7 +56,7 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
         return output::json(&json!({ "leader": leader }));
     }
     match leader {
-        Some(leader) => output::line(format_args!("`{leader}` leads")),
+        Some(leader) => output::line(format_args!("`{}` leads", output::escaped(&leader))),
         None => output::line("leadership was transferred"),
     }
     Ok(())
@@ -90,7 +90,7 @@ fn transfer_error(args: &Transfer, error: &TransferError) -> Failure {
 
 pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
     let comparison = args.nodes.client()?.compare().await.map_err(Failure::failed)?;
-    let names = |all: &[String]| all.join(", ");
+    let names = |all: &[String]| output::escaped(&all.join(", "));
     if args.json {
         output::json(&comparison)?;
     } else if !comparison.equal.is_empty() {

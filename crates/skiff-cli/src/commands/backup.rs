@@ -1,29 +1,44 @@
-//! `skiff backup` and `skiff restore`.
+//! `skiff backup`: copies the cluster's state to a file or a pipe.
 
-use std::{io::IsTerminal, path::PathBuf, time::Duration};
+mod interruptible;
+mod pipe;
+mod restore;
 
+use std::{
+    fs::File,
+    io::{self, ErrorKind, Write},
+    path::{Path, PathBuf},
+    thread,
+};
+
+use anyhow::Context;
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use skiff::{
     SnapshotError,
-    backup::{self, BackedUp, BackupError, Restore as RestoreOptions, RestoreError},
+    backup::{BackedUp, BackupError},
     recover::{self, RecoverError},
     storage::StoreError,
 };
 use skiff_kv::Kv;
+use tokio::sync::oneshot;
 
+use self::pipe::Output;
+pub(crate) use self::{
+    pipe::{Input, is_stdin},
+    restore::{Restore, restore},
+};
 use crate::{
     connect::Nodes,
     error::{Exit, Failure},
-    output::{self, NextSteps},
+    output::{self, Progress},
     parse::size,
     signals,
 };
 
 #[derive(Args, Debug)]
 pub(crate) struct Backup {
-    /// File to write
+    /// File or pipe to write, or `-` for stdout
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Replace an existing file once the new backup is complete
@@ -41,188 +56,148 @@ pub(crate) struct Backup {
     /// Print a JSON object
     #[arg(long)]
     json: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Restore {
-    /// Backup file
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
-    /// Data directory of the new node; must be empty or not exist
-    #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
-    /// Name of the new node
-    #[arg(long, value_name = "NAME")]
-    id: String,
-    /// Address that the new node will listen on
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
-    listen: String,
-    /// Cluster name. Default: the name in the backup
-    #[arg(long, value_name = "NAME")]
-    cluster: Option<String>,
-    /// Print a JSON object
-    #[arg(long)]
-    json: bool,
-}
-
-async fn copy_from_nodes(args: &Backup) -> Result<BackedUp, Failure> {
-    let client = args.nodes.client()?;
-    let mut progress = Progress::new();
-    let interrupted = signals::shutdown_requested()?;
-    let copy = async {
-        let progress = |done, total| progress.update(done, total);
-        match args.nodes.nodes.first().filter(|_| args.local) {
-            Some(node) => client.backup_local(node, &args.file, args.force, progress).await,
-            None => client.backup(&args.file, args.force, progress).await,
-        }
-    };
-    let copied = tokio::select! {
-        copied = copy => copied,
-        () = interrupted => {
-            progress.finish();
-            return Err(Failure::new(
-                Exit::Interrupted,
-                format_args!("interrupted; {} was not written", args.file.display()),
-            ));
-        }
-    };
-    progress.finish();
-    copied.map_err(|error| backup_error(args, &error))
+    /// Print neither progress nor the result
+    #[arg(long, conflicts_with = "json")]
+    quiet: bool,
 }
 
 pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
     if args.local {
         args.nodes.nodes.truncate(1);
     }
-    let done = match &args.data_dir {
-        Some(dir) => match recover::backup(Kv::new(), dir, &args.file, args.force) {
-            Err(RecoverError::Backup(error)) => return Err(backup_error(&args, &error)),
-            Err(error @ RecoverError::Corrupt(_)) => return Err(Failure::corrupt(error)),
-            done => done?,
-        },
-        None => copy_from_nodes(&args).await?,
+    let pipe = Output::open(&args.file)?;
+    let is_stdout = pipe.as_ref().is_some_and(|pipe| pipe.is_stdout);
+    let name = if is_stdout { "stdout".to_owned() } else { args.file.display().to_string() };
+    let failed = match pipe {
+        Some(_) => format!("the backup to {name} did not complete"),
+        None => format!("{name} was not written"),
     };
+    let interrupted = signals::shutdown_requested()?;
+    let activity = if args.data_dir.is_some() { "replaying the log" } else { "taking a snapshot" };
+    let job = Job { args: &args, failed, progress: Progress::start(activity, args.quiet) };
+    let copy = async {
+        match pipe {
+            Some(pipe) => job.to_pipe(pipe.writer).await,
+            None => job.to_file(&args.file).await,
+        }
+    };
+    let done = tokio::select! {
+        done = copy => done?,
+        () = interrupted => {
+            return Err(Failure::new(Exit::Interrupted, format!("interrupted; {}", job.failed)));
+        }
+    };
+    drop(job);
+    let result = describe(&args, &name, &done);
+    match (args.quiet, is_stdout) {
+        (true, _) => {}
+        (false, true) => output::note(result),
+        (false, false) => output::line(result),
+    }
+    Ok(())
+}
+
+/// A backup in progress.
+struct Job<'a> {
+    args: &'a Backup,
+    /// The state of the destination after a failure, for error messages.
+    failed: String,
+    progress: Progress,
+}
+
+impl Job<'_> {
+    async fn to_file(&self, to: &Path) -> Result<BackedUp, Failure> {
+        let force = self.args.force;
+        if let Some(dir) = self.args.data_dir.clone() {
+            let to = to.to_owned();
+            return match on_thread(move || recover::backup(Kv::new(), &dir, &to, force)).await? {
+                Err(RecoverError::Backup(error)) => Err(self.error(&error)),
+                Err(error @ RecoverError::Corrupt(_)) => Err(Failure::corrupt(error)),
+                done => Ok(done?),
+            };
+        }
+        let client = self.args.nodes.client()?;
+        let progress = |done, total| self.progress.update("copying", done, total);
+        let copied = match self.local_node() {
+            Some(node) => client.backup_local(node, to, force, progress).await,
+            None => client.backup(to, force, progress).await,
+        };
+        copied.map_err(|error| self.error(&error))
+    }
+
+    /// Goes through a temporary file.
+    async fn to_pipe(&self, mut to: Box<dyn Write + Send>) -> Result<BackedUp, Failure> {
+        let dir = tempfile::tempdir()
+            .context("cannot create a temporary directory; set TMPDIR to a writable directory")?;
+        let path = dir.path().join("backup");
+        let done = self.to_file(&path).await?;
+        let mut file = File::open(path)?;
+        let copied = on_thread(move || io::copy(&mut file, &mut to).and_then(|_| to.flush()));
+        copied.await?.map_err(|error| self.pipe_error(&error))?;
+        Ok(done)
+    }
+
+    fn local_node(&self) -> Option<&str> {
+        self.args.nodes.nodes.first().filter(|_| self.args.local).map(String::as_str)
+    }
+
+    fn pipe_error(&self, error: &io::Error) -> Failure {
+        Failure::failed(match error.kind() {
+            ErrorKind::BrokenPipe => format!("{}: the reader closed the pipe", self.failed),
+            _ => format!("{}: {error}", self.failed),
+        })
+    }
+
+    fn error(&self, error: &BackupError) -> Failure {
+        let (failed, nodes) = (&self.failed, &self.args.nodes);
+        match error {
+            BackupError::Exists { .. } => Failure::usage(format!(
+                "{error}; use --force to replace it, or choose another name"
+            )),
+            // The client has retried every node until the timeout.
+            BackupError::Snapshot(SnapshotError::Disconnected) => {
+                Failure::failed(format!("{failed}: {}", nodes.unreachable_message()))
+            }
+            BackupError::Snapshot(error) if self.args.local => Failure::failed(format!(
+                "{failed}: {error}. Stop the node and use --data-dir instead of --local"
+            )),
+            BackupError::Snapshot(error) => Failure::failed(format!(
+                "{failed} because no node provided a snapshot: {error}. Check `skiff status \
+                 --nodes {}`. Without a quorum, use --local, or --data-dir for a node that is \
+                 stopped, was restarted or runs an older release",
+                nodes.addresses()
+            )),
+            BackupError::Store(StoreError::Full { path }) => {
+                Failure::failed(format!("{failed}: no space left for {}", path.display()))
+            }
+            error => Failure::failed(format!("{failed}: {error}")),
+        }
+    }
+}
+
+fn describe(args: &Backup, name: &str, done: &BackedUp) -> String {
+    if args.json {
+        let object = json!({
+            "path": args.file.to_string_lossy(), "index": done.index.0, "term": done.term.0,
+            "size": done.size, "instance": format!("{:032x}", done.instance.0),
+            "checksum": format!("{:08x}", done.checksum),
+        });
+        return object.to_string();
+    }
     let content = if args.local || args.data_dir.is_some() {
         "one node's data, which may lack acknowledged writes"
     } else {
         "all acknowledged writes"
     };
-    let name = args.file.display().to_string();
-    if args.json {
-        return output::json(&json!({
-            "path": name, "index": done.index.0, "term": done.term.0, "size": done.size,
-            "instance": format!("{:032x}", done.instance.0),
-            "checksum": format!("{:08x}", done.checksum),
-        }));
-    }
-    output::line(format_args!(
-        "{name}: {content}, up to {}/t{}, {}; verified",
-        done.index,
-        done.term,
-        size::format(done.size)
-    ));
-    Ok(())
+    let size = size::format(done.size);
+    format!("{name}: {content}, up to {}/t{}, {size}; verified", done.index, done.term)
 }
 
-fn backup_error(args: &Backup, error: &BackupError) -> Failure {
-    let (name, names) = (args.file.display(), args.nodes.addresses());
-    match error {
-        BackupError::Exists { .. } => {
-            Failure::usage(format!("{error}; use --force to replace it, or choose another name"))
-        }
-        // The client has retried every node until the timeout.
-        BackupError::Snapshot(SnapshotError::Disconnected) => {
-            Failure::failed(format!("{name} was not written: {}", args.nodes.unreachable_message()))
-        }
-        BackupError::Snapshot(error) if args.local => Failure::failed(format!(
-            "{name} was not written: {error}. Stop the node and use --data-dir instead of --local"
-        )),
-        BackupError::Snapshot(error) => Failure::failed(format!(
-            "{name} was not written because no node provided a snapshot: {error}. Check `skiff \
-             status --nodes {names}`. Without a quorum, use --local, or --data-dir for a node \
-             that is stopped, was restarted or runs an older release"
-        )),
-        BackupError::Store(StoreError::Full { .. }) => {
-            Failure::failed(format!("{name} was not written: no space left on its disk"))
-        }
-        error => Failure::failed(format!("{name} was not written: {error}")),
-    }
-}
-
-pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
-    let options = RestoreOptions {
-        name: args.id.clone(),
-        address: args.listen.clone(),
-        cluster: args.cluster.clone(),
-    };
-    let done = backup::restore::<Kv>(&args.file, &args.data_dir, &options)
-        .map_err(|error| restore_error(args, error))?;
-    let (dir, instance) = (args.data_dir.display(), format!("{:032x}", done.instance.0));
-    if args.json {
-        return output::json(&json!({
-            "data_dir": dir.to_string(), "cluster": done.cluster, "instance": instance,
-            "index": done.index.0, "term": done.term.0, "size": done.size,
-            "backed_up_instance": format!("{:032x}", done.backed_up.0),
-        }));
-    }
-    output::line(format_args!(
-        "{dir}: `{}` is the only member of a new instance of cluster `{}` ({}), restored from \
-         {}/t{} of instance {}",
-        args.id, done.cluster, done.instance, done.index, done.term, done.backed_up
-    ));
-    output::line(NextSteps { dir: &args.data_dir, address: &args.listen, cluster: &done.cluster });
-    Ok(())
-}
-
-fn restore_error(args: &Restore, error: RestoreError) -> Failure {
-    match error {
-        RestoreError::Store(StoreError::Full { .. }) => {
-            let dir = args.data_dir.display();
-            Failure::failed(format!(
-                "no space left for {dir}: free some space, remove the partial {dir}, and restore \
-                 again"
-            ))
-        }
-        RestoreError::Store(error) => Failure::store(error),
-        error @ RestoreError::NotEmpty { .. } => Failure::usage(error),
-        RestoreError::NoCluster => {
-            Failure::usage(format!("{}, with --cluster NAME", RestoreError::NoCluster))
-        }
-        RestoreError::OtherMachine { reason } => Failure::failed(format!(
-            "{reason} (`skiff::backup::restore` in Rust, `Node.restore` in Node.js)"
-        )),
-        error => Failure::failed(error),
-    }
-}
-
-/// A progress bar, shown only if stderr is a terminal.
-struct Progress(Option<ProgressBar>);
-
-impl Progress {
-    fn new() -> Self {
-        Self(std::io::stderr().is_terminal().then(|| {
-            let bar = ProgressBar::new(0);
-            let style = ProgressStyle::with_template(
-                "{msg} {bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left",
-            );
-            bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-            bar.set_message("waiting for a snapshot");
-            bar.enable_steady_tick(Duration::from_millis(200));
-            bar
-        }))
-    }
-
-    fn update(&mut self, done: u64, total: u64) {
-        if let Some(bar) = &self.0 {
-            bar.set_message("copying");
-            bar.set_length(total);
-            bar.set_position(done);
-        }
-    }
-
-    fn finish(&self) {
-        if let Some(bar) = &self.0 {
-            bar.finish_and_clear();
-        }
-    }
+/// Runs blocking work on a thread that, unlike the runtime's own, does not delay an exit.
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failure> {
+    let (sender, result) = oneshot::channel();
+    thread::Builder::new().name("backup".to_owned()).spawn(move || drop(sender.send(work())))?;
+    Ok(result.await.context("the backup thread panicked")?)
 }

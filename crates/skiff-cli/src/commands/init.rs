@@ -1,10 +1,13 @@
 //! `skiff init`: creates a cluster, once.
 
-use std::{net::SocketAddr, path::PathBuf};
+pub(crate) mod first_member;
+
+use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::json;
 
+use self::first_member::{AddressArgs, Names, TlsArgs};
 use super::serve::{Admission, engine};
 use crate::{
     error::Failure,
@@ -17,15 +20,16 @@ pub(crate) struct Init {
     /// Data directory of the first node; created if it does not exist
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Node name. Default: generated
+    /// Node name. Default: the name in the certificate, or else generated
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
-    /// Address that the node will listen on; `skiff serve` may use another
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
-    listen: String,
-    /// Cluster name
-    #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
-    cluster: String,
+    #[command(flatten)]
+    addresses: AddressArgs,
+    /// Cluster name. Default: the name in the certificate, or else `skiff`
+    #[arg(long, env = "SKIFF_CLUSTER", value_name = "NAME")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    tls: TlsArgs,
     /// How further nodes join
     #[arg(long, value_enum, default_value_t = Admission::Invitation, value_name = "POLICY")]
     admission: Admission,
@@ -35,19 +39,15 @@ pub(crate) struct Init {
 }
 
 pub(crate) async fn run(args: Init) -> Result<(), Failure> {
-    let Init { data_dir: dir, listen: address, cluster, .. } = &args;
-    let is_name = |host: &str| !host.is_empty() && !host.contains([':', '/', ' ']);
-    let has_name = |(host, port): (&str, &str)| is_name(host) && port.parse::<u16>().is_ok();
-    if address.parse::<SocketAddr>().is_err() && !address.rsplit_once(':').is_some_and(has_name) {
-        return Err(Failure::usage(format!(
-            "invalid --listen `{}`: expected a host and a port, as in 127.0.0.1:7001",
-            address.escape_debug()
-        )));
-    }
+    let addresses = args.addresses.parse()?;
+    let certificate = args.tls.node_certificate()?;
+    let names = Names::new(args.id.as_deref(), args.cluster.as_deref(), certificate.as_ref())?;
+    let (dir, cluster) = (&args.data_dir, names.cluster.as_deref().unwrap_or("skiff"));
     filesystem::kind(dir)?;
     // Both engines read the same snapshots, so `serve` may choose either.
-    let mut builder = engine::memory().data_dir(dir).listen(address).cluster(cluster);
-    if let Some(id) = &args.id {
+    let mut builder =
+        engine::memory().data_dir(dir).listen(addresses.advertised()).cluster(cluster);
+    if let Some(id) = &names.id {
         builder = builder.id(id);
     }
     let admission = skiff::Admission::from(args.admission);
@@ -59,10 +59,15 @@ pub(crate) async fn run(args: Init) -> Result<(), Failure> {
         }));
     }
     output::line(format_args!(
-        "{}: created instance {instance} of cluster `{}`, with this node as its only member",
-        dir.display(),
-        cluster.escape_debug()
+        "{}: created instance {instance} of cluster `{cluster}`, with this node as its only member",
+        dir.display()
     ));
-    output::line(NextSteps { dir, address, cluster });
+    output::line(NextSteps {
+        dir,
+        listen: Some(&addresses.listen),
+        advertise: addresses.advertise.as_ref(),
+        cluster,
+        tls: certificate.as_ref().map(|certificate| &*certificate.dir),
+    });
     Ok(())
 }

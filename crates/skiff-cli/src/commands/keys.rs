@@ -1,25 +1,20 @@
-//! `skiff put`, `get`, `delete` and `list`: the key-value client.
+//! `skiff put`, `get`, `delete`, `cas` and `list`: the key-value client.
 
-use std::io::{self, Read};
+mod cas;
+mod value;
 
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Map, Value};
 use skiff::{Client, CommandError, Consistency, Outcome, ReadError};
-use skiff_kv::{Answer, Command, Kv, MAX_PAGE, MAX_VALUE_BYTES, Query, Response};
+use skiff_kv::{Answer, Command, Kv, MAX_PAGE, Query, Response};
 
+pub(crate) use self::cas::{Cas, cas};
 use crate::{
     connect::Nodes,
     error::{Exit, Failure},
     output,
 };
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct Cas {}
-
-pub(crate) async fn cas(_: Cas) -> Result<(), crate::error::Failure> {
-    Err(crate::error::Failure::failed("not implemented"))
-}
 
 #[derive(Args, Debug)]
 pub(crate) struct Put {
@@ -33,6 +28,9 @@ pub(crate) struct Put {
     /// Print a JSON object
     #[arg(long)]
     json: bool,
+    /// Do not print the previous value
+    #[arg(long, conflicts_with = "json")]
+    quiet: bool,
 }
 
 #[derive(Args, Debug)]
@@ -47,6 +45,9 @@ pub(crate) struct Get {
     /// Print a JSON object
     #[arg(long)]
     json: bool,
+    /// Print the exact bytes of the value, without a final newline
+    #[arg(long, conflicts_with = "json")]
+    raw: bool,
 }
 
 #[derive(Args, Debug)]
@@ -58,6 +59,9 @@ pub(crate) struct Delete {
     /// Print a JSON object
     #[arg(long)]
     json: bool,
+    /// Do not print the deleted value
+    #[arg(long, conflicts_with = "json")]
+    quiet: bool,
 }
 
 #[derive(Args, Debug)]
@@ -79,15 +83,12 @@ pub(crate) struct List {
 }
 
 pub(crate) async fn put(args: Put) -> Result<(), Failure> {
-    let value = match &*args.value {
-        "-" => read_stdin()?,
-        value => Bytes::copy_from_slice(value.as_bytes()),
-    };
+    let value = value::argument(&args.value, "value")?;
     let previous = write(&args.nodes, Command::put(&args.key, value)).await?;
     if args.json {
         return output::json(&object(&args.key, "previous", previous.as_ref()));
     }
-    if let Some(previous) = previous {
+    if let Some(previous) = previous.filter(|_| !args.quiet) {
         output::line(format_args!("replaced {}", text(&previous)));
     }
     Ok(())
@@ -97,7 +98,7 @@ pub(crate) async fn delete(args: Delete) -> Result<(), Failure> {
     let previous = write(&args.nodes, Command::delete(&args.key)).await?;
     if args.json {
         output::json(&object(&args.key, "previous", previous.as_ref()))?;
-    } else if let Some(previous) = &previous {
+    } else if let Some(previous) = previous.as_ref().filter(|_| !args.quiet) {
         output::line(format_args!("deleted {}", text(previous)));
     }
     previous.map(drop).ok_or_else(|| not_found(&args.key))
@@ -110,8 +111,10 @@ pub(crate) async fn get(args: Get) -> Result<(), Failure> {
     if args.json {
         output::json(&object(&args.key, "value", value.as_ref()))?;
     } else if let Some(value) = &value {
-        output::raw(value);
-        output::raw(b"\n");
+        output::value(value);
+        if !args.raw {
+            output::value(b"\n");
+        }
     }
     value.map(drop).ok_or_else(|| not_found(&args.key))
 }
@@ -142,10 +145,18 @@ pub(crate) async fn list(args: List) -> Result<(), Failure> {
 
 /// Executes a command and returns the key's previous value.
 async fn write(nodes: &Nodes, command: Command) -> Result<Option<Bytes>, Failure> {
+    match execute(nodes, command).await? {
+        Response::Done { previous } => Ok(previous),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Executes a command exactly once.
+async fn execute(nodes: &Nodes, command: Command) -> Result<Response, Failure> {
+    command.within_limits().map_err(Failure::usage)?;
     match nodes.client()?.command_once(command).await {
-        Ok(Response::Done { previous }) => Ok(previous),
         Ok(Response::Refused(refusal)) => Err(Failure::usage(refusal)),
-        Ok(_) => Err(unexpected()),
+        Ok(response) => Ok(response),
         Err(error) => Err(write_error(nodes, &error)),
     }
 }
@@ -204,16 +215,8 @@ async fn read(
     })
 }
 
-fn read_stdin() -> Result<Bytes, Failure> {
-    let mut value = Vec::new();
-    // One byte over the limit is enough for the store to reject the value and report the limit.
-    let limit = MAX_VALUE_BYTES as u64 + 1;
-    io::stdin().lock().take(limit).read_to_end(&mut value)?;
-    Ok(value.into())
-}
-
 fn not_found(key: &str) -> Failure {
-    Failure::new(Exit::NotFound, format_args!("key `{key}` not found"))
+    Failure::new(Exit::NotFound, format_args!("key `{}` not found", output::escaped(key)))
 }
 
 fn unexpected() -> Failure {

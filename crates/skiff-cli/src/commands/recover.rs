@@ -5,15 +5,16 @@ use std::{io, path::PathBuf, time::Duration};
 use clap::Args;
 use serde_json::{Value, json};
 use skiff::{
-    Client, Index,
+    Address, Client, Index,
     recover::{self, Plan, RecoverError, Recovered, Recovery},
 };
 use skiff_kv::Kv;
 
 use crate::{
+    commands::init::first_member::{Names, NodeCertificate, TlsArgs},
     connect,
     error::Failure,
-    output::{self, NextSteps},
+    output::{self, NextSteps, Progress},
 };
 
 /// How long to wait for the other members' status.
@@ -41,6 +42,8 @@ pub(crate) struct Recover {
     /// The cluster's name afterwards; needed if IDENTITY is unreadable
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
+    #[command(flatten)]
+    tls: TlsArgs,
     /// Keep the instance, and only clear the mark of a directory that a peer wrongly reported as a
     /// stale copy
     #[arg(long, conflicts_with_all = ["dry_run", "skip", "force", "id", "cluster"])]
@@ -54,11 +57,16 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     if args.clear_lost_mark {
         return clear_lost_mark(&args);
     }
-    let plan = match args.recovery().plan() {
+    let certificate = args.tls.node_certificate()?;
+    let names = Names::new(args.id.as_deref(), args.cluster.as_deref(), certificate.as_ref())?;
+    let report = |plan: &Plan, recovered: Option<&Recovered>| {
+        report(&args, certificate.as_ref(), plan, recovered)
+    };
+    let plan = match with_progress("reading the data", || args.recovery(names).plan()) {
         Err(RecoverError::Interrupted(_)) if !args.dry_run => {
             output::note("finishing an interrupted recovery with its original options");
             let recovered = recover::finish(&args.dir)?;
-            return report(&args, &Recovery::new(&args.dir).plan()?, Some(&recovered));
+            return report(&Recovery::new(&args.dir).plan()?, Some(&recovered));
         }
         plan => plan?,
     };
@@ -67,10 +75,10 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     } else if !args.yes && !args.dry_run {
         output::note(&plan);
     }
-    let leader = if args.force { None } else { live_leader(&plan).await? };
+    let leader = if args.force { None } else { live_leader(&plan, &args.tls).await? };
     if args.dry_run {
         leader.into_iter().for_each(output::note);
-        return report(&args, &plan, None);
+        return report(&plan, None);
     }
     if let Some(leader) = leader {
         return Err(Failure::failed(format!(
@@ -78,17 +86,22 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
         )));
     }
     confirm(&args, "The old members must never run again with their current data.")?;
-    let recovered = plan.execute()?;
-    report(&args, &plan, Some(&recovered))
+    let recovered = with_progress("copying the snapshot and the log", || plan.execute())?;
+    report(&plan, Some(&recovered))
+}
+
+fn with_progress<T>(activity: &'static str, work: impl FnOnce() -> T) -> T {
+    let _progress = Progress::start(activity, false);
+    work()
 }
 
 impl Recover {
-    fn recovery(&self) -> Recovery {
+    fn recovery(&self, names: Names) -> Recovery {
         let mut recovery = Recovery::new(&self.dir);
-        if let Some(id) = &self.id {
+        if let Some(id) = names.id {
             recovery = recovery.id(id);
         }
-        if let Some(cluster) = &self.cluster {
+        if let Some(cluster) = names.cluster {
             recovery = recovery.cluster(cluster);
         }
         self.skip.iter().copied().map(Index).fold(recovery, Recovery::skip)
@@ -96,12 +109,25 @@ impl Recover {
 }
 
 /// Describes a member that still has a leader, and warns of other survivors.
-async fn live_leader(plan: &Plan) -> Result<Option<String>, Failure> {
-    let addresses: Vec<_> = plan.other_members.iter().map(|(_, at)| at.clone()).collect();
+async fn live_leader(plan: &Plan, tls: &TlsArgs) -> Result<Option<String>, Failure> {
+    let mut addresses = Vec::new();
+    for (name, address) in &plan.other_members {
+        match address.parse::<Address>() {
+            Ok(address) => addresses.push(String::from(address)),
+            Err(error) => output::note(format_args!(
+                "cannot check whether `{}` is running: {error}",
+                output::escaped(name)
+            )),
+        }
+    }
     if addresses.is_empty() {
         return Ok(None);
     }
-    let client = Client::<Kv>::new(&plan.old_cluster, &addresses).map_err(Failure::start)?;
+    let client = match tls.load()? {
+        Some(tls) => Client::<Kv>::with_tls(tls, &addresses),
+        None => Client::<Kv>::new(&plan.old_cluster, &addresses),
+    };
+    let client = client.map_err(Failure::start)?;
     for (address, answer) in
         connect::query_statuses(&client.with_timeout(PROBE_TIMEOUT), &addresses).await
     {
@@ -138,7 +164,12 @@ fn confirm(args: &Recover, warning: &str) -> Result<(), Failure> {
     Err(Failure::failed("not confirmed, so nothing was changed; use --yes in scripts"))
 }
 
-fn report(args: &Recover, plan: &Plan, recovered: Option<&Recovered>) -> Result<(), Failure> {
+fn report(
+    args: &Recover,
+    certificate: Option<&NodeCertificate>,
+    plan: &Plan,
+    recovered: Option<&Recovered>,
+) -> Result<(), Failure> {
     if args.json {
         let member = |(name, address): &(_, _)| json!({ "name": name, "address": address });
         return output::json(&json!({
@@ -168,7 +199,13 @@ fn report(args: &Recover, plan: &Plan, recovered: Option<&Recovered>) -> Result<
     output::line(
         "(if the directory belongs to your own program, start that instead of `skiff serve`)",
     );
-    output::line(NextSteps { dir: &args.dir, address: &plan.address, cluster: &plan.cluster });
+    output::line(NextSteps {
+        dir: &args.dir,
+        listen: plan.address.parse().ok().as_ref(),
+        advertise: None,
+        cluster: &plan.cluster,
+        tls: certificate.map(|certificate| &*certificate.dir),
+    });
     Ok(())
 }
 

@@ -38,7 +38,8 @@ Exit codes:
 
 Example:
   skiff snapshot inspect n1
-  skiff snapshot inspect orders.backup --json")]
+  skiff snapshot inspect orders.backup --json
+  gzip -dc orders.backup.gz | skiff snapshot inspect -")]
     Inspect(Inspect),
 }
 
@@ -53,7 +54,7 @@ struct Take {
 
 #[derive(Args, Debug)]
 pub(super) struct Inspect {
-    /// Snapshot file, backup file or data directory
+    /// Snapshot file, backup file, pipe or data directory, or `-` for stdin
     path: PathBuf,
     /// Print one JSON object per line
     #[arg(long)]

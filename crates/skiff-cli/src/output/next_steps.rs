@@ -2,36 +2,86 @@
 
 use std::{fmt, path::Path};
 
+use skiff::Address;
+
 pub(crate) struct NextSteps<'a> {
     pub(crate) dir: &'a Path,
-    pub(crate) address: &'a str,
+    /// `None` if the node's address is unknown.
+    pub(crate) listen: Option<&'a Address>,
+    pub(crate) advertise: Option<&'a Address>,
     pub(crate) cluster: &'a str,
+    /// The directory of the node's certificate.
+    pub(crate) tls: Option<&'a Path>,
 }
 
 impl fmt::Display for NextSteps<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = |address: Option<&Address>| quoted(address.map_or("ADDRESS", Address::as_str));
         let dir = quoted(&self.dir.to_string_lossy());
-        let address = quoted(if self.address.is_empty() { "ADDRESS" } else { self.address });
+        let (listen, address) = (text(self.listen), text(self.advertise.or(self.listen)));
+        let advertise = self.advertise.map_or(String::new(), |_| format!(" --advertise {address}"));
         let cluster = match self.cluster {
             "skiff" => String::new(),
             name => format!(" --cluster {}", quoted(name)),
         };
+        let is_insecure = self.tls.is_none() && self.listen.is_some_and(|at| !is_loopback(at));
+        let tls = self.tls.map(|dir| format!(" --tls {}", quoted(&dir.to_string_lossy())));
+        let (own, others) = match &tls {
+            Some(tls) => (tls.as_str(), " --tls CERT_DIR"),
+            None if is_insecure => (" --insecure", " --insecure"),
+            None => ("", ""),
+        };
         writeln!(
             f,
-            "start it:     skiff serve --data-dir {dir} --listen {address} --no-bootstrap{cluster}"
+            "start it:     skiff serve --data-dir {dir} --listen {listen}{advertise} \
+             --no-bootstrap{cluster}{own}"
         )?;
         writeln!(
             f,
-            "start others: skiff serve --data-dir NEW_DIR --listen ADDRESS --no-bootstrap{cluster}"
+            "start others: skiff serve --data-dir NEW_DIR --listen ADDRESS \
+             --no-bootstrap{cluster}{others}"
         )?;
-        write!(f, "add each:     skiff member add ADDRESS --nodes {address}{cluster}")
+        let tls = tls.unwrap_or_default();
+        write!(f, "add each:     skiff member add ADDRESS --nodes {address}{cluster}{tls}")?;
+        if is_insecure {
+            f.write_str(
+                "\nwith --insecure, anyone who reaches a node can read and change its data; to \
+                 use --tls instead, see `skiff cert init --help`",
+            )?;
+        }
+        Ok(())
     }
 }
 
-/// Quotes `word` for a shell, replacing control characters.
+fn is_loopback(address: &Address) -> bool {
+    address.ip().map_or_else(|| address.host() == "localhost", |ip| ip.is_loopback())
+}
+
+/// Quotes `word` for a shell, without printing control characters.
 fn quoted(word: &str) -> String {
     if word.chars().all(|c| c.is_alphanumeric() || "_-./:".contains(c)) {
-        return word.to_owned();
+        word.to_owned()
+    } else if word.contains(char::is_control) {
+        format!("$'{}'", word.as_bytes().escape_ascii())
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
-    format!("'{}'", word.replace(char::is_control, "?").replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_commands_work_off_loopback() {
+        let (listen, advertise) = (Address::listen("0.0.0.0:1").unwrap(), "a:1".parse().unwrap());
+        let (listen, advertise) = (Some(&listen), Some(&advertise));
+        let steps = NextSteps { dir: Path::new("d"), listen, advertise, cluster: "c\r", tls: None };
+        let serve = r"--listen 0.0.0.0:1 --advertise a:1 --no-bootstrap --cluster $'c\r'";
+        assert!(steps.to_string().contains(&format!("{serve} --insecure\n")), "{steps}");
+        let secure = NextSteps { tls: Some(Path::new("my certs/a")), ..steps }.to_string();
+        assert!(secure.contains(&format!("{serve} --tls 'my certs/a'\n")), "{secure}");
+        assert!(secure.ends_with(r"--nodes a:1 --cluster $'c\r' --tls 'my certs/a'"), "{secure}");
+        assert!(!secure.contains("--insecure"), "{secure}");
+    }
 }

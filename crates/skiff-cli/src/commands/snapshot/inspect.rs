@@ -1,20 +1,26 @@
 //! `skiff snapshot inspect`: describes and verifies a snapshot or backup.
 
-use std::path::{Path, PathBuf};
-
-use serde_json::{Value, json};
-use skiff::{
-    Sessions,
-    core::Membership,
-    storage::{SnapshotSource, SnapshotStream, StoreError},
+use std::{
+    io::{self, ErrorKind, Read},
+    path::{Path, PathBuf},
 };
-use skiff_wal::{backup::Backup, inspect::inspect};
+
+use bytes::{Buf, Bytes};
+use serde_json::{Value, json};
+use skiff::{Sessions, core::Membership, storage::StoreError};
+use skiff_wal::{backup::BackupReader, inspect::inspect};
 
 use crate::{
+    commands::backup::{Input, is_stdin},
     error::{Exit, Failure},
-    output,
+    output::{self, Progress, escaped},
     parse::size,
 };
+
+/// The session table is decoded before the checksum is known, so its declared size is not trusted.
+const SESSION_BYTES_MAX: u64 = 256 << 20;
+
+type Backup = BackupReader<Box<dyn Read + Send>>;
 
 pub(super) fn run(path: &Path, json: bool) -> Result<(), Failure> {
     let (files, cluster) = files_at(path)?;
@@ -29,15 +35,20 @@ pub(super) fn run(path: &Path, json: bool) -> Result<(), Failure> {
     }
     let exit = match errors.iter().any(StoreError::is_damage) {
         true => Exit::Corrupt,
+        false if errors.iter().any(is_terminal_input) => Exit::Usage,
         false => Exit::Failed,
     };
     let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
     Err(Failure::new(exit, messages.join("; ")))
 }
 
+fn is_terminal_input(error: &StoreError) -> bool {
+    matches!(error, StoreError::Io { source, .. } if source.kind() == ErrorKind::InvalidInput)
+}
+
 /// The files to inspect, and the cluster name if `path` is a data directory that records one.
 fn files_at(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), Failure> {
-    if !path.is_dir() {
+    if is_stdin(path) || !path.is_dir() {
         return Ok((vec![path.to_owned()], None));
     }
     let inspection = inspect(path).map_err(Failure::store)?;
@@ -54,7 +65,9 @@ fn files_at(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), Failure> {
 /// Prints the description of one file, including any corruption, which is also returned.
 fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError> {
     let name = path.display().to_string();
-    let backup = match Backup::open(path) {
+    let input = Input::open(path).map_err(|error| StoreError::io("read", path, error));
+    let opened = input.and_then(|input| Backup::new(input.reader, Path::new(&input.label)));
+    let mut backup = match opened {
         Ok(backup) => backup,
         Err(error) => {
             if json {
@@ -63,8 +76,8 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
             return Err(error);
         }
     };
-    let verified = backup.verify();
-    let sessions = verified.is_ok().then(|| session_count(&backup)).flatten();
+    let verified = verify(&mut backup);
+    let (sessions, verified) = (verified.clone().ok().flatten(), verified.map(drop));
     let info = backup.info();
     let (meta, position) = (&info.meta, info.meta.position);
     let cluster = backup.cluster().or(cluster);
@@ -84,11 +97,11 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     let kind = if backup.cluster().is_some() { "backup" } else { "snapshot" };
     output::line(format_args!("{kind} {name}"));
     output::line(format_args!("  position   {position}"));
-    output::line(format_args!("  cluster    {}", cluster.unwrap_or("not recorded")));
+    output::line(format_args!("  cluster    {}", escaped(cluster.unwrap_or("not recorded"))));
     output::line(format_args!("  instance   {instance}"));
     for (row, member) in members(&meta.membership).iter().enumerate() {
         let title = if row == 0 { "members" } else { "" };
-        let text = |key: &str| member[key].as_str().unwrap_or_default().to_owned();
+        let text = |key: &str| escaped(member[key].as_str().unwrap_or_default());
         let (node, address, role) = (text("name"), text("address"), text("role"));
         output::line(format_args!("  {title:<9}  `{node}` at {address}, {role}"));
     }
@@ -97,7 +110,8 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     output::line(format_args!("  terms      {} recorded", meta.terms.len()));
     output::line(format_args!(
         "  machine    version {}, encoded as `{}`",
-        meta.machine_version, meta.codec
+        meta.machine_version,
+        escaped(&meta.codec)
     ));
     output::line(format_args!("  size       {} ({} bytes)", size::format(info.size), info.size));
     let checksum = match &corruption {
@@ -108,13 +122,56 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     verified
 }
 
-/// The number of client sessions, or `None` if the session table is unreadable.
-fn session_count(backup: &Backup) -> Option<usize> {
+/// Reads all of the content. Returns the number of client sessions, unless their table is
+/// unreadable.
+fn verify(backup: &mut Backup) -> Result<Option<usize>, StoreError> {
     // A cluster's initial snapshot has no sessions.
-    if backup.info().meta.position.index.0 <= 1 {
-        return Some(0);
+    let is_initial = backup.info().meta.position.index.0 <= 1;
+    let progress = Progress::start("verifying", false);
+    let mut content = Content { backup, progress, chunk: Bytes::new(), offset: 0, end: None };
+    let sessions = match is_initial {
+        true => Some(0),
+        false => Sessions::read_head(&mut (&mut content).take(SESSION_BYTES_MAX))
+            .ok()
+            .map(|sessions| sessions.len()),
+    };
+    loop {
+        match content.end.take() {
+            Some(result) => return result.map(|()| sessions),
+            None => content.advance(),
+        }
     }
-    Some(Sessions::read_head(&mut SnapshotStream::new(backup)).ok()?.len())
+}
+
+/// Adapts a backup to [`Read`]. An error ends the stream, and is kept in `end`.
+struct Content<'a> {
+    backup: &'a mut Backup,
+    progress: Progress,
+    chunk: Bytes,
+    offset: u64,
+    end: Option<Result<(), StoreError>>,
+}
+
+impl Content<'_> {
+    fn advance(&mut self) {
+        match self.backup.next_chunk() {
+            Ok(chunk) if !chunk.is_empty() => {
+                self.offset += chunk.len() as u64;
+                self.progress.update("verifying", self.offset, self.backup.info().size);
+                self.chunk = chunk;
+            }
+            end => self.end = Some(end.map(drop)),
+        }
+    }
+}
+
+impl Read for Content<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.chunk.is_empty() && self.end.is_none() {
+            self.advance();
+        }
+        (&mut self.chunk).reader().read(buffer)
+    }
 }
 
 fn members(membership: &Membership) -> Vec<Value> {

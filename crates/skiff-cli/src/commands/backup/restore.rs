@@ -1,0 +1,128 @@
+//! `skiff restore`: a new instance from a backup.
+
+use std::{io::ErrorKind, path::PathBuf};
+
+use clap::Args;
+use serde_json::json;
+use skiff::{
+    backup::{self, RestoreError, Restored},
+    storage::StoreError,
+};
+use skiff_kv::Kv;
+
+use super::{Input, interruptible::Interruptible};
+use crate::{
+    commands::init::first_member::{AddressArgs, Names, TlsArgs},
+    error::{Exit, Failure},
+    output::{self, NextSteps, Progress},
+    signals,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Restore {
+    /// Backup file or pipe, or `-` for stdin
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Data directory of the new node; must be empty or not exist
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Name of the new node. Required unless --tls gives it
+    #[arg(long, value_name = "NAME")]
+    id: Option<String>,
+    #[command(flatten)]
+    addresses: AddressArgs,
+    /// Cluster name. Default: the name in the certificate, or else in the backup
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    tls: TlsArgs,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+    /// Print neither progress nor the result
+    #[arg(long, conflicts_with = "json")]
+    quiet: bool,
+}
+
+pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
+    let addresses = args.addresses.parse()?;
+    let certificate = args.tls.node_certificate()?;
+    let Names { id, cluster } =
+        Names::new(args.id.as_deref(), args.cluster.as_deref(), certificate.as_ref())?;
+    let name = id.ok_or_else(|| {
+        Failure::usage("the new node needs a name: use --id NAME, or --tls with its certificate")
+    })?;
+    let member = backup::Restore { name, address: addresses.advertised().into(), cluster };
+    let done = copy(args, &member)?;
+    let (dir, instance) = (args.data_dir.display(), format!("{:032x}", done.instance.0));
+    if args.json {
+        return output::json(&json!({
+            "data_dir": dir.to_string(), "cluster": done.cluster, "instance": instance,
+            "index": done.index.0, "term": done.term.0, "size": done.size,
+            "backed_up_instance": format!("{:032x}", done.backed_up.0),
+        }));
+    }
+    if args.quiet {
+        return Ok(());
+    }
+    output::line(format_args!(
+        "{dir}: `{}` is the only member of a new instance of cluster `{}` ({}), restored from \
+         {}/t{} of instance {}",
+        member.name,
+        output::escaped(&done.cluster),
+        done.instance,
+        done.index,
+        done.term,
+        done.backed_up
+    ));
+    output::line(NextSteps {
+        dir: &args.data_dir,
+        listen: Some(&addresses.listen),
+        advertise: addresses.advertise.as_ref(),
+        cluster: &done.cluster,
+        tls: certificate.as_ref().map(|certificate| &*certificate.dir),
+    });
+    Ok(())
+}
+
+fn copy(args: &Restore, member: &backup::Restore) -> Result<Restored, Failure> {
+    let Input { reader, label } = Input::open(&args.file).map_err(|error| {
+        let exit = if error.kind() == ErrorKind::InvalidInput { Exit::Usage } else { Exit::Failed };
+        Failure::new(exit, StoreError::io("read", &args.file, error))
+    })?;
+    // A signal makes the next read fail, so that the partial directory is removed.
+    let is_interrupted = signals::interrupted()?;
+    let reader = Interruptible::new(reader, &is_interrupted)?;
+    let progress = Progress::start("waiting for the backup", args.quiet);
+    let update = |done, total| progress.update("restoring", done, total);
+    backup::restore_from::<Kv>(reader, &label, &args.data_dir, member, update).map_err(|error| {
+        match is_interrupted() {
+            true => Failure::new(Exit::Interrupted, "interrupted; nothing was restored"),
+            false => restore_error(args, error),
+        }
+    })
+}
+
+fn restore_error(args: &Restore, error: RestoreError) -> Failure {
+    match error {
+        RestoreError::Store(StoreError::Full { .. }) => Failure::failed(format!(
+            "no space left for {}: free some space and restore again",
+            args.data_dir.display()
+        )),
+        RestoreError::Store(StoreError::Corrupt { path, offset, reason, .. }) => {
+            Failure::corrupt(format!(
+                "{} is not a valid backup (at byte {offset}): {reason}; nothing was restored",
+                path.display()
+            ))
+        }
+        RestoreError::Store(error) => Failure::store(error),
+        error @ RestoreError::NotEmpty { .. } => Failure::usage(error),
+        RestoreError::NoCluster => {
+            Failure::usage(format!("{}, with --cluster NAME", RestoreError::NoCluster))
+        }
+        RestoreError::OtherMachine { reason } => Failure::failed(format!(
+            "{reason} (`skiff::backup::restore` in Rust, `Node.restore` in Node.js)"
+        )),
+        error => Failure::failed(error),
+    }
+}
