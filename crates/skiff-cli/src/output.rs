@@ -132,7 +132,10 @@ pub(crate) fn raw(bytes: &[u8]) {
 
 /// Prints stored bytes to stdout: unchanged, unless stdout is a terminal.
 pub(crate) fn value(bytes: &[u8]) {
-    print_text(Stream::Stdout, bytes.to_vec());
+    match io::stdout().is_terminal() {
+        true => raw(escape(bytes, &LAYOUT).as_bytes()),
+        false => raw(bytes),
+    }
 }
 
 /// Prints a value to stdout as one line of JSON.

@@ -75,10 +75,10 @@ async fn leader(client: &Client<Kv>, nodes: &Nodes) -> Option<String> {
 }
 
 fn transfer_error(args: &Transfer, error: &TransferError) -> Failure {
-    let names = args.nodes.addresses();
+    let flags = args.nodes.flags();
     match (error, &args.to) {
         (TransferError::NotLeader { .. } | TransferError::Timeout, _) => Failure::failed(format!(
-            "no leader completed the transfer within {:?}; check `skiff status --nodes {names}`",
+            "no leader completed the transfer within {:?}; check `skiff status {flags}`",
             args.nodes.timeout
         )),
         (TransferError::NotTransferred { why }, Some(name)) => {
@@ -150,8 +150,8 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
             Exit::Unknown,
             format_args!(
                 "the outcome is undecided until a leader commits an entry; check that a majority \
-                 is running with `skiff status --nodes {}`",
-                args.nodes.addresses()
+                 is running with `skiff status {}`",
+                args.nodes.flags()
             ),
         )),
         Fate::OtherInstance => Err(Failure::new(

@@ -163,9 +163,9 @@ impl Job<'_> {
             )),
             BackupError::Snapshot(error) => Failure::failed(format!(
                 "{failed} because no node provided a snapshot: {error}. Check `skiff status \
-                 --nodes {}`. Without a quorum, use --local, or --data-dir for a node that is \
+                 {}`. Without a quorum, use --local, or --data-dir for a node that is \
                  stopped, was restarted or runs an older release",
-                nodes.addresses()
+                nodes.flags()
             )),
             BackupError::Store(StoreError::Full { path }) => {
                 Failure::failed(format!("{failed}: no space left for {}", path.display()))

@@ -41,7 +41,9 @@ pub(crate) struct Init {
 pub(crate) async fn run(args: Init) -> Result<(), Failure> {
     let addresses = args.addresses.parse()?;
     let certificate = args.tls.node_certificate()?;
-    let names = Names::new(args.id.as_deref(), args.cluster.as_deref(), certificate.as_ref())?;
+    // Templates leave SKIFF_CLUSTER empty.
+    let cluster = args.cluster.as_deref().filter(|name| !name.is_empty());
+    let names = Names::new(args.id.as_deref(), cluster, certificate.as_ref())?;
     let (dir, cluster) = (&args.data_dir, names.cluster.as_deref().unwrap_or("skiff"));
     filesystem::kind(dir)?;
     // Both engines read the same snapshots, so `serve` may choose either.

@@ -162,7 +162,7 @@ async fn execute(nodes: &Nodes, command: Command) -> Result<Response, Failure> {
 }
 
 fn write_error(nodes: &Nodes, error: &CommandError) -> Failure {
-    let (names, timeout) = (nodes.addresses(), nodes.timeout);
+    let (flags, timeout) = (nodes.flags(), nodes.timeout);
     match error.outcome() {
         // `NotLeader` means that the client reached only non-leaders until the timeout.
         Outcome::NotApplied
@@ -170,7 +170,7 @@ fn write_error(nodes: &Nodes, error: &CommandError) -> Failure {
         {
             Failure::failed(format!(
                 "no leader was found within {timeout:?}; nothing was written. Check `skiff status \
-                 --nodes {names}`"
+                 {flags}`"
             ))
         }
         Outcome::NotApplied => Failure::failed(format!("{error}; nothing was written")),
@@ -178,7 +178,7 @@ fn write_error(nodes: &Nodes, error: &CommandError) -> Failure {
             Exit::Unknown,
             format!(
                 "{error}. Before retrying, check the key with `skiff get`, and that a majority is \
-                 running with `skiff status --nodes {names}`"
+                 running with `skiff status {flags}`"
             ),
         ),
         Outcome::AppliedResponseLost => Failure::new(
@@ -202,10 +202,10 @@ async fn read(
     let answer = client.query_at(at, consistency, query).await;
     answer.map_err(|error| match (&error, local) {
         (ReadError::Timeout | ReadError::NotLeader { .. }, false) => Failure::failed(format!(
-            "no leader with a quorum responded within {:?}. Check `skiff status --nodes {names}`, \
+            "no leader with a quorum responded within {:?}. Check `skiff status {flags}`, \
              or use --local for a possibly stale read",
             nodes.timeout,
-            names = nodes.addresses()
+            flags = nodes.flags()
         )),
         (ReadError::Timeout, true) => Failure::failed(format!(
             "no response from {}; is the node running?",

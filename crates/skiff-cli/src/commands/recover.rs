@@ -108,7 +108,7 @@ impl Recover {
     }
 }
 
-/// Describes a member that still has a leader, and warns of other survivors.
+/// Describes a member that has a leader or refuses to be asked, and warns of other survivors.
 async fn live_leader(plan: &Plan, tls: &TlsArgs) -> Result<Option<String>, Failure> {
     let mut addresses = Vec::new();
     for (name, address) in &plan.other_members {
@@ -127,10 +127,8 @@ async fn live_leader(plan: &Plan, tls: &TlsArgs) -> Result<Option<String>, Failu
         Some(tls) => Client::<Kv>::with_tls(tls, &addresses),
         None => Client::<Kv>::new(&plan.old_cluster, &addresses),
     };
-    let client = client.map_err(Failure::start)?;
-    for (address, answer) in
-        connect::query_statuses(&client.with_timeout(PROBE_TIMEOUT), &addresses).await
-    {
+    let client = client.map_err(Failure::start)?.with_timeout(PROBE_TIMEOUT);
+    for (address, answer) in connect::query_statuses(&client, &addresses).await {
         let Ok(status) = answer else { continue };
         let is_same = status.instance == Some(format!("{:032x}", plan.instance.0));
         if status.leader.is_some() {
@@ -148,7 +146,14 @@ async fn live_leader(plan: &Plan, tls: &TlsArgs) -> Result<Option<String>, Failu
             ));
         }
     }
-    Ok(None)
+    let refusal = client.connection_errors().into_iter().find(|error| error.tls);
+    Ok(refusal.map(|error| {
+        format!(
+            "the node at {} is running, but cannot be asked whether it has a leader: {}; use --tls \
+             with a certificate of the cluster",
+            error.address, error.reason
+        )
+    }))
 }
 
 fn confirm(args: &Recover, warning: &str) -> Result<(), Failure> {
