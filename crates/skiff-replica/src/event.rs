@@ -258,7 +258,7 @@ pub enum Event {
         /// The store's error message.
         reason: String,
     },
-    /// A notice from opening the store, for example about a torn tail.
+    /// A notice for the operator, for example about a torn tail or an outdated peer list.
     Remark(String),
     /// The command at this index was applied. Not emitted for Skiff's internal entries.
     #[doc(alias = "applied log")]

@@ -3,6 +3,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod changes;
+pub(crate) mod peer_list;
 pub(crate) mod removal;
 pub(crate) mod transfer;
 

@@ -13,8 +13,8 @@ use skiff_core::{Instant, Membership, Message, Node, NodeId};
 use skiff_transport::{Body, Envelope, Genesis, Hello};
 
 pub(crate) use self::{
-    handshake::{Verdict, verify_hello},
-    links::{Links, Peer},
+    handshake::{MISNAMED, Verdict, verify_hello},
+    links::{Dial, Links, Peer},
 };
 use self::{instances::Conflicts, rejections::Rejections};
 use crate::{

@@ -25,7 +25,9 @@ use crate::{
     local::Local,
     log_io::LogIo,
     membership::{
-        Roster, changes, removal,
+        Roster, changes,
+        peer_list::PeerListCheck,
+        removal,
         transfer::{self, Shutdown},
     },
     policy::Policy,
@@ -49,6 +51,7 @@ pub struct Replica {
     cx: Context,
     bootstrap: Bootstrap,
     roster: Roster,
+    peer_list: PeerListCheck,
     snapshots: Snapshots,
     repair_server: RepairServer,
     /// Present until a restarted member has applied its log.
@@ -91,6 +94,7 @@ impl Replica {
             phase: Phase::New,
             bootstrap: Bootstrap::new(founders, &local),
             roster: Roster::default(),
+            peer_list: PeerListCheck::default(),
             snapshots: Snapshots::default(),
             repair_server: RepairServer::default(),
             replay: Replay::at_start(log.last, &local),
@@ -282,7 +286,10 @@ impl Replica {
                     self.bootstrap.peer_added(cx.local.now);
                 }
             }
-            Input::CloseList => self.bootstrap.close_peer_list(),
+            Input::CloseList => {
+                self.bootstrap.close_peer_list();
+                self.peer_list.schedule(&cx.local);
+            }
             Input::Bootstrap => {
                 if matches!(self.phase, Phase::New) && Bootstrap::is_allowed(&cx.local) {
                     self.bootstrap_alone();

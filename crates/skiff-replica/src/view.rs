@@ -36,6 +36,14 @@ impl<'a> View<'a> {
         self.any_in_force(|members| members.is_voter(one) && members.is_voter(other))
     }
 
+    /// Whether a membership that may be in force lists this node ID under another name.
+    pub(crate) fn has_other_name(self, id: NodeId, name: &str) -> bool {
+        let differs = |members: &Membership| {
+            members.nodes.get(&id).is_some_and(|node| !node.name.is_empty() && node.name != name)
+        };
+        self.members.is_some_and(differs) || self.any_in_force(differs)
+    }
+
     fn any_in_force(self, holds: impl Fn(&Membership) -> bool) -> bool {
         self.raft.is_some_and(|raft| raft.memberships_from(raft.committed()).any(holds))
     }

@@ -539,4 +539,12 @@ pub const TABLE: &[Row] = &[
     row(Mutant::StalledSuccessor, "stalled-successor",
         "A command that is slow on every node moves leadership.",
         "stalls", ""),
+
+    // Outsiders.
+    row(Mutant::NameUnchecked, "name-unchecked",
+        "A non-member acts as a member by using its node ID.",
+        "outsiders", ""),
+    row(Mutant::OutsiderBelieved, "outsider-believed",
+        "A non-member has a member's data directory marked as stale.",
+        "outsiders", ""),
 ];

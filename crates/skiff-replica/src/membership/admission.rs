@@ -166,7 +166,7 @@ fn admit(new: &Newcomer, member: &mut Member, cx: &mut Context) -> Result<(), St
         Some(old) if is_learner && members.is_voter(old) => {
             return Err(format!(
                 "the node asks to join as a learner, but voter {} has its name or address: \
-                 remove that voter first",
+                 start the node without --learner, or remove that voter first",
                 View::of(raft).name_of(old)
             ));
         }

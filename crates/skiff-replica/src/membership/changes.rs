@@ -150,10 +150,17 @@ fn node_at(
     let Some((link, peer)) = peer else { return Ok(known) };
     let (name, level) = (peer.hello.name.clone(), peer.hello.feature_level);
     match newcomer(link, links) {
-        Some(Newcomer { joins: Joins::AsLearner, address, .. }) if !is_learner => Err((
-            Why::Learner,
-            format!("`{name}` at {address} was started as a learner: add it as one"),
-        )),
+        // A learner can be promoted even if it is still receiving its initial state.
+        Some(Newcomer { joins: Joins::AsLearner, address, node, .. })
+            if !is_learner && (old.is_some() || !members.contains(node)) =>
+        {
+            Err((
+                Why::Learner,
+                format!(
+                    "`{name}` at {address} was started as a learner: add it as one, or restart it without --learner"
+                ),
+            ))
+        }
         Some(Newcomer { address, .. }) => Ok(Some((peer.node, Node { name, address, level }))),
         None if known.is_some() => Ok(known),
         None if members.contains(peer.node) && Some(peer.node) != old => {

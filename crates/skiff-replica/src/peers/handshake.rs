@@ -6,6 +6,10 @@ use skiff_transport::Standing;
 use super::links::{Link, Links, Peer};
 use crate::{event::Refusal, local::Local, types::LinkId, view::View};
 
+/// The rejection of a peer that uses a member's node ID under another name.
+pub(crate) const MISNAMED: Refusal =
+    Refusal::Protocol { what: "it has the node ID of a member with a different name" };
+
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Accept,
@@ -20,18 +24,21 @@ pub(crate) enum Verdict {
     Reject(Refusal),
 }
 
+/// `is_misnamed` is whether the membership lists the peer's node ID under another name.
 pub(crate) fn verify_hello(
     link: LinkId,
     peer: &Peer,
+    is_misnamed: bool,
     links: &Links,
     view: View<'_>,
     local: &Local,
 ) -> Verdict {
-    Handshake { peer, links, view, local }.verify(link).unwrap_or_else(Verdict::Reject)
+    Handshake { peer, is_misnamed, links, view, local }.verify(link).unwrap_or_else(Verdict::Reject)
 }
 
 struct Handshake<'a> {
     peer: &'a Peer,
+    is_misnamed: bool,
     links: &'a Links,
     view: View<'a>,
     local: &'a Local,
@@ -60,8 +67,15 @@ impl Handshake<'_> {
             let copied = || Refusal::CopiedData { other: self.own_address() };
             return is_loop.then_some(Verdict::Loop).ok_or_else(copied);
         }
-        if before.is_some_and(|before| (before.node, before.boot) != (peer.node, peer.boot)) {
+        let is_same = |before: &Peer| {
+            (before.node, before.boot, &before.hello.name) == (peer.node, peer.boot, &hello.name)
+        };
+        if !before.is_none_or(is_same) {
             return Err(Refusal::Protocol { what: changed });
+        }
+        // Before any check whose outcome affects the member that owns the ID.
+        if self.is_misnamed {
+            return Err(MISNAMED);
         }
         if peer.node == NodeId::default() {
             return Err(Refusal::Protocol { what: "its handshake has no node ID" });
@@ -190,7 +204,7 @@ mod tests {
         let first = connect(&mut cx, 2);
         let verify = |cx: &crate::context::Context, boot| {
             let peer = Peer { boot, ..peer(2) };
-            verify_hello(LinkId::Accepted(9), &peer, cx.links(), View::default(), &cx.local)
+            verify_hello(LinkId::Accepted(9), &peer, false, cx.links(), View::default(), &cx.local)
         };
         assert_eq!(verify(&cx, 0), Verdict::Reject(Refusal::OldData { theirs: 0, seen: 1 }));
         assert!(matches!(verify(&cx, 2), Verdict::Reject(Refusal::CopiedData { .. })));

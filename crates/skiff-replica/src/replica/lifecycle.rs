@@ -176,6 +176,7 @@ impl Replica {
         let members = raft.committed_membership().1.clone();
         let member = Box::new(Member::new(raft, machine, local));
         self.transition(Phase::Member(member));
+        self.reject_misnamed();
         let waiting = self
             .cx
             .links()

@@ -8,7 +8,7 @@ use crate::{
     error::{Refused, ReplicaError},
     event::Refusal,
     membership::{self, admission, changes, removal, transfer::Shutdown},
-    peers::{Peer, Received, Verdict, addresses, verify_hello},
+    peers::{MISNAMED, Peer, Received, Verdict, addresses, verify_hello},
     types::LinkId,
     view::{member_at, member_named},
 };
@@ -159,7 +159,12 @@ impl Replica {
     }
 
     fn hello(&mut self, link: LinkId, peer: Peer) {
-        match verify_hello(link, &peer, self.cx.links(), self.phase.view(), &self.cx.local) {
+        let (is_misnamed, view) = (self.phase.is_misnamed(&peer), self.phase.view());
+        match verify_hello(link, &peer, is_misnamed, self.cx.links(), view, &self.cx.local) {
+            // A client's hello proves nothing about the node whose ID it carries.
+            Verdict::Accept if peer.is_client() => {
+                self.cx.peers.accept(link, peer, view, &mut self.cx.local);
+            }
             Verdict::Accept => self.accept(link, peer),
             Verdict::Replace(replaced) => {
                 self.close_all(replaced, "the peer restarted", true);
@@ -316,7 +321,23 @@ impl Replica {
     pub(super) fn follow_membership(&mut self) {
         if self.phase.member().is_some_and(|member| self.roster.update(&member.raft, &mut self.cx))
         {
+            self.reject_misnamed();
             self.undial_others();
+        }
+    }
+
+    /// Rejects the peers that were accepted before this node learned the name for their ID.
+    pub(super) fn reject_misnamed(&mut self) {
+        let links = self.cx.links();
+        let peers = links.open().filter_map(|link| Some((link, links.peer(link)?)));
+        let misnamed: Vec<_> = peers
+            .filter(|(_, peer)| self.phase.is_misnamed(peer))
+            .map(|(link, peer)| (link, peer.node, links.address(link)))
+            .collect();
+        for (link, node, address) in misnamed {
+            self.reject(link, &address, MISNAMED);
+            // Its boot counter and term must not make the real member look stale.
+            self.cx.peers.forget_node(node);
         }
     }
 
@@ -340,6 +361,7 @@ impl Replica {
             }
         }
         if let Some(member) = self.phase.member() {
+            self.peer_list.check(&member.raft, &mut self.cx);
             member.append_due_digest(&self.cx);
             member.seek_successor(&mut self.cx);
         }

@@ -6,6 +6,7 @@ use crate::{
     apply::Member,
     bootstrap::Joining,
     error::ReplicaError,
+    peers::Peer,
     repair::{Repair, Source},
     stored::Durable,
     view::View,
@@ -58,14 +59,24 @@ impl Phase {
         }
     }
 
+    /// The memberships in this node's own data. Unlike [`view`](Self::view), this includes those of
+    /// a restarted member that is still loading its snapshot.
+    fn stored(&self) -> View<'_> {
+        match self {
+            Self::Joining(joining) => View { raft: joining.raft(), members: None },
+            _ => self.view(),
+        }
+    }
+
     /// Whether this node's own data lists `node` in a membership that may be in force.
     pub(super) fn knows_member(&self, node: NodeId) -> bool {
-        match self {
-            Self::Joining(joining) => {
-                View { raft: joining.raft(), members: None }.may_be_member(node)
-            }
-            _ => self.view().may_be_member(node),
-        }
+        self.stored().may_be_member(node)
+    }
+
+    /// Whether the peer has a member's node ID but not that member's name. A transport can
+    /// authenticate only the name, so this check extends its proof to the ID.
+    pub(super) fn is_misnamed(&self, peer: &Peer) -> bool {
+        !peer.is_client() && self.stored().has_other_name(peer.node, &peer.hello.name)
     }
 
     /// The log from which this node can repair others.

@@ -589,3 +589,21 @@ fn a_newcomer_that_is_killed_early_is_admitted_when_it_comes_back() {
     }
     assert!(reached > 60, "{reached}");
 }
+
+#[test]
+fn a_learner_that_lacks_its_initial_state_can_be_given_a_promotion() {
+    let mut world = World::new();
+    world.add("a", Spec { bootstrap: true, ..Spec::default() });
+    world.elect();
+    let mut learner = world::stranger::Stranger::new(5, "x");
+    learner.hello.joins = skiff_transport::Joins::AsLearner;
+    learner.hello.feature_level = skiff_replica::FEATURE_LEVEL;
+    learner.meets(&mut world, "a");
+    world.run(SECOND / 10);
+    let promotion = MemberChange::AddVoter { address: "x:9".into() };
+    let call = world.call("a", Call::Change(promotion), LONG);
+    world.run(SECOND / 10);
+    assert_eq!(world.answer(&call), None, "the request waits for the learner");
+    let members = world.status("a").core.unwrap().membership;
+    assert_eq!((members.wishes.len(), members.voters.len()), (1, 1));
+}

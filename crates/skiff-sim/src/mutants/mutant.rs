@@ -323,4 +323,10 @@ mutants! {
     // Stalled state machines.
     /// A stalled leader transfers leadership to a voter that is stuck at the same entry.
     StalledSuccessor,
+
+    // Outsiders.
+    /// A hello with a member's node ID is accepted under any name.
+    NameUnchecked,
+    /// `OldCopy` is believed from a node that is not in the membership.
+    OutsiderBelieved,
 }

@@ -4,7 +4,7 @@
 //! checkers then verify that the cluster is unharmed.
 
 use skiff_replica::{
-    FEATURE_LEVEL, Input, Job, LinkId, ReplicaError, Standing,
+    FEATURE_LEVEL, Index, Input, Job, LinkId, ReplicaError, Standing, Term,
     core::NodeId,
     storage::Opening,
     transport::{self as wire, Body, Envelope, Hello, Signal},
@@ -63,37 +63,47 @@ impl World<'_, '_> {
         Ok(())
     }
 
-    /// A non-member claims that the node's data is a stale copy. The node must not believe it.
+    /// A non-member claims that the node's data is a stale copy, under its own ID and under that of
+    /// each other member. The node must not believe it.
     fn call_stale(&mut self, member: usize) -> Step {
+        let process = self.nodes[member].process.as_ref();
+        let Some(raft) = process.and_then(|process| process.replica.raft()) else { return Ok(()) };
+        let others = raft.membership().nodes.iter().filter(|(id, _)| **id != raft.id());
+        let others: Vec<_> = others.map(|(id, node)| (*id, node.address.clone())).collect();
+        for (from, address) in [(OUTSIDER, String::new())].into_iter().chain(others) {
+            self.call_stale_as(member, from, address)?;
+        }
+        Ok(())
+    }
+
+    fn call_stale_as(&mut self, member: usize, from: NodeId, address: String) -> Step {
         let Some(process) = &self.nodes[member].process else { return Ok(()) };
         let identity = process.replica.identity();
+        // It claims more progress than any member has made, so only its name gives it away.
         let hello = Hello {
             cluster: identity.cluster.clone(),
             instance: identity.instance.map(|instance| instance.0),
             name: "outsider".to_owned(),
+            address,
             standing: wire::Standing::Member,
             feature_level: FEATURE_LEVEL,
+            term: Term(u64::MAX),
+            durable: Index(u64::MAX),
             ..Hello::default()
         };
         self.contact(member, Signal::Up)?;
         for body in [Body::Hello(Box::new(hello)), Body::OldCopy { reason: String::new() }] {
-            self.contact(
-                member,
-                Signal::Received(Envelope {
-                    group: 0,
-                    from: OUTSIDER,
-                    to: NodeId(0),
-                    boot: 1,
-                    body,
-                }),
-            )?;
+            let envelope = Envelope { group: 0, from, to: NodeId(0), boot: u64::MAX, body };
+            self.contact(member, Signal::Received(envelope))?;
         }
         self.contact(member, Signal::Down(String::new()))?;
         let replica = self.nodes[member].process.as_ref().map(|process| &process.replica);
         if replica.is_some_and(|replica| {
-            replica.raft().is_none() && replica.identity().standing == Standing::Member
+            let standing = replica.identity().standing;
+            replica.raft().is_none() && matches!(standing, Standing::Member | Standing::Lost)
         }) {
-            return Err(self.failure(CHECK, format!("a non-member's message disabled n{member}")));
+            let message = format!("a non-member that used the ID {from} disabled n{member}");
+            return Err(self.failure(CHECK, message));
         }
         Ok(())
     }
