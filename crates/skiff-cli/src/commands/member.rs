@@ -1,15 +1,21 @@
 //! `skiff member`: lists and changes the cluster's membership.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use comfy_table::{Table, presets};
-use skiff::{ChangeError, Client, MemberChange, ReadError, Status};
+use skiff::{Address, ChangeError, Client, MemberChange, ReadError, Status};
 use skiff_kv::Kv;
 
 use crate::{
+    commands::doctor::text::{printable, shell_word},
     connect::{self, Nodes},
     error::{Exit, Failure},
     output,
 };
+
+/// How long to wait for a new member's status, which is only needed for a note.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 pub(crate) struct Member {
@@ -29,6 +35,14 @@ Example:
 Example:
   skiff member add 127.0.0.1:7004")]
     Add(MemberAdd),
+    /// Promote a learner to a voter, once it has caught up
+    #[command(after_help = "\
+Succeeds if the member is a voter already. If the timeout expires first (exit code 4), the leader
+still completes the promotion; `skiff member add ADDRESS --learner` cancels it.
+
+Example:
+  skiff member promote n4 --timeout 1m")]
+    Promote(MemberPromote),
     /// Remove a member; it keeps its data and does not rejoin by itself
     #[command(after_help = "\
 Example:
@@ -52,11 +66,19 @@ struct MemberList {
 
 #[derive(Args, Debug)]
 struct MemberAdd {
-    /// Address of the new node
-    address: String,
+    /// Address of the new node, as HOST:PORT
+    address: Address,
     /// Add it as a learner, which replicates the log but does not vote
     #[arg(long)]
     learner: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+#[derive(Args, Debug)]
+struct MemberPromote {
+    /// Name of the learner to promote
+    name: String,
     #[command(flatten)]
     nodes: Nodes,
 }
@@ -73,52 +95,99 @@ struct MemberRemove {
 struct MemberReplace {
     /// Name of the member to replace
     name: String,
-    /// Address of the new node
-    address: String,
+    /// Address of the new node, as HOST:PORT
+    address: Address,
     #[command(flatten)]
     nodes: Nodes,
 }
 
 pub(crate) async fn run(member: Member) -> Result<(), Failure> {
-    let (nodes, change, message) = match member.command {
-        MemberCommand::List(args) => return list(&args.nodes, args.json).await,
-        MemberCommand::Add(args) => {
-            let address = args.address;
-            let (change, role) = match args.learner {
-                true => (MemberChange::AddLearner { address: address.clone() }, "learner"),
-                false => (MemberChange::AddVoter { address: address.clone() }, "voter"),
-            };
-            (args.nodes, change, format!("the node at {address} is now a {role}"))
-        }
-        MemberCommand::Remove(args) => {
-            let message = format!("removed `{}` from the cluster", args.name);
-            (args.nodes, MemberChange::Remove { name: args.name }, message)
-        }
-        MemberCommand::Replace(args) => {
-            let message = format!("the node at {} replaced `{}`", args.address, args.name);
-            let change = MemberChange::Replace { name: args.name, address: args.address };
-            (args.nodes, change, message)
-        }
+    match member.command {
+        MemberCommand::List(args) => list(&args.nodes, args.json).await,
+        MemberCommand::Add(args) => add(args).await,
+        MemberCommand::Promote(args) => promote(args).await,
+        MemberCommand::Remove(args) => remove(args).await,
+        MemberCommand::Replace(args) => replace(args).await,
+    }
+}
+
+async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Failure> {
+    let (change, role) = match learner {
+        true => (MemberChange::AddLearner { address: address.to_string() }, "learner"),
+        false => (MemberChange::AddVoter { address: address.to_string() }, "voter"),
     };
-    let changed = nodes.client()?.change(change).await;
-    changed.map_err(|error| change_error(&nodes, &error))?;
-    output::line(message);
+    let client = nodes.client()?;
+    client.change(change).await.map_err(|error| change_error(&nodes, &error))?;
+    output::line(format_args!("the node at {address} is now a {role}"));
+    note_unstored_host_name(client, &address).await;
     Ok(())
 }
 
+async fn promote(MemberPromote { name, nodes }: MemberPromote) -> Result<(), Failure> {
+    nodes.client()?.promote(&name).await.map_err(|error| change_error(&nodes, &error))?;
+    output::line(format_args!("`{}` is now a voter", printable(&name)));
+    Ok(())
+}
+
+async fn remove(MemberRemove { name, nodes }: MemberRemove) -> Result<(), Failure> {
+    let change = MemberChange::Remove { name: name.clone() };
+    nodes.client()?.change(change).await.map_err(|error| change_error(&nodes, &error))?;
+    output::line(format_args!("removed `{}` from the cluster", printable(&name)));
+    note_valid_certificate(&nodes, &name);
+    Ok(())
+}
+
+async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Result<(), Failure> {
+    let change = MemberChange::Replace { name: name.clone(), address: address.to_string() };
+    let client = nodes.client()?;
+    client.change(change).await.map_err(|error| change_error(&nodes, &error))?;
+    output::line(format_args!("the node at {address} replaced `{}`", printable(&name)));
+    note_valid_certificate(&nodes, &name);
+    note_unstored_host_name(client, &address).await;
+    Ok(())
+}
+
+/// Removal does not invalidate a certificate, and a peer certificate grants everything.
+fn note_valid_certificate(nodes: &Nodes, name: &str) {
+    if nodes.tls.is_some() {
+        let name = printable(name);
+        output::note(format_args!(
+            "note: the removed node can come back while its certificate is valid; unless a new \
+             node keeps the name `{name}`, revoke it with `skiff cert revoke CERTS_DIR {}`",
+            shell_word(&name)
+        ));
+    }
+}
+
+/// The membership holds the address that a node advertises. Says so if that is an IP address
+/// although the operator gave a host name.
+async fn note_unstored_host_name(client: Client<Kv>, given: &Address) {
+    if given.ip().is_some() {
+        return;
+    }
+    let Ok(status) = client.with_timeout(STATUS_TIMEOUT).status(given.as_str()).await else {
+        return;
+    };
+    if let Some(stored) = status.address.parse::<Address>().ok().filter(|it| it.ip().is_some()) {
+        output::note(format_args!(
+            "note: the cluster stores {stored}, the address that the node advertises; to store the \
+             host name, restart the node with --advertise {given}"
+        ));
+    }
+}
+
 fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
-    let names = nodes.addresses();
+    let flags = nodes.flags();
     match error {
         ChangeError::Timeout { begun: true } | ChangeError::Disconnected => Failure::new(
             Exit::Unknown,
-            format!("{error}. Check its progress with `skiff member list --nodes {names}`"),
+            format!("{error}. Check its progress with `skiff member list {flags}`"),
         ),
         ChangeError::NotLeader { .. } | ChangeError::Timeout { .. } => Failure::failed(format!(
-            "no leader was found within {:?}; nothing was changed. Check `skiff status --nodes \
-             {names}`",
+            "no leader was found within {:?}; nothing was changed. Check `skiff status {flags}`",
             nodes.timeout
         )),
-        _ => Failure::failed(error),
+        _ => Failure::failed(printable(&error.to_string())),
     }
 }
 
@@ -133,10 +202,10 @@ async fn list(nodes: &Nodes, json: bool) -> Result<(), Failure> {
     for member in &status.members {
         let leads = status.leader.as_deref() == Some(member.name.as_str());
         let role = if leads { "leader" } else { member.role.as_str() };
-        table.add_row([member.name.as_str(), member.address.as_str(), role]);
+        table.add_row([member.name.as_str(), member.address.as_str(), role].map(printable));
     }
     output::line(table.trim_fmt());
-    status.waiting_for.iter().for_each(output::line);
+    status.waiting_for.iter().map(|reason| printable(reason)).for_each(output::line);
     Ok(())
 }
 

@@ -1,5 +1,9 @@
 //! Members come, go and come back, as real processes with real files.
 
+#[cfg(target_os = "linux")]
+mod host_names;
+mod operating;
+
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -1,5 +1,7 @@
 //! Admin requests: status, membership, leadership, snapshots and state comparison.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use skiff_replica::{
     ChangeError, CommandError, Comparison, EntryPosition, Fate, MemberChange, Outcome, ReadError,
@@ -17,6 +19,9 @@ use crate::{
     response::{decode_comparison, decode_fate, decode_taken},
     status::Status,
 };
+
+/// How long to wait for the status of a leader that another member named.
+const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<M> Client<M> {
     /// Returns the status of the node at this address.
@@ -40,7 +45,61 @@ impl<M> Client<M> {
     ///
     /// If the change is rejected or does not complete in time.
     pub async fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
-        let deadline = Instant::now() + self.timeout;
+        self.change_within(change, self.timeout).await
+    }
+
+    /// Promotes the named learner to a voter, like [`Node::promote`](crate::Node::promote).
+    ///
+    /// # Errors
+    ///
+    /// If no member has this name, the learner has no address or is not connected to the leader, or
+    /// the promotion does not complete in time.
+    pub async fn promote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
+        let (name, status) = (name.into(), |timeout| self.leader_status(timeout));
+        match Status::prepare_promotion(&name, self.timeout, status).await? {
+            Some((change, timeout)) => self.change_within(change, timeout).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The leader's status, or a follower's if this client cannot reach the leader directly.
+    async fn leader_status(&self, timeout: Duration) -> Result<Status, ChangeError> {
+        let deadline = Instant::now() + timeout;
+        let with_leader = |attempt: &Attempt| match attempt {
+            Attempt::Answered(Ok(json)) => {
+                serde_json::from_slice(json).ok().filter(|status: &Status| status.leader.is_some())
+            }
+            _ => None,
+        };
+        let is_final = |refused: &Refused| {
+            !matches!(refused, Refused::Stopped { .. } | Refused::NotLeader { .. })
+        };
+        let mut again = |attempt: &Attempt| match attempt {
+            Attempt::Answered(Err(refused)) if is_final(refused) => false,
+            _ => with_leader(attempt).is_none() && Instant::now() + RETRY_DELAY < deadline,
+        };
+        let policy = Policy::IdempotentWhile(&mut again);
+        let attempt = self.cluster.retry(&Ask::Status, Route::LEADER, policy, deadline).await.1;
+        let status = match (with_leader(&attempt), attempt) {
+            (Some(status), _) => status,
+            (None, Attempt::Answered(Err(refused))) if is_final(&refused) => {
+                return Err(refused.into());
+            }
+            (None, _) => return Err(ChangeError::Timeout { begun: false }),
+        };
+        let leader = status.leader_address.as_ref().filter(|_| status.state != "leader");
+        let Some(leader) = leader else { return Ok(status) };
+        let deadline = Instant::now() + LEADER_STATUS_TIMEOUT.min(timeout / 4);
+        let attempt = self.cluster.retry_at(leader, &Ask::Status, deadline).await;
+        Ok(with_leader(&attempt).unwrap_or(status))
+    }
+
+    async fn change_within(
+        &self,
+        change: MemberChange,
+        timeout: Duration,
+    ) -> Result<(), ChangeError> {
+        let deadline = Instant::now() + timeout;
         let is_removal = matches!(change, MemberChange::Remove { .. });
         let mut begun = false;
         let policy = Policy::Idempotent { maybe_applied: &mut begun };

@@ -1,10 +1,13 @@
 //! Membership changes.
 
+mod promotion;
+
 use std::time::Duration;
 
 use skiff_replica::{Call, ChangeError, MemberChange, Snapshots};
 
 use super::Node;
+use crate::status::Status;
 
 /// Membership changes. Any node accepts them and forwards them to the leader. Each method returns
 /// once the change is committed, or after the [change timeout](crate::Options::change_timeout). The
@@ -29,6 +32,28 @@ impl<M: Snapshots> Node<M> {
     /// learner whose promotion is pending: see [`Status::waiting_for`](crate::Status).
     pub async fn add_voter(&self, address: impl Into<String>) -> Result<(), ChangeError> {
         self.change(MemberChange::AddVoter { address: address.into() }).await
+    }
+
+    /// Promotes the named learner to a voter, once it has caught up and all voters respond. Returns
+    /// after the promotion, and succeeds if the member is a voter already. The role is stored in the
+    /// membership, so it outlasts a restart with [`learner`](crate::Builder::learner).
+    ///
+    /// # Errors
+    ///
+    /// If no member has this name, or the learner has no address or is not connected to this node.
+    /// After [`ChangeError::Timeout`] the promotion may be pending, as for
+    /// [`add_voter`](Self::add_voter); [`add_learner`](Self::add_learner) cancels it.
+    pub async fn promote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
+        let (name, timeout) = (name.into(), self.options().change_timeout);
+        let status = |_| async {
+            let status = self.status().await;
+            let has_stopped = self.shared.ended.borrow().is_some();
+            if has_stopped { Err(ChangeError::Stopped) } else { Ok(status) }
+        };
+        match Status::prepare_promotion(&name, timeout, status).await? {
+            Some((change, timeout)) => self.call_change(Call::Change(change), timeout).await,
+            None => Ok(()),
+        }
     }
 
     /// Removes the named member. It is notified, and stays out of the cluster until it is started

@@ -1,8 +1,10 @@
 //! Members come and go while their cluster serves, in one process.
 
-use skiff::{Event, Node, Why, transport::MemoryNetwork};
+use std::time::Duration;
 
-use crate::common::{leader, soon, start, three};
+use skiff::{ChangeError, Client, Event, Node, Why, transport::MemoryNetwork};
+
+use crate::common::{Counter, leader, soon, start, three};
 
 async fn roles<M: skiff::Snapshots>(node: &Node<M>) -> Vec<String> {
     let members = node.status().await.members;
@@ -76,4 +78,30 @@ async fn a_leader_that_leaves_is_followed_by_another() {
     assert_eq!(soon("done", new.command(1)).await.unwrap(), 2);
     let mut status = old.watch();
     soon("removed", status.wait_for(|status| status.standing == "removed")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_learner_is_promoted_by_name_through_any_node() {
+    let network = MemoryNetwork::new();
+    let founder = start(&network, &["a"], |builder| builder.bootstrap()).await.remove(0);
+    soon("ready", founder.ready()).await.unwrap();
+    let others =
+        start(&network, &["b", "c", "d"], |builder| builder.peers(Vec::<String>::new())).await;
+    soon("added", founder.add_learner("b")).await.unwrap();
+    // The learner itself may not know yet that it is a member.
+    soon("promoted", others[0].promote("b")).await.unwrap();
+    soon("repeated", founder.promote("b")).await.unwrap();
+    soon("the leader", founder.promote("a")).await.unwrap();
+    soon("added", founder.add_learner("c")).await.unwrap();
+    soon("added", founder.add_learner("d")).await.unwrap();
+    let client = Client::<Counter>::over(network.transport(), "skiff", ["b"]).unwrap();
+    soon("promoted", client.with_timeout(Duration::MAX).promote("c")).await.unwrap();
+    let mut status = others[1].watch();
+    soon("a voter", status.wait_for(|status| status.voter)).await.unwrap();
+    assert_eq!(roles(&others[1]).await, ["a voter", "b voter", "c voter", "d learner"]);
+
+    let error = soon("refused", founder.promote("x")).await.unwrap_err();
+    assert_eq!(error.code(), Why::UnknownMember.code(), "{error}");
+    others[2].stop().await.unwrap();
+    assert_eq!(others[2].promote("d").await, Err(ChangeError::Stopped));
 }

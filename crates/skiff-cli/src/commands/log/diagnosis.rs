@@ -234,10 +234,24 @@ impl Diagnosis {
             Startup::Rejoin { .. } => format!(
                 "start the node with {} running: once a majority has everything this node had, it \
                  quarantines its files in the same directory and rejoins as a new node; delete \
-                 nothing. {no_quorum}",
-                names(&self.other_voters())
+                 nothing. {no_quorum}{}",
+                names(&self.other_voters()),
+                self.stale_mark_advice()
             ),
             Startup::Resume => "start the node; no repair is needed".to_owned(),
+        }
+    }
+
+    /// A sentence on how to clear the stale mark, if the directory has it.
+    fn stale_mark_advice(&self) -> String {
+        match self.inspection.identity() {
+            Ok(Some(identity)) if identity.standing == Standing::Lost => format!(
+                ". If the directory is certainly not an old copy, `skiff recover {} \
+                 --clear-lost-mark` clears the mark; on an old copy that can lose acknowledged \
+                 writes",
+                self.dir.display()
+            ),
+            _ => String::new(),
         }
     }
 

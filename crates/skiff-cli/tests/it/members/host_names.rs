@@ -1,0 +1,133 @@
+//! Host names stay names. Each process sees a private `/etc/hosts` with loopback addresses.
+
+use std::{fs, net::SocketAddrV4, process::Command, time::Instant};
+
+use serde_json::Value;
+
+use crate::common::{PATIENCE, SKIFF, Server, free_address, path, said, skip};
+
+const HOSTS: [&str; 6] = ["a", "b", "c", "d", "b2", "d2"];
+
+struct Network {
+    folder: tempfile::TempDir,
+    /// An IP address and a port for each of `HOSTS`.
+    sockets: [SocketAddrV4; 6],
+}
+
+impl Network {
+    fn new() -> Option<Self> {
+        let sockets = HOSTS.map(|_| free_address().parse().unwrap());
+        let network = Self { folder: tempfile::tempdir().unwrap(), sockets };
+        network.write_hosts();
+        if network.command(&["--version"]).output().is_ok_and(|output| output.status.success()) {
+            return Some(network);
+        }
+        skip("cannot mount a private /etc/hosts with `unshare`");
+        None
+    }
+
+    /// Points all names at other IP addresses, in a range that `free_address` does not use.
+    fn renumber(&mut self) {
+        for socket in &mut self.sockets {
+            let [loopback, high, middle, low] = socket.ip().octets();
+            socket.set_ip([loopback, high + 128, middle, low].into());
+        }
+        self.write_hosts();
+    }
+
+    fn write_hosts(&self) {
+        let lines = HOSTS.map(|host| format!("{} {host}.test\n", self.socket(host).ip()));
+        fs::write(self.folder.path().join("hosts"), lines.concat()).unwrap();
+    }
+
+    fn socket(&self, host: &str) -> SocketAddrV4 {
+        self.sockets[HOSTS.iter().position(|one| *one == host).unwrap()]
+    }
+
+    fn address(&self, host: &str) -> String {
+        format!("{host}.test:{}", self.socket(host).port())
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount", "sh", "-c"]);
+        command.arg(r#"mount --bind "$0" /etc/hosts && exec "$@""#);
+        command.arg(self.folder.path().join("hosts")).arg(SKIFF).args(args);
+        command
+    }
+
+    fn start(&self, name: &str, host: &str) -> Server {
+        self.start_at(name, &self.address(host))
+    }
+
+    fn start_at(&self, name: &str, address: &str) -> Server {
+        let dir = self.folder.path().join(name);
+        let mode = if name == "a" { "--bootstrap" } else { "--wait" };
+        let args = ["serve", "--id", name, "--listen", address, "--data-dir", path(&dir), mode];
+        let mut server = Server::spawn(self.command(&args));
+        server.hear("listens on");
+        server
+    }
+
+    /// Returns what a successful client command printed, on stdout and stderr.
+    fn run(&self, args: &[&str]) -> String {
+        let options = ["--nodes", &self.address("a"), "--timeout", "25s"];
+        let output = self.command(args).args(options).output().unwrap();
+        assert!(output.status.success(), "{args:?}: {}", said(&output));
+        said(&output)
+    }
+
+    fn until_members_are_at(&self, hosts: [&str; 3]) {
+        let (wanted, end) = (hosts.map(|host| self.address(host)), Instant::now() + PATIENCE);
+        loop {
+            let list = self.run(&["member", "list", "--json"]);
+            let members: Vec<Value> = serde_json::from_str(&list).unwrap();
+            if members.iter().map(|member| &member["address"]).eq(&wanted) {
+                return;
+            }
+            assert!(Instant::now() < end, "{list} is not {wanted:?}");
+        }
+    }
+}
+
+#[test]
+fn a_cluster_follows_its_host_names_to_new_ip_addresses() {
+    let Some(mut network) = Network::new() else { return };
+    let servers = ["a", "b", "c", "d"].map(|name| network.start(name, name));
+    network.run(&["member", "add", &network.address("b")]);
+    network.run(&["member", "add", &network.address("c")]);
+    network.run(&["member", "replace", "c", &network.address("d")]);
+    network.run(&["put", "k", "v"]);
+    network.until_members_are_at(["a", "b", "d"]);
+    drop(servers);
+
+    network.renumber();
+    let [a, b, d] = ["a", "b", "d"].map(|name| network.start(name, name));
+    assert_eq!(network.run(&["get", "k"]), "v\n");
+    network.until_members_are_at(["a", "b", "d"]);
+
+    // `a` misses an entry, so it cannot lead. The other two move, and have only its hints to find
+    // each other by.
+    drop(a);
+    let both = format!("{},{}", network.address("b"), network.address("d"));
+    let end = Instant::now() + PATIENCE;
+    let put = ["put", "k", "w", "--nodes", &both];
+    while !network.command(&put).output().unwrap().status.success() {
+        assert!(Instant::now() < end, "`b` and `d` elect no leader");
+    }
+    drop((b, d));
+    let _servers = [("a", "a"), ("b", "b2"), ("d", "d2")].map(|(id, at)| network.start(id, at));
+    network.until_members_are_at(["a", "b2", "d2"]);
+    assert_eq!(network.run(&["get", "k"]), "w\n");
+}
+
+#[test]
+fn a_host_name_that_the_node_does_not_advertise_is_reported() {
+    let Some(network) = Network::new() else { return };
+    let (name, ip) = (network.address("c"), network.socket("c").to_string());
+    let _servers = [network.start("a", "a"), network.start("b", "b"), network.start_at("c", &ip)];
+    assert!(!network.run(&["member", "add", &network.address("b")]).contains("note"));
+    let said = network.run(&["member", "add", &name]);
+    assert!(said.contains(&format!("the cluster stores {ip}")), "{said}");
+    assert!(said.contains(&format!("--advertise {name}")), "{said}");
+}

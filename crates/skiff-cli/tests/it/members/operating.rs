@@ -1,0 +1,161 @@
+//! Promotion, arguments, warnings and the stale mark.
+
+use std::{path::Path, time::Instant};
+
+use skiff::{
+    Node, Standing, Tls,
+    core::NodeId,
+    disk::DiskPersistence,
+    storage::{Identity, Opening, Persistence, Store},
+};
+use skiff_kv::Kv;
+
+use super::Nodes;
+use crate::common::{PATIENCE, free_address, path, said, skiff};
+
+fn open(dir: &Path, name: &str) -> Store {
+    let (cluster, name) = ("skiff".to_owned(), Some(name.to_owned()));
+    let opening = Opening { cluster, name, fresh_node: NodeId(1), ..Opening::default() };
+    DiskPersistence::new(dir).open(&opening).unwrap()
+}
+
+#[test]
+fn a_promoted_learner_stays_a_voter_after_a_restart_with_its_old_flags() {
+    let mut nodes = Nodes::lone();
+    let (learner, leader) = (nodes.add(), nodes.addresses[0].clone());
+    let flags = ["--peers", &leader, "--learner"];
+    nodes.start(learner, &flags);
+    nodes.until(&["n0 voter", "n1 learner"]);
+    nodes.server(learner).hear("follows");
+    let promote = |name| skiff(&["member", "promote", name, "--nodes", &leader, "--timeout", "4s"]);
+
+    let unknown = promote("n7");
+    assert_eq!(unknown.status.code(), Some(1));
+    assert!(said(&unknown).contains("no member is named `n7`; the members are `n0`, `n1`"));
+
+    nodes.kill(learner);
+    let end = Instant::now() + PATIENCE;
+    while nodes.run(&["status", "--json"]).replace(' ', "").contains(r#""connected":true"#) {
+        assert!(Instant::now() < end, "the leader did not notice the closed connection");
+    }
+    let down = promote("n1");
+    assert_eq!(down.status.code(), Some(1));
+    assert!(said(&down).contains("is not connected to `n0`"), "{}", said(&down));
+    assert_eq!(nodes.members(), ["n0 voter", "n1 learner"]);
+
+    nodes.start(learner, &flags);
+    nodes.server(learner).hear("follows");
+    for _ in 0..2 {
+        assert_eq!(nodes.run(&["member", "promote", "n1"]), "`n1` is now a voter\n");
+    }
+    nodes.kill(learner);
+    nodes.start(learner, &flags);
+    // The write needs both voters.
+    nodes.run(&["put", "k", "v"]);
+    assert_eq!(nodes.members(), ["n0 voter", "n1 voter"]);
+}
+
+#[test]
+fn an_unusable_address_is_a_usage_error() {
+    let nobody = free_address();
+    for (address, reason) in [
+        ("http://127.0.0.1:7001", "not a URL"),
+        ("127.0.0.1", "the port is missing"),
+        ("0.0.0.0:7001", "wildcard"),
+        (":7001", "the host is missing"),
+        ("", "empty"),
+        ("d=127.0.0.1:7001", "`NAME=`"),
+        ("127.0.0.1:7001,127.0.0.1:7002", "not a list"),
+    ] {
+        for command in [&["member", "add"][..], &["member", "replace", "n1"]] {
+            let output = skiff(&[command, &[address, "--nodes", &nobody]].concat());
+            assert_eq!(output.status.code(), Some(2), "{address}: {}", said(&output));
+            assert!(said(&output).contains(reason), "{}", said(&output));
+        }
+    }
+}
+
+#[test]
+fn control_characters_in_a_stored_name_are_escaped() {
+    let mut nodes = Nodes::new();
+    let node = nodes.add();
+    let (dir, address) = (nodes.dir(node), nodes.addresses[node].clone());
+    drop(open(&dir, "it's\r\n\u{1b}[2J"));
+    let args = ["--listen", &address, "--data-dir", path(&dir), "--bootstrap"];
+    nodes.servers[node] = Some(crate::common::Server::start(&args));
+    nodes.server(node).hear("leads in term");
+    let unknown = |command| said(&skiff(&["member", command, "x", "--nodes", &address]));
+    for text in [nodes.run(&["member", "list"]), unknown("remove"), unknown("promote")] {
+        assert!(text.contains(r"s\r\n\u{1b}[2J"), "{text:?}");
+        assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
+    }
+}
+
+#[test]
+fn an_outdated_peer_list_is_reported() {
+    let mut nodes = Nodes::formed();
+    let (_, added) = nodes.waiting();
+    nodes.run(&["member", "replace", "n2", &added]);
+    nodes.kill(2);
+    nodes.kill(1);
+    let original = nodes.addresses[..3].join(",");
+    nodes.start(1, &["--peers", &original]);
+    let warning = nodes.server(1).hear("differs from the stored membership");
+    let removed = &nodes.addresses[2];
+    let expected = format!("not members: {removed}; members but not listed: `n3` at {added}");
+    assert!(warning.contains(&expected), "{warning}");
+}
+
+#[test]
+fn a_cluster_that_is_wrongly_marked_as_stale_returns_once_the_marks_are_cleared() {
+    let mut nodes = Nodes::formed();
+    for node in 0..3 {
+        nodes.kill(node);
+        let mut store = open(&nodes.dir(node), &nodes.names[node]);
+        let marked = Identity { standing: Standing::Lost, ..store.identity.clone() };
+        store.log.identify(&marked).unwrap();
+    }
+    (0..3).for_each(|node| nodes.start_with_peers(node));
+    for node in 0..3 {
+        let dir = nodes.dir(node);
+        let clear = ["recover", path(&dir), "--clear-lost-mark", "--yes"];
+        nodes.server(node).hear("this node's data is lost");
+        assert!(said(&skiff(&clear)).contains("stop that node first"));
+        nodes.kill(node);
+        let plan = said(&skiff(&["log", "repair-plan", path(&dir)]));
+        assert!(plan.contains("--clear-lost-mark"), "{plan}");
+        let unconfirmed = skiff(&clear[..3]);
+        assert!(!unconfirmed.status.success());
+        assert!(said(&unconfirmed).contains("may lose acknowledged writes"));
+        assert!(said(&skiff(&clear)).contains("cleared the stale-copy mark"));
+    }
+    (0..3).for_each(|node| nodes.start_with_peers(node));
+    assert_eq!(nodes.run(&["get", "k"]), "v\n");
+    nodes.until(&["n0 voter", "n1 voter", "n2 voter"]);
+}
+
+#[test]
+fn a_removal_under_tls_names_the_command_that_revokes_the_certificate() {
+    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let certs = dir.path().join("certs");
+    let init = skiff(&["cert", "init", path(&certs), "--cluster", "skiff", "--nodes", "a,b,c"]);
+    assert!(init.status.success(), "{}", said(&init));
+    let [a, b, c] = [(); 3].map(|()| free_address());
+    let _nodes = [("a", &a), ("b", &b), ("c", &c)].map(|(name, address)| {
+        let tls = Tls::from_dir(certs.join(name)).unwrap();
+        let node = Node::builder().state_machine(Kv::new()).id(name).listen(address).tls(tls);
+        let node = if name == "a" { node.bootstrap() } else { node.forbid_bootstrap() };
+        runtime.block_on(node.start()).unwrap()
+    });
+    let admin = certs.join("admin");
+    let notes = |args: &[&str]| {
+        let options = ["--nodes", &a, "--tls", path(&admin), "--timeout", "25s"];
+        let output = skiff(&[&["member"], args, &options].concat());
+        assert!(output.status.success(), "{args:?}: {}", said(&output));
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert!(!notes(&["add", &b, "--learner"]).contains("revoke"));
+    assert!(!notes(&["promote", "b"]).contains("revoke"));
+    assert!(notes(&["replace", "b", &c]).contains("`skiff cert revoke CERTS_DIR b`"));
+    assert!(notes(&["remove", "c"]).contains("`skiff cert revoke CERTS_DIR c`"));
+}

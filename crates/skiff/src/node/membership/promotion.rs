@@ -1,0 +1,109 @@
+//! Turns a promotion by name into `AddVoter` with the learner's address, which a leader of any
+//! release serves. Shared by [`Node`](crate::Node) and [`Client`](crate::Client).
+
+use std::time::Duration;
+
+use skiff_replica::{ChangeError, MemberChange, Why};
+use tokio::time::{Instant, sleep};
+
+use crate::status::{MemberStatus, Status};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How long a learner may take to connect, or a follower to learn of a new member.
+const GRACE: Duration = Duration::from_secs(3);
+
+impl Status {
+    /// Returns the change that promotes `name` and the rest of `timeout`, or `None` if no change is
+    /// needed. `fetch` gets the time that is left, and returns a member's current status.
+    pub(crate) async fn prepare_promotion<F: Future<Output = Result<Self, ChangeError>>>(
+        name: &str,
+        timeout: Duration,
+        fetch: impl Fn(Duration) -> F,
+    ) -> Result<Option<(MemberChange, Duration)>, ChangeError> {
+        let started = Instant::now();
+        let left = || timeout.saturating_sub(started.elapsed());
+        loop {
+            let status = fetch(left()).await?;
+            if status.leader.is_some() {
+                match status.promotion(name) {
+                    Ok(change) => return Ok(change.map(|change| (change, left()))),
+                    Err(error) if status.is_final(&error) => return Err(error),
+                    Err(error) if started.elapsed() >= GRACE.min(timeout / 2) => return Err(error),
+                    Err(_) => {}
+                }
+            }
+            if left() <= POLL_INTERVAL {
+                return Err(ChangeError::Timeout { begun: false });
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn promotion(&self, name: &str) -> Result<Option<MemberChange>, ChangeError> {
+        let refuse = |why, message| Err(ChangeError::Refused { why, message });
+        let quoted = |name: &str| format!("`{}`", name.escape_debug());
+        // During a replacement two members share a name, and the new one is meant.
+        let named = self.members.iter().filter(|member| member.name == name);
+        let member = named.min_by_key(|member| (member.role == "leaving", member.role == "voter"));
+        let Some(MemberStatus { address, role, .. }) = member else {
+            let names: Vec<_> = self.members.iter().map(|member| quoted(&member.name)).collect();
+            let (name, names) = (quoted(name), names.join(", "));
+            let message = format!("no member is named {name}; the members are {names}");
+            return refuse(Why::UnknownMember, message);
+        };
+        let is_connected = self.id == name
+            || self.peers.iter().any(|peer| peer.connected && peer.id.as_deref() == Some(name));
+        let name = quoted(name);
+        match role.as_str() {
+            "leaving" => refuse(Why::InProgress, format!("{name} is being removed")),
+            "voter" if address.is_empty() => Ok(None),
+            _ if address.is_empty() => refuse(
+                Why::NobodyThere,
+                format!("learner {name} has no address: restart it with a listen address"),
+            ),
+            "learner" if !is_connected => refuse(
+                Why::Unready,
+                format!(
+                    "learner {name} at {} is not connected to {}, so it was not promoted: start \
+                     it or check its connection, then try again",
+                    address.escape_debug(),
+                    quoted(&self.id)
+                ),
+            ),
+            // For a voter, the leader only confirms that the promotion is committed.
+            _ => Ok(Some(MemberChange::AddVoter { address: address.clone() })),
+        }
+    }
+
+    /// Whether waiting cannot help: only the leader's membership is certain to be current.
+    fn is_final(&self, error: &ChangeError) -> bool {
+        self.state == "leader" && error.code() != Why::Unready.code()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn promotion(members: &[(&str, &str)]) -> Result<Option<MemberChange>, String> {
+        let member = |&(role, address): &(&str, &str)| MemberStatus {
+            name: "b".into(),
+            role: role.into(),
+            address: address.into(),
+            ..MemberStatus::default()
+        };
+        let status = Status { members: members.iter().map(member).collect(), ..Status::default() };
+        status.promotion("b").map_err(|error| error.code().to_owned())
+    }
+
+    #[test]
+    fn the_role_and_the_address_decide() {
+        let add = |address: &str| Ok(Some(MemberChange::AddVoter { address: address.into() }));
+        assert_eq!(promotion(&[("voter", "old:1"), ("joining", "new:1")]), add("new:1"));
+        assert_eq!(promotion(&[("leaving", "old:1"), ("voter", "new:1")]), add("new:1"));
+        assert_eq!(promotion(&[("voter", "")]), Ok(None));
+        assert_eq!(promotion(&[("learner", "")]), Err("ENOBODYTHERE".into()));
+        assert_eq!(promotion(&[("learner", "b:1")]), Err("EUNREADY".into()));
+        assert_eq!(promotion(&[("leaving", "b:1")]), Err("ECHANGEINPROGRESS".into()));
+    }
+}
