@@ -4,10 +4,13 @@ mod args;
 mod authority;
 mod files;
 mod holders;
+mod inspect;
 mod names;
+mod platform;
 mod record;
 mod report;
 mod rotation;
+mod show;
 mod tree;
 
 use self::args::Action;
@@ -21,5 +24,6 @@ pub(crate) fn run(args: &Cert) -> Result<(), Failure> {
         Action::Renew(args) => holders::renew(args),
         Action::Revoke(args) => holders::revoke(args),
         Action::RotateCa(args) => rotation::run(args),
+        Action::Show(args) => show::run(args),
     }
 }

@@ -67,6 +67,15 @@ Example:
   skiff cert rotate-ca certs reissue
   skiff cert rotate-ca certs drop")]
     RotateCa(RotateCa),
+
+    /// Describe and check a holder's directory, or all holders of a CA
+    #[command(after_help = "\
+Exit code 1 if a directory cannot be used, for example because its certificate has expired.
+
+Example:
+  skiff cert show certs
+  skiff cert show certs/a --json")]
+    Show(Show),
 }
 
 #[derive(Args, Debug)]
@@ -75,6 +84,7 @@ pub(super) struct Init {
     pub(super) dir: PathBuf,
     /// Cluster name
     #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
+    #[arg(value_parser = crate::parse::name)]
     pub(super) cluster: String,
     /// Names (not addresses) of the nodes, separated by commas
     #[arg(long, required = true, value_name = "NAMES", value_parser = names::holders)]
@@ -85,6 +95,9 @@ pub(super) struct Init {
     /// Lifetime of the CA. Default: 10years
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     pub(super) ca_valid_for: Option<Duration>,
+    /// Catches the rest of a list that was typed with spaces, for a clearer error.
+    #[arg(hide = true, value_name = "NAMES", value_parser = names::stray)]
+    _stray: Vec<List>,
 }
 
 #[derive(Args, Debug)]
@@ -147,6 +160,15 @@ pub(super) struct RotateCa {
     pub(super) valid_for: Option<Duration>,
 }
 
+#[derive(Args, Debug)]
+pub(super) struct Show {
+    /// A holder's directory, or the directory that `skiff cert init` created
+    pub(super) dir: PathBuf,
+    /// Print a JSON object
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Step {
     /// Step 1: create a new CA, and make every holder trust both
@@ -158,8 +180,11 @@ pub(super) enum Step {
 }
 
 fn lifetime(text: &str) -> Result<Duration, String> {
-    let lifetime = humantime::parse_duration(text.trim())
-        .map_err(|error| format!("{error}; use a form such as 12h, 90days or 5years"))?;
+    // Elsewhere a plain number means seconds, but openssl's users would mean days.
+    if text.trim().parse::<f64>().is_ok() {
+        return Err("the unit is missing; use a form such as 12h, 90days or 5years".to_owned());
+    }
+    let lifetime = crate::parse::duration::parse(text)?;
     if !(Duration::from_secs(1)..=MAX_LIFETIME).contains(&lifetime) {
         return Err("a lifetime must be between 1s and 100years".to_owned());
     }

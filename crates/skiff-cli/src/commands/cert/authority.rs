@@ -40,7 +40,7 @@ impl Authority {
         let key = KeyPair::generate()?;
         // Verifiers find a CA and its revocation list by subject, so each CA needs its own.
         let id = hex(key.public_key_raw().last_chunk::<4>().context("the public key is empty")?);
-        let subject = format!("Skiff CA {} {id}", cluster.chars().take(40).collect::<String>());
+        let subject = subject(cluster, &id);
         let not_after = expiry(lifetime);
         let mut params = params(&subject, not_after)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -80,7 +80,8 @@ impl Authority {
         let key = KeyPair::generate()?;
         let cert = params.signed_by(&key, &self.issuer)?;
         let serial = parse_x509_certificate(cert.der())?.1.serial.to_bytes_be();
-        let issued = Issued { holder, serial, ca: self.ca.id.clone(), not_after, revoked_at: None };
+        let (ca, not_before) = (self.ca.id.clone(), params.not_before.unix_timestamp());
+        let issued = Issued { holder, serial, ca, not_before, not_after, revoked_at: None };
         Ok(Credentials { issued, cert: cert.pem(), key: key.serialize_pem() })
     }
 
@@ -106,6 +107,11 @@ impl Authority {
         };
         Ok(params.signed_by(&self.issuer)?.pem()?)
     }
+}
+
+/// The common name of a CA.
+pub(super) fn subject(cluster: &str, id: &str) -> String {
+    format!("Skiff CA {} {id}", cluster.chars().take(40).collect::<String>())
 }
 
 /// The current time in seconds since the Unix epoch.

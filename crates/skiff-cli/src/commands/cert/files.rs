@@ -1,7 +1,7 @@
-//! Private directories, atomic file replacement and the lock of a tree.
+//! Directory creation, atomic file replacement and the lock of a tree.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
+    fs::{self, File, TryLockError},
     io::{self, ErrorKind, Write},
     path::Path,
     thread,
@@ -9,6 +9,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+
+use super::platform::{keep_owner, private_dir, sync_dir, with_mode};
 
 pub(super) const CA: &str = "ca.crt";
 pub(super) const CERT: &str = "tls.crt";
@@ -23,10 +25,7 @@ pub(super) fn create_dir(dir: &Path) -> Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
-    let mut builder = DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    let created = builder.recursive(true).create(dir).and_then(|()| sync_parent(dir));
+    let created = private_dir().recursive(true).create(dir).and_then(|()| sync_parent(dir));
     created.with_context(|| format!("cannot create the directory {}", dir.display()))
 }
 
@@ -55,29 +54,14 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let temporary = path.with_file_name(format!(".{name}.new"));
     ignore_missing(fs::remove_file(&temporary))?;
-    let mut options = OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(
-        &mut options,
-        if name.ends_with(".key") { 0o600 } else { 0o644 },
-    );
-    let mut file = options.write(true).create_new(true).open(&temporary)?;
-    #[cfg(unix)]
+    let mode = if name.ends_with(".key") { 0o600 } else { 0o644 };
+    let mut file = with_mode(mode).write(true).create_new(true).open(&temporary)?;
     keep_owner(&file, path);
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     drop(file);
     fs::rename(&temporary, path)?;
     sync_parent(path)
-}
-
-/// Keeps a key readable for its service account when root replaces it.
-#[cfg(unix)]
-fn keep_owner(file: &File, replaced: &Path) {
-    use std::os::unix::fs::{MetadataExt, fchown};
-    if let Ok(old) = replaced.metadata() {
-        let _only_root_may = fchown(file, Some(old.uid()), Some(old.gid()));
-    }
 }
 
 pub(super) fn rename(from: &Path, to: &Path) -> Result<()> {
@@ -96,19 +80,14 @@ fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {
-    // Windows cannot open a directory as a file.
-    if cfg!(windows) {
-        return Ok(());
-    }
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or_else(|| Path::new(".")))?.sync_all()
+    sync_dir(parent.unwrap_or_else(|| Path::new(".")))
 }
 
 /// Waits for an exclusive lock, which lasts until the file is closed or the process ends.
 pub(super) fn lock(path: &Path) -> Result<File> {
     let context = || format!("cannot lock {}", path.display());
-    let file = OpenOptions::new().append(true).read(true).create(true).open(path);
-    let file = file.with_context(context)?;
+    let file = with_mode(0o644).write(true).create(true).open(path).with_context(context)?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, path::Path, time::Duration};
 
-use skiff::tls::{Identity, Role};
+use skiff::tls::Role;
 
 use super::{
     args::{Add, DEFAULT_CA_LIFETIME, Init, Renew, Revoke},
@@ -20,8 +20,6 @@ pub(super) const ADMIN: &str = "admin";
 
 pub(super) fn init(args: &Init) -> Result<(), Failure> {
     let Init { dir, cluster, .. } = args;
-    Identity::new(cluster, Role::Admin, ADMIN)
-        .map_err(|error| Failure::usage(format!("--cluster: {error}")))?;
     let nodes = distinct(&args.nodes)?;
     if let Some(name) = nodes.iter().find(|name| names::is_same(name, ADMIN)) {
         return Err(Failure::usage(format!(

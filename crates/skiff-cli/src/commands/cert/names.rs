@@ -6,6 +6,7 @@ use std::net::IpAddr;
 pub(super) const CA_DIR: &str = "ca";
 /// Leaves room for a serial number within the usual limit of 255 bytes for a file name.
 const MAX_NAME_BYTES: usize = 200;
+const LIST_FORM: &str = "expected names separated by commas and without spaces, as in a,b,c";
 
 /// The items of one comma-separated argument.
 #[derive(Clone, Debug)]
@@ -23,10 +24,14 @@ pub(super) fn hosts(text: &str) -> Result<List, String> {
     list(text, check_host)
 }
 
+pub(super) fn stray(_: &str) -> Result<List, String> {
+    Err(LIST_FORM.to_owned())
+}
+
 fn list(text: &str, check: fn(&str) -> Result<(), String>) -> Result<List, String> {
     let items: Vec<_> = text.split(',').map(|item| item.trim().to_owned()).collect();
     if items.iter().any(|item| item.is_empty() || item.contains(' ')) {
-        return Err("expected names separated by commas and without spaces, as in a,b,c".to_owned());
+        return Err(LIST_FORM.to_owned());
     }
     items.iter().try_for_each(|item| check(item))?;
     Ok(List(items))

@@ -61,6 +61,7 @@ pub(super) struct Issued {
     pub(super) serial: Vec<u8>,
     /// The ID of the issuing CA.
     pub(super) ca: String,
+    pub(super) not_before: i64,
     pub(super) not_after: i64,
     pub(super) revoked_at: Option<i64>,
 }
@@ -97,6 +98,11 @@ impl Record {
             Some(Rotation::Trusted { new }) => vec![&self.signer, new],
             Some(Rotation::Reissued { old }) => vec![old, &self.signer],
         }
+    }
+
+    /// The contents of `ca.crt`.
+    pub(super) fn bundle(&self) -> String {
+        self.trusted().iter().map(|ca| ca.pem.as_str()).collect()
     }
 
     /// The latest certificate of `name`.

@@ -51,8 +51,10 @@ fn advance(tree: &mut Tree, args: &RotateCa) -> Result<(), Failure> {
             let lifetime = args.ca_valid_for.unwrap_or(DEFAULT_CA_LIFETIME);
             let new = Authority::generate(&tree.record.cluster, lifetime)?;
             tree.stage_key(&new);
+            // The old CA's list is kept as it is, so that a rotation can replace a lost key.
+            let list = new.revocation_list(&tree.record)?;
+            tree.record.crl.iter_mut().for_each(|lists| lists.push_str(&list));
             tree.record.rotation = Some(Rotation::Trusted { new: new.ca });
-            tree.sign_revocations()?;
         }
         (Step::Reissue, Some(Rotation::Trusted { new })) => {
             // An expired new CA must not block the rotation, because only another one replaces it.

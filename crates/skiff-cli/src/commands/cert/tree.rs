@@ -228,7 +228,7 @@ impl Tree {
 
     /// Writes `ca.crt` and `crl.pem`, ordered so that every trusted CA has a list at all times.
     fn write_trust(&self, dir: &Path) -> Result<()> {
-        let bundle: String = self.record.trusted().iter().map(|ca| ca.pem.as_str()).collect();
+        let bundle = self.record.bundle();
         let mut contents = [(CA, Some(&bundle)), (CRL, self.record.crl.as_ref())];
         if self.record.rotation.is_some() {
             contents.reverse();

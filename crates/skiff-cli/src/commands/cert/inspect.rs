@@ -1,0 +1,174 @@
+//! Reads a holder's directory, whichever tool created it, and judges whether it is usable.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use serde::Serialize;
+use skiff::{
+    Tls,
+    tls::{Identity, PEER_DNS_NAME},
+    transport::CertificateStatus,
+};
+use x509_parser::{
+    certificate::X509Certificate, extensions::GeneralName, parse_x509_crl, pem::Pem, x509::X509Name,
+};
+
+use super::{
+    authority,
+    files::{self, CA, CERT, CRL},
+    record::hex,
+    report::timestamp,
+};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum State {
+    #[default]
+    Valid,
+    /// In the last fifth of its validity period.
+    Expiring,
+    Expired,
+    Revoked,
+    /// The directory cannot be loaded.
+    Invalid,
+    /// The tree has no directory for this holder.
+    Absent,
+}
+
+/// The contents of a holder's directory, as far as they are readable.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Summary {
+    pub(super) directory: String,
+    pub(super) cluster: Option<String>,
+    pub(super) role: Option<&'static str>,
+    pub(super) name: Option<String>,
+    pub(super) hosts: Vec<String>,
+    pub(super) certificate: Option<CertificateStatus>,
+    pub(super) authorities: Vec<CertificateStatus>,
+    /// The number of certificates that `crl.pem` lists.
+    pub(super) revoked: usize,
+    pub(super) mode: Option<String>,
+    pub(super) state: State,
+    pub(super) problem: Option<String>,
+}
+
+impl State {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Valid => "valid",
+            Self::Expiring => "expiring",
+            Self::Expired => "expired",
+            Self::Revoked => "revoked",
+            Self::Invalid => "invalid",
+            Self::Absent => "absent",
+        }
+    }
+}
+
+impl Summary {
+    pub(super) fn read(dir: &Path) -> Self {
+        let mut summary = Self { directory: dir.display().to_string(), ..Self::default() };
+        // The library's verdict counts, and its message explains any file that is unreadable here.
+        let _partial = summary.describe(dir);
+        match Tls::from_dir(dir) {
+            Ok(tls) => summary.mode = Some(tls.mode().to_string()),
+            Err(error) => summary.reject(State::Invalid, format!("{:#}", anyhow::anyhow!(error))),
+        }
+        let now = authority::now();
+        match &summary.certificate {
+            Some(own) if own.not_after < now => {
+                let expiry = timestamp(own.not_after);
+                let problem = format!("the certificate expired at {expiry}; renew it");
+                summary.reject(State::Expired, problem);
+            }
+            Some(own) if own.is_expiring(now) && summary.state == State::Valid => {
+                summary.state = State::Expiring;
+            }
+            _ => {}
+        }
+        let _unreadable = summary.check_revocation(dir, &dir.join(CRL));
+        summary
+    }
+
+    /// Marks the certificate in `dir` as revoked if the lists in the file `crl` name it.
+    pub(super) fn check_revocation(&mut self, dir: &Path, crl: &Path) -> Result<()> {
+        let chain = certificates(&files::read(&dir.join(CERT))?)?;
+        let own = chain[0].parse_x509()?;
+        for block in blocks(&files::read(crl)?, "X509 CRL")? {
+            let (_, list) = parse_x509_crl(&block.contents)?;
+            let is_listed = list.iter_revoked_certificates().any(|old| *old.serial() == own.serial);
+            if is_listed && list.issuer() == own.issuer() {
+                let problem = format!("the certificate is revoked by {}", crl.display());
+                self.reject(State::Revoked, problem);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn reject(&mut self, state: State, problem: String) {
+        (self.state, self.problem) = (state, Some(problem));
+    }
+
+    fn describe(&mut self, dir: &Path) -> Result<()> {
+        let chain = certificates(&files::read(&dir.join(CERT))?)?;
+        let own = chain[0].parse_x509()?;
+        let certificate = self.certificate.insert(status(&own));
+        for name in own.subject_alternative_name()?.iter().flat_map(|all| &all.value.general_names)
+        {
+            match *name {
+                GeneralName::URI(uri) => {
+                    let Ok(identity) = uri.parse::<Identity>() else { continue };
+                    certificate.subject = identity.to_string();
+                    self.role = Some(identity.role.as_str());
+                    (self.cluster, self.name) = (Some(identity.cluster), Some(identity.name));
+                }
+                GeneralName::DNSName(host) if host != PEER_DNS_NAME => self.hosts.push(host.into()),
+                GeneralName::IPAddress(bytes) => self.hosts.extend(ip_address(bytes)),
+                _ => {}
+            }
+        }
+        self.authorities = authorities(&files::read(&dir.join(CA))?)?;
+        for block in blocks(&files::read(&dir.join(CRL))?, "X509 CRL")? {
+            self.revoked += parse_x509_crl(&block.contents)?.1.iter_revoked_certificates().count();
+        }
+        Ok(())
+    }
+}
+
+/// Describes the certificates in a PEM bundle.
+pub(super) fn authorities(bundle: &str) -> Result<Vec<CertificateStatus>> {
+    certificates(bundle)?.iter().map(|block| Ok(status(&block.parse_x509()?))).collect()
+}
+
+/// Returns at least one certificate.
+fn certificates(text: &str) -> Result<Vec<Pem>> {
+    let blocks = blocks(text, "CERTIFICATE")?;
+    ensure!(!blocks.is_empty(), "no certificate found");
+    Ok(blocks)
+}
+
+fn blocks(text: &str, label: &str) -> Result<Vec<Pem>> {
+    let all = Pem::iter_from_buffer(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+    Ok(all.context("invalid PEM")?.into_iter().filter(|block| block.label == label).collect())
+}
+
+fn status(certificate: &X509Certificate<'_>) -> CertificateStatus {
+    let mut status = CertificateStatus::default();
+    status.subject = common_name(certificate.subject());
+    status.issuer = common_name(certificate.issuer());
+    status.serial = hex(&certificate.serial.to_bytes_be());
+    status.not_before = certificate.validity().not_before.timestamp();
+    status.not_after = certificate.validity().not_after.timestamp();
+    status
+}
+
+fn common_name(name: &X509Name<'_>) -> String {
+    let common = name.iter_common_name().find_map(|common| common.as_str().ok());
+    common.map_or_else(|| name.to_string(), str::to_owned)
+}
+
+fn ip_address(bytes: &[u8]) -> Option<String> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(std::net::IpAddr::from);
+    let ip = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(std::net::IpAddr::from));
+    ip.ok().map(|ip| ip.to_string())
+}
