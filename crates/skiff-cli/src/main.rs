@@ -2,6 +2,7 @@
 
 mod args;
 mod commands;
+mod config;
 mod connect;
 mod error;
 mod filesystem;
@@ -13,43 +14,48 @@ mod platform;
 mod random;
 mod signals;
 
-use std::{io::IsTerminal, process::ExitCode, time::Duration};
+use std::{env, process::ExitCode, time::Duration};
 
-use clap::Parser;
 use tokio::runtime::Builder;
-use tracing_subscriber::EnvFilter;
 
-use args::{Cli, Command};
+use args::Command;
 use commands::{
     admin, backup, bench, cert, completions, demo, doctor, init, keys, log, member, recover, serve,
     sim, snapshot, status,
 };
 use error::Failure;
+use logging::Profile;
+use signals::ReloadRequests;
 
 /// How long to wait at exit for blocking tasks that cannot be cancelled.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
-    // Simulated disks fail constantly, so the simulator logs nothing by default.
-    let log = match (&cli.command, cli.logging.log.as_str()) {
-        (Command::Sim(_), logging::DEFAULT_LOG) => "off",
-        (_, log) => log,
-    };
-    let result =
-        init_logging(log).and_then(|()| run(cli.command)).and_then(|()| output::check_written());
-    match result {
+    match run().and_then(|()| output::check_written()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            output::error(&failure);
+            logging::fatal(&failure);
             failure.exit.into()
         }
     }
 }
 
-fn run(command: Command) -> Result<(), Failure> {
-    match command {
-        Command::Serve(args) => block_on_command(serve::run(*args)),
+fn run() -> Result<(), Failure> {
+    // SIGHUP kills a process until it is caught, so do not wait for the command line to be parsed.
+    let is_serve = env::args_os().nth(1).is_some_and(|word| word == "serve");
+    let reloads = is_serve.then(ReloadRequests::catch);
+    let (cli, flags) = config::parse_command_line();
+    match cli.command {
+        // It starts the log once it has read its configuration.
+        Command::Serve(_) => {}
+        Command::Sim(_) => drop(logging::init(&cli.logging.log, Profile::Simulator)?),
+        _ => drop(logging::init(&cli.logging.log, Profile::Client)?),
+    }
+    match cli.command {
+        Command::Serve(_) => {
+            let reloads = reloads.unwrap_or_else(ReloadRequests::catch)?;
+            block_on_command(serve::run(flags, reloads))
+        }
         Command::Init(args) => block_on_command(init::run(args)),
         Command::Recover(args) => block_on_command(recover::run(args)),
         Command::Put(args) => block_on_command(keys::put(args)),
@@ -83,20 +89,4 @@ fn block_on_command(work: impl Future<Output = Result<(), Failure>>) -> Result<(
     let result = runtime.block_on(work);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
-}
-
-/// Logs to stderr, so that results can be piped.
-fn init_logging(filter: &str) -> Result<(), Failure> {
-    let filter = EnvFilter::try_new(filter).map_err(|error| {
-        Failure::usage(format!(
-            "invalid log level `{filter}`: {error}; use error, warn, info, debug, trace, or a \
-             filter such as `skiff_tcp=debug`"
-        ))
-    })?;
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(|| output::LogWriter)
-        .init();
-    Ok(())
 }

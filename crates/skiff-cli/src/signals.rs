@@ -1,4 +1,4 @@
-//! Handling of Ctrl-C and SIGTERM.
+//! Handling of Ctrl-C, SIGTERM and SIGHUP.
 
 use std::{
     sync::{
@@ -8,9 +8,44 @@ use std::{
     thread,
 };
 
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::{error::Failure, platform};
+
+/// SIGHUP, which asks `skiff serve` to reload its configuration.
+pub(crate) struct ReloadRequests {
+    /// In an `Option` so that it can be shut down without blocking, even inside another runtime.
+    runtime: Option<Runtime>,
+    signal: platform::ReloadSignal,
+}
+
+impl ReloadRequests {
+    /// Keeps SIGHUP from ending the process. A signal stays pending until [`Self::handle`].
+    pub(crate) fn catch() -> Result<Self, Failure> {
+        let runtime = Builder::new_current_thread().enable_io().build()?;
+        let signal = runtime.block_on(async { platform::ReloadSignal::catch() })?;
+        Ok(Self { runtime: Some(runtime), signal })
+    }
+
+    /// Calls `reload` after each signal, on a thread of its own so that it may block.
+    pub(crate) fn handle(mut self, reload: impl Fn() + Send + 'static) -> Result<(), Failure> {
+        thread::Builder::new().name("reload".to_owned()).spawn(move || {
+            let Some(runtime) = self.runtime.take() else { return };
+            while runtime.block_on(self.signal.next()).is_some() {
+                reload();
+            }
+        })?;
+        Ok(())
+    }
+}
+
+impl Drop for ReloadRequests {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
 
 /// Installs handlers for Ctrl-C and SIGTERM. The future completes when either arrives.
 pub(crate) fn shutdown_requested() -> Result<impl Future<Output = ()>, Failure> {

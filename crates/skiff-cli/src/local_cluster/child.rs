@@ -67,8 +67,15 @@ impl Child {
     pub(crate) fn restart(&mut self) -> Result<(), Failure> {
         let log = File::options().create(true).append(true).open(&self.log)?;
         let program = std::env::current_exe().context("cannot locate the skiff executable")?;
+        let mut command = Command::new(program);
+        // These variables configure the user's own node, not this one.
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().to_ascii_uppercase().starts_with("SKIFF_") {
+                command.env_remove(name);
+            }
+        }
         // On Ctrl-C this process stops its children itself.
-        let process = platform::own_process_group(&mut Command::new(program))
+        let process = platform::own_process_group(&mut command)
             .args(&self.arguments)
             // The child exits when this pipe closes, however the parent ends.
             .stdin(Stdio::piped())

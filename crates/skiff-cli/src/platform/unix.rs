@@ -7,7 +7,7 @@ use rustix::{
     io::Errno,
     process::{Resource, Rlimit, getrlimit, setrlimit},
 };
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Catches SIGINT and SIGTERM. The future completes when one arrives.
 pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
@@ -19,6 +19,20 @@ pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
             _ = terminate.recv() => {}
         }
     })
+}
+
+/// A stream of SIGHUP signals.
+pub(crate) struct ReloadSignal(Signal);
+
+impl ReloadSignal {
+    pub(crate) fn catch() -> io::Result<Self> {
+        signal(SignalKind::hangup()).map(Self)
+    }
+
+    /// Waits for a signal. Returns `None` if no more can arrive.
+    pub(crate) async fn next(&mut self) -> Option<()> {
+        self.0.recv().await
+    }
 }
 
 /// Keeps Ctrl-C in the terminal from reaching the child.

@@ -21,6 +21,20 @@ pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
+/// Windows has no equivalent of SIGHUP.
+pub(crate) struct ReloadSignal;
+
+impl ReloadSignal {
+    pub(crate) const fn catch() -> io::Result<Self> {
+        Ok(Self)
+    }
+
+    /// Returns `None`, because no signal can arrive.
+    pub(crate) async fn next(&mut self) -> Option<()> {
+        None
+    }
+}
+
 /// Keeps Ctrl-C in the console from reaching the child.
 pub(crate) fn own_process_group(command: &mut Command) -> &mut Command {
     command.creation_flags(CREATE_NEW_PROCESS_GROUP)

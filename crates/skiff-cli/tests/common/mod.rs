@@ -40,13 +40,25 @@ pub fn say(line: &str) {
 
 /// Runs the program to its end, which must come within [`TO_THE_END`].
 pub fn skiff(args: &[&str]) -> Output {
-    let mut child = Command::new(SKIFF)
-        .args(args)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    finish(command(args))
+}
+
+/// The program with these arguments, and without the user's `SKIFF_*` variables.
+pub fn command(args: &[&str]) -> Command {
+    let mut command = Command::new(SKIFF);
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("SKIFF_") {
+            command.env_remove(name);
+        }
+    }
+    command.args(args);
+    command
+}
+
+/// Runs `command` to its end, which must come within [`TO_THE_END`].
+pub fn finish(mut command: Command) -> Output {
+    let mut child =
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let stdout = collect(child.stdout.take().unwrap());
     let stderr = collect(child.stderr.take().unwrap());
     let status = end_of(&mut child);
@@ -56,7 +68,7 @@ pub fn skiff(args: &[&str]) -> Output {
     }
     let (stdout, stderr) = (stdout.join().unwrap(), stderr.join().unwrap());
     let texts = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
-    let Some(status) = status else { panic!("{args:?} did not end, but said: {texts:?}") };
+    let Some(status) = status else { panic!("{command:?} did not end, but said: {texts:?}") };
     Output { status, stdout, stderr }
 }
 
@@ -95,9 +107,7 @@ pub struct Server {
 
 impl Server {
     pub fn start(args: &[&str]) -> Self {
-        let mut command = Command::new(SKIFF);
-        command.arg("serve").args(args);
-        Self::spawn(command)
+        Self::spawn(command(&[&["serve"], args].concat()))
     }
 
     /// Starts a command that becomes a `skiff serve`.
@@ -139,6 +149,18 @@ impl Server {
     pub fn all_said(&mut self) -> Vec<String> {
         self.heard.extend(self.lines.try_iter());
         self.heard.clone()
+    }
+
+    /// Everything that the program printed. Call it after the program has ended.
+    pub fn output(&mut self) -> Vec<String> {
+        self.heard.extend(self.lines.iter());
+        self.heard.clone()
+    }
+
+    #[cfg(unix)]
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        let pid = rustix::process::Pid::from_child(&self.child);
+        rustix::process::kill_process(pid, signal).unwrap();
     }
 
     pub fn pid(&self) -> u32 {

@@ -1,1 +1,58 @@
-//! Tests.
+//! The addresses that `skiff serve` accepts and refuses.
+
+use crate::common::{Cluster, Server, path, said, skiff};
+
+#[test]
+fn an_unusable_address_is_refused_before_anything_is_written() {
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("data");
+    for (flag, value, cause) in [
+        ("--advertise", "http://127.0.0.1:7001", "URL"),
+        ("--advertise", "127.0.0.1", "port is missing"),
+        ("--advertise", "0.0.0.0:7001", "wildcard"),
+        ("--advertise", ":7001", "host is missing"),
+        ("--advertise", "", "empty"),
+        ("--listen", "nonsense", "port is missing"),
+        ("--listen", "127.0.0.1:70000", "65535"),
+        ("--metrics", "9464", "host is missing"),
+        ("--peers", "http://127.0.0.1:1,http://127.0.0.1:2", "URL"),
+        ("--peers", "a=127.0.0.1:1,b=127.0.0.1:2", "NAME="),
+        ("--peers", "127.0.0.1:1,127.0.0.1", "port is missing"),
+        ("--peers", "127.0.0.1:1;127.0.0.1:2", "commas"),
+        ("--peers", "127.0.0.1:1 127.0.0.1:1", "twice"),
+        ("--peers", "", "empty"),
+        ("--peers", " , ", "empty"),
+    ] {
+        let output = skiff(&["serve", "--data-dir", path(&dir), "--no-bootstrap", flag, value]);
+        assert_eq!(output.status.code(), Some(2), "{flag} {value}: {}", said(&output));
+        assert!(said(&output).contains(cause), "{flag} {value}: {}", said(&output));
+        assert!(!dir.exists(), "{flag} {value}");
+    }
+}
+
+#[test]
+fn peer_lists_work_as_people_type_them() {
+    let cluster = Cluster::new();
+    let [a, b, c] = &cluster.addresses[..] else { unreachable!() };
+    let lists = [
+        vec![format!("{a}, {b}, {c},")],
+        vec![format!(" {a} {c}\r\n")],
+        vec![a.clone(), b.clone()],
+    ];
+    let start = |(node, lists): (usize, &Vec<String>)| {
+        let (dir, listen) = (cluster.dir(node), format!(" {}", cluster.addresses[node]));
+        let mut args = vec!["--data-dir", path(&dir), "--listen", &listen];
+        args.extend(lists.iter().flat_map(|list| ["--peers", list]));
+        Server::start(&args)
+    };
+    let mut servers: Vec<Server> = lists.iter().enumerate().map(start).collect();
+    for server in &mut servers {
+        server.hear("member of a cluster of 3");
+    }
+}
+
+#[test]
+fn a_host_name_stays_a_name() {
+    let mut server = Server::start(&["--dev", "--listen", "localhost:0"]);
+    assert!(server.hear("listens on").contains("listens on localhost:"));
+}

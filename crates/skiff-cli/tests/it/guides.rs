@@ -112,6 +112,11 @@ fn recovering_from_outages() {
     run("docs/recovery.md");
 }
 
+#[test]
+fn configuring_a_node() {
+    run("docs/configuration.md");
+}
+
 /// What the program says if it is asked for help after these words: it has looked at them by then.
 fn help_after(words: &[&str]) -> Result<String, String> {
     let output = Command::new(SKIFF).args(words).arg("--help").output().unwrap();
@@ -144,7 +149,8 @@ fn every_command_that_a_page_names_is_known() {
         let in_blocks = blocks_of(&text).flat_map(str::lines).map(str::to_owned);
         let in_tables = code_in(&text);
         for command in in_blocks.chain(in_tables) {
-            let command = command.split(['#', '|', '&', ';']).next().unwrap().trim();
+            let command =
+                command.split(['#', '|', '&', ';', '<', '>', '\\']).next().unwrap().trim();
             let words = command.strip_prefix("cargo run ").and_then(|rest| {
                 let (build, words) = rest.split_once("-- ")?;
                 let other_programs = ["--example", "--manifest", "-p skiff-mutants"];
@@ -155,7 +161,9 @@ fn every_command_that_a_page_names_is_known() {
             if words.starts_with("COMMAND") || words.starts_with("help") {
                 continue;
             }
-            let words = words.replace("$SKIFF_NODES", "127.0.0.1:7001");
+            let words = ["$SKIFF_NODES", "ADDRESSES", "ADDRESS"]
+                .iter()
+                .fold(words.to_owned(), |words, name| words.replace(name, "127.0.0.1:7001"));
             let words: Vec<&str> = words.split_whitespace().collect();
             if let Err(said) = help_after(&words) {
                 panic!("{page}: `{command}`: {said}");
@@ -169,7 +177,7 @@ fn every_command_that_a_page_names_is_known() {
 /// The options that the guides name are those of `skiff serve`, with values that it takes.
 #[test]
 fn every_option_that_a_guide_names_is_known() {
-    let guides = ["docs/options.md", "docs/operating.md"];
+    let guides = ["docs/options.md", "docs/operating.md", "docs/configuration.md"];
     let mut count = 0;
     for (page, option) in guides
         .iter()

@@ -2,13 +2,23 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, ValueHint};
+use skiff::{Address, AddressError};
 
 use super::engine::Engine;
-use crate::parse::size::{self, Amount};
+use crate::{
+    logging::Format,
+    parse::{
+        duration,
+        size::{self, Amount},
+    },
+};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
+A flag overrides its environment variable, which overrides the file. The file's keys are the flags
+without the leading dashes, as in `data-dir = \"n1\"`. SIGHUP reloads the log level and the TLS files.
+
 Example, three nodes on one machine, each in its own terminal:
   skiff serve --data-dir n1 --listen 127.0.0.1:7001 --peers 127.0.0.1:7002,127.0.0.1:7003
   skiff serve --data-dir n2 --listen 127.0.0.1:7002 --peers 127.0.0.1:7001,127.0.0.1:7003
@@ -20,25 +30,37 @@ A single durable node:
 The same, for data that does not fit in memory:
   skiff serve --data-dir n1 --engine redb
 A single in-memory node, for development:
-  skiff serve --dev")]
+  skiff serve --dev
+A node with a configuration file:
+  skiff serve --config skiff.toml --check-config
+  skiff serve --config skiff.toml")]
 pub(crate) struct Serve {
+    /// TOML file with options
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Check the options and the TLS files, print each value with its source, and exit
+    #[arg(long)]
+    pub(crate) check_config: bool,
     /// Address to listen on
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
-    pub(crate) listen: String,
+    #[arg(long, default_value = "127.0.0.1:7001", value_parser = Address::listen, value_name = "ADDRESS")]
+    pub(crate) listen: Address,
     /// Address at which peers reach this node, if it differs from --listen (as behind a proxy)
     #[arg(long, conflicts_with = "dev", value_name = "ADDRESS")]
-    pub(crate) advertise: Option<String>,
+    pub(crate) advertise: Option<Address>,
     /// Data directory; created if it does not exist
-    #[arg(long, required_unless_present = "dev", conflicts_with = "dev", value_name = "DIR")]
+    #[arg(long, required_unless_present = "dev", conflicts_with = "dev", value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub(crate) data_dir: Option<PathBuf>,
     /// Comma-separated addresses of all nodes in the cluster; may include this node's
-    #[arg(long, value_delimiter = ',', conflicts_with = "dev", value_name = "ADDRESSES")]
-    pub(crate) peers: Option<Vec<String>>,
-    /// Node name, stored with the data. Default: generated
+    #[arg(long, value_delimiter = ',', conflicts_with = "dev", value_parser = parse_peers, value_name = "ADDRESSES")]
+    peers: Option<Vec<Peers>>,
+    /// Directory with this node's ca.crt, tls.crt and tls.key, from `skiff cert`; enables mutual TLS
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub(crate) tls: Option<PathBuf>,
+    /// Node name, stored with the data. Default: the certificate's, otherwise generated
     #[arg(long, value_name = "NAME")]
     pub(crate) id: Option<String>,
-    /// Cluster name
-    #[arg(long, env = "SKIFF_CLUSTER", default_value = "skiff", value_name = "NAME")]
+    /// Cluster name. With --tls, the default is the certificate's
+    #[arg(long, default_value = "skiff", value_name = "NAME")]
     pub(crate) cluster: String,
     /// Never create a cluster, alone or with the peers; with an empty directory, wait for the
     /// existing one. Recommended in service files
@@ -70,9 +92,17 @@ pub(crate) struct Serve {
     /// What to do if log entries were lost to corruption
     #[arg(long, value_enum, default_value_t = OnLostData::Mend, value_name = "WHAT")]
     pub(crate) on_lost_data: OnLostData,
-    /// Address of the HTTP server for Prometheus /metrics and the /livez and /readyz probes
-    #[arg(long, value_name = "ADDRESS")]
-    pub(crate) metrics: Option<String>,
+    /// Address of the HTTP server for the status page, Prometheus /metrics and the /livez and
+    /// /readyz probes
+    #[arg(long, value_parser = Address::listen, value_name = "ADDRESS")]
+    pub(crate) metrics: Option<Address>,
+    /// Allow --metrics on a non-loopback address. It is plain HTTP without authentication, even
+    /// with --tls
+    #[arg(long)]
+    metrics_insecure: bool,
+    /// Format of the log and of the status lines
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Format::Auto, value_name = "FORMAT")]
+    pub(crate) log_format: Format,
     /// Take a snapshot after this much log: an entry count, a size, or both separated by a comma
     /// (whichever comes first). With `never`, the log grows until a snapshot is requested
     #[arg(long, default_value = "1000000,64MiB", value_parser = size::parse_snapshot_after, value_name = "AMOUNT")]
@@ -106,24 +136,61 @@ pub(crate) struct Serve {
     #[arg(long, default_value = "65536,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]
     pub(crate) checkpoint_after: Amount,
     /// Also checkpoint after this many milliseconds without a write
-    #[arg(long, default_value_t = 1000, value_name = "MS")]
+    #[arg(long, default_value_t = 1000, value_parser = parse_millis, value_name = "MS")]
     pub(crate) checkpoint_idle_ms: u64,
     /// Interval between the leader's heartbeats, in milliseconds
-    #[arg(long, default_value_t = 50, value_name = "MS")]
+    #[arg(long, default_value_t = 50, value_parser = parse_millis, value_name = "MS")]
     pub(crate) heartbeat_ms: u64,
     /// Minimum election timeout, in milliseconds
-    #[arg(long, default_value_t = 150, value_name = "MS")]
+    #[arg(long, default_value_t = 150, value_parser = parse_millis, value_name = "MS")]
     pub(crate) min_election_timeout_ms: u64,
     /// Maximum election timeout, in milliseconds
-    #[arg(long, default_value_t = 300, value_name = "MS")]
+    #[arg(long, default_value_t = 300, value_parser = parse_millis, value_name = "MS")]
     pub(crate) max_election_timeout_ms: u64,
     /// Transfer leadership if the storage engine makes no progress for this many milliseconds while
     /// another voter's does; 0 disables this
-    #[arg(long, default_value_t = 5000, value_name = "MS")]
+    #[arg(long, default_value_t = 5000, value_parser = parse_millis, value_name = "MS")]
     pub(crate) stall_timeout_ms: u64,
     /// Stop when stdin closes, so that the node does not outlive its parent process
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
+}
+
+impl Serve {
+    /// The addresses in `--peers`. Repetitions are kept for the library to reject, because one may
+    /// be a typo for a missing node.
+    pub(crate) fn peers(&self) -> Option<Vec<&Address>> {
+        Some(self.peers.as_ref()?.iter().flat_map(|peers| &peers.0).collect())
+    }
+
+    /// Whether the HTTP server may listen on a non-loopback address.
+    pub(crate) const fn allows_public_metrics(&self) -> bool {
+        self.metrics_insecure || self.insecure
+    }
+}
+
+/// The addresses between two commas of `--peers`.
+#[derive(Clone, Debug)]
+struct Peers(Vec<Address>);
+
+fn parse_peers(text: &str) -> Result<Peers, AddressError> {
+    let lists: Result<Vec<_>, _> = text.split_whitespace().map(Address::list).collect();
+    Ok(Peers(lists?.concat()))
+}
+
+/// Parses a number of milliseconds, or a duration with a unit.
+fn parse_millis(text: &str) -> Result<u64, String> {
+    let with_unit = || {
+        let duration =
+            duration::parse(text).ok().filter(|_| text.ends_with(char::is_alphabetic))?;
+        u64::try_from(duration.as_millis()).ok().filter(|millis| *millis > 0)
+    };
+    text.parse().ok().or_else(with_unit).ok_or_else(|| {
+        format!(
+            "`{}` is neither a whole number of milliseconds nor a duration such as 500ms or 2s",
+            text.escape_debug()
+        )
+    })
 }
 
 /// What a node does when its log has lost entries.

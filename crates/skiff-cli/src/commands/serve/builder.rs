@@ -1,0 +1,79 @@
+//! Passes the options of `skiff serve` to the library.
+
+use std::time::Duration;
+
+use skiff::{Builder, Tls};
+
+use super::engine::Store;
+use crate::config::Config;
+
+pub(super) fn builder<M: Store>(
+    config: &Config,
+    tls: Option<&Tls>,
+    machine: Builder<M>,
+) -> Builder<M> {
+    let args = &config.args;
+    let millis = Duration::from_millis;
+    let checkpoint = args.checkpoint_after;
+    let mut builder = machine
+        .answer_queries()
+        .listen(&args.listen)
+        // The runtime has no other work, and the in-memory engine does not block.
+        .isolated(false)
+        .stall_timeout(Some(millis(args.stall_timeout_ms)).filter(|timeout| !timeout.is_zero()))
+        .insecure(args.insecure)
+        .on_lost_data(args.on_lost_data.into())
+        .snapshot_after(args.snapshot_after.entries, args.snapshot_after.bytes)
+        .log_keep(
+            args.log_keep.entries.unwrap_or(u64::MAX),
+            args.log_keep.bytes.map_or(usize::MAX, |b| usize::try_from(b).unwrap_or(usize::MAX)),
+        )
+        .checkpoint_after(
+            checkpoint.entries.unwrap_or(u64::MAX),
+            checkpoint.bytes.unwrap_or(u64::MAX),
+            millis(args.checkpoint_idle_ms),
+        )
+        .max_client_queue_bytes(args.max_client_queue.try_into().unwrap_or(usize::MAX))
+        .compare_after(args.compare_after.entries)
+        .heartbeat_interval(millis(args.heartbeat_ms))
+        .min_election_timeout(millis(args.min_election_timeout_ms))
+        .max_election_timeout(millis(args.max_election_timeout_ms));
+    // Without one, the library takes the certificate's cluster name.
+    if config.source("cluster").is_some() {
+        builder = builder.cluster(&args.cluster);
+    }
+    if let Some(tls) = tls {
+        builder = builder.tls(tls.clone());
+    }
+    if let Some(rate) = args.snapshot_rate {
+        builder = builder.snapshot_rate(rate);
+    }
+    if let Some(id) = &args.id {
+        builder = builder.id(id);
+    }
+    if let Some(address) = &args.advertise {
+        builder = builder.advertise(address);
+    }
+    if let Some(dir) = &args.data_dir {
+        builder = builder.data_dir(dir);
+    }
+    if let Some(peers) = args.peers() {
+        builder = builder.peers(peers);
+    }
+    if let Some(admission) = args.admission {
+        builder = builder.admission(admission.into());
+    }
+    if let Some(bytes) = args.max_retained_log {
+        builder = builder.max_retained_log_bytes(bytes);
+    }
+    if args.no_bootstrap {
+        builder = builder.forbid_bootstrap();
+    }
+    if args.learner {
+        builder = builder.learner();
+    }
+    if args.rejoin {
+        builder = builder.rejoin();
+    }
+    if args.bootstrap || args.dev { builder.bootstrap() } else { builder }
+}

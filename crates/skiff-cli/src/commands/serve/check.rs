@@ -1,0 +1,113 @@
+//! Checks a configuration before anything is written or bound.
+
+use std::{fmt::Display, fs, io, net::IpAddr, path::Path};
+
+use skiff::{Address, Tls};
+use skiff_wal::backup::is_in_empty_directory;
+use tokio::net::lookup_host;
+
+use super::{
+    Serve,
+    builder::builder,
+    engine::{self, Engine},
+};
+use crate::{
+    config::Config,
+    error::{Exit, Failure},
+    filesystem,
+};
+
+/// Loads the TLS directory, if one is configured.
+pub(super) fn load_tls(config: &Config) -> Result<Option<Tls>, Failure> {
+    let Some(dir) = &config.args.tls else { return Ok(None) };
+    Tls::from_dir(dir).map(Some).map_err(|error| with_sources(config, &["tls"], error))
+}
+
+/// Checks the options against each other and against the certificate.
+pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Failure> {
+    let args = &config.args;
+    if args.engine == Engine::Redb && args.data_dir.is_none() {
+        return Err(Failure::usage("--engine redb requires --data-dir"));
+    }
+    if args.peers().is_some_and(|peers| peers.is_empty()) {
+        return Err(Failure::usage("--peers is empty; list the nodes' addresses, or omit it"));
+    }
+    // Errors that appear only in the second build concern the certificate.
+    builder(config, None, engine::memory()).build()?;
+    builder(config, tls, engine::memory())
+        .build()
+        .map_err(|error| with_sources(config, &["tls", "id", "cluster", "insecure"], error))?;
+    Ok(())
+}
+
+/// Adds where the options `keys` were set: a variable exported for clients also applies to `serve`.
+fn with_sources(config: &Config, keys: &[&str], error: impl Display) -> Failure {
+    let source = |key: &&str| Some(format!("`{key}` is from {}", config.source(key)?));
+    let sources: Vec<String> = keys.iter().filter_map(source).collect();
+    Failure::usage(format!("{error} ({})", sources.join(", ")))
+}
+
+/// Checks that other hosts can connect only with consent, and that peers can dial this node. A name
+/// that does not resolve is left for the listener to report.
+pub(super) async fn check_exposure(args: &Serve) -> Result<(), Failure> {
+    let refused = |message| Err(Failure::new(Exit::Listen, message));
+    if let Some(metrics) = args.metrics.as_ref().filter(|_| !args.allows_public_metrics())
+        && resolve(metrics).await.is_some_and(|ip| !ip.is_loopback())
+    {
+        return refused(format!(
+            "cannot serve metrics at {metrics}: other hosts could read them and the status page \
+             over plain HTTP; use a loopback address, or accept the risk with \
+             `--metrics-insecure` (which `--insecure` implies)"
+        ));
+    }
+    let listen = &args.listen;
+    let Some(ip) = resolve(listen).await else { return Ok(()) };
+    if !ip.is_loopback() && args.tls.is_none() && !args.insecure {
+        return refused(format!(
+            "cannot listen on {listen}: the address is not a loopback address, and connections \
+             are neither encrypted nor authenticated; use `--tls DIR`, listen on 127.0.0.1, or \
+             accept the risk with `--insecure`"
+        ));
+    }
+    if ip.is_unspecified() && args.advertise.is_none() {
+        return refused(format!(
+            "cannot listen on {listen}: peers cannot connect to a wildcard address; listen on a \
+             specific address, or set one with `--advertise`"
+        ));
+    }
+    Ok(())
+}
+
+async fn resolve(address: &Address) -> Option<IpAddr> {
+    lookup_host(address.as_str()).await.ok()?.next().map(|address| address.ip())
+}
+
+/// Describes where the data is stored. Fails if an empty node has no way to get into a cluster.
+pub(super) fn describe_storage(args: &Serve) -> Result<String, Failure> {
+    let Some(dir) = &args.data_dir else {
+        return Ok("standalone, with data in memory only".to_owned());
+    };
+    let alone = args.peers().is_none();
+    if alone && !args.bootstrap && !args.wait && !args.no_bootstrap && is_empty(dir) {
+        return Err(Failure::usage(format!(
+            "{} is empty and no peers are given, so this node cannot form a cluster. If it had \
+             data, check that its volume is mounted. Otherwise:\n  \
+             list the cluster's nodes:     --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003\n  \
+             create a single-node cluster: `skiff init` once, or --bootstrap\n  \
+             wait to be added to one:      --wait\n  \
+             or keep all data in memory:   --dev, without --data-dir",
+            dir.display()
+        )));
+    }
+    Ok(format!("data in {} ({})", dir.display(), filesystem::kind(dir)?))
+}
+
+/// Whether `dir` is missing or holds no data. An unreadable one is left for the node to report.
+fn is_empty(dir: &Path) -> bool {
+    match fs::read_dir(dir) {
+        Ok(mut entries) => entries.all(|entry| {
+            entry.is_ok_and(|entry| is_in_empty_directory(&entry.file_name().to_string_lossy()))
+        }),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}

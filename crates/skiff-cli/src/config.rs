@@ -1,0 +1,238 @@
+//! Merges the options of `skiff serve` from flags, environment variables and a TOML file.
+//!
+//! The names, types and conflicts of the options all come from their clap definition. The merged
+//! values are parsed by that definition as one command line.
+
+mod environment;
+mod file;
+mod options;
+
+use std::{
+    collections::BTreeMap,
+    ffi::{OsStr, OsString},
+    fmt,
+    path::{Path, PathBuf},
+};
+
+use clap::{
+    Arg, ArgMatches, Command, CommandFactory, FromArgMatches, ValueEnum,
+    builder::Resettable,
+    error::{ContextKind, ErrorKind},
+    parser::ValueSource,
+};
+
+pub(crate) use self::environment::misspelt_variables;
+use self::{
+    file::ConfigFile,
+    options::{Kind, key, variable},
+};
+use crate::{
+    args::Cli,
+    commands::serve::Serve,
+    error::Failure,
+    logging::{Format, Logging},
+};
+
+/// The merged options of `skiff serve`.
+#[derive(Debug)]
+pub(crate) struct Config {
+    pub(crate) args: Serve,
+    /// The log filter.
+    pub(crate) log: String,
+    settings: Settings,
+}
+
+impl Config {
+    /// Merges `flags` with the environment and the configuration file.
+    pub(crate) fn load(flags: &Flags) -> Result<Self, Failure> {
+        let definition = options::definition();
+        let mut settings = flags.0.clone();
+        environment::add_missing(&definition, &mut settings)?;
+        if let Some(path) = settings.get("config") {
+            for (key, setting) in ConfigFile::read(Path::new(&path.value))?.settings(&definition)? {
+                settings.entry(key).or_insert(setting);
+            }
+        }
+        let is_set = |arg: &&Arg| {
+            flags.0.contains_key(key(arg))
+                || settings.get(key(arg)).is_some_and(|found| !Kind::of(arg).is_off(&found.value))
+        };
+        let set: Vec<&Arg> = definition.get_arguments().filter(is_set).collect();
+        check_conflicts(&definition, &set, &settings)?;
+        let words = set.iter().map(|arg| options::word(arg, &settings[key(arg)].value));
+        let matches = definition.clone().try_get_matches_from(words).map_err(usage)?;
+        for arg in definition.get_arguments() {
+            if let Some(value) = joined(arg, &matches) {
+                let default = Setting { value, source: Source::Default };
+                settings.entry(key(arg).to_owned()).or_insert(default);
+            }
+        }
+        let args = Serve::from_arg_matches(&matches).map_err(usage)?;
+        let Logging { log } = Logging::from_arg_matches(&matches).map_err(usage)?;
+        Ok(Self { args, log, settings })
+    }
+
+    /// Where the option `key` was set; `None` if it has its default.
+    pub(crate) fn source(&self, key: &str) -> Option<&Source> {
+        let source = &self.settings.get(key)?.source;
+        (*source != Source::Default).then_some(source)
+    }
+
+    /// The options whose values differ in `other`.
+    pub(crate) fn changes(&self, other: &Self) -> Vec<String> {
+        let differs = |key: &&str| {
+            let [ours, theirs] = [self, other].map(|c| c.settings.get(*key).map(|s| &s.value));
+            ours != theirs
+        };
+        options::definition().get_arguments().map(key).filter(differs).map(Into::into).collect()
+    }
+
+    /// One line of TOML for each option that has a value, with its source as a comment.
+    pub(crate) fn describe(&self) -> Vec<String> {
+        let line = |arg: &Arg| {
+            let Setting { value, source } = self.settings.get(key(arg))?;
+            let value = value.to_string_lossy();
+            let value = match Kind::of(arg) {
+                Kind::Switch => value.into_owned(),
+                _ => serde_json::Value::from(value).to_string(),
+            };
+            Some(format!("{:<44} # {source}", format!("{} = {value}", key(arg))))
+        };
+        let definition = options::definition();
+        definition.get_arguments().filter(|arg| options::is_key(arg)).filter_map(line).collect()
+    }
+}
+
+/// The options of `skiff serve` that are on the command line.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Flags(Settings);
+
+impl Flags {
+    fn new(matches: &ArgMatches) -> Self {
+        let setting = |arg: &Arg| {
+            matches
+                .value_source(arg.get_id().as_str())
+                .filter(|s| *s == ValueSource::CommandLine)?;
+            let source = Source::Flag(key(arg).to_owned());
+            Some((key(arg).to_owned(), Setting { value: joined(arg, matches)?, source }))
+        };
+        Self(options::definition().get_arguments().filter_map(setting).collect())
+    }
+
+    /// The log format in which to report an invalid configuration, as far as it can be read.
+    pub(crate) fn log_format(&self) -> Format {
+        let outside_file = |key: &str| {
+            let flag = self.0.get(key).map(|setting| setting.value.clone());
+            flag.or_else(|| environment::value(key))
+        };
+        let name =
+            outside_file("log-format").and_then(|name| name.into_string().ok()).or_else(|| {
+                let path = PathBuf::from(outside_file("config")?);
+                // A pipe cannot be read a second time.
+                path.is_file().then(|| ConfigFile::read(&path).ok()?.string("log-format"))?
+            });
+        name.and_then(|name| Format::from_str(name.trim(), true).ok()).unwrap_or(Format::Auto)
+    }
+}
+
+/// Values by the option's long name.
+type Settings = BTreeMap<String, Setting>;
+
+#[derive(Clone, Debug)]
+struct Setting {
+    /// The value as it would follow the flag; `true` or `false` for a switch.
+    value: OsString,
+    source: Source,
+}
+
+/// Where an option was set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Flag(String),
+    Variable(String),
+    File { path: PathBuf, line: usize },
+    Default,
+}
+
+impl Source {
+    /// A usage error about a value from this source.
+    fn error(&self, problem: impl fmt::Display) -> Failure {
+        Failure::usage(format_args!("{self}: {problem}"))
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Flag(key) => write!(f, "flag --{key}"),
+            Self::Variable(name) => write!(f, "environment variable {name}"),
+            Self::File { path, line } => write!(f, "{}:{line}", path.display()),
+            Self::Default => f.write_str("default"),
+        }
+    }
+}
+
+/// Parses the command line, and exits if it is invalid or asks for help. The options of `serve` in
+/// the returned `Cli` are incomplete: pass the flags to [`Config::load`].
+pub(crate) fn parse_command_line() -> (Cli, Flags) {
+    // Variables are read later, and another source may provide a required option.
+    let flags_only =
+        with_serve_options(|arg| arg.env(None).required_unless_present(Resettable::Reset));
+    let matches = flags_only.try_get_matches().unwrap_or_else(|error| {
+        if error.kind() != ErrorKind::DisplayHelp {
+            error.exit();
+        }
+        // Only this definition lists the variables in its help.
+        let documented = with_serve_options(|arg| {
+            let name = options::has_variable(&arg).then(|| variable(key(&arg)));
+            name.into_iter().fold(arg, Arg::env)
+        });
+        documented.try_get_matches().err().unwrap_or(error).exit()
+    });
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    (cli, matches.subcommand_matches("serve").map(Flags::new).unwrap_or_default())
+}
+
+/// The program's command line, with `change` applied to each option of `serve`.
+fn with_serve_options(change: fn(Arg) -> Arg) -> Command {
+    Cli::command().mut_subcommands(|command| match command.get_name() {
+        "serve" => command.mut_args(change),
+        _ => command,
+    })
+}
+
+/// All values of an option, separated by commas.
+fn joined(arg: &Arg, matches: &ArgMatches) -> Option<OsString> {
+    let values: Vec<&OsStr> = matches.get_raw(arg.get_id().as_str())?.collect();
+    Some(values.join(OsStr::new(",")))
+}
+
+/// Clap checks this too, but would name flags that the user never typed.
+fn check_conflicts(definition: &Command, set: &[&Arg], settings: &Settings) -> Result<(), Failure> {
+    let name = |arg: &Arg| format!("`{}` ({})", key(arg), settings[key(arg)].source);
+    for arg in set {
+        let conflicts = definition.get_arg_conflicts_with(arg);
+        if let Some(other) = conflicts.into_iter().find(|other| set.contains(other)) {
+            return Err(Failure::usage(format!(
+                "{} cannot be used with {}; remove one of them",
+                name(arg),
+                name(other)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Converts an error from parsing the merged options.
+fn usage(error: clap::Error) -> Failure {
+    let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    let key = argument.trim_start_matches('-').split([' ', ',']).next().unwrap_or_default();
+    Failure::usage(match error.kind() {
+        ErrorKind::MissingRequiredArgument => format!(
+            "`{key}` is required: give {argument}, set {}, or add it to the file named by \
+             --config; see `skiff serve --help`",
+            variable(key)
+        ),
+        _ => format!("invalid --{key}: {}", options::reason(&error)),
+    })
+}

@@ -1,0 +1,190 @@
+//! Options from a TOML file.
+
+use std::{
+    ffi::OsString,
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+};
+
+use clap::{Arg, Command};
+use toml::de::{DeTable, DeValue};
+
+use super::{
+    Settings, Source,
+    options::{self, Kind, key},
+};
+use crate::error::Failure;
+
+const MAX_BYTES: usize = 1 << 20;
+/// The Jaro-Winkler similarity from which a key is suggested.
+const MIN_SIMILARITY: f64 = 0.8;
+/// Keys that other programs use, and that do not resemble ours.
+const SYNONYMS: [(&str, &str); 4] =
+    [("name", "id"), ("log-level", "log"), ("nodes", "peers"), ("initial-cluster", "peers")];
+
+/// The text of a configuration file.
+pub(super) struct ConfigFile {
+    path: PathBuf,
+    text: String,
+}
+
+impl ConfigFile {
+    pub(super) fn read(path: &Path) -> Result<Self, Failure> {
+        let unreadable = |reason: String| {
+            Failure::usage(format!(
+                "cannot read the configuration file {}: {reason}",
+                path.display()
+            ))
+        };
+        let mut bytes = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes))
+            .map_err(|error| unreadable(error.to_string()))?;
+        if bytes.len() > MAX_BYTES {
+            return Err(unreadable("it is larger than the limit of 1 MiB; check the path".into()));
+        }
+        Ok(Self { path: path.to_owned(), text: decode(&bytes).map_err(unreadable)? })
+    }
+
+    /// Checks every key and value, including those that another source overrides.
+    pub(super) fn settings(&self, definition: &Command) -> Result<Settings, Failure> {
+        let table = DeTable::parse(&self.text).map_err(|error| {
+            let source = self.source(error.span().map_or(0, |span| span.start));
+            source.error(format_args!("invalid TOML: {}", error.message()))
+        })?;
+        let mut entries: Vec<_> = table.get_ref().iter().collect();
+        entries.sort_by_key(|(name, _)| name.span().start);
+        let mut settings = Settings::new();
+        for (name, value) in entries {
+            let (source, name) = (self.source(name.span().start), name.get_ref());
+            let arg = find(definition, name, value.get_ref()).map_err(|why| source.error(why))?;
+            if let Some(first) = settings.get(key(arg)) {
+                let first = &first.source;
+                return Err(source.error(format_args!("`{name}` is already set at {first}")));
+            }
+            let value = self
+                .flag_value(Kind::of(arg), value.get_ref())
+                .map_err(|problem| source.error(format_args!("`{name}` {problem}")))?;
+            settings.insert(key(arg).to_owned(), options::setting(arg, value, source)?);
+        }
+        Ok(settings)
+    }
+
+    /// The string at `key`, even if other parts of the file are invalid.
+    pub(super) fn string(&self, key: &str) -> Option<String> {
+        let (table, _errors) = DeTable::parse_recoverable(&self.text);
+        let mut entries = table.get_ref().iter();
+        let (_, value) = entries.find(|(name, _)| name.get_ref().replace('_', "-") == key)?;
+        value.get_ref().as_str().map(str::to_owned)
+    }
+
+    fn source(&self, offset: usize) -> Source {
+        let line = 1 + self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+        Source::File { path: self.path.clone(), line }
+    }
+
+    /// Converts a TOML value to the text that would follow the flag.
+    fn flag_value(&self, kind: Kind, value: &DeValue<'_>) -> Result<OsString, String> {
+        let wrong_type = |found: &DeValue<'_>| {
+            let expected = match kind {
+                Kind::Switch => "`true` or `false` without quotation marks",
+                Kind::Path | Kind::Text => "a string in quotation marks",
+                Kind::List => "a string or an array of strings",
+                Kind::Size | Kind::Amount | Kind::Parsed => "a string or a whole number",
+            };
+            format!("must be {expected}, but its type is {}", found.type_str())
+        };
+        let item = |value: &DeValue<'_>| match (kind, value) {
+            (Kind::Switch, DeValue::Boolean(is_on)) => Ok(is_on.to_string()),
+            (Kind::Switch, _) => Err(wrong_type(value)),
+            (_, DeValue::String(text)) => Ok(text.to_string()),
+            (Kind::Size | Kind::Amount | Kind::Parsed, DeValue::Integer(number)) => {
+                let parsed = u64::from_str_radix(number.as_str(), number.radix());
+                let range = |_| format!("must be from 0 to {}, but is {number}", u64::MAX);
+                parsed.map(|number| number.to_string()).map_err(range)
+            }
+            _ => Err(wrong_type(value)),
+        };
+        match (kind, value) {
+            (Kind::List | Kind::Amount, DeValue::Array(items)) => {
+                let items = items.iter().map(|value| item(value.get_ref()));
+                Ok(items.collect::<Result<Vec<_>, _>>()?.join(",").into())
+            }
+            (Kind::Path, _) => self.resolve(&item(value)?),
+            _ => item(value).map(Into::into),
+        }
+    }
+
+    /// Makes a path relative to the file's directory. A pipe has none.
+    fn resolve(&self, path: &str) -> Result<OsString, String> {
+        if path.contains(char::is_control) {
+            return Err(format!(
+                "contains a control character: {path:?}; put a path with backslashes in single \
+                 quotation marks"
+            ));
+        }
+        if Path::new(path).starts_with("~") {
+            return Err("starts with `~`, which only a shell expands; write the full path".into());
+        }
+        let has_directory = self.path.is_file() && self.path != Path::new("/dev/stdin");
+        Ok(match self.path.parent().filter(|_| has_directory && !path.is_empty()) {
+            Some(directory) => directory.join(path).into(),
+            None => path.into(),
+        })
+    }
+}
+
+/// Decodes UTF-8, or the UTF-16 that Windows PowerShell writes, and drops a byte-order mark.
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks::<2>();
+        let text = String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>());
+        text.ok().filter(|_| rest.is_empty()).ok_or("it is not valid UTF-16; save it as UTF-8")
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
+            let valid = &bytes[..error.utf8_error().valid_up_to()];
+            let line = valid.split(|byte| *byte == b'\n').count();
+            format!("line {line} is not valid UTF-8; save the file as UTF-8")
+        })?,
+    };
+    if text.contains('\0') {
+        return Err("it is binary, UTF-32, or UTF-16 without a byte-order mark; save it as UTF-8"
+            .to_owned());
+    }
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// The option that the key `name` sets.
+fn find<'a>(definition: &'a Command, name: &str, value: &DeValue<'_>) -> Result<&'a Arg, String> {
+    let dashed = name.replace('_', "-");
+    let name: String = name.escape_debug().take(100).collect();
+    if value.is_table() {
+        return Err(format!(
+            "`{name}` is a table, but the file has no sections; put all keys at the top level"
+        ));
+    }
+    match definition.get_arguments().find(|arg| key(arg) == dashed) {
+        Some(arg) if options::is_key(arg) => Ok(arg),
+        Some(_) => Err(format!("`{name}` cannot be set in the file; use the flag --{dashed}")),
+        None => Err(match suggestion(definition, &dashed.to_lowercase()) {
+            Some(meant) => format!("unknown key `{name}`; did you mean `{meant}`?"),
+            None => format!("unknown key `{name}`; the keys are the flags in `skiff serve --help`"),
+        }),
+    }
+}
+
+fn suggestion<'a>(definition: &'a Command, name: &str) -> Option<&'a str> {
+    let name: String = name.trim_start_matches('-').chars().take(100).collect();
+    let name = name.strip_prefix("skiff-").unwrap_or(&name);
+    let keys = definition.get_arguments().filter(|arg| options::is_key(arg)).map(key);
+    keys.map(|key| (key, key))
+        .chain(SYNONYMS)
+        .map(|(spelling, key)| (strsim::jaro_winkler(spelling, name), key))
+        .filter(|(similarity, _)| *similarity >= MIN_SIMILARITY)
+        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .map(|(_, key)| key)
+}

@@ -1,0 +1,128 @@
+//! Parses `--log`.
+//!
+//! `EnvFilter` takes any unknown word for a target and then logs nothing else, so each directive is
+//! checked first.
+
+use tracing_subscriber::{EnvFilter, filter::LevelFilter};
+
+use super::DEFAULT_LOG;
+
+/// Admin requests are logged under this target, at the `info` level.
+const AUDIT_TARGET: &str = "skiff::audit";
+
+/// What a command logs unless the filter says otherwise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Profile {
+    /// Warnings and errors.
+    Client,
+    /// Also admin requests.
+    Server,
+    /// Nothing, because simulated disks fail constantly.
+    Simulator,
+}
+
+/// Validates a filter for clap.
+pub(crate) fn check_filter(text: &str) -> Result<String, String> {
+    parse(text, Profile::Server).map(|_| text.to_owned())
+}
+
+pub(super) fn parse(text: &str, profile: Profile) -> Result<EnvFilter, String> {
+    let filter = directives(text, profile).and_then(|directives| {
+        EnvFilter::try_new(directives.join(",")).map_err(|error| format!(" ({error})"))
+    });
+    filter.map_err(|detail| {
+        format!(
+            "invalid log level `{}`{detail}; use off, error, warn, info, debug, trace, or a filter \
+             such as `skiff_tcp=debug`",
+            text.escape_debug()
+        )
+    })
+}
+
+/// The directives in `EnvFilter`'s syntax, starting with the level for all other targets.
+fn directives(text: &str, profile: Profile) -> Result<Vec<String>, String> {
+    let (mut general, mut directives) = (None, Vec::new());
+    for directive in text.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
+        match directive.rsplit_once('=').filter(|_| !directive.ends_with(']')) {
+            Some((target, name)) => {
+                let level = level(name.trim()).ok_or_else(String::new)?;
+                directives.push(format!("{}={level}", target.trim()));
+            }
+            None if is_target(directive) => directives.push(directive.to_owned()),
+            None => general = Some(level(directive).ok_or_else(String::new)?),
+        }
+    }
+    let general = match profile {
+        Profile::Simulator if general.is_none() || text == DEFAULT_LOG => LevelFilter::OFF,
+        _ => general.unwrap_or(LevelFilter::WARN),
+    };
+    let mentions_audit = directives.iter().any(|directive| directive.starts_with(AUDIT_TARGET));
+    if profile == Profile::Server && general == LevelFilter::WARN && !mentions_audit {
+        directives.push(format!("{AUDIT_TARGET}=info"));
+    }
+    directives.insert(0, general.to_string());
+    Ok(directives)
+}
+
+/// Whether a directive without a level names a module or a span, as opposed to a misspelt level.
+fn is_target(word: &str) -> bool {
+    word == "skiff" || word.starts_with("skiff_") || word.contains("::") || word.contains('[')
+}
+
+/// Also accepts the names of syslog and of other programs.
+fn level(name: &str) -> Option<LevelFilter> {
+    match name.to_ascii_lowercase().as_str() {
+        "" => None,
+        "none" => Some(LevelFilter::OFF),
+        "err" | "fatal" | "crit" | "critical" => Some(LevelFilter::ERROR),
+        "warning" => Some(LevelFilter::WARN),
+        "notice" | "information" => Some(LevelFilter::INFO),
+        name => name.parse().ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn levels_are_understood_as_people_write_them() {
+        for (text, expected) in [
+            ("", "warn"),
+            (" \r", "warn"),
+            ("WARNING", "warn"),
+            ("Info\r", "info"),
+            ("fatal", "error"),
+            ("4", "debug"),
+            ("skiff_tcp", "warn,skiff_tcp"),
+            ("skiff_tcp=DEBUG", "warn,skiff_tcp=debug"),
+            ("skiff_tcp = Warning, info,", "info,skiff_tcp=warn"),
+            ("off,[node{term=2}]", "off,[node{term=2}]"),
+        ] {
+            assert_eq!(directives(text, Profile::Client).unwrap().join(","), expected);
+            assert!(check_filter(text).is_ok(), "{text}");
+        }
+    }
+
+    #[test]
+    fn unknown_words_are_refused() {
+        for text in ["verbose", "inf", "true", "6", "info,debgu", "skiff_tcp=loud", "a=", "[=info"]
+        {
+            assert!(check_filter(text).unwrap_err().contains(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_server_logs_admin_requests_by_default() {
+        let filter = |text| directives(text, Profile::Server).unwrap().join(",");
+        assert_eq!(filter(""), "warn,skiff::audit=info");
+        assert_eq!(filter("skiff::audit=off"), "warn,skiff::audit=off");
+        assert_eq!(filter("error"), "error");
+    }
+
+    #[test]
+    fn the_simulator_is_silent_by_default() {
+        let filter = |text| directives(text, Profile::Simulator).unwrap().join(",");
+        assert_eq!([filter(""), filter("warn"), filter("info")], ["off", "off", "info"]);
+    }
+}
