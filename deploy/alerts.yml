@@ -1,0 +1,146 @@
+# Prometheus alert rules for Skiff. Scrape each cluster as one job whose name starts with `skiff`.
+# The runbook in docs/deployment.md has an entry for each alert.
+#
+# Unknown values and leader-only values on other nodes are NaN, which no comparison below matches.
+groups:
+  - name: skiff-availability
+    rules:
+      - alert: SkiffNodeDown
+        expr: up{job=~"skiff.*"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes"
+      - alert: SkiffNoLeader
+        # The second operand covers a cluster whose nodes are all down.
+        expr: >-
+          (max by (job) (skiff_state{state="leader"}) or 0 * max by (job) (up{job=~"skiff.*"})) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of {{ $labels.job }} reports that it is the leader"
+      - alert: SkiffNoFaultTolerance
+        # One or two voters never tolerate a failure.
+        expr: max by (job) (skiff_tolerated_failures == 0 and skiff_voters >= 3)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "One more failure stops {{ $labels.job }}"
+      - alert: SkiffPeerDisconnected
+        expr: skiff_peer_connected == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} has no connection to {{ $labels.peer }}"
+      - alert: SkiffFrequentElections
+        # A rolling restart of three nodes causes up to three changes.
+        expr: max by (job) (increase(skiff_leader_changes_total[15m])) > 6
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader of {{ $labels.job }} keeps changing"
+      - alert: SkiffReplicationLag
+        expr: skiff_peer_trails_by_seconds > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.peer }} is more than 30 s behind the leader"
+      - alert: SkiffStateMachineStuck
+        expr: skiff_apply_lag_entries > 0 and changes(skiff_applied_index[2m]) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }} does not apply committed entries"
+
+  - name: skiff-storage
+    rules:
+      - alert: SkiffDiverged
+        expr: skiff_replicas_differ_total > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }} found that the members' states differ"
+      - alert: SkiffDiskLow
+        expr: skiff_disk_free_bytes / skiff_disk_total_bytes < 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The volume of {{ $labels.node }} has less than 25% free"
+      - alert: SkiffDiskAlmostFull
+        # Writes are refused at 5% at the earliest.
+        expr: skiff_disk_free_bytes / skiff_disk_total_bytes < 0.10
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The volume of {{ $labels.node }} has less than 10% free"
+      - alert: SkiffSlowDisk
+        # The default minimum election timeout is 150 ms.
+        expr: histogram_quantile(0.99, rate(skiff_write_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 1% of the log writes of {{ $labels.node }} take over 100 ms"
+      - alert: SkiffStorageErrors
+        expr: increase(skiff_storage_trouble_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} had slow, refused or failed disk operations"
+
+  - name: skiff-tls
+    rules:
+      - alert: SkiffCertificateExpiring
+        expr: >-
+          skiff_tls_certificate_not_after_seconds - time()
+          < (skiff_tls_certificate_not_after_seconds - skiff_tls_certificate_not_before_seconds) / 5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.node }} is in the last fifth of its lifetime"
+      - alert: SkiffCaExpiring
+        expr: >-
+          skiff_tls_ca_not_after_seconds - time()
+          < (skiff_tls_ca_not_after_seconds - skiff_tls_ca_not_before_seconds) / 5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A CA that {{ $labels.node }} trusts is in the last fifth of its lifetime"
+      - alert: SkiffCertificateExpiryImminent
+        # A week before the expiry, or in the last tenth of a short lifetime.
+        expr: >-
+          skiff_tls_certificate_not_after_seconds - time() < clamp_max(
+          (skiff_tls_certificate_not_after_seconds - skiff_tls_certificate_not_before_seconds) / 10,
+          7 * 86400)
+          or skiff_tls_ca_not_after_seconds - time() < clamp_max(
+          (skiff_tls_ca_not_after_seconds - skiff_tls_ca_not_before_seconds) / 10, 7 * 86400)
+        labels:
+          severity: critical
+        annotations:
+          summary: "The certificate or a CA of {{ $labels.node }} is about to expire or has expired"
+      - alert: SkiffTlsReloadFailed
+        expr: skiff_tls_reload_failed == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} rejected its new TLS files"
+      - alert: SkiffPlaintextAccepted
+        # Only on nodes that have a certificate, so that it marks an unfinished migration.
+        expr: skiff_tls_required == 0 and skiff_tls_certificate_not_after_seconds > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} has a certificate but still accepts plaintext connections"

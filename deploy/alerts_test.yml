@@ -1,0 +1,309 @@
+# Unit tests of alerts.yml. Run them with: promtool test rules deploy/alerts_test.yml
+rule_files:
+  - alerts.yml
+evaluation_interval: 1m
+
+tests:
+  - name: a node that is down for two minutes
+    interval: 1m
+    input_series:
+      - series: 'up{job="skiff",instance="a:9464"}'
+        values: 1 0x5
+      - series: 'up{job="skiff",instance="b:9464"}'
+        values: 1x6
+      - series: 'up{job="web",instance="c:80"}'
+        values: 0x6
+    alert_rule_test:
+      - { eval_time: 2m, alertname: SkiffNodeDown, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: SkiffNodeDown
+        exp_alerts:
+          - exp_labels: { job: skiff, instance: "a:9464", severity: warning }
+            exp_annotations:
+              summary: a:9464 does not answer scrapes
+
+  - name: a failover is not an outage, but a lost quorum is
+    interval: 1m
+    input_series:
+      - series: 'skiff_state{job="skiff",node="a",state="leader"}'
+        values: 1 1 0 0 0 0 0
+      - series: 'skiff_state{job="skiff",node="b",state="leader"}'
+        values: 0 0 1 1 0 0 0
+      - series: 'up{job="skiff",instance="a:9464"}'
+        values: 1x6
+    alert_rule_test:
+      - { eval_time: 3m, alertname: SkiffNoLeader, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: SkiffNoLeader
+        exp_alerts:
+          - exp_labels: { job: skiff, severity: critical }
+            exp_annotations:
+              summary: No node of skiff reports that it is the leader
+
+  - name: all nodes are down
+    interval: 1m
+    input_series:
+      - series: 'up{job="skiff",instance="a:9464"}'
+        values: 0x3
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SkiffNoLeader
+        exp_alerts:
+          - exp_labels: { job: skiff, severity: critical }
+            exp_annotations:
+              summary: No node of skiff reports that it is the leader
+
+  - name: no fault tolerance, across a leader change and not for a single node
+    interval: 1m
+    input_series:
+      - series: 'skiff_tolerated_failures{job="skiff",node="a"}'
+        values: 1 0 0 0 NaN NaN NaN NaN
+      - series: 'skiff_tolerated_failures{job="skiff",node="b"}'
+        values: NaN NaN NaN NaN 0 0 0 0
+      - series: 'skiff_voters{job="skiff",node="a"}'
+        values: 3x7
+      - series: 'skiff_voters{job="skiff",node="b"}'
+        values: 3x7
+      - series: 'skiff_tolerated_failures{job="skiff-dev",node="a"}'
+        values: 0x7
+      - series: 'skiff_voters{job="skiff-dev",node="a"}'
+        values: 1x7
+    alert_rule_test:
+      - { eval_time: 5m, alertname: SkiffNoFaultTolerance, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: SkiffNoFaultTolerance
+        exp_alerts:
+          - exp_labels: { job: skiff, severity: critical }
+            exp_annotations:
+              summary: One more failure stops skiff
+
+  - name: a disconnected peer, but not a removed one
+    interval: 1m
+    input_series:
+      - series: 'skiff_peer_connected{job="skiff",node="a",peer="b"}'
+        values: 1 0x6
+      - series: 'skiff_peer_connected{job="skiff",node="a",peer="c"}'
+        values: 0 NaN NaN NaN NaN NaN NaN NaN
+    alert_rule_test:
+      - { eval_time: 4m, alertname: SkiffPeerDisconnected, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: SkiffPeerDisconnected
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, peer: b, severity: warning }
+            exp_annotations:
+              summary: a has no connection to b
+
+  - name: repeated elections, but not a rolling restart
+    interval: 1m
+    input_series:
+      - series: 'skiff_leader_changes_total{job="skiff",node="a"}'
+        values: 1x15 2 3 4 4x20 4+1x20
+    alert_rule_test:
+      - { eval_time: 30m, alertname: SkiffFrequentElections, exp_alerts: [] }
+      - eval_time: 59m
+        alertname: SkiffFrequentElections
+        exp_alerts:
+          - exp_labels: { job: skiff, severity: warning }
+            exp_annotations:
+              summary: The leader of skiff keeps changing
+
+  - name: a lagging member
+    interval: 1m
+    input_series:
+      - series: 'skiff_peer_trails_by_seconds{job="skiff",node="a",peer="b"}'
+        values: 0+60x8
+      - series: 'skiff_peer_trails_by_seconds{job="skiff",node="a",peer="c"}'
+        values: 1x8
+    alert_rule_test:
+      - { eval_time: 4m, alertname: SkiffReplicationLag, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: SkiffReplicationLag
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, peer: b, severity: warning }
+            exp_annotations:
+              summary: b is more than 30 s behind the leader
+
+  - name: a stuck state machine, but not a busy or idle one
+    interval: 1m
+    input_series:
+      - series: 'skiff_apply_lag_entries{job="skiff",node="a"}'
+        values: 5x8
+      - series: 'skiff_applied_index{job="skiff",node="a"}'
+        values: 1 2 3x6
+      - series: 'skiff_apply_lag_entries{job="skiff",node="b"}'
+        values: 5x8
+      - series: 'skiff_applied_index{job="skiff",node="b"}'
+        values: 0+100x8
+      - series: 'skiff_apply_lag_entries{job="skiff",node="c"}'
+        values: 0x8
+      - series: 'skiff_applied_index{job="skiff",node="c"}'
+        values: 3x8
+    alert_rule_test:
+      - { eval_time: 3m, alertname: SkiffStateMachineStuck, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: SkiffStateMachineStuck
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: critical }
+            exp_annotations:
+              summary: a does not apply committed entries
+
+  - name: divergence
+    interval: 1m
+    input_series:
+      - series: 'skiff_replicas_differ_total{job="skiff",node="a"}'
+        values: 0 0 1
+    alert_rule_test:
+      - { eval_time: 1m, alertname: SkiffDiverged, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: SkiffDiverged
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: critical }
+            exp_annotations:
+              summary: a found that the members' states differ
+
+  - name: a volume fills
+    interval: 1m
+    input_series:
+      - series: 'skiff_disk_free_bytes{job="skiff",node="a"}'
+        values: 50x11 20x11 8x3
+      - series: 'skiff_disk_total_bytes{job="skiff",node="a"}'
+        values: 100x27
+    alert_rule_test:
+      - { eval_time: 11m, alertname: SkiffDiskLow, exp_alerts: [] }
+      - eval_time: 23m
+        alertname: SkiffDiskLow
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: warning }
+            exp_annotations:
+              summary: The volume of a has less than 25% free
+      - { eval_time: 23m, alertname: SkiffDiskAlmostFull, exp_alerts: [] }
+      - eval_time: 26m
+        alertname: SkiffDiskAlmostFull
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: critical }
+            exp_annotations:
+              summary: The volume of a has less than 10% free
+
+  - name: a slow disk beside a fast one
+    interval: 1m
+    input_series:
+      - series: 'skiff_write_seconds_bucket{job="skiff",node="a",le="0.1"}'
+        values: 0+90x15
+      - series: 'skiff_write_seconds_bucket{job="skiff",node="a",le="0.25"}'
+        values: 0+100x15
+      - series: 'skiff_write_seconds_bucket{job="skiff",node="a",le="+Inf"}'
+        values: 0+100x15
+      - series: 'skiff_write_seconds_bucket{job="skiff",node="b",le="0.1"}'
+        values: 0+100x15
+      - series: 'skiff_write_seconds_bucket{job="skiff",node="b",le="0.25"}'
+        values: 0+100x15
+      - series: 'skiff_write_seconds_bucket{job="skiff",node="b",le="+Inf"}'
+        values: 0+100x15
+    alert_rule_test:
+      - { eval_time: 5m, alertname: SkiffSlowDisk, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: SkiffSlowDisk
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: warning }
+            exp_annotations:
+              summary: More than 1% of the log writes of a take over 100 ms
+
+  - name: a storage error fires and resolves
+    interval: 1m
+    input_series:
+      - series: 'skiff_storage_trouble_total{job="skiff",node="a"}'
+        values: 0 0 1x15
+    alert_rule_test:
+      - { eval_time: 1m, alertname: SkiffStorageErrors, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: SkiffStorageErrors
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: warning }
+            exp_annotations:
+              summary: a had slow, refused or failed disk operations
+      - { eval_time: 15m, alertname: SkiffStorageErrors, exp_alerts: [] }
+
+  - name: a certificate with a lifetime of 100 minutes
+    interval: 1m
+    input_series:
+      - series: 'skiff_tls_certificate_not_before_seconds{job="skiff",node="a"}'
+        values: 0x110
+      - series: 'skiff_tls_certificate_not_after_seconds{job="skiff",node="a"}'
+        values: 6000x110
+    alert_rule_test:
+      - { eval_time: 79m, alertname: SkiffCertificateExpiring, exp_alerts: [] }
+      - eval_time: 95m
+        alertname: SkiffCertificateExpiring
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: warning }
+            exp_annotations:
+              summary: The certificate of a is in the last fifth of its lifetime
+      - { eval_time: 89m, alertname: SkiffCertificateExpiryImminent, exp_alerts: [] }
+      - eval_time: 91m
+        alertname: SkiffCertificateExpiryImminent
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: critical }
+            exp_annotations:
+              summary: The certificate or a CA of a is about to expire or has expired
+      - eval_time: 105m
+        alertname: SkiffCertificateExpiryImminent
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: critical }
+            exp_annotations:
+              summary: The certificate or a CA of a is about to expire or has expired
+
+  - name: a CA with a lifetime of 100 minutes
+    interval: 1m
+    input_series:
+      - series: 'skiff_tls_ca_not_before_seconds{job="skiff",node="a"}'
+        values: 0x110
+      - series: 'skiff_tls_ca_not_after_seconds{job="skiff",node="a"}'
+        values: 6000x110
+    alert_rule_test:
+      - { eval_time: 79m, alertname: SkiffCaExpiring, exp_alerts: [] }
+      - eval_time: 95m
+        alertname: SkiffCaExpiring
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: warning }
+            exp_annotations:
+              summary: A CA that a trusts is in the last fifth of its lifetime
+      - eval_time: 91m
+        alertname: SkiffCertificateExpiryImminent
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: critical }
+            exp_annotations:
+              summary: The certificate or a CA of a is about to expire or has expired
+
+  - name: a rejected reload, but not files that were briefly incomplete
+    interval: 1m
+    input_series:
+      - series: 'skiff_tls_reload_failed{job="skiff",node="a"}'
+        values: 0 1x6
+      - series: 'skiff_tls_reload_failed{job="skiff",node="b"}'
+        values: 0 1 0x5
+    alert_rule_test:
+      - { eval_time: 2m, alertname: SkiffTlsReloadFailed, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: SkiffTlsReloadFailed
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: warning }
+            exp_annotations:
+              summary: a rejected its new TLS files
+
+  - name: an unfinished migration, but not a node without TLS
+    interval: 1m
+    input_series:
+      - series: 'skiff_tls_required{job="skiff",node="a"}'
+        values: 0x65
+      - series: 'skiff_tls_certificate_not_after_seconds{job="skiff",node="a"}'
+        values: 90000000x65
+      - series: 'skiff_tls_required{job="skiff",node="b"}'
+        values: 0x65
+    alert_rule_test:
+      - { eval_time: 30m, alertname: SkiffPlaintextAccepted, exp_alerts: [] }
+      - eval_time: 65m
+        alertname: SkiffPlaintextAccepted
+        exp_alerts:
+          - exp_labels: { job: skiff, node: a, severity: warning }
+            exp_annotations:
+              summary: a has a certificate but still accepts plaintext connections
