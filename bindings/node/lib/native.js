@@ -13,9 +13,10 @@ const NativePeers = require('./native-peers');
 // A node with Skiff's own transport and log. It runs on threads of its own and says what there is to do here: each
 // job has its method.
 class Native {
-  constructor(node) {
+  constructor(node, tls) {
     const { options } = node;
     this.node = node;
+    this.tls = tls;
     this.jobs = new Jobs(this, () => {});
     this.requests = new Map();
     this.tokens = 0;
@@ -49,7 +50,7 @@ class Native {
 
   begin(options) {
     try {
-      return new Core(options, () => this.take());
+      return new Core(options, () => this.take(), this.tls?.credentials);
     } catch (error) {
       // Options that contradict each other.
       throw Object.assign(new TypeError(error.message, { cause: error }), { code: 'EOPTIONS' });

@@ -3,6 +3,7 @@
 const { EventEmitter } = require('node:events');
 const { inherits, inspect } = require('node:util');
 
+const { addressOptions, peerAddress } = require('./addresses');
 const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { ignoredMembershipOptions } = require('./membership-options');
@@ -11,6 +12,7 @@ const { MILLISECONDS, check } = readOptions;
 const Native = require('./native');
 const Original = require('./original');
 const { tell } = require('./provider');
+const { Tls, hasTls, tlsOf } = require('./tls');
 const watch = require('./watch');
 
 // One node of a cluster, with and without `new`.
@@ -19,17 +21,22 @@ function Node(options) {
   EventEmitter.call(this);
   this.setMaxListeners(Infinity);
   this.options = readOptions(options);
+  const native = Boolean(this.options.listen || this.options.dataDir);
+  if (native) Object.assign(this.options, addressOptions(this.options));
+  if (native && hasTls(this.options) && !this.options.listen) {
+    throw Object.assign(new TypeError('options.tls needs options.listen'), { code: 'EOPTIONS' });
+  }
+  const tls = native && hasTls(this.options) ? new Tls(this.options) : undefined;
   const uuid = () => check('the result of options.uuid', 'string', this.options.uuid());
   this.id = this.options.id ?? uuid();
   // Nodes that turn away those of other clusters need a name that is the same for all.
-  const native = Boolean(this.options.listen || this.options.dataDir);
   this.cluster = { id: this.options.cluster ?? (native ? 'skiff' : uuid()), options: this.options };
   this.peers = [];
   this.loaded = false;
   this.state = { name: 'idle' };
   const ended = new Promise((resolve) => Object.defineProperty(this, 'end', { value: resolve }));
   Object.defineProperty(this, 'ended', { value: ended });
-  const engine = native ? new Native(this) : new Original(this);
+  const engine = native ? new Native(this, tls) : new Original(this);
   Object.defineProperty(this, 'engine', { value: engine });
   if (!native) for (const peer of this.options.peers ?? []) if (peer !== this.id) this.join(peer);
   if (!native && this.options.minElectionTimeout <= this.options.heartbeatInterval) {
@@ -43,6 +50,7 @@ function Node(options) {
   if (digest != null && typeof digest !== 'function') {
     this.warn(`options.digest is ${inspect(digest)} and is ignored: use a function`, 'EOPTIONS');
   }
+  if (!native && hasTls(this.options)) this.warn('options.tls is ignored: it needs listen', 'EOPTIONS');
   for (const message of ignoredMembershipOptions(this.options, native)) this.warn(message, 'EOPTIONS');
 }
 
@@ -60,6 +68,7 @@ Node.prototype.join = function join(peer) {
   if (this.engine.stopped) throw failure('the node has stopped', 'ESTOPPED');
   // Counted twice, a node would be a majority with itself.
   if (peer === this.id) return this.warn(`ignored join(${peer}): a node cannot join itself`, 'EJOINED');
+  if (this.engine instanceof Native) peer = peerAddress('join', peer);
   if (this.engine.hasJoined(peer)) {
     return this.warn(`ignored join(${peer}): the peer was already added`, 'EJOINED');
   }
@@ -132,6 +141,16 @@ Node.prototype.status = function status() {
 // Has this node removed from the cluster. The others go on without it.
 Node.prototype.leave = function leave() {
   return ask(this, 'leave').then(() => this.engine.removed());
+};
+
+// Reads the TLS directory now. If that fails, the previous credentials stay in effect.
+Node.prototype.reloadTls = async function reloadTls() {
+  tlsOf(this).reload();
+};
+
+// Replaces credentials that were given in memory. If that fails, the previous ones stay in effect.
+Node.prototype.replaceTls = async function replaceTls(credentials) {
+  tlsOf(this).replace(credentials);
 };
 
 Node.prototype.currentTerm = function currentTerm() {

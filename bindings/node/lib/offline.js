@@ -3,8 +3,10 @@
 // Operations on a data directory that no node is using.
 
 const addon = require('./addon');
+const { addressOptions } = require('./addresses');
 const { failure } = require('./failure');
 const readOptions = require('./options');
+const { Tls, hasTls } = require('./tls');
 
 const { check } = readOptions;
 
@@ -27,18 +29,6 @@ const run = async (start) => {
 };
 
 /**
- * The address to store in the membership; empty if the node will not listen.
- * @param {{ listen?: string, advertise?: string }} options
- */
-const addressOf = ({ listen, advertise }) => {
-  const address = advertise ?? listen ?? '';
-  const isValid = /^[^/@]+:\d+$/.test(address) && URL.canParse(`tcp://${address}`);
-  if (address === '' || isValid) return address;
-  const message = `options.${advertise ? 'advertise' : 'listen'} must be HOST:PORT, not '${address}'`;
-  throw Object.assign(new TypeError(message), { code: 'EOPTIONS' });
-};
-
-/**
  * Creates the data directory of the only member of a new cluster instance from a backup.
  * @param {string} file
  * @param {object} given The options that the node will start with.
@@ -47,10 +37,13 @@ const restore = async (file, given) => {
   check('the backup file', 'string', file);
   /** @type {any} */
   const options = readOptions(given);
+  const { listen, advertise } = addressOptions(options);
+  // The certificate supplies the defaults for `id` and `cluster`.
+  if (hasTls(options)) new Tls(options);
   const member = {
     dataDir: check('options.dataDir', 'string', options.dataDir),
     id: options.id ?? check('the result of options.uuid', 'string', options.uuid()),
-    address: addressOf(options),
+    address: advertise ?? listen ?? '',
     cluster: options.cluster ?? undefined,
   };
   return run((core) => core.restore(file, member));

@@ -41,6 +41,13 @@ const main = async (): Promise<void> => {
   console.log((await durable.compare()).different.length, (await durable.backup('backup')).size, durable.peers[0].name);
   // @ts-expect-error: an unknown encoding
   Node({ encoding: 'xml' });
+  const secure = Node({ listen: '127.0.0.1:0', tls: 'certs/a' });
+  await secure.reloadTls();
+  await secure.replaceTls({ ca: ['old', Buffer.from('new')], cert: '', key: Buffer.from(''), mode: 'dial' });
+  const { tls, voters } = await secure.status();
+  console.log(tls?.links[0].certificate?.not_after.toFixed(), voters);
+  // @ts-expect-error: the key is missing
+  Node({ tls: { ca: '', cert: '' } });
   await other.stop();
   await using last = Node();
   await last.ready();

@@ -1,5 +1,6 @@
 //! The native addon of the Node.js package `skiff-raft`, whose JavaScript is in `bindings/node`.
 
+pub mod address;
 mod native;
 mod original;
 

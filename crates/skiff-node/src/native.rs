@@ -8,6 +8,7 @@ mod mirror;
 mod offline;
 mod recovery;
 mod request;
+mod tls;
 
 use std::{
     error::Error as StdError,
@@ -19,7 +20,7 @@ use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use skiff::{
     Admission, Builder, ChangeError, CommandError, Event, Events, Idle, Leader, Node, Options,
-    Outcome, ReadError, StartError, State,
+    Outcome, ReadError, StartError, State, Tls,
 };
 use tokio::{
     runtime::{Builder as RuntimeBuilder, Runtime},
@@ -32,6 +33,7 @@ use self::{
     machine::{JSON, Json, Machine, V8},
     mirror::Mirror,
     request::{Request, Requests, serve},
+    tls::Credentials,
 };
 
 /// All nodes of the process share their threads.
@@ -119,11 +121,11 @@ impl Native {
     ///
     /// Fails if an option is invalid. Other startup errors are reported as jobs.
     #[napi(constructor)]
-    pub fn new(options: NativeOptions, wake: Wake) -> Result<Self> {
+    pub fn new(options: NativeOptions, wake: Wake, tls: Option<&Credentials>) -> Result<Self> {
         let link = Arc::new(Link::new(wake));
         let (requests, received) = mpsc::unbounded_channel();
         let start = if options.structured { start::<V8> } else { start::<JSON> };
-        start(options, &link, received)?;
+        start(options, tls.map(|credentials| credentials.tls.clone()), &link, received)?;
         Ok(Self { link, requests })
     }
 
@@ -208,10 +210,17 @@ impl Drop for Native {
     }
 }
 
-fn start<const V: u32>(options: NativeOptions, link: &Arc<Link>, requests: Requests) -> Result<()> {
-    let idle = builder::<V>(options, link)
-        .build()
-        .map_err(|error| Error::from_reason(error.to_string()))?;
+fn start<const V: u32>(
+    options: NativeOptions,
+    tls: Option<Tls>,
+    link: &Arc<Link>,
+    requests: Requests,
+) -> Result<()> {
+    let mut builder = builder::<V>(options, link);
+    if let Some(tls) = tls {
+        builder = builder.tls(tls);
+    }
+    let idle = builder.build().map_err(|error| Error::from_reason(error.to_string()))?;
     runtime()?.spawn(run(idle, Arc::clone(link), requests));
     Ok(())
 }
