@@ -60,5 +60,6 @@ mod guides {
         Runtime: "runtime.md",
         Skiff2014: "skiff-2014.md",
         StateMachines: "state-machines.md",
+        Tls: "tls.md",
     }
 }
