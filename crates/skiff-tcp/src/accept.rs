@@ -121,7 +121,7 @@ impl Acceptor {
 
     fn complain(&self, from: IpAddr, reason: &str, is_tls: bool) {
         self.shared.connections.refused(from, reason, is_tls);
-        if self.shared.complaints.may(&format!("{from} {reason}")) {
+        if self.shared.complaints.may(&format!("{from} {is_tls}")) {
             tracing::warn!(node = self.shared.node(), peer = %from, reason, "connection refused");
         }
     }

@@ -8,7 +8,9 @@ use std::{
     },
 };
 
-use skiff_transport::{Connection, ConnectionError, Envelope, Hello, Inbox, NotSent, Signal};
+use skiff_transport::{
+    Connection, ConnectionError, Envelope, Hello, Inbox, NotSent, Signal, Standing,
+};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -79,8 +81,13 @@ impl State {
         lock(&self.hello).clone()
     }
 
+    /// A claim to be a node cannot be withdrawn.
     pub(crate) fn set_hello(&self, hello: Hello) {
-        *lock(&self.hello) = Some(Arc::new(hello));
+        let mut last = lock(&self.hello);
+        let is_client = |hello: &Hello| hello.standing == Standing::Client;
+        if !is_client(&hello) || last.as_deref().is_none_or(is_client) {
+            *last = Some(Arc::new(hello));
+        }
     }
 
     pub(crate) fn last_error(&self) -> Option<ConnectionError> {
@@ -116,6 +123,7 @@ impl State {
             ended = link.run(&to, &self.shared.settings) => Some(ended),
         };
         self.detach();
+        self.set_error(None);
         if let Some(ended) = ended {
             tracing::debug!(node, peer, reason = %ended, "connection down");
             self.count(&ended);

@@ -55,7 +55,7 @@ impl Inbound {
         let State { shared, peer, .. } = &*self.state;
         let Body::Request(request) = &envelope.body else { return Err(Ended::Forbidden(message)) };
         count(&shared.tally.denied);
-        if shared.complaints.may(&message) {
+        if shared.complaints.may(&format!("denied {peer}")) {
             let node = shared.node();
             tracing::warn!(target: audit::TARGET, node, %peer, reason = message, "request denied");
         }
@@ -78,6 +78,10 @@ impl Inbound {
 
 impl Receiver for Inbound {
     fn start(&self, socket: &Socket) -> Result<(), Ended> {
+        // The credentials may have changed since the handshake.
+        if let Some(tls) = &self.state.shared.tls {
+            tls.check(socket).map_err(Ended::Forbidden)?;
+        }
         let Some(proof) = socket.proof() else { return Ok(()) };
         // A link that moves from plaintext to TLS must prove what it has claimed so far.
         if let Some(hello) = self.state.last_hello() {

@@ -225,6 +225,7 @@ impl Link {
                 return Ended::Forbidden(self.why_forbidden.get().cloned().unwrap_or_default());
             }
             for one in &mut watched {
+                one.strand.expire_next();
                 if let Some(ended) = one.look() {
                     return ended;
                 }

@@ -37,6 +37,10 @@ impl Endpoint {
         match *self {}
     }
 
+    pub(crate) fn check(&self, _: &Socket) -> Result<(), String> {
+        match *self {}
+    }
+
     pub(crate) fn supervise(&self, _: &Arc<Shared>) {
         match *self {}
     }

@@ -9,7 +9,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use skiff_transport::wire;
@@ -27,6 +27,9 @@ use crate::{
 /// through client, leader and followers in parts, and they work at the same time.
 const BURST: usize = 128;
 
+/// How long a replacement socket waits for the `Switch` marker.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
+
 #[derive(Debug)]
 pub(crate) struct Strand {
     pub(crate) outbox: Outbox,
@@ -38,8 +41,8 @@ pub(crate) struct Strand {
 #[derive(Debug)]
 struct Input {
     socket: Arc<Socket>,
-    /// The socket to continue on after a `Switch` marker.
-    next: Option<Arc<Socket>>,
+    /// The socket to continue on after a `Switch` marker, and when it arrived.
+    next: Option<(Arc<Socket>, Instant)>,
 }
 
 /// The order in which the lanes begin to deliver. The hello on the control lane must come first.
@@ -70,7 +73,12 @@ impl Strand {
     }
 
     pub(crate) fn set_next(&self, socket: Arc<Socket>) {
-        self.input().next = Some(socket);
+        self.input().next = Some((socket, Instant::now()));
+    }
+
+    /// Drops a replacement socket that the remote side has not switched to in time.
+    pub(crate) fn expire_next(&self) {
+        self.input().next.take_if(|(_, since)| since.elapsed() > SWITCH_TIMEOUT);
     }
 
     /// Delivers envelopes until the link ends. Notifies `renewal` if the remote side asks for one.
@@ -88,7 +96,7 @@ impl Strand {
                 return ended;
             }
             let mut input = self.input();
-            let Some(next) = input.next.take() else {
+            let Some((next, _)) = input.next.take() else {
                 return Ended::Io(io::Error::other("the peer switched to an unknown socket"));
             };
             self.outbox.switch_to(&next);

@@ -78,7 +78,7 @@ impl<M> Client<M> {
 
     /// Like [`new`](Self::new), with mutual TLS. The certificate names the cluster, and its
     /// [role](crate::tls::Role) limits the requests: others fail with the code `EDENIED`. If every
-    /// node refuses the certificate, requests fail at once with the code `ETLS`.
+    /// node refuses the certificate, requests fail early with the code `ETLS`.
     ///
     /// # Errors
     ///

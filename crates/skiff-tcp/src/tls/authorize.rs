@@ -7,6 +7,9 @@ use crate::inbound::Verdict;
 
 /// Checks an envelope from the holder of `identity`. Anything not listed needs the peer role.
 pub(super) fn authorize(identity: &Identity, envelope: &Envelope) -> Verdict {
+    if identity.role != Role::Peer && (envelope.from != Default::default() || envelope.group != 0) {
+        return Verdict::Close(format!("the client {identity} claimed a node ID or a group"));
+    }
     match &envelope.body {
         Body::Hello(hello) => check_hello(identity, hello),
         Body::Request(request) => match required_role(&request.ask) {

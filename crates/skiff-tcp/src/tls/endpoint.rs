@@ -105,6 +105,11 @@ impl Endpoint {
         Session::establish(connection.into(), socket.stream(), &own, None).await.map(Some)
     }
 
+    /// Checks that the current credentials allow an established socket.
+    pub(crate) fn check(&self, socket: &Socket) -> Result<(), String> {
+        supervisor::check_socket(socket, &self.tls.credentials())
+    }
+
     /// Starts the tasks that reload the credentials and apply them to open connections, once.
     pub(crate) fn supervise(&self, shared: &Arc<Shared>) {
         self.supervised.call_once(|| supervisor::spawn(shared, &self.tls));

@@ -84,12 +84,7 @@ async fn check(state: &State, own: &Credentials) -> Option<LinkStatus> {
             // Verifying thousands of clients at once would delay heartbeats.
             yield_now().await;
         }
-        let allowed = match socket.proof() {
-            Some(proof) => proof.check(own, certificate::now()),
-            None if own.pem.mode == Mode::Require => Err("TLS is now required".to_owned()),
-            None => Ok(()),
-        };
-        if let Err(reason) = allowed {
+        if let Err(reason) = check_socket(socket, own) {
             link.end(reason);
             return None;
         }
@@ -109,6 +104,14 @@ async fn check(state: &State, own: &Credentials) -> Option<LinkStatus> {
     (status.address, status.incoming) = (state.peer.clone(), state.is_incoming);
     status.certificate = proof.map(|proof| proof.summary.clone());
     Some(status)
+}
+
+pub(super) fn check_socket(socket: &Socket, own: &Credentials) -> Result<(), String> {
+    match socket.proof() {
+        Some(proof) => proof.check(own, certificate::now()),
+        None if own.pem.mode == Mode::Require => Err("TLS is now required".to_owned()),
+        None => Ok(()),
+    }
 }
 
 /// Lists nodes first, then the clients that a migration or a rotation has yet to move: those in

@@ -41,7 +41,7 @@ fn party(tls: &Tls) -> Node {
 }
 
 fn envelope(body: Body) -> Envelope {
-    Envelope { body, ..heartbeat(0) }
+    Envelope { body, from: Default::default(), ..heartbeat(0) }
 }
 
 fn hello(cluster: &str, name: &str, standing: Standing) -> Envelope {
@@ -99,4 +99,16 @@ fn raw_tls(
     };
     let connection = ClientConnection::new(Arc::new(config), PEER_DNS_NAME.try_into().unwrap());
     StreamOwned::new(connection.unwrap(), raw(address))
+}
+
+const SINGLE: u8 = 1;
+const RENEWAL: u8 = 2;
+
+/// The preamble of connection 1.
+fn flagged_preamble(flags: u8) -> Vec<u8> {
+    let mut bytes = crate::support::preamble((1, 1), 0, 1);
+    bytes[13] = flags;
+    let checksum = crc32c::crc32c(&bytes[..32]);
+    bytes[32..].copy_from_slice(&checksum.to_le_bytes());
+    bytes
 }

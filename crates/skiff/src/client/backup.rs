@@ -140,7 +140,7 @@ impl<M> Client<M> {
         // The handshake reveals the cluster instance.
         let link = self.cluster.link(address).map_err(SnapshotError::from)?;
         if !link.wait_up(Instant::now() + self.timeout).await {
-            return Err(SnapshotError::Disconnected.into());
+            return Err(link.refused().map_or(SnapshotError::Disconnected, Into::into).into());
         }
         let instance = self.cluster.instances.first().unwrap_or_default();
         let cluster = &*self.cluster.name;

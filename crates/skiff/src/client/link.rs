@@ -14,8 +14,8 @@ use skiff_replica::{
     InstanceId, Refused,
     core::NodeId,
     transport::{
-        Ask, Body, Connection, Envelope, Hello, Inbox, NotSent, Refusal, Request, Signal, Standing,
-        Transport, TransportError,
+        Ask, Body, Connection, ConnectionError, Envelope, Hello, Inbox, NotSent, Refusal, Request,
+        Signal, Standing, Transport, TransportError,
     },
 };
 use tokio::{
@@ -27,6 +27,10 @@ use super::{balancer::Redials, instances::Instances};
 
 /// A failed attempt to connect sends no signal, so a waiting request checks for one this often.
 pub(super) const FAILURE_POLL: Duration = Duration::from_millis(20);
+
+/// How long TLS must keep failing before requests do. The next attempts may reach another node behind
+/// a load balancer.
+const TLS_GRACE: Duration = Duration::from_millis(250);
 
 /// The encoded response to a request, or the reason for its rejection.
 type Answer = Result<Bytes, Refused>;
@@ -58,6 +62,8 @@ struct State {
     /// The node's state machine version.
     version: AtomicU32,
     connected: AtomicBool,
+    /// When the current series of TLS failures was first noticed.
+    tls_fails_since: Mutex<Option<Instant>>,
     node: watch::Sender<Node>,
     /// Notified when the node's hello arrives.
     on_hello: watch::Sender<()>,
@@ -101,6 +107,7 @@ impl Link {
             instances,
             version: AtomicU32::new(0),
             connected: AtomicBool::new(false),
+            tls_fails_since: Mutex::default(),
             node: watch::channel(Node::Unknown).0,
             on_hello,
             waiting: Mutex::default(),
@@ -130,11 +137,13 @@ impl Link {
 
     /// The error to report if certificates or TLS settings prevent the connection.
     fn tls_failure(&self) -> Option<Refused> {
-        if self.state.connected.load(Ordering::Relaxed) {
-            return None;
-        }
-        let error = self.connection.last_error().filter(|error| error.tls)?;
-        Some(refusal("ETLS", format!("cannot connect to {}: {}", error.address, error.reason)))
+        let is_down = !self.state.connected.load(Ordering::Relaxed);
+        let error = self.connection.last_error().filter(|error| error.tls && is_down);
+        let mut since = self.state.tls_fails_since.lock().unwrap_or_else(PoisonError::into_inner);
+        *since = error.is_some().then(|| since.unwrap_or_else(Instant::now));
+        let (ConnectionError { address, reason, .. }, since) = error.zip(*since)?;
+        let message = || format!("cannot connect to {address}: {reason}");
+        (since.elapsed() >= TLS_GRACE).then(|| refusal("ETLS", message()))
     }
 
     /// The record for a new link to the same address, if that might reach another node and is due.
@@ -296,6 +305,7 @@ impl State {
     fn on_signal(&self, connection: &dyn Connection, signal: Signal) {
         match signal {
             Signal::Up => {
+                *self.tls_fails_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 self.connected.store(true, Ordering::Relaxed);
                 self.send_hello(connection, false);
             }

@@ -122,6 +122,11 @@ async fn a_client_gets_its_role_and_the_reason_for_a_refusal() {
     assert_eq!(soon("a denial", removal).await.unwrap_err().code(), "EDENIED");
     client(ca.tls("admin/x")).transfer_leadership(Some("b")).await.unwrap();
 
+    let stranger = Node::builder().listen("127.0.0.1:0").start().await.unwrap();
+    let balancer = Relay::to(&[&stranger.address().unwrap(), &addresses[0]]);
+    let balanced = Client::<Counter>::with_tls(ca.tls("read/x"), [&balancer.address]).unwrap();
+    assert_eq!(balanced.with_timeout(PATIENCE).status(&balancer.address).await.unwrap().id, "a");
+
     let plain =
         Client::<Counter>::new("orders", addresses.clone()).unwrap().with_timeout(PATIENCE * 3);
     for (client, cause) in

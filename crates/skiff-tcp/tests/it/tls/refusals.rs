@@ -11,7 +11,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use skiff_tcp::{TcpTransport, tls::Tls};
 use skiff_transport::{Accepted, Local, Signal, Transport};
 
-use super::{der, party, provider, raw_tls, reports};
+use super::{SINGLE, der, flagged_preamble, party, provider, raw_tls, reports};
 use crate::support::{
     DEADLINE, LANES, Node, bulk, heartbeat, piece, pki::Ca, preamble, raw, relay::Relay, runtime,
 };
@@ -92,22 +92,14 @@ fn an_unusable_certificate_gets_no_welcome() {
         (Some(ca.issue_with(&["skiff://orders/root/b"], 60)), "unknown role"),
     ] {
         let mut socket = raw_tls(&server.address, &ca, holder.as_ref());
-        let _refused = socket.write_all(&single_preamble());
+        let _refused = socket.write_all(&flagged_preamble(SINGLE));
         assert_eq!(socket.read(&mut [0]).unwrap_or(0), 0, "{reason}");
         reports(&server, reason);
     }
     assert_eq!(server.told(), []);
     let mut socket = raw_tls(&server.address, &ca, Some(&ca.issue("read/b")));
-    socket.write_all(&single_preamble()).unwrap();
+    socket.write_all(&flagged_preamble(SINGLE)).unwrap();
     socket.read_exact(&mut [0; 20]).unwrap();
-}
-
-fn single_preamble() -> Vec<u8> {
-    let mut bytes = preamble((1, 1), 0, 1);
-    bytes[13] = 1;
-    let checksum = crc32c::crc32c(&bytes[..32]);
-    bytes[32..].copy_from_slice(&checksum.to_le_bytes());
-    bytes
 }
 
 #[test]

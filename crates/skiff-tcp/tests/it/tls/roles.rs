@@ -15,7 +15,8 @@ fn examples() -> impl Iterator<Item = (&'static str, Envelope)> {
     include_str!("../../../../skiff-transport/src/wire/tests/golden.txt").lines().map(|line| {
         let (name, hex) = line.split_once(": ").unwrap();
         let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        (name, wire::decode((0..hex.len()).step_by(2).map(byte).collect()).unwrap())
+        let decoded = wire::decode((0..hex.len()).step_by(2).map(byte).collect());
+        (name, envelope(decoded.unwrap().body))
     })
 }
 
@@ -111,6 +112,14 @@ fn a_hello_must_match_the_certificate() {
             }
         }
     }
+}
+
+#[test]
+fn a_client_cannot_claim_a_node_id() {
+    let (ca, hello) = (Ca::new("CA"), hello("orders", "", Standing::Client));
+    let as_member = Envelope { from: skiff_core::NodeId(2), ..hello.clone() };
+    assert_eq!(fate(&ca, Role::Admin, &as_member), Fate::Disconnected);
+    assert_eq!(fate(&ca, Role::Admin, &Envelope { group: 1, ..hello }), Fate::Disconnected);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! New credentials on open connections.
 
 use std::{
+    io::{Read, Write},
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
@@ -9,8 +10,10 @@ use std::{
 use skiff_tcp::tls::{Mode, Tls};
 use skiff_transport::{Connection, Signal, Standing, Transport};
 
-use super::{eventually, hello, party, reports};
-use crate::support::{Node, bulk, heartbeat, number, piece, pki::Ca, relay::Relay};
+use super::{RENEWAL, SINGLE, eventually, flagged_preamble, hello, party, raw_tls, reports};
+use crate::support::{
+    Node, bulk, frame, framed, heartbeat, number, piece, pki::Ca, raw, relay::Relay,
+};
 
 /// Waits until every link of each node has a remote certificate from this CA, or none.
 #[track_caller]
@@ -144,9 +147,30 @@ fn a_plaintext_claim_does_not_survive_the_move_to_tls() {
     let connection = client.dial(&server.address);
     client.wait_up();
     connection.send(hello("orders", "b", Standing::Member)).unwrap();
-    server.wait_received(&hello("orders", "b", Standing::Member));
+    connection.send(hello("orders", "", Standing::Client)).unwrap();
+    server.wait_received(&hello("orders", "", Standing::Client));
     tls.replace(holder.pem(&[&ca]).mode(Mode::Dial)).unwrap();
     assert!(server.wait_down().contains("claimed to be the node"));
+}
+
+#[test]
+fn a_plaintext_socket_from_before_require_delivers_nothing_after_it() {
+    let ca = Ca::new("CA");
+    let own = ca.issue("peer/a").pem(&[&ca]);
+    let tls = Tls::from_pem(own.clone().mode(Mode::Dial)).unwrap();
+    let server = party(&tls);
+    let mut secured = raw_tls(&server.address, &ca, Some(&ca.issue("read/x")));
+    secured.write_all(&flagged_preamble(SINGLE)).unwrap();
+    secured.read_exact(&mut [0; 20]).unwrap();
+    server.wait_up();
+    let mut parked = raw(&server.address);
+    parked.write_all(&flagged_preamble(SINGLE | RENEWAL)).unwrap();
+    parked.read_exact(&mut [0; 20]).unwrap();
+    parked.write_all(&framed(&heartbeat(1))).unwrap();
+    tls.replace(own).unwrap();
+    secured.write_all(&frame(&[0, 1])).unwrap();
+    assert_eq!(server.wait_down(), "TLS is now required");
+    assert_eq!(server.told().iter().filter_map(number).count(), 0);
 }
 
 #[test]
