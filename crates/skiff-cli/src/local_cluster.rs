@@ -2,7 +2,7 @@
 
 mod child;
 
-use std::{net::TcpListener, path::Path, time::Duration};
+use std::{fs, net::TcpListener, path::Path, time::Duration};
 
 use anyhow::Context;
 use skiff::{Client, Status};
@@ -21,11 +21,15 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How many sets of ports to try.
 const START_ATTEMPTS: usize = 5;
+/// The bytes at each end of a node's output that [`LocalCluster::trim_output`] keeps.
+const OUTPUT_KEPT: usize = 32 << 10;
 
 /// Three nodes in a temporary directory. Dropping it kills them and removes the directory.
 pub(crate) struct LocalCluster {
     // Field order is drop order: the processes must stop before their data is removed.
     nodes: Vec<Child>,
+    /// The address of each node's metrics listener, if they have one.
+    metrics: Vec<String>,
     client: Client<Kv>,
     dir: TempDir,
     file_system: String,
@@ -38,20 +42,39 @@ impl LocalCluster {
         keep: bool,
         arguments: &[&str],
     ) -> Result<Self, Failure> {
+        Self::start_on_free_ports(dir, keep, arguments, false).await
+    }
+
+    /// Like [`start`](Self::start), with a metrics listener on each node.
+    pub(crate) async fn start_with_metrics(
+        dir: Option<&Path>,
+        keep: bool,
+        arguments: &[&str],
+    ) -> Result<Self, Failure> {
+        Self::start_on_free_ports(dir, keep, arguments, true).await
+    }
+
+    async fn start_on_free_ports(
+        dir: Option<&Path>,
+        keep: bool,
+        arguments: &[&str],
+        has_metrics: bool,
+    ) -> Result<Self, Failure> {
         for _ in 1..START_ATTEMPTS {
-            match Self::start_once(dir, keep, arguments).await {
+            match Self::start_once(dir, keep, arguments, has_metrics).await {
                 // Another process took a port after it was found free.
                 Err(failure) if failure.exit == Exit::Listen => {}
                 result => return result,
             }
         }
-        Self::start_once(dir, keep, arguments).await
+        Self::start_once(dir, keep, arguments, has_metrics).await
     }
 
     async fn start_once(
         dir: Option<&Path>,
         keep: bool,
         arguments: &[&str],
+        has_metrics: bool,
     ) -> Result<Self, Failure> {
         let (dir, file_system) = filesystem::durable_dir(dir)?;
         let mut dir = tempfile::Builder::new()
@@ -59,7 +82,8 @@ impl LocalCluster {
             .tempdir_in(&dir)
             .with_context(|| format!("cannot create a temporary directory in {}", dir.display()))?;
         dir.disable_cleanup(keep);
-        let addresses = free_addresses()?;
+        let mut addresses = free_addresses(if has_metrics { 2 * NODES } else { NODES })?;
+        let metrics = addresses.split_off(NODES);
         // A unique cluster name keeps out other nodes on this machine.
         let cluster = format!("{}-{}", dir.path().display(), random::seed());
         let mut nodes = Vec::new();
@@ -68,10 +92,11 @@ impl LocalCluster {
             let peers = addresses.join(",");
             let mut node_args = vec!["--cluster", &cluster, "--peers", &peers];
             node_args.extend(arguments);
+            node_args.extend(metrics.get(index).into_iter().flat_map(|at| ["--metrics", at]));
             nodes.push(Child::start(&name, address, dir.path(), &node_args)?);
         }
         let client = Client::new(&*cluster, addresses).map_err(Failure::start)?;
-        let mut started = Self { nodes, client, dir, file_system };
+        let mut started = Self { nodes, metrics, client, dir, file_system };
         for index in 0..NODES {
             started.wait_for(index, Status::is_ready).await?;
         }
@@ -97,6 +122,11 @@ impl LocalCluster {
 
     pub(crate) fn address(&self, index: usize) -> &str {
         self.nodes[index].address()
+    }
+
+    /// The address of each node's metrics listener; empty if they have none.
+    pub(crate) fn metrics_addresses(&self) -> &[String] {
+        &self.metrics
     }
 
     /// The IDs of the running processes.
@@ -165,6 +195,18 @@ impl LocalCluster {
         }
     }
 
+    /// Cuts the middle out of each node's output file once it is long. The start is kept, because
+    /// it shows that the node has joined.
+    pub(crate) fn trim_output(&self) -> Result<(), Failure> {
+        for node in &self.nodes {
+            let path = self.dir().join(format!("{}.log", node.name()));
+            if let Some(trimmed) = without_middle(&fs::read(&path)?) {
+                fs::write(path, trimmed)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Prints the directory if it will be kept.
     pub(crate) fn print_location(&self, keep: bool) {
         if keep {
@@ -173,10 +215,35 @@ impl LocalCluster {
     }
 }
 
+/// The whole lines at both ends of a long text; `None` for a short one.
+fn without_middle(text: &[u8]) -> Option<Vec<u8>> {
+    if text.len() <= 4 * OUTPUT_KEPT {
+        return None;
+    }
+    let (head, tail) = (&text[..OUTPUT_KEPT], &text[text.len() - OUTPUT_KEPT..]);
+    let end = head.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+    let start = tail.iter().position(|byte| *byte == b'\n').map_or(tail.len(), |at| at + 1);
+    Some([&head[..end], b"[older lines removed]\n", &tail[start..]].concat())
+}
+
 /// Loopback addresses that are currently unused.
-fn free_addresses() -> Result<Vec<String>, Failure> {
+fn free_addresses(count: usize) -> Result<Vec<String>, Failure> {
     let listeners: Vec<TcpListener> =
-        (0..NODES).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
+        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
     let addresses = listeners.iter().map(|one| one.local_addr().map(|address| address.to_string()));
     Ok(addresses.collect::<Result<_, _>>()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_output_keeps_whole_lines_at_both_ends() {
+        let text: String = (0..50_000).map(|number| format!("line {number} é\n")).collect();
+        let trimmed = String::from_utf8(without_middle(text.as_bytes()).unwrap()).unwrap();
+        assert!(trimmed.starts_with("line 0 é\n") && trimmed.ends_with("line 49999 é\n"));
+        assert!(trimmed.contains("é\n[older lines removed]\nline "));
+        assert_eq!(without_middle(trimmed.as_bytes()), None);
+    }
 }

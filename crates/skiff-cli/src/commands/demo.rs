@@ -4,10 +4,17 @@ mod ledger;
 mod plan;
 mod progress;
 mod report;
+#[path = "../status_page/mod.rs"]
+pub(crate) mod status_page;
+mod ui;
 mod verify;
 mod writers;
 
-use std::{path::PathBuf, sync::Arc, time::Instant};
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use clap::Args;
 
@@ -19,7 +26,7 @@ use self::{
     writers::Writers,
 };
 use crate::{
-    error::Failure, local_cluster::LocalCluster, output, random, signals::unless_interrupted,
+    error::Failure, local_cluster::LocalCluster, output, parse, random, signals::unless_interrupted,
 };
 
 #[derive(Args, Debug)]
@@ -27,8 +34,11 @@ use crate::{
 Runs three child processes with durable logs, and removes their data afterwards. Exit code 5 if an
 acknowledged write is missing or the nodes diverge.
 
+With --ui, the cluster runs until Ctrl-C, and a web page shows each failover.
+
 Example:
   skiff demo
+  skiff demo --ui
   skiff demo --commands 50000 --kill 10 --seed 7")]
 pub(crate) struct Demo {
     /// Number of commands to write
@@ -52,9 +62,21 @@ pub(crate) struct Demo {
     /// Print the result as a JSON object, and progress to stderr
     #[arg(long)]
     json: bool,
+    /// Run under a light load until Ctrl-C, and serve a status page that shows the failovers
+    #[arg(long, conflicts_with_all = ["commands", "kill", "seed", "clients", "json"])]
+    ui: bool,
+    /// Loopback port of the status page. Default: any free port
+    #[arg(long, requires = "ui", value_name = "PORT")]
+    port: Option<u16>,
+    /// Time from a completed failover to the next kill. Default: 15s
+    #[arg(long, requires = "ui", value_parser = parse::duration::parse, value_name = "DURATION")]
+    kill_after: Option<Duration>,
 }
 
 pub(crate) async fn run(args: Demo) -> Result<(), Failure> {
+    if args.ui {
+        return ui::run(&args).await;
+    }
     let seed = args.seed.unwrap_or_else(random::seed);
     let plan = Plan::new(args.commands, args.kill, seed).map_err(Failure::usage)?;
     // On any exit the cluster is dropped, which kills the processes and removes their data.
@@ -114,7 +136,7 @@ async fn run_phase(
     progress: &Progress,
     ledger: &Ledger,
     phase: &Phase,
-) -> Result<Option<std::time::Duration>, Failure> {
+) -> Result<Option<Duration>, Failure> {
     let Some(kill) = &phase.kill else {
         ledger.allow(phase.until);
         return Ok(None);

@@ -14,7 +14,7 @@ use skiff::{METRICS, Metric, MetricKind};
 use crate::common::{Cluster, PATIENCE, Server, free_address, path, said, skiff};
 
 /// What comes back for these bytes, until the other side closes or says nothing more.
-fn say(door: &str, request: &str) -> String {
+pub(crate) fn say(door: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(door).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
@@ -47,9 +47,9 @@ fn cluster() -> (Cluster, String) {
 }
 
 /// The values of a metric, by its labels.
-fn values(text: &str, name: &str) -> BTreeMap<String, f64> {
+pub(crate) fn values(text: &str, name: &str) -> BTreeMap<String, f64> {
     let lines = text.lines().filter_map(|line| line.strip_prefix(name));
-    let lines = lines.filter_map(|line| line.strip_prefix('{')?.split_once("} "));
+    let lines = lines.filter_map(|line| line.strip_prefix('{')?.rsplit_once("} "));
     lines.map(|(labels, value)| (labels.to_owned(), value.parse().unwrap())).collect()
 }
 
@@ -158,7 +158,8 @@ fn whatever_else_is_asked_is_answered_and_changes_nothing() {
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &door]);
     server.hear("leads in term");
     server.hear(&format!("serving /metrics, /livez and /readyz at http://{door}"));
-    assert_eq!(ask(&door, "GET", "/").0, 404);
+    assert_eq!(ask(&door, "GET", "/").0, 200);
+    assert_eq!(ask(&door, "GET", "/index").0, 404);
     assert_eq!(ask(&door, "GET", "/metrics/x").0, 404);
     assert_eq!(ask(&door, "POST", "/metrics").0, 405);
     assert_eq!(ask(&door, "DELETE", "/livez").0, 405);
@@ -210,7 +211,18 @@ fn others_than_this_machine_are_let_in_only_if_that_is_said() {
     let open = format!("0.0.0.0:{port}");
     let refused = skiff(&["serve", "--dev", "--listen", &listen, "--metrics", &open]);
     assert_eq!(refused.status.code(), Some(6), "{}", said(&refused));
-    assert!(said(&refused).contains("--insecure"), "{}", said(&refused));
+    for flag in ["`--insecure`", "`--metrics-insecure`"] {
+        assert!(said(&refused).contains(flag), "{}", said(&refused));
+    }
+}
+
+#[test]
+fn a_malformed_metrics_address_is_explained() {
+    let listen = free_address();
+    let refused =
+        skiff(&["serve", "--dev", "--listen", &listen, "--metrics", "http://127.0.0.1:9100"]);
+    assert!(!refused.status.success());
+    assert!(said(&refused).contains("remove the scheme"), "{}", said(&refused));
 }
 
 /// The page for operators lists what there is, and nothing else.

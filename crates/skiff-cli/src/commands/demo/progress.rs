@@ -30,6 +30,11 @@ impl Progress {
         Self { started: Instant::now(), to_stderr, bar }
     }
 
+    /// Lines on stdout, and no bar.
+    pub(crate) fn lines_only() -> Self {
+        Self { started: Instant::now(), to_stderr: false, bar: None }
+    }
+
     pub(crate) fn line(&self, text: impl Display) {
         let line = format!("{:>7.3} s  {text}", self.started.elapsed().as_secs_f64());
         let print = || if self.to_stderr { output::note(&line) } else { output::line(&line) };

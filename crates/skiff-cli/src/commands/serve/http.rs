@@ -1,6 +1,4 @@
-//! The HTTP server for metrics and the liveness and readiness probes.
-//!
-//! It is read-only, plain HTTP/1, with limits on connection count, request size and duration.
+//! The HTTP server for metrics, the liveness and readiness probes, and the status page.
 
 use std::{
     convert::Infallible,
@@ -9,47 +7,34 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-use http_body_util::Full;
-use hyper::{
-    Method, Request, Response, StatusCode, body::Incoming, header, server::conn::http1,
-    service::service_fn,
-};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::StatusCode;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use skiff::{Consistency, Node};
+use skiff::{Address, Consistency, Node};
 use tokio::{
-    net::{TcpListener, TcpStream},
-    sync::{Semaphore, watch},
-    time::{MissedTickBehavior, interval, sleep, timeout},
+    net::TcpListener,
+    time::{sleep, timeout},
 };
 
 use super::engine::Store;
-use crate::error::{Exit, Failure};
+use crate::{
+    commands::demo::status_page::{
+        self, Monitor, Source,
+        listener::{self, Request, Response},
+        node_source::{self, CurrentNode},
+    },
+    error::{Exit, Failure},
+};
 
-/// Further connections are closed immediately.
-const MAX_CONNECTIONS: usize = 32;
-/// A connection is closed if a request header exceeds either of these limits.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_HEADER_BYTES: usize = 16 << 10;
-/// A connection is closed at this age, even if it is busy.
-const MAX_CONNECTION_AGE: Duration = Duration::from_secs(300);
 /// A liveness or readiness probe fails if it takes longer than this.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which recorded samples are aggregated, even if nothing scrapes them.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Delay after `accept` fails, typically for lack of file descriptors.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// Bucket bounds of all duration histograms, in seconds.
 const BUCKETS: &[f64] = &[
     0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5,
     1.0, 2.5, 5.0,
 ];
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
-const TEXT: &str = "text/plain; charset=utf-8";
-
-/// The running node, or `None` while it starts.
-type CurrentNode<M> = watch::Receiver<Option<Node<M>>>;
 
 pub(crate) struct HttpServer {
     listener: TcpListener,
@@ -58,19 +43,24 @@ pub(crate) struct HttpServer {
 }
 
 impl HttpServer {
-    /// Binds to `address` and installs the process-wide metrics recorder.
-    pub(crate) async fn bind(address: &str, insecure: bool) -> Result<Self, Failure> {
+    /// Binds to `address` and installs the process-wide metrics recorder. An address other than
+    /// loopback needs `consent`.
+    pub(crate) async fn bind(address: &str, consent: bool) -> Result<Self, Failure> {
+        let address = Address::listen(address).map_err(|error| {
+            Failure::new(Exit::Listen, format!("cannot serve metrics: {error}"))
+        })?;
         let listen_error = |reason: String| {
             Failure::new(Exit::Listen, format!("cannot serve metrics at {address}: {reason}"))
         };
         let mut resolved =
-            address.to_socket_addrs().map_err(|error| listen_error(error.to_string()))?;
+            address.as_str().to_socket_addrs().map_err(|error| listen_error(error.to_string()))?;
         let at =
             resolved.next().ok_or_else(|| listen_error("the host name has no address".into()))?;
-        if !at.ip().is_loopback() && !insecure {
+        if !at.ip().is_loopback() && !consent {
             return Err(listen_error(
-                "other machines could connect without authentication; use a loopback address, or \
-                 accept the risk with `--insecure`"
+                "other machines could read the metrics and the status page without authentication; \
+                 use a loopback address, or accept the risk with `--metrics-insecure` (or \
+                 `--insecure` on a node without TLS)"
                     .into(),
             ));
         }
@@ -93,84 +83,49 @@ impl HttpServer {
 
     /// Serves requests about the current node for as long as the future is polled.
     pub(crate) async fn serve<M: Store>(&self, node: CurrentNode<M>) -> Infallible {
-        let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        let mut upkeep = interval(UPKEEP_INTERVAL);
-        upkeep.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            let accepted = tokio::select! {
-                accepted = self.listener.accept() => accepted,
-                _ = upkeep.tick() => {
-                    self.metrics.run_upkeep();
-                    continue;
-                }
-            };
-            let Ok((stream, _)) = accepted else {
-                sleep(ACCEPT_BACKOFF).await;
-                continue;
-            };
-            // Without a permit the stream is dropped, which closes it.
-            if let Ok(permit) = Arc::clone(&permits).try_acquire_owned() {
-                let (metrics, node) = (self.metrics.clone(), node.clone());
-                tokio::spawn(async move {
-                    handle_connection(stream, metrics, node).await;
-                    drop(permit);
-                });
+        let monitor = Arc::new(Monitor::new(Source::Node));
+        let handler = {
+            let (metrics, monitor, node) =
+                (self.metrics.clone(), Arc::clone(&monitor), node.clone());
+            move |request| {
+                handle(request, metrics.clone(), Arc::clone(&monitor), node.borrow().clone())
             }
+        };
+        let upkeep = async {
+            loop {
+                sleep(UPKEEP_INTERVAL).await;
+                self.metrics.run_upkeep();
+            }
+        };
+        tokio::select! {
+            never = listener::serve(&self.listener, handler) => never,
+            never = node_source::run(&monitor, &self.metrics, node) => never,
+            never = upkeep => never,
         }
     }
 }
 
-async fn handle_connection<M: Store>(
-    stream: TcpStream,
+async fn handle<M: Store>(
+    request: Request,
     metrics: PrometheusHandle,
-    node: CurrentNode<M>,
-) {
-    let service = service_fn(|request| handle_request(request, &metrics, &node));
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT)
-        .max_buf_size(MAX_HEADER_BYTES)
-        .serve_connection(TokioIo::new(stream), service);
-    match timeout(MAX_CONNECTION_AGE, connection).await {
-        Ok(Ok(())) | Err(_) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "a metrics connection failed"),
+    monitor: Arc<Monitor>,
+    node: Option<Node<M>>,
+) -> Response {
+    match (request.uri().path(), listener::reject_method(&request)) {
+        ("/metrics" | "/livez" | "/readyz", Some(rejection)) => rejection,
+        ("/metrics", None) => listener::content(PROMETHEUS, metrics.render()),
+        ("/livez", None) => health(check_liveness(node).await),
+        ("/readyz", None) => health(check_readiness(node).await),
+        _ => status_page::route(&request, &monitor).unwrap_or_else(|| {
+            listener::line(StatusCode::NOT_FOUND, "not found; try /metrics, /livez or /readyz")
+        }),
     }
 }
 
-async fn handle_request<M: Store>(
-    request: Request<Incoming>,
-    metrics: &PrometheusHandle,
-    node: &CurrentNode<M>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
-    let node = node.borrow().clone();
-    let (status, kind, text) = match request.uri().path() {
-        "/metrics" | "/livez" | "/readyz"
-            if !matches!(*request.method(), Method::GET | Method::HEAD) =>
-        {
-            (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are allowed\n".to_owned())
-        }
-        "/metrics" => (StatusCode::OK, PROMETHEUS, metrics.render()),
-        "/livez" => health(check_liveness(node).await),
-        "/readyz" => health(check_readiness(node).await),
-        _ => {
-            let text = "not found; try /metrics, /livez or /readyz\n".to_owned();
-            (StatusCode::NOT_FOUND, TEXT, text)
-        }
-    };
-    let mut response = Response::new(Full::new(Bytes::from(text)));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
-    if status == StatusCode::METHOD_NOT_ALLOWED {
-        headers.insert(header::ALLOW, header::HeaderValue::from_static("GET, HEAD"));
-    }
-    Ok(response)
-}
-
-fn health(result: Result<(), String>) -> (StatusCode, &'static str, String) {
+fn health(result: Result<(), String>) -> Response {
     match result {
-        Ok(()) => (StatusCode::OK, TEXT, "ok\n".to_owned()),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n")),
+        Ok(()) => listener::line(StatusCode::OK, "ok"),
+        Err(reason) => listener::line(StatusCode::SERVICE_UNAVAILABLE, &reason),
     }
 }
 

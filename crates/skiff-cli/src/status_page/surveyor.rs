@@ -1,0 +1,78 @@
+//! Runs the doctor's survey and diagnosis while the page is open.
+
+use std::{convert::Infallible, time::Duration};
+
+use skiff::{Client, StartError, Status};
+use skiff_kv::Kv;
+use tokio::time::sleep;
+
+use super::Monitor;
+use crate::commands::doctor::{diagnose, survey, text::shell_word};
+
+/// The pause between surveys, whatever the number of viewers.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
+/// The time in which a member must respond.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a client is created for. A client stays with the first instance that it meets.
+#[derive(PartialEq, Eq)]
+struct Target {
+    cluster: String,
+    instance: Option<String>,
+    addresses: Vec<String>,
+}
+
+/// Surveys the cluster for as long as the future is polled. `connect` creates a client from a
+/// cluster name and addresses. Without viewers there is no client, and so no connection.
+pub(crate) async fn run(
+    monitor: &Monitor,
+    connect: impl Fn(&str, &[String]) -> Result<Client<Kv>, StartError>,
+) -> Infallible {
+    loop {
+        monitor.wait_for_viewers().await;
+        match Target::current(monitor) {
+            Some(target) => match connect(&target.cluster, &target.addresses) {
+                Ok(client) => follow(monitor, &client.with_timeout(QUERY_TIMEOUT), &target).await,
+                Err(error) => {
+                    monitor.set_diagnosis(Some(Err(error.to_string())));
+                    sleep(SURVEY_INTERVAL).await;
+                }
+            },
+            None => sleep(SURVEY_INTERVAL).await,
+        }
+        monitor.set_diagnosis(None);
+    }
+}
+
+/// Repeats the survey until the viewers leave or the target changes.
+async fn follow(monitor: &Monitor, client: &Client<Kv>, target: &Target) {
+    while monitor.has_viewers() && Target::current(monitor).as_ref() == Some(target) {
+        let mut survey = survey(client, &target.addresses).await;
+        let has_tls = survey.statuses().any(|status| status.tls.is_some());
+        survey.flags.push_str(&target.flags(has_tls));
+        let findings = diagnose(&survey);
+        monitor.set_diagnosis(Some(Ok((survey, findings))));
+        sleep(SURVEY_INTERVAL).await;
+    }
+}
+
+impl Target {
+    fn current(monitor: &Monitor) -> Option<Self> {
+        let Status { cluster, instance, address, members, .. } = monitor.reference()?;
+        let mut addresses: Vec<_> = members.into_iter().map(|member| member.address).collect();
+        addresses.push(address);
+        addresses.retain(|address| !address.is_empty());
+        addresses.sort();
+        addresses.dedup();
+        Some(Self { cluster, instance, addresses })
+    }
+
+    /// The flags besides `--nodes` that an operator needs to run a finding's command.
+    fn flags(&self, has_tls: bool) -> String {
+        match self.cluster.as_str() {
+            _ if has_tls => " --tls ADMIN_CERT_DIR".to_owned(),
+            "skiff" => String::new(),
+            name => format!(" --cluster {}", shell_word(name)),
+        }
+    }
+}

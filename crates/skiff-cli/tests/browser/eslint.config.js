@@ -1,0 +1,12 @@
+// Paths are relative to the crate, from which .ci/page runs ESLint.
+
+import js from '@eslint/js';
+import globals from 'globals';
+
+export default [
+  js.configs.recommended,
+  { rules: { eqeqeq: 'error', 'no-var': 'error', 'prefer-const': 'error' } },
+  { files: ['src/**/*.js'], languageOptions: { globals: globals.browser } },
+  // Some functions of the tests run in the browser.
+  { files: ['tests/**/*.js'], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
+];
