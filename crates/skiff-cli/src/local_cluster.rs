@@ -85,7 +85,8 @@ impl LocalCluster {
         let mut addresses = free_addresses(if has_metrics { 2 * NODES } else { NODES })?;
         let metrics = addresses.split_off(NODES);
         // A unique cluster name keeps out other nodes on this machine.
-        let cluster = format!("{}-{}", dir.path().display(), random::seed());
+        let unique = dir.path().file_name().unwrap_or_default().to_string_lossy();
+        let cluster = format!("{unique}-{}", random::seed());
         let mut nodes = Vec::new();
         for (index, address) in addresses.iter().enumerate() {
             let name = format!("n{}", index + 1);

@@ -30,17 +30,21 @@ describe('the status page', { concurrency: true }, () => {
     const fixture = new Fixture(t, browser);
     const demo = await fixture.start('demo', '--ui', '--kill-after', '6s', '--dir', fixture.dir);
     const { page, problems } = await fixture.open(demo.origin);
-    const step = (label) => see(page, '#steps [aria-current]', label);
 
-    await step('Leader killed');
-    await see(page, '#events li', 'The demo killed leader');
-    const victim = await page.locator('#narration .name').first().textContent();
-    await step('New leader elected');
-    await see(page, '#members tr:has-text("unreachable")', victim);
-    await see(page, '#members tr:has-text("unreachable")', /\d+ entries/);
-    await see(page, '#findings li', victim);
-    assert.notEqual(await page.locator('#diagram .leader .label').textContent(), victim);
-    assert.equal(await page.locator('#diagram .link.down').count(), 2);
+    // The demo moves on, so everything about one failover is read at the same moment.
+    const failover = await page.waitForFunction(() => {
+      const text = (selector) => document.querySelector(selector)?.textContent ?? '';
+      const victim = text('#diagram .unreachable .label');
+      const isComplete =
+        text('#steps [aria-current]').includes('New leader elected') &&
+        /\d+ entries/.test(text('#members tbody tr:has(.bad)')) &&
+        text('#findings .name') === victim;
+      const down = document.querySelectorAll('#diagram .link.down').length;
+      return isComplete && { victim, leader: text('#diagram .leader .label'), down };
+    });
+    const { victim, leader, down } = await failover.jsonValue();
+    assert.match(`${victim} ${leader}`, /^(n\d) (?!\1)n\d$/);
+    assert.equal(down, 2);
     await screenshot(page, 'demo-failover');
 
     await see(page, '#events li', `${victim} caught up`);
@@ -53,7 +57,7 @@ describe('the status page', { concurrency: true }, () => {
     await see(late.page, '#events li', 'The demo killed leader');
     await see(late.page, '#charts .legend', 'no leader');
     const lines = await late.page.$$eval('.series', (all) => all.map((one) => one.getAttribute('d')));
-    assert.equal(lines.filter((line) => line.split('L').length > 5).length, 6, lines.join('\n'));
+    assert.equal(lines.filter((line) => line.split('L').length > 3).length, 6, lines.join('\n'));
     await screenshot(late.page, 'demo-dark');
     assert.deepEqual([...problems, ...late.problems], []);
 

@@ -156,7 +156,8 @@ class Chart {
       const text = html('b', {}, value === null ? UNKNOWN : format(value));
       return html('span', { class: `key ${tone}` }, `${label} `, text);
     });
-    const band = bands.length > 0 && html('span', { class: 'key band bad' }, 'no leader');
+    const isFirst = this.#definition === DEFINITIONS[0];
+    const band = isFirst && bands.length > 0 && html('span', { class: 'key band bad' }, 'no leader');
     update(this.#legend, ...keys, band);
     update(this.#note, note(report));
   }

@@ -1,6 +1,6 @@
 // The recent events and the doctor's findings.
 
-import { badge, byId, html, sentence, update } from './dom.js';
+import { badge, byId, html, name, sentence, update } from './dom.js';
 import { timeOfDay } from './format.js';
 
 /** @typedef {import('./report.js').Report} Report */
@@ -22,7 +22,7 @@ export function renderEvents(report) {
 }
 
 /** @param {Report} report */
-export function renderFindings({ findings, survey_error }) {
+export function renderFindings({ findings, members, survey_error }) {
   const list = byId('findings');
   if (survey_error !== null) {
     update(list, html('li', { class: 'empty' }, `The members cannot be checked: ${survey_error}`));
@@ -33,17 +33,33 @@ export function renderFindings({ findings, survey_error }) {
     const verdict = html('p', {}, badge('good', 'ok'), 'No problems found.');
     update(list, html('li', {}, verdict, html('p', { class: 'remedy' }, checks)));
   } else {
-    update(list, ...findings.map(findingItem));
+    const names = members.map((member) => member.name);
+    update(list, ...findings.map((finding) => findingItem(finding, names)));
   }
 }
 
-/** @param {import('./report.js').Finding} finding */
-function findingItem({ severity, problem, remedy, command }) {
+/**
+ * @param {import('./report.js').Finding} finding
+ * @param {string[]} names
+ */
+function findingItem({ severity, problem, remedy, command }, names) {
   return html(
     'li',
     {},
-    html('p', {}, badge(SEVERITY_TONES[severity], severity), problem),
-    remedy && html('p', { class: 'remedy' }, remedy),
+    html('p', {}, badge(SEVERITY_TONES[severity], severity), ...withNames(problem, names)),
+    remedy && html('p', { class: 'remedy' }, 'Fix: ', ...withNames(remedy, names)),
     command && html('pre', {}, command),
   );
+}
+
+/**
+ * Shows the members that the doctor quotes in backticks like names elsewhere on the page.
+ * @param {string} text
+ * @param {string[]} names
+ */
+function withNames(text, names) {
+  return text.split(/(`[^`]*`)/).map((part, at) => {
+    const quoted = part.slice(1, -1);
+    return at % 2 === 1 && names.includes(quoted) ? name(quoted) : part;
+  });
 }
