@@ -218,6 +218,32 @@ fn members_are_queried_only_for_viewers_and_once_for_all_of_them() {
 }
 
 #[test]
+fn a_node_with_tls_surveys_with_its_own_certificate() {
+    let (mut cluster, page) = (Cluster::new(), free_address());
+    let certs = cluster.folder.path().join("certs");
+    let created = skiff(&["cert", "init", path(&certs), "--cluster", "orders", "--nodes", "a,b,c"]);
+    assert!(created.status.success(), "{}", said(&created));
+    for (node, name) in ["a", "b", "c"].into_iter().enumerate() {
+        let (dir, peers, tls) = (cluster.dir(node), cluster.nodes(), certs.join(name));
+        let args = [
+            ["--listen", &cluster.addresses[node]],
+            ["--data-dir", path(&dir)],
+            ["--peers", &peers],
+            ["--tls", path(&tls)],
+            ["--metrics", if node == 0 { &page } else { "127.0.0.1:0" }],
+        ];
+        cluster.servers[node] = Some(Server::start(args.as_flattened()));
+    }
+    cluster.servers[0].as_mut().unwrap().hear("serving /metrics");
+    let report = report_when(&page, |report| {
+        items(report, "members").filter(|member| member["tls"]["mode"] == "require").count() == 3
+    });
+    let tls = &member(&report, "c")["tls"];
+    assert!(tls["not_after"].as_u64() > report["unix_ms"].as_u64().map(|now| now / 1000), "{tls}");
+    assert_eq!(tls["expiring"], false);
+}
+
+#[test]
 fn demo_options_that_do_not_combine_are_rejected() {
     for args in [&["--ui", "--kill", "2"][..], &["--port", "1"], &["--ui", "--kill-after", "0"]] {
         let output = skiff(&[&["demo"], args].concat());
