@@ -24,7 +24,10 @@ use tracing_subscriber::{
 };
 
 pub(crate) use self::filter::{Profile, check_filter};
-use crate::{error::Failure, output};
+use crate::{
+    error::Failure,
+    output::{self, escaped},
+};
 
 const DEFAULT_LOG: &str = "warn";
 /// The target of the messages of `skiff serve` itself.
@@ -114,12 +117,13 @@ pub(crate) fn result(text: impl Display) {
 
 /// Prints the error that ends the program.
 pub(crate) fn fatal(failure: &Failure) {
-    let Some(format) = FORMAT.get() else { return output::error(failure) };
-    let text = failure.to_string().split('\n').map(escaped).collect::<Vec<_>>().join("\n");
-    match format {
-        Format::Json => output::note(json::line(Level::ERROR, failure)),
-        Format::Text => output::note(format_args!("{} skiff: {text}", timestamp())),
-        Format::Auto | Format::Plain => output::error(&text),
+    match FORMAT.get() {
+        Some(Format::Json) => output::note(json::line(Level::ERROR, failure)),
+        Some(Format::Text) => {
+            let lines: Vec<String> = failure.to_string().split('\n').map(escaped).collect();
+            output::note(format_args!("{} skiff: {}", timestamp(), lines.join("\n")));
+        }
+        _ => output::error(failure),
     }
 }
 
@@ -128,19 +132,6 @@ fn timestamp() -> String {
     let mut text = String::new();
     let _infallible = SystemTime.format_time(&mut Writer::new(&mut text));
     text
-}
-
-/// Escapes control characters, so that a stored name cannot forge a line or drive a terminal.
-fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        if c.is_control() {
-            escaped.extend(c.escape_debug());
-        } else {
-            escaped.push(c);
-        }
-    }
-    escaped
 }
 
 /// Writes each event as exactly one line. `tracing` passes a whole event to each `write`.

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     config::Config,
     error::{Exit, Failure},
-    filesystem,
+    filesystem, parse,
 };
 
 /// Loads the TLS directory, if one is configured.
@@ -31,6 +31,14 @@ pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Fa
     }
     if args.peers().is_some_and(|peers| peers.is_empty()) {
         return Err(Failure::usage("--peers is empty; list the nodes' addresses, or omit it"));
+    }
+    // The library checks this only at the start. Names that are already stored stay valid.
+    if args.data_dir.as_deref().is_none_or(is_empty) {
+        for (key, name) in [("id", args.id.as_ref()), ("cluster", Some(&args.cluster))] {
+            if let Some(name) = name.filter(|name| !name.is_empty()) {
+                parse::name(name).map_err(|error| with_sources(config, &[key], error))?;
+            }
+        }
     }
     // Errors that appear only in the second build concern the certificate.
     builder(config, None, engine::memory()).build()?;

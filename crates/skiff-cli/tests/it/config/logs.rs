@@ -74,6 +74,7 @@ fn a_new_name_with_a_control_character_is_refused() {
     for variable in ["SKIFF_ID", "SKIFF_CLUSTER"] {
         let output = finish(setup.serve(&[(variable, "a\r")], &["--listen", &free_address()]));
         assert_refused(&output, &["a\\r"]);
-        assert!(!setup.dir.path().join("data/IDENTITY").exists());
+        assert!(!setup.dir.path().join("data").exists());
+        assert_refused(&setup.check(&[(variable, "a\nb")], &[]), &["control character", variable]);
     }
 }
