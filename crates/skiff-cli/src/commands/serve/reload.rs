@@ -21,7 +21,7 @@ pub(super) struct Reloader {
 }
 
 impl Reloader {
-    /// Reloads the configuration file and the TLS files. A failure of one does not affect the other.
+    /// Reloads the configuration file and the TLS files, each even if the other is invalid.
     pub(super) fn reload(&self) {
         if let Err(failure) = self.reload_file() {
             error!(target: TARGET, "cannot reload the configuration; keeping the previous settings: {failure}");
