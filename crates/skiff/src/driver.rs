@@ -442,6 +442,7 @@ impl Driver {
             data_bytes: self.storage.data_bytes(),
             recent_write: self.storage.write_times().recent(self.now),
             pending_write: self.storage.write_times().pending(self.now),
+            pending_apply_ms: self.machine.pending_for(self.now).map(|nanos| nanos / MILLISECOND),
             tls: self.network.transport().tls_status(),
             connection_errors: self.network.transport().connection_errors(),
             ..self.telemetry.describe(&self.replica)

@@ -113,6 +113,8 @@ pub struct Status {
     pub recent_write: Option<LogWrite>,
     /// The oldest log write in flight.
     pub pending_write: Option<LogWrite>,
+    /// Milliseconds since the state machine last made progress, while it has entries to apply.
+    pub pending_apply_ms: Option<u64>,
     /// The latest comparison that found diverged members, until they rejoin or agree again.
     pub divergence: Option<Comparison>,
     /// The TLS configuration and the open connections; `None` without TLS.

@@ -86,7 +86,8 @@ impl Drop for Telemetry {
         self.status.send_modify(|status| {
             State::Idle.as_str().clone_into(&mut status.state);
             (status.leader, status.leader_address, status.waiting_calls) = (None, None, 0);
-            (status.tolerates, status.stalled_ms, status.pending_write) = (None, None, None);
+            (status.tolerates, status.stalled_ms) = (None, None);
+            (status.pending_write, status.pending_apply_ms) = (None, None);
             for peer in &mut status.peers {
                 peer.connected = false;
                 peer.address_reachable = peer.address_reachable.and(Some(false));

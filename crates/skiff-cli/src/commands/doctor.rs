@@ -1,19 +1,130 @@
-//! `skiff doctor`.
+//! `skiff doctor`: checks a cluster's health, and names each problem and its remedy.
 
 mod diagnosis;
 mod finding;
 mod survey;
 pub(crate) mod text;
 
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+use skiff::Client;
+use skiff_kv::Kv;
+use tokio::time::{Instant, sleep};
+
 pub(crate) use self::{
-    diagnosis::diagnose,
+    diagnosis::{diagnose, is_in_contact},
     finding::{Finding, Severity},
     survey::{Survey, SurveyedNode, survey},
 };
+use self::{
+    diagnosis::{election_timeout_ms, is_settled},
+    survey::{DISCOVERY_TIMEOUT, survey_within},
+    text::{count, printable},
+};
+use crate::{connect::Nodes, error::Failure, output};
 
-#[derive(clap::Args, Debug)]
-pub(crate) struct Doctor {}
+/// A problem that an election or a restart can cause must last this many election timeouts.
+const CONFIRMATION_TIMEOUTS: u64 = 7;
+const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
+const CONFIRMATION_MAX: Duration = Duration::from_secs(30);
+/// The pause between two surveys.
+const SURVEY_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(crate) async fn run(_: Doctor) -> Result<(), crate::error::Failure> {
-    Err(crate::error::Failure::failed("not implemented"))
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Finds all members from any one, and changes nothing. Exit code 0 if the cluster is healthy, and 1
+otherwise. In the printed commands, replace upper-case words with your own values.
+
+Example:
+  skiff doctor --nodes 127.0.0.1:7001")]
+pub(crate) struct Doctor {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
+    let mut survey = confirmed_survey(&args.nodes.client()?, &args.nodes).await;
+    survey.flags = format!("--nodes {}", text::shell_word(&args.nodes.addresses()));
+    let (findings, notes) = (diagnose(&survey), notes(&survey));
+    if args.json {
+        let healthy = findings.is_empty();
+        output::json(&json!({ "healthy": healthy, "findings": findings, "notes": notes }))?;
+    } else {
+        findings.iter().for_each(print);
+        if findings.is_empty() {
+            output::line(printable(&summary(&survey)));
+        }
+        notes.iter().for_each(|note| output::line(format_args!("note: {}", printable(note))));
+    }
+    match findings.len() {
+        0 => Ok(()),
+        found => Err(Failure::failed(format!("found {}", count(found, "problem")))),
+    }
+}
+
+/// Repeats the survey while it shows a problem that may pass by itself.
+async fn confirmed_survey(client: &Client<Kv>, nodes: &Nodes) -> Survey {
+    let start = Instant::now();
+    let mut latest = survey(client, &nodes.nodes).await;
+    if latest.statuses().next().is_none() {
+        return latest;
+    }
+    let period = election_timeout_ms(&latest).saturating_mul(CONFIRMATION_TIMEOUTS);
+    let end = start + Duration::from_millis(period).clamp(CONFIRMATION_MIN, CONFIRMATION_MAX);
+    while !is_settled(&latest) {
+        sleep(SURVEY_INTERVAL).await;
+        // A member that the others hear may be too busy to respond quickly.
+        let is_busy = |node: &SurveyedNode| {
+            node.status.is_none() && node.name.iter().any(|name| is_in_contact(&latest, name))
+        };
+        let limit =
+            if latest.nodes.iter().any(is_busy) { nodes.timeout } else { DISCOVERY_TIMEOUT };
+        latest = survey_within(client, &nodes.nodes, limit).await;
+        if Instant::now() >= end {
+            break;
+        }
+    }
+    latest
+}
+
+fn print(finding: &Finding) {
+    let Finding { code, severity, problem, remedy, command, .. } = finding;
+    output::line(format_args!("{severity} [{code}]: {}", printable(problem)));
+    output::line(format_args!("  {}:", printable(remedy)));
+    output::line(format_args!("    {}", printable(command)));
+}
+
+fn summary(survey: &Survey) -> String {
+    let Some(leader) = survey.leader() else { return "healthy".to_owned() };
+    format!(
+        "healthy: `{}` leads {}; the cluster tolerates {}",
+        leader.id,
+        count(leader.voters, "voter"),
+        count(leader.tolerates.unwrap_or(0), "failure")
+    )
+}
+
+/// Remarks that do not affect the cluster's health.
+fn notes(survey: &Survey) -> Vec<String> {
+    let Some(reference) = survey.reference() else { return Vec::new() };
+    let is_checked = |node: &SurveyedNode| {
+        reference.members.iter().any(|member| Some(&member.node) == node.node.as_ref())
+            || reference.members.iter().any(|member| member.address == node.address)
+    };
+    let outsiders = survey.nodes.iter().filter(|node| !is_checked(node));
+    let note = |node: &SurveyedNode| {
+        let reason = match &node.status {
+            Some(status) if status.standing == "member" => return None,
+            Some(status) if status.waiting_for.is_empty() => status.standing.clone(),
+            Some(status) => status.waiting_for.join("; "),
+            None => node.error.clone()?,
+        };
+        Some(format!("{} does not lead to a member: {reason}", node.address))
+    };
+    outsiders.filter_map(note).collect()
 }

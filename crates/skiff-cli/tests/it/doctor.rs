@@ -1,1 +1,168 @@
-//! Tests.
+//! `skiff doctor` and `skiff status` on clusters with induced faults. Slow and full disks are in
+//! `tests/kernel`, and mixed releases in `tests/live/upgrade.rs`.
+
+mod discovery;
+#[path = "../common/findings.rs"]
+mod findings;
+mod machines;
+#[cfg(target_os = "linux")]
+mod network;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use serde_json::Value;
+use skiff::Client;
+use skiff_kv::{Command, Kv};
+
+use self::findings::{healthy, only, until};
+use crate::common::{Cluster, PATIENCE, Server, free_address, path, said, skiff};
+
+/// Starts a node of the cluster with further options.
+fn start(cluster: &mut Cluster, node: usize, options: &[&str]) {
+    let (dir, id, nodes) = (cluster.dir(node), format!("n{node}"), cluster.nodes());
+    let own = ["--listen", &cluster.addresses[node], "--data-dir", path(&dir), "--id", &id];
+    cluster.servers[node] =
+        Some(Server::start(&[&own[..], &["--peers", &nodes], options].concat()));
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn run(args: &[&str]) -> String {
+    let output = skiff(args);
+    assert!(output.status.success(), "{args:?}: {}", said(&output));
+    said(&output)
+}
+
+fn follower(cluster: &Cluster) -> usize {
+    healthy(&["--nodes", &cluster.nodes()]);
+    let statuses = said(&cluster.run(&["status", "--json"]));
+    let follows =
+        |line| serde_json::from_str::<Value>(line).unwrap()["status"]["state"] != "leader";
+    statuses.lines().position(follows).unwrap()
+}
+
+#[test]
+fn a_cluster_is_healthy_when_idle_under_load_and_after_a_transfer() {
+    let cluster = Cluster::formed();
+    let flags = ["--nodes", &cluster.addresses[follower(&cluster)]];
+    healthy(&flags);
+    let (runtime, written) = (tokio::runtime::Runtime::new().unwrap(), Arc::new(AtomicU64::new(0)));
+    let client = runtime.block_on(async { Client::<Kv>::new("skiff", &cluster.addresses) });
+    let client = client.unwrap().with_timeout(PATIENCE);
+    for writer in 0..64 {
+        let (client, written) = (client.clone(), Arc::clone(&written));
+        runtime.spawn(async move {
+            loop {
+                let result = client.command(Command::put(writer.to_string(), vec![0; 1000])).await;
+                written.fetch_add(result.is_ok().into(), Ordering::Relaxed);
+            }
+        });
+    }
+    until(&flags, |found| found.is_empty() && written.load(Ordering::Relaxed) > 2_000);
+    drop(runtime);
+    let _may_time_out = cluster.run(&["transfer"]);
+    healthy(&flags);
+}
+
+#[test]
+fn a_single_node_is_healthy_and_a_stale_address_is_only_a_note() {
+    let (address, stale) = (free_address(), free_address());
+    let mut server = Server::start(&["--dev", "--listen", &address, "--id", "a"]);
+    healthy(&["--nodes", &address]);
+    let text = run(&["doctor", "--nodes", &format!("{address},{stale}"), "--timeout", "2s"]);
+    assert!(text.contains("healthy: `a` leads 1 voter; the cluster tolerates 0"), "{text}");
+    assert!(text.contains(&format!("note: {stale} does not lead to a member")), "{text}");
+    only(&["--nodes", &address, "--cluster", "other"], "wrong-cluster");
+    server.kill();
+    only(&["--nodes", &address, "--timeout", "100ms"], "no-response");
+}
+
+#[test]
+fn failures_use_up_the_fault_tolerance_and_then_the_quorum() {
+    let mut cluster = Cluster::formed();
+    let address = cluster.addresses[0].clone();
+    let flags = ["--nodes", &address];
+    cluster.kill(2);
+    let finding = only(&flags, "no-fault-tolerance");
+    assert_eq!((finding.node.as_deref(), &*finding.severity), (Some("n2"), "warning"));
+
+    // The printed command repairs the cluster.
+    let (dir, new) = (cluster.dir(3), free_address());
+    let replacement = Server::start(&["--wait", "--listen", &new, "--data-dir", path(&dir)]);
+    let command = finding.command.replace("NEW_ADDRESS", &new) + " --timeout 30s";
+    run(&command.split(' ').skip(1).collect::<Vec<_>>());
+    healthy(&flags);
+
+    drop(replacement);
+    cluster.kill(1);
+    let finding = only(&flags, "quorum-lost");
+    assert!(finding.problem.contains("1 of 3 voters") && finding.problem.contains("`n1` at"));
+    let output = skiff(&["doctor", "--nodes", &address]);
+    let text = said(&output);
+    assert!(text.starts_with("critical [quorum-lost]: ") && text.contains(&finding.command));
+    assert_eq!(output.status.code(), Some(1));
+    assert!(run(&["status", "--nodes", &address]).contains("writes are unavailable"));
+}
+
+#[cfg(unix)]
+#[test]
+fn a_paused_member_is_down() {
+    use rustix::process::{Pid, Signal, kill_process};
+
+    let cluster = Cluster::formed();
+    let pid = cluster.servers[1].as_ref().unwrap().pid();
+    kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), Signal::STOP).unwrap();
+    let finding = only(&["--nodes", &cluster.addresses[0]], "no-fault-tolerance");
+    assert_eq!(finding.node.as_deref(), Some("n1"));
+}
+
+#[test]
+fn nodes_that_wait_for_a_peer_have_not_formed_a_cluster() {
+    let mut cluster = Cluster::new();
+    cluster.start(0);
+    let finding = only(&["--nodes", &cluster.addresses[0]], "not-formed");
+    assert!(finding.problem.contains(&cluster.addresses[2]), "{finding:?}");
+}
+
+#[test]
+fn a_member_that_receives_a_slow_snapshot_lags() {
+    let options = ["--snapshot-after=10", "--log-keep=1,1KiB", "--snapshot-rate=64KiB"];
+    let mut cluster = Cluster::new();
+    (0..3).for_each(|node| start(&mut cluster, node, &options));
+    let slow = follower(&cluster);
+    cluster.kill(slow);
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::<Kv>::new("skiff", &cluster.addresses).unwrap().with_timeout(PATIENCE);
+        for key in 0..60 {
+            client.command_once(Command::put(key.to_string(), vec![7; 100_000])).await.unwrap();
+        }
+    });
+    start(&mut cluster, slow, &options);
+    let finding = only(&["--nodes", &cluster.addresses[slow]], "member-lagging");
+    assert_eq!(finding.node, Some(format!("n{slow}")));
+    assert!(finding.problem.contains("entries behind the leader"), "{finding:?}");
+}
+
+#[test]
+fn a_second_instance_at_a_members_address_is_found_from_any_member() {
+    let mut cluster = Cluster::formed();
+    cluster.kill(2);
+    let dir = cluster.dir(3);
+    let own = ["--data-dir", path(&dir), "--listen", &cluster.addresses[2], "--id", "n2"];
+    run(&[&["init"], &own[..]].concat());
+    let _second = Server::start(&[&own[..], &["--no-bootstrap"]].concat());
+    let finding = only(&["--nodes", &cluster.addresses[0]], "two-instances");
+    assert!(finding.problem.contains(&cluster.addresses[2]), "{finding:?}");
+}
+
+#[test]
+fn a_deleted_data_directory_is_critical() {
+    let (root, address) = (tempfile::tempdir().unwrap(), free_address());
+    let dir = root.path().join("data");
+    let _server = Server::start(&["--bootstrap", "--listen", &address, "--data-dir", path(&dir)]);
+    healthy(&["--nodes", &address]);
+    std::fs::remove_dir_all(&dir).unwrap();
+    assert_eq!(only(&["--nodes", &address], "data-missing").severity, "critical");
+}

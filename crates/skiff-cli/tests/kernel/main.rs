@@ -19,6 +19,7 @@ mod mounted;
 mod nodes;
 mod traced;
 
+mod doctor;
 mod failed_sync;
 mod failed_write;
 mod full_disk;

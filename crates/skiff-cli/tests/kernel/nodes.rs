@@ -60,6 +60,10 @@ impl Nodes {
         self.dirs[node] = dir;
     }
 
+    pub(crate) fn address(&self, node: usize) -> &str {
+        &self.addresses[node]
+    }
+
     pub(crate) fn dir(&self, node: usize) -> &Path {
         &self.dirs[node]
     }

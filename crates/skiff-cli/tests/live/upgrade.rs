@@ -1,5 +1,8 @@
 //! A cluster of the released program is upgraded node by node, under load.
 
+#[path = "../common/findings.rs"]
+mod findings;
+
 use std::{env, process::Command};
 
 use crate::{
@@ -31,12 +34,16 @@ fn a_rolling_upgrade_from_the_release_fails_no_call() {
             cluster.program = released.clone().into();
             restart_behind(&mut cluster, 2);
             cluster.transfer(2);
+            let finding = findings::only(&["--nodes", cluster.address(2)], "mixed-versions");
+            assert!(finding.problem.contains("an older release on "), "{finding:?}");
+            assert!(finding.remedy.contains("`n2`") && !finding.remedy.contains("`n0`"));
         }
         // The released client compares the state machines of both versions.
         let compare = ["compare", "--nodes", cluster.address(node), "--timeout", "20s"];
         let output = Command::new(&released).args(compare).output().unwrap();
         assert!(output.status.success(), "{}", said(&output));
     }
+    findings::healthy(&["--nodes", cluster.address(0)]);
     cluster.history.wait_for_more(200);
     let failed = cluster.history.failed();
     cluster.judge(clients, "three nodes upgraded one by one");

@@ -86,6 +86,8 @@ pub(crate) struct MachineLane {
     batches: VecDeque<(Index, Option<BatchWaiters>)>,
     /// When the current batch began; `None` once it has been reported as slow.
     busy_since: Option<Instant>,
+    /// When the state machine last finished a batch, or received one while idle.
+    progressed_at: Instant,
 }
 
 impl MachineLane {
@@ -150,7 +152,17 @@ impl MachineLane {
         };
         let teardown = Teardown { slot, is_durable: machine_type.is_durable, is_abandoned };
         let batches = VecDeque::new();
-        Self { work, teardown, thread, clock, task, opener, batches, busy_since: None }
+        Self {
+            work,
+            teardown,
+            thread,
+            clock,
+            task,
+            opener,
+            batches,
+            busy_since: None,
+            progressed_at: Instant(0),
+        }
     }
 
     pub(crate) fn slot(&self) -> MachineSlot {
@@ -174,7 +186,7 @@ impl MachineLane {
     pub(super) fn apply(&mut self, apply: Apply, callers: Option<BatchWaiters>, now: Instant) {
         if let Some(last) = apply.entries.last() {
             if self.batches.is_empty() {
-                self.busy_since = Some(now);
+                (self.busy_since, self.progressed_at) = (Some(now), now);
             }
             self.batches.push_back((last.index, callers.clone()));
         }
@@ -185,7 +197,12 @@ impl MachineLane {
     pub(super) fn applied(&mut self, index: Index, now: Instant) {
         let done = self.batches.partition_point(|(last, _)| *last <= index);
         self.batches.drain(..done);
-        self.busy_since = Some(now);
+        (self.busy_since, self.progressed_at) = (Some(now), now);
+    }
+
+    /// Nanoseconds since the state machine last made progress, if it has a batch to apply.
+    pub(super) fn pending_for(&self, now: Instant) -> Option<u64> {
+        self.batches.front().map(|_| now.since(self.progressed_at))
     }
 
     /// Fails a caller whose batch is still in flight.
@@ -267,6 +284,7 @@ mod tests {
             opener: None,
             batches: VecDeque::from([(Index(3), None), (Index(5), Some(callers))]),
             busy_since: Some(Instant(0)),
+            progressed_at: Instant(0),
         }
     }
 

@@ -1,16 +1,72 @@
-//! Derives findings from a survey.
+//! Derives findings from a survey. The checks run from causes to effects, and a check skips a
+//! member whose trouble an earlier finding explains.
 
-use super::{Finding, Severity, Survey};
+mod access;
+mod availability;
+mod certificates;
+mod cluster;
+mod instances;
+mod links;
+mod replication;
+mod storage;
+#[cfg(test)]
+mod tests;
+mod versions;
+
+use self::cluster::Cluster;
+pub(super) use self::cluster::election_timeout_ms;
+pub(crate) use self::cluster::is_in_contact;
+use super::{Finding, Survey};
+
+/// A node that has run for less than this may not have all its connections yet.
+const STARTUP_MS: u64 = 2_000;
+
+/// The findings that an election, a restart or a membership change can cause for a moment.
+const TRANSIENT: &[&str] = &[
+    "address-unreachable",
+    "member-down",
+    "member-lagging",
+    "member-unchecked",
+    "member-waiting",
+    "no-fault-tolerance",
+    "no-leader",
+    "not-formed",
+    "one-way-partition",
+    "partition",
+    "quorum-lost",
+];
 
 /// The problems that the survey shows, root causes first. Empty if the cluster is healthy.
 pub(crate) fn diagnose(survey: &Survey) -> Vec<Finding> {
-    let finding = Finding {
-        code: "no-leader",
-        severity: Severity::Critical,
-        node: None,
-        problem: "no node knows a leader".to_owned(),
-        remedy: "check the state of the members".to_owned(),
-        command: format!("skiff status {}", survey.flags),
-    };
-    survey.statuses().all(|status| status.leader.is_none()).then_some(finding).into_iter().collect()
+    examine(survey, STARTUP_MS)
+}
+
+/// Whether a survey that is taken shortly afterwards can be expected to give the same findings.
+pub(super) fn is_settled(survey: &Survey) -> bool {
+    examine(survey, 0).iter().all(|finding| !TRANSIENT.contains(&finding.code))
+}
+
+fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
+    // With two instances, no other result can be attributed to the right one.
+    if let Some(finding) = access::no_response(survey).or_else(|| instances::check(survey)) {
+        return vec![finding];
+    }
+    let Some(cluster) = Cluster::new(survey) else { return availability::without_members(survey) };
+    let mut findings = certificates::validity(survey);
+    replication::diverged(&cluster, &mut findings);
+    storage::check(&cluster, &mut findings);
+    access::refusals(&cluster, &mut findings);
+    availability::absent_members(&cluster, &mut findings);
+    links::check(&cluster, startup_ms, &mut findings);
+    access::unchecked(&cluster, &mut findings);
+    replication::progress(&cluster, &mut findings);
+    availability::consequences(&cluster, &mut findings);
+    findings.extend(versions::check(&cluster));
+    findings.extend(certificates::maintenance(survey));
+    findings
+}
+
+/// Whether a finding is about the node with this name.
+fn is_explained(findings: &[Finding], name: &str) -> bool {
+    findings.iter().any(|finding| finding.node.as_deref() == Some(name))
 }

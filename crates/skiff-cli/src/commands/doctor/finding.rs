@@ -1,5 +1,7 @@
 //! A problem that the doctor has found.
 
+use std::fmt;
+
 use serde::Serialize;
 
 /// One problem and its remedy. The text can contain names and messages from the network, unescaped.
@@ -8,12 +10,12 @@ pub(crate) struct Finding {
     /// A stable identifier, such as `quorum-lost`. `docs/diagnosis.md` lists them.
     pub(crate) code: &'static str,
     pub(crate) severity: Severity,
-    /// The name of the node concerned; `None` for the cluster as a whole.
+    /// The name of the node concerned; `None` for several nodes or the cluster as a whole.
     pub(crate) node: Option<String>,
     pub(crate) problem: String,
     /// What to do, and when to run the command.
     pub(crate) remedy: String,
-    /// A `skiff` command line. Upper-case words stand for values that only the operator knows.
+    /// A shell command. Upper-case words stand for values that only the operator knows.
     pub(crate) command: String,
 }
 
@@ -24,4 +26,45 @@ pub(crate) enum Severity {
     Critical,
     /// The cluster serves requests, but needs attention.
     Warning,
+}
+
+impl Finding {
+    pub(super) fn warning(
+        code: &'static str,
+        problem: impl Into<String>,
+        remedy: impl Into<String>,
+        command: impl Into<String>,
+    ) -> Self {
+        let (problem, remedy, command) = (problem.into(), remedy.into(), command.into());
+        Self { code, severity: Severity::Warning, node: None, problem, remedy, command }
+    }
+
+    pub(super) fn critical(
+        code: &'static str,
+        problem: impl Into<String>,
+        remedy: impl Into<String>,
+        command: impl Into<String>,
+    ) -> Self {
+        Self::warning(code, problem, remedy, command).critical_if(true)
+    }
+
+    pub(super) const fn critical_if(mut self, is_critical: bool) -> Self {
+        if is_critical {
+            self.severity = Severity::Critical;
+        }
+        self
+    }
+
+    pub(super) fn on(self, node: &str) -> Self {
+        Self { node: Some(node.to_owned()), ..self }
+    }
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+        })
+    }
 }

@@ -1,0 +1,93 @@
+//! Nodes that the doctor cannot query, and connections that TLS refuses.
+
+use super::{cluster::Cluster, is_explained};
+use crate::commands::doctor::{Finding, Survey, SurveyedNode};
+
+const SHOW_CERTIFICATE: &str = "skiff cert show TLS_DIR";
+
+/// The finding for a survey without a single status.
+pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
+    if survey.statuses().next().is_some() {
+        return None;
+    }
+    let describe = |node: &SurveyedNode| {
+        format!("{}: {}", node.address, node.error.as_deref().unwrap_or("no response"))
+    };
+    let errors = survey.nodes.iter().map(describe).collect::<Vec<_>>().join("; ");
+    let problem = format!("no node could be queried ({errors})");
+    let has = |code| survey.nodes.iter().any(|node| node.error_code.as_deref() == Some(code));
+    Some(if has("ETLS") || has("EDENIED") {
+        let remedy = "give --tls a valid certificate of this cluster, and renew those of the \
+                      nodes if they have expired. To check a directory";
+        Finding::critical("tls-refused", problem, remedy, SHOW_CERTIFICATE)
+    } else if has("EOTHERCLUSTER") {
+        let command = "skiff doctor --cluster NAME --nodes ADDRESSES";
+        Finding::critical("wrong-cluster", problem, "name the nodes' cluster", command)
+    } else {
+        let remedy = "check the addresses, and give those of more members. If the nodes are \
+                      stopped, start each with its usual options";
+        Finding::critical("no-response", problem, remedy, "skiff serve --data-dir DATA_DIR")
+    })
+}
+
+/// Members with which TLS handshakes fail.
+pub(super) fn refusals(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+    // A node with an invalid certificate cannot connect to any member, and that is not their fault.
+    let mut errors = Vec::new();
+    for status in cluster.statuses().filter(|status| !is_explained(findings, &status.id)) {
+        for error in status.connection_errors.iter().filter(|error| error.tls && !error.incoming) {
+            let member = cluster.members.iter().find(|one| one.entry.address == error.address);
+            errors.extend(member.map(|member| (&status.id, member.name, &error.reason)));
+        }
+    }
+    errors.retain(|(_, to, _)| !is_explained(findings, to));
+    // Blame the member that is part of the most failures, until none is left.
+    while let Some(name) = errors
+        .iter()
+        .flat_map(|(from, to, _)| [*from, *to])
+        .max_by_key(|name| errors.iter().filter(|(a, b, _)| a == name || b == name).count())
+    {
+        let (own, others): (Vec<_>, _) =
+            errors.into_iter().partition(|(from, to, _)| *from == name || *to == name);
+        errors = others;
+        let reasons = own.iter().map(|(from, to, why)| format!("`{from}` to `{to}`: {why}"));
+        let reasons = reasons.collect::<Vec<_>>().join("; ");
+        let problem = format!("TLS handshakes with `{name}` fail ({reasons})");
+        let remedy = format!(
+            "give `{name}` a valid certificate, and the CAs and mode of the other members. To \
+             check its directory"
+        );
+        findings.push(Finding::warning("tls-refused", problem, remedy, SHOW_CERTIFICATE).on(name));
+    }
+    for member in &cluster.members {
+        let (name, query) = (member.name, cluster.failed_query(member));
+        let refused = query.filter(|node| node.error_code.as_deref() == Some("ETLS"));
+        if let Some(error) = refused.and_then(|node| node.error.as_ref())
+            && !is_explained(findings, name)
+        {
+            let problem = format!("the TLS handshake with `{name}` failed: {error}");
+            let remedy = "compare the node's certificate, CAs and mode with those of --tls";
+            let finding = Finding::warning("tls-refused", problem, remedy, SHOW_CERTIFICATE);
+            findings.push(finding.on(name));
+        }
+    }
+}
+
+/// Running members that did not respond, so that their health is unknown.
+pub(super) fn unchecked(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+    for member in cluster.members.iter().filter(|one| one.is_running && one.status.is_none()) {
+        let (name, address) = (member.name, &member.entry.address);
+        if is_explained(findings, name) || address.is_empty() {
+            continue;
+        }
+        let error = cluster.failed_query(member).and_then(|node| node.error.as_deref());
+        let problem = format!(
+            "`{name}` is connected to the cluster, but cannot be queried from here at {address} \
+             ({}), so its health is unknown",
+            error.unwrap_or("no response")
+        );
+        let remedy = "run the doctor on a member's host, or add an address that leads to the node";
+        let command = cluster.command("doctor") + " --nodes ADDRESS";
+        findings.push(Finding::warning("member-unchecked", problem, remedy, command).on(name));
+    }
+}

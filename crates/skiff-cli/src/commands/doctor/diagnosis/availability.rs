@@ -1,0 +1,153 @@
+//! Members that are down, and what that means for the quorum.
+
+use skiff::Status;
+
+use super::{
+    cluster::{Cluster, Member},
+    is_explained,
+};
+use crate::commands::doctor::{
+    Finding, Severity, Survey,
+    text::{HumanDuration, count, names},
+};
+
+/// The findings if no node that responded is a working member.
+pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {
+    let describe = |status: &Status| format!("`{}`: {}", status.id, condition(status));
+    let conditions = survey.statuses().map(describe).collect::<Vec<_>>().join("; ");
+    let finding = if survey.statuses().all(|status| status.standing == "fresh") {
+        Finding::critical(
+            "not-formed",
+            format!("no node is a member of a cluster yet ({conditions})"),
+            "start the peers that the nodes wait for. To add a node to an existing cluster",
+            "skiff member add NEW_ADDRESS --nodes MEMBER_ADDRESS",
+        )
+    } else {
+        Finding::critical(
+            "no-member",
+            format!("no node that responded is a working member ({conditions})"),
+            "start the other members, and query them",
+            format!("skiff doctor {} --nodes MEMBER_ADDRESS", survey.flags),
+        )
+    };
+    vec![finding]
+}
+
+pub(super) fn absent_members(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+    let voters = cluster.voters().count();
+    let running = cluster.voters().filter(|voter| voter.is_running).count();
+    let majority = voters / 2 + 1;
+    // During a membership change there are two majorities, and the roles do not tell them apart.
+    let is_changing = cluster.members.iter().any(|member| member.entry.role == "leaving");
+    let is_lost = running < majority && !(is_changing && cluster.leader().is_some());
+    if is_lost {
+        let absent = cluster.voters().filter(|voter| !voter.is_running);
+        let absent: Vec<_> = absent.map(|voter| describe(cluster, voter)).collect();
+        findings.push(Finding::critical(
+            "quorum-lost",
+            format!(
+                "the quorum is lost, so reads and writes fail: {running} of {voters} voters can \
+                 be reached, and {majority} are needed. {}",
+                absent.join(". ")
+            ),
+            "start or reconnect the missing voters. If their data is gone for good, stop the \
+             survivors and see what a recovery would keep",
+            "skiff recover DATA_DIR --dry-run",
+        ));
+    }
+    for member in cluster.members.iter().filter(|member| !member.is_running) {
+        if is_explained(findings, member.name) || (is_lost && member.is_voter()) {
+            continue;
+        }
+        let mut problem = describe(cluster, member);
+        let code = if member.is_voter() && running == majority {
+            problem += "; the cluster tolerates no further failure";
+            "no-fault-tolerance"
+        } else {
+            "member-down"
+        };
+        let remedy = format!(
+            "start or reconnect `{}`. If it is gone for good, start an empty node with --wait and \
+             run",
+            member.name
+        );
+        let command = cluster.replace_command(member.name);
+        findings.push(Finding::warning(code, problem, remedy, command).on(member.name));
+    }
+}
+
+/// Reports a missing leader or fault tolerance as part of its cause, or else by itself.
+pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+    let has = |code| findings.iter().any(|finding| finding.code == code);
+    if has("quorum-lost") {
+        return;
+    }
+    let is_intolerant = !has("no-fault-tolerance")
+        && cluster.survey.leader().is_some_and(|leader| leader.tolerates == Some(0));
+    let voters = cluster.voters().count();
+    match (cluster.leader(), findings.first_mut()) {
+        (None, Some(cause)) => {
+            cause.severity = Severity::Critical;
+            cause.problem += "; the cluster has no leader, so reads and writes fail";
+        }
+        (None, None) => findings.push(Finding::critical(
+            "no-leader",
+            "a majority of the voters runs, but has elected no leader, so reads and writes fail",
+            "look for overloaded hosts and for errors in the logs. If the network is slow, \
+             restart each node with its usual options and longer timeouts",
+            "skiff serve --data-dir DATA_DIR --min-election-timeout-ms 1000 \
+             --max-election-timeout-ms 2000",
+        )),
+        (Some(_), Some(cause)) if is_intolerant && voters > 2 => {
+            cause.problem += "; the cluster tolerates no further failure";
+        }
+        // One voter is a deliberate choice. Two are less available than one.
+        (Some(_), None) if voters == 2 => findings.push(Finding::warning(
+            "no-fault-tolerance",
+            format!(
+                "the cluster has two voters ({}), and stops if either fails",
+                names(cluster.voters().map(|voter| voter.name))
+            ),
+            "start a third node with --wait, and add it",
+            cluster.command("member add NEW_ADDRESS"),
+        )),
+        (Some(_), _) => {}
+    }
+}
+
+fn describe(cluster: &Cluster<'_>, member: &Member<'_>) -> String {
+    let (name, address) = (member.name, &member.entry.address);
+    let at_address = cluster.survey.nodes.iter().find(|node| node.address == *address);
+    match member.status.or_else(|| at_address?.status.as_ref()) {
+        Some(status) if status.node == member.entry.node => {
+            format!("`{name}` at {address} does not take part ({})", condition(status))
+        }
+        Some(status) => format!(
+            "`{name}` is down, and a different node named `{}` runs at {address} ({})",
+            status.id,
+            condition(status)
+        ),
+        None => {
+            let contacts =
+                cluster.statuses().filter_map(|one| member.seen_by(one)?.last_contact_ms);
+            let contact = contacts.min().map(|ms| format!("last heard {} ago", HumanDuration(ms)));
+            let error = cluster.statuses().find_map(|status| member.dial_error(status)).cloned();
+            let details: Vec<_> = contact.into_iter().chain(error).collect();
+            let details = match details.is_empty() {
+                true => String::new(),
+                false => format!(" ({})", details.join("; ")),
+            };
+            format!("`{name}` at {address} is down or unreachable{details}")
+        }
+    }
+}
+
+/// Why a node is not a working member.
+fn condition(status: &Status) -> String {
+    match &*status.standing {
+        _ if !status.waiting_for.is_empty() => status.waiting_for.join("; "),
+        "differs" => "its state has diverged".to_owned(),
+        "member" => format!("it knows {}", count(status.members.len(), "member")),
+        standing => format!("it is {standing}"),
+    }
+}

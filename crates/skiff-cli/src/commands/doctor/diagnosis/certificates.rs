@@ -1,0 +1,121 @@
+//! Certificates that expire, rejected reloads, and unfinished migrations to TLS.
+
+use std::collections::BTreeMap;
+
+use skiff::{Status, transport::TlsStatus};
+
+use crate::commands::doctor::{
+    Finding, Survey,
+    text::{date, names, shell_word},
+};
+
+/// Certificates that are invalid now, which is the cause of any refused connection.
+pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
+    let now = survey.taken_at;
+    // A node whose certificate has expired cannot be queried, but its open connections show it.
+    let refused = survey.nodes.iter().filter(|node| node.error_code.as_deref() == Some("ETLS"));
+    let seen = refused.filter_map(|node| {
+        let name = node.name.as_ref()?;
+        let links = nodes(survey).flat_map(|(_, tls)| &tls.links);
+        let own = links.filter(|link| !link.client && link.name == *name);
+        Some((name, own.filter_map(|link| Some(link.certificate.as_ref()?.not_after)).max()?))
+    });
+    let reported = nodes(survey).map(|(status, tls)| (&status.id, tls.certificate.not_after));
+    let finding = |(name, not_after): (&String, i64)| {
+        let at = date(not_after, now);
+        let problem =
+            format!("the certificate of `{name}` expired at {at}, so new connections fail");
+        renewal("certificate-expired", problem, name).critical_if(true)
+    };
+    reported.chain(seen).filter(|(_, not_after)| *not_after < now).map(finding).collect()
+}
+
+/// Problems that do not affect the cluster's connections yet.
+pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
+    let (now, mut findings) = (survey.taken_at, Vec::new());
+    for (status, tls) in nodes(survey) {
+        let (name, own) = (&status.id, &tls.certificate);
+        if let Some(reason) = &tls.reload_error {
+            let problem = format!(
+                "`{name}` rejected its changed TLS files and still uses the previous ones, so a \
+                 restart would fail: {reason}"
+            );
+            let remedy = "correct the files; the node reloads them by itself. To check them";
+            let command = "skiff cert show TLS_DIR";
+            findings.push(Finding::warning("tls-reload-failed", problem, remedy, command).on(name));
+        }
+        if own.is_expiring(now) && now <= own.not_after {
+            let at = date(own.not_after, now);
+            let problem = format!("the certificate of `{name}` expires at {at}");
+            findings.push(renewal("certificate-expiring", problem, name));
+        }
+    }
+    findings.extend(authority(survey));
+    findings.extend(mode(survey));
+    findings
+}
+
+fn nodes(survey: &Survey) -> impl Iterator<Item = (&Status, &TlsStatus)> {
+    survey.statuses().filter_map(|status| Some((status, status.tls.as_ref()?)))
+}
+
+fn renewal(code: &'static str, problem: String, name: &str) -> Finding {
+    let remedy = "renew it and copy the new files into the node's --tls directory; no restart is \
+                  needed";
+    let separator = if name.starts_with('-') { "-- " } else { "" };
+    let command = format!("skiff cert renew CERTS_DIR {separator}{}", shell_word(name));
+    Finding::warning(code, problem, remedy, command).on(name)
+}
+
+/// The expiring CA that expires first.
+fn authority(survey: &Survey) -> Option<Finding> {
+    let now = survey.taken_at;
+    let all = || nodes(survey).flat_map(|(_, tls)| &tls.authorities);
+    let ca = all().filter(|ca| ca.is_expiring(now)).min_by_key(|ca| ca.not_after)?;
+    let is_in_use = nodes(survey).any(|(_, tls)| tls.certificate.issuer == ca.subject);
+    let has_successor =
+        nodes(survey).all(|(_, tls)| tls.authorities.iter().any(|other| !other.is_expiring(now)));
+    let step = match (has_successor, is_in_use) {
+        (false, _) => "trust",
+        (true, true) => "reissue",
+        (true, false) => "drop",
+    };
+    let verb = if ca.not_after < now { "expired" } else { "expires" };
+    Some(Finding::warning(
+        "ca-expiring",
+        format!("the CA `{}` {verb} at {}", ca.subject, date(ca.not_after, now)),
+        "replace the CA in three steps, each of which prints the next. The next step is",
+        format!("skiff cert rotate-ca CERTS_DIR {step}"),
+    ))
+}
+
+/// A migration to TLS that is not finished. A cluster without any TLS is the operator's choice.
+fn mode(survey: &Survey) -> Option<Finding> {
+    nodes(survey).next()?;
+    let mut modes = BTreeMap::<_, Vec<_>>::new();
+    for status in survey.statuses().filter(|status| status.standing == "member") {
+        // In the order of the migration: no TLS, `accept`, `dial`.
+        let mode = status.tls.as_ref().map(|tls| tls.mode.as_str());
+        if mode != Some("require") {
+            modes.entry(mode).or_default().push(&status.id);
+        }
+    }
+    let (mode, members) = modes.pop_first()?;
+    let members = names(members);
+    let (remedy, command) = match mode {
+        None => (
+            "write `accept` to the file `mode` in each one's TLS directory, and restart it with \
+             its usual options and",
+            "skiff serve --data-dir DATA_DIR --tls TLS_DIR",
+        ),
+        Some("accept") => ("take the next step on each of them", "echo dial > TLS_DIR/mode"),
+        Some(_) => (
+            "once `skiff status` lists no plaintext connection, take the last step on each",
+            "echo require > TLS_DIR/mode",
+        ),
+    };
+    let state =
+        mode.map_or_else(|| "TLS is off".to_owned(), |mode| format!("the mode is `{mode}`"));
+    let problem = format!("nothing is protected while plaintext is accepted: {state} on {members}");
+    Some(Finding::warning("tls-not-required", problem, remedy, command))
+}

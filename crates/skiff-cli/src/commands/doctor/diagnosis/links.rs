@@ -1,0 +1,143 @@
+//! Connections between running members: unreachable addresses and partitions.
+
+use super::{
+    cluster::{Cluster, Member, is_heard},
+    is_explained,
+};
+use crate::commands::doctor::{Finding, text::names};
+
+/// Findings that leave a member's connections intact, so that they explain no broken one.
+const UNRELATED: &[&str] = &["disk-full", "disk-low", "disk-slow", "data-missing"];
+
+/// Ignores the members that have run for less than `startup_ms`.
+pub(super) fn check(cluster: &Cluster<'_>, startup_ms: u64, findings: &mut Vec<Finding>) {
+    let mut causes = findings.clone();
+    causes.retain(|finding| !UNRELATED.contains(&finding.code));
+    let is_checked = |member: &&Member<'_>| {
+        let uptime = member.status.and_then(|status| status.uptime_ms);
+        member.is_running
+            && uptime.is_none_or(|ms| ms >= startup_ms)
+            && !is_explained(&causes, member.name)
+    };
+    let members: Vec<_> = cluster.members.iter().filter(is_checked).collect();
+    let mut undiallable = Vec::new();
+    for member in &members {
+        let finding = unreachable_address(cluster, member, &members);
+        if finding.is_some() || member.entry.address.is_empty() {
+            undiallable.push(member.name);
+        }
+        findings.extend(finding);
+    }
+    let (mut one_way, mut both_ways) = (Vec::new(), Vec::new());
+    for (at, a) in members.iter().enumerate() {
+        for b in &members[at + 1..] {
+            let (ab, ba) = (hears(cluster, b, a), hears(cluster, a, b));
+            let is_diallable = |member: &Member<'_>| !undiallable.contains(&member.name);
+            match (ab, ba) {
+                _ if !is_diallable(a) && !is_diallable(b) => {}
+                (Some(false), Some(true)) => one_way.push(lost_messages(a, b)),
+                (Some(true), Some(false)) => one_way.push(lost_messages(b, a)),
+                (Some(false), _) | (_, Some(false)) => {
+                    let (one, other) = (a.name, b.name);
+                    let reason = reason(a, b).or_else(|| reason(b, a)).unwrap_or_default();
+                    both_ways.push((format!("`{one}` and `{other}`{reason}"), [one, other]));
+                }
+                _ => {
+                    for (from, to) in [(a, b), (b, a)] {
+                        if is_diallable(to) && dials(from, to) == Some(false) {
+                            one_way.push(failed_dial(from, to));
+                        }
+                    }
+                }
+            }
+        }
+    }
+    findings.extend(partition(
+        cluster,
+        "one-way-partition",
+        "traffic flows one way only",
+        &one_way,
+    ));
+    let problem = "members that run cannot exchange messages, in one direction or in both";
+    findings.extend(partition(cluster, "partition", problem, &both_ways));
+}
+
+/// A description of a broken link, and the names at its ends.
+type Broken<'a> = (String, [&'a String; 2]);
+
+/// A member that is connected only through the connections that it opened itself.
+fn unreachable_address(
+    cluster: &Cluster<'_>,
+    member: &Member<'_>,
+    members: &[&Member<'_>],
+) -> Option<Finding> {
+    let (name, address) = (member.name, &member.entry.address);
+    let others = || members.iter().filter(|other| other.name != name);
+    let diallers: Vec<_> = others().filter(|other| dials(other, member).is_some()).collect();
+    let is_unreachable = !address.is_empty()
+        && !diallers.is_empty()
+        && diallers.iter().all(|other| dials(other, member) == Some(false))
+        && others().any(|other| hears(cluster, other, member) == Some(true));
+    let reason = diallers.iter().find_map(|other| reason(other, member)).unwrap_or_default();
+    let problem = format!(
+        "`{name}` advertises {address}, but {} cannot connect to that address{reason}",
+        names(diallers.iter().map(|other| other.name))
+    );
+    let remedy = format!(
+        "open that address in the firewall, or restart `{name}` with its usual options and an \
+         address that the others can reach"
+    );
+    let command = "skiff serve --data-dir DATA_DIR --advertise NEW_ADDRESS";
+    is_unreachable
+        .then(|| Finding::warning("address-unreachable", problem, remedy, command).on(name))
+}
+
+fn partition(
+    cluster: &Cluster<'_>,
+    code: &'static str,
+    problem: &str,
+    links: &[Broken<'_>],
+) -> Option<Finding> {
+    let (_, ends) = links.first()?;
+    let all: Vec<_> = links.iter().map(|(description, _)| description.as_str()).collect();
+    let problem = format!("{problem}: {}", all.join("; "));
+    // The member that all broken links share. Of a single link, the end that does not lead.
+    let is_shared = |name: &&&String| links.iter().all(|(_, ends)| ends.contains(name));
+    let shared = ends.iter().filter(is_shared).min_by_key(|name| cluster.leads(name));
+    let remedy = "repair the firewall rules or routes between these hosts";
+    Some(match shared {
+        Some(name) => {
+            let remedy = format!("{remedy}, or move `{name}` to a new node started with --wait");
+            Finding::warning(code, problem, remedy, cluster.replace_command(name)).on(name)
+        }
+        None => {
+            let remedy = format!("{remedy}. To list each failing connection and its error");
+            Finding::warning(code, problem, remedy, cluster.command("status"))
+        }
+    })
+}
+
+/// Whether `receiver` gets messages from `sender`; `None` if that is unknown.
+fn hears(cluster: &Cluster<'_>, receiver: &Member<'_>, sender: &Member<'_>) -> Option<bool> {
+    Some(is_heard(cluster.survey, sender.seen_by(receiver.status?)?))
+}
+
+/// Whether `from` is connected to the current address of `to`; `None` if that is unknown.
+fn dials(from: &Member<'_>, to: &Member<'_>) -> Option<bool> {
+    to.seen_by(from.status?).filter(|peer| peer.address == to.entry.address)?.address_reachable
+}
+
+/// The error of the connection from `from` to `to`, in parentheses.
+fn reason(from: &Member<'_>, to: &Member<'_>) -> Option<String> {
+    Some(format!(" ({})", to.dial_error(from.status?)?))
+}
+
+fn lost_messages<'a>(from: &Member<'a>, to: &Member<'a>) -> Broken<'a> {
+    (format!("messages from `{}` do not reach `{}`", from.name, to.name), [from.name, to.name])
+}
+
+fn failed_dial<'a>(from: &Member<'a>, to: &Member<'a>) -> Broken<'a> {
+    let (address, reason) = (&to.entry.address, reason(from, to).unwrap_or_default());
+    let text = format!("`{}` cannot connect to `{}` at {address}{reason}", from.name, to.name);
+    (text, [from.name, to.name])
+}

@@ -1,0 +1,118 @@
+//! Members that have diverged, are stuck, or lag behind the leader.
+
+use indicatif::HumanBytes;
+use skiff::Status;
+
+use super::{
+    cluster::{Cluster, Member, election_timeout_ms},
+    is_explained,
+};
+use crate::commands::doctor::{
+    Finding,
+    text::{HumanDuration, names},
+};
+
+/// A state machine is stuck after this long without progress, whatever its stall timeout.
+const STUCK_MS: u64 = 5_000;
+/// A member lags once it lacks an entry of this age, in election timeouts and at least.
+const LAG_TIMEOUTS: u64 = 10;
+const LAG_MIN_MS: u64 = 3_000;
+/// The limit if the leader does not know the age, because the entry predates its start.
+const LAG_ENTRIES: u64 = 1_000;
+
+const REJOIN: &str = "skiff serve --data-dir DATA_DIR --rejoin";
+
+pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+    let comparisons = || cluster.statuses().filter_map(|status| status.divergence.as_ref());
+    let decided = || comparisons().filter(|found| !found.equal.is_empty());
+    for member in &cluster.members {
+        let name = member.name;
+        let found = decided().find(|found| found.different.contains(name));
+        if found.is_none() && member.status.is_none_or(|status| status.standing != "differs") {
+            continue;
+        }
+        let index = found.map(|found| format!(" at index {}", found.index)).unwrap_or_default();
+        let problem = format!("the state of `{name}` has diverged from the majority{index}");
+        let remedy = "find the cause, such as a nondeterministic command or faulty memory. Then \
+                      start the node with its usual options and --rejoin, which quarantines its \
+                      data and fetches the state from the others";
+        findings.push(Finding::critical("replica-diverged", problem, remedy, REJOIN).on(name));
+    }
+    if let Some(found) = comparisons().find(|_| decided().next().is_none()) {
+        let (members, index) = (names(&found.different), found.index);
+        findings.push(Finding::critical(
+            "replica-diverged",
+            format!("the states of {members} differ at index {index}, and no majority agrees"),
+            "stop writing, and find the cause. Then back up the member with the correct state, \
+             and restore the cluster from that file",
+            "skiff backup FILE --data-dir DATA_DIR",
+        ));
+    }
+}
+
+pub(super) fn progress(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+    let is_partitioned = findings.iter().any(|finding| finding.code.ends_with("partition"));
+    let has_absent = cluster.members.iter().any(|member| !member.is_running);
+    for member in cluster.members.iter().filter(|member| member.is_running) {
+        let is_explained = is_explained(findings, member.name);
+        let finding = member.status.and_then(|status| stuck(cluster, status)).or_else(|| {
+            // A leader waits for absent voters before it promotes a learner.
+            let waits = member.status.filter(|status| !(has_absent && status.state == "leader"));
+            let lag = || lagging(cluster, member).filter(|_| !is_partitioned);
+            waits.and_then(|status| waiting(cluster, status)).or_else(lag).filter(|_| !is_explained)
+        });
+        findings.extend(finding.map(|finding| finding.on(member.name)));
+    }
+}
+
+fn stuck(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
+    let ms = status.stalled_ms.or_else(|| status.pending_apply_ms.filter(|ms| *ms > STUCK_MS))?;
+    let (name, time) = (&status.id, HumanDuration(ms));
+    let problem = format!(
+        "the state machine of `{name}` has made no progress for {time}: it has applied {} of {} \
+         committed entries",
+        status.applied, status.committed
+    );
+    let remedy = "look for a blocked thread or disk on its host. Unless it is loading a snapshot, \
+                  stop the node and start it with its usual options";
+    let command = "skiff serve --data-dir DATA_DIR";
+    let finding = Finding::warning("state-machine-stuck", problem, remedy, command);
+    Some(finding.critical_if(cluster.leads(name)))
+}
+
+fn waiting(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
+    let problem = format!("`{}` is waiting: {}", status.id, status.waiting_for.join("; "));
+    let remedy = "resolve that condition, or replace the member with a node started with --wait";
+    let command = cluster.replace_command(&status.id);
+    (!status.waiting_for.is_empty())
+        .then(|| Finding::warning("member-waiting", problem, remedy, command))
+}
+
+fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
+    let leader = cluster.survey.leader()?;
+    let peer = member.seen_by(leader).filter(|peer| peer.connected)?;
+    let (matched, entries) = peer.matched.zip(peer.trails_by).filter(|(_, lag)| *lag > 0)?;
+    let lacks = leader.committed.saturating_sub(member.status.map_or(matched, |own| own.durable));
+    // A new leader does not know yet what its followers have, and counts their lag from zero.
+    let is_unmatched = matched == 0 && peer.transfer.is_none();
+    if lacks == 0 || (is_unmatched && lacks <= LAG_ENTRIES) {
+        return None;
+    }
+    let limit = election_timeout_ms(cluster.survey).saturating_mul(LAG_TIMEOUTS).max(LAG_MIN_MS);
+    let is_late = match peer.trails_by_ms {
+        Some(ms) => ms > limit,
+        None => entries > LAG_ENTRIES || peer.transfer.is_some(),
+    };
+    let mut problem = format!("`{}` is {entries} entries behind the leader", member.name);
+    if let Some(ms) = peer.trails_by_ms {
+        problem += &format!(", the oldest from {} ago", HumanDuration(ms));
+    }
+    if let Some(transfer) = peer.transfer {
+        let (kept, size) = (HumanBytes(transfer.kept), HumanBytes(transfer.size));
+        problem += &format!(", and has received {kept} of a snapshot of {size}");
+    }
+    let remedy = "wait if the lag shrinks. Otherwise check the member's network and the leader's \
+                  --snapshot-rate, or replace the member with a node started with --wait";
+    let command = cluster.replace_command(member.name);
+    is_late.then(|| Finding::warning("member-lagging", problem, remedy, command))
+}

@@ -1,0 +1,172 @@
+//! Situations that are too brief or too rare to induce. `tests/it/doctor.rs` induces the others.
+
+use clap::Parser as _;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::{args::Cli, commands::doctor::SurveyedNode};
+
+const NOW: i64 = 1_000;
+
+/// The statuses of a healthy cluster that `a` leads.
+fn healthy(names: &[&str]) -> Vec<Value> {
+    let member = |name| json!({ "name": name, "node": name, "address": name, "role": "voter" });
+    let status = |own: &&str| {
+        let peers = names.iter().filter(|name| *name != own).map(|name| {
+            json!({
+                "id": name, "address": name, "connected": true, "last_contact_ms": 10,
+                "address_reachable": true, "matched": 50, "trails_by": 0, "trails_by_ms": 0,
+            })
+        });
+        json!({
+            "id": own, "node": own, "address": own, "instance": "1", "standing": "member",
+            "state": if *own == "a" { "leader" } else { "follower" }, "leader": "a", "term": 2,
+            "committed": 50, "durable": 50, "tolerates": (names.len() - 1) / 2,
+            "version": "0.9.0", "uptime_ms": 60_000, "peers": peers.collect::<Vec<_>>(),
+            "members": names.iter().map(member).collect::<Vec<_>>(),
+        })
+    };
+    names.iter().map(status).collect()
+}
+
+/// Diagnoses three nodes after `change`, and checks that the program accepts each command.
+fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
+    let mut statuses = healthy(&["a", "b", "c"]);
+    change(&mut statuses);
+    let node = |status: Value| {
+        let status: skiff::Status = serde_json::from_value(status).unwrap();
+        let (address, node) = (status.address.clone(), Some(status.node.clone()));
+        SurveyedNode { address, node, status: Some(status), ..SurveyedNode::default() }
+    };
+    let nodes = statuses.into_iter().map(node).collect();
+    let flags = "--nodes a:1".to_owned();
+    let findings = diagnose(&Survey { taken_at: NOW, nodes, flags, given: Vec::new() });
+    for command in findings.iter().filter_map(|finding| finding.command.strip_prefix("skiff ")) {
+        let words =
+            command.split(' ').map(|word| if word.contains("ADDRESS") { "b:1" } else { word });
+        if let Err(error) = Cli::try_parse_from(["skiff"].into_iter().chain(words)) {
+            panic!("{command}: {error}");
+        }
+    }
+    findings
+}
+
+fn codes(change: impl FnOnce(&mut Vec<Value>)) -> Vec<&'static str> {
+    findings(change).into_iter().map(|finding| finding.code).collect()
+}
+
+/// Gives every node a certificate and a CA that are valid from 0 until these times.
+fn secure(all: &mut [Value], certificate: i64, ca: i64) {
+    for status in all {
+        status["tls"] = json!({
+            "mode": "require",
+            "certificate": { "issuer": "old", "not_after": certificate },
+            "authorities": [{ "subject": "old", "not_after": ca }],
+        });
+    }
+}
+
+#[test]
+fn normal_operation_is_healthy() {
+    assert_eq!(codes(|_| ()), [""; 0]);
+    assert_eq!(codes(|all| *all = healthy(&["a"])), [""; 0]);
+    assert_eq!(codes(|all| secure(all, 2 * NOW, 2 * NOW)), [""; 0]);
+    let just_elected = |all: &mut Vec<Value>| {
+        all[0]["peers"][0]["matched"] = json!(0);
+        all[0]["peers"][0]["trails_by"] = json!(51);
+        all[0]["peers"][0]["trails_by_ms"] = json!(60_000);
+        all[1]["durable"] = json!(48);
+        all[2]["leader"] = Value::Null;
+    };
+    assert_eq!(codes(just_elected), [""; 0]);
+    let just_restarted = |all: &mut Vec<Value>| {
+        all[0]["peers"][0]["address_reachable"] = json!(false);
+        all[1]["uptime_ms"] = json!(100);
+    };
+    assert_eq!(codes(just_restarted), [""; 0]);
+    let large_batch = json!({ "ms": 400, "bytes": 16 << 20 });
+    assert_eq!(codes(|all| all[0]["recent_write"] = large_batch), [""; 0]);
+}
+
+#[test]
+fn effects_are_reported_with_their_cause() {
+    let found = findings(|all| {
+        all[1]["pending_write"] = json!({ "ms": 9_000 });
+        all[1]["durable"] = json!(10);
+        all[0]["peers"][0]["trails_by"] = json!(40);
+        all[0]["peers"][0]["trails_by_ms"] = json!(9_000);
+    });
+    assert_eq!(found.iter().map(|one| one.code).collect::<Vec<_>>(), ["disk-slow"]);
+    let no_leader = |all: &mut Vec<Value>| {
+        all[0]["state"] = json!("candidate");
+        all.iter_mut().for_each(|status| status["leader"] = Value::Null);
+    };
+    assert_eq!(codes(no_leader), ["no-leader"]);
+    let found = findings(|all| {
+        no_leader(all);
+        all[0]["disk_full"] = json!(true);
+    });
+    assert!(matches!(&found[..], [one] if one.problem.contains("no leader")), "{found:?}");
+}
+
+#[test]
+fn each_condition_has_its_code() {
+    assert_eq!(codes(|all| *all = healthy(&["a", "b"])), ["no-fault-tolerance"]);
+    assert_eq!(codes(|all| drop(all.pop())), ["member-unchecked"]);
+    assert_eq!(codes(Vec::clear), ["no-response"]);
+    assert_eq!(codes(|all| all[2]["standing"] = json!("differs")), ["replica-diverged"]);
+    assert_eq!(codes(|all| all[2]["waiting_for"] = json!(["x"])), ["member-waiting"]);
+    assert_eq!(codes(|all| all[2]["unready"] = json!("deleted")), ["data-missing"]);
+    assert_eq!(codes(|all| all[2]["pending_apply_ms"] = json!(6_000)), ["state-machine-stuck"]);
+    let low = |all: &mut Vec<Value>| {
+        (all[2]["disk_free_bytes"], all[2]["disk_total_bytes"]) = (json!(9), json!(100));
+    };
+    assert_eq!(codes(low), ["disk-low"]);
+    let split = json!({ "index": 7, "equal": [], "different": ["a", "b", "c"], "silent": [] });
+    assert_eq!(codes(|all| all[0]["divergence"] = split), ["replica-diverged"]);
+    let removed = |all: &mut Vec<Value>| {
+        all.truncate(1);
+        all[0]["standing"] = json!("removed");
+    };
+    assert_eq!(codes(removed), ["no-member"]);
+}
+
+#[test]
+fn a_silent_sender_is_a_one_way_partition() {
+    let found = findings(|all| all[1]["peers"][1]["last_contact_ms"] = json!(1_500));
+    assert!(matches!(&found[..], [one] if one.problem.contains("from `c` do not reach `b`")));
+}
+
+#[test]
+fn the_older_version_is_the_one_to_upgrade() {
+    let found = findings(|all| all[1]["version"] = json!("0.10.0"));
+    assert!(matches!(&found[..], [one] if one.remedy.contains("stop `a`, `c` ")), "{found:?}");
+    let found = findings(|all| all[1]["version"] = Value::Null);
+    assert!(matches!(&found[..], [one] if one.remedy.contains("stop `b` ")), "{found:?}");
+}
+
+#[test]
+fn tls_problems_name_the_node_or_the_step() {
+    assert_eq!(codes(|all| secure(all, NOW - 1, 2 * NOW)), ["certificate-expired"; 3]);
+    let step = |successor: bool, issuer: &str| {
+        let found = findings(|all| {
+            secure(all, 2 * NOW, NOW + 1);
+            for status in all {
+                status["tls"]["certificate"]["issuer"] = json!(issuer);
+                let trusted = status["tls"]["authorities"].as_array_mut().unwrap();
+                trusted.extend(successor.then(|| json!({ "subject": "new", "not_after": 9_000 })));
+            }
+        });
+        found[0].command.rsplit(' ').next().unwrap().to_owned()
+    };
+    assert_eq!(
+        [step(false, "old"), step(true, "old"), step(true, "new")],
+        ["trust", "reissue", "drop"]
+    );
+    let found = findings(|all| {
+        let error = |address| json!({ "address": address, "tls": true, "reason": "unknown CA" });
+        all[0]["connection_errors"] = json!([error("b")]);
+        all[1]["connection_errors"] = json!([error("a"), error("c")]);
+    });
+    assert!(matches!(&found[..], [one] if one.node.as_deref() == Some("b")), "{found:?}");
+}

@@ -1,0 +1,59 @@
+//! Members that run different versions.
+
+use std::collections::BTreeMap;
+
+use skiff::Status;
+
+use super::cluster::Cluster;
+use crate::commands::doctor::{Finding, text::names};
+
+/// Ordered from old to new. A node that reports no version is older than any that does.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Version<'a> {
+    numbers: Vec<u64>,
+    feature_level: Option<u32>,
+    machine: Option<u32>,
+    text: Option<&'a str>,
+}
+
+pub(super) fn check(cluster: &Cluster<'_>) -> Option<Finding> {
+    let mut versions = BTreeMap::<_, Vec<_>>::new();
+    for status in cluster.statuses().filter(|status| !status.members.is_empty()) {
+        versions.entry(Version::of(status)).or_default().push(&status.id);
+    }
+    if versions.len() < 2 {
+        return None;
+    }
+    let all = versions.iter().map(|(version, nodes)| {
+        format!("{} on {}", version.describe(), names(nodes.iter().copied()))
+    });
+    let all = all.collect::<Vec<_>>().join("; ");
+    versions.pop_last();
+    let remedy = format!(
+        "finish the upgrade. One at a time, stop {} and start the new program with the usual \
+         options",
+        names(versions.values().flatten().copied())
+    );
+    let problem = format!("the members run different versions: {all}");
+    Some(Finding::warning("mixed-versions", problem, remedy, "skiff serve --data-dir DATA_DIR"))
+}
+
+impl<'a> Version<'a> {
+    fn of(status: &'a Status) -> Self {
+        let text = status.version.as_deref();
+        let numbers = text.unwrap_or_default().split(['.', '-', '+']).map_while(|n| n.parse().ok());
+        let own = status.members.iter().find(|member| member.node == status.node);
+        Self {
+            numbers: numbers.collect(),
+            feature_level: status.feature_level,
+            machine: own.map(|member| member.machine_version),
+            text,
+        }
+    }
+
+    fn describe(&self) -> String {
+        let Some(text) = self.text else { return "an older release".to_owned() };
+        let (level, machine) = (self.feature_level.unwrap_or(0), self.machine.unwrap_or(0));
+        format!("{text} (feature level {level}, state machine {machine})")
+    }
+}

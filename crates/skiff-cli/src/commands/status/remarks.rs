@@ -1,0 +1,76 @@
+//! The lines below the table.
+
+use skiff::Status;
+
+use crate::commands::doctor::{
+    Survey, SurveyedNode, is_in_contact,
+    text::{HumanDuration, count, names},
+};
+
+pub(super) fn remarks(survey: &Survey) -> Vec<String> {
+    let mut remarks = Vec::from_iter(leadership(survey));
+    let equal = survey.statuses().find_map(|status| Some((status.equal?, status.equal_ms?)));
+    if let Some((index, ms)) = equal {
+        let ago = HumanDuration(ms);
+        remarks.push(format!("a majority had equal state at index {index}, checked {ago} ago"));
+    }
+    if let Some(found) = survey.statuses().find_map(|status| status.divergence.as_ref()) {
+        let (members, index) = (names(&found.different), found.index);
+        remarks.push(format!("the state of {members} diverged at index {index}"));
+    }
+    let instance = survey.given.iter().find_map(|node| node.status.as_ref()?.instance.as_ref());
+    for node in &survey.nodes {
+        let Some(status) = &node.status else {
+            remarks.push(no_status(survey, node));
+            continue;
+        };
+        conditions(status, &mut remarks);
+        if node.discovered && status.instance.as_ref().is_some_and(|own| Some(own) != instance) {
+            remarks.push(format!("{} belongs to another instance of the cluster", node.address));
+        }
+    }
+    remarks
+}
+
+fn leadership(survey: &Survey) -> Option<String> {
+    if let Some(leader) = survey.leader() {
+        let voters = count(leader.voters, "voter");
+        let failures = count(leader.tolerates.unwrap_or(0), "more failure");
+        return Some(format!("`{}` leads {voters}; the cluster tolerates {failures}", leader.id));
+    }
+    let newest = survey.statuses().max_by_key(|status| (status.term, status.leader.is_some()))?;
+    Some(match &newest.leader {
+        Some(leader) => {
+            format!("`{leader}` leads according to `{}`, but did not respond itself", newest.id)
+        }
+        None => "no leader among these nodes: writes are unavailable".to_owned(),
+    })
+}
+
+fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
+    let line = format!("{}: {}", node.address, node.error.as_deref().unwrap_or("no response"));
+    match node.name.as_ref().filter(|name| is_in_contact(survey, name)) {
+        Some(name) => format!("{line}, but `{name}` is connected to the cluster"),
+        None => line,
+    }
+}
+
+fn conditions(status: &Status, remarks: &mut Vec<String>) {
+    let id = &status.id;
+    remarks.extend(status.waiting_for.iter().map(|why| format!("`{id}` is waiting: {why}")));
+    remarks.extend(status.writes_refused.iter().map(|why| format!("`{id}` refuses writes: {why}")));
+    remarks.extend(status.stalled_ms.map(|ms| {
+        format!("the state machine of `{id}` has made no progress for {}", HumanDuration(ms))
+    }));
+    if status.replaying && status.standing == "member" {
+        remarks.push(format!("`{id}` has not replayed its log since it started"));
+    }
+    for error in &status.connection_errors {
+        let action = if error.incoming { "refused a connection from" } else { "cannot connect to" };
+        remarks.push(format!("`{id}` {action} {}: {}", error.address, error.reason));
+    }
+    for peer in &status.peers {
+        let address = &peer.address;
+        remarks.extend(peer.rejection.iter().map(|why| format!("`{id}` rejects {address}: {why}")));
+    }
+}

@@ -1,0 +1,90 @@
+//! The TLS configuration of each node, and the certificates of its connections.
+
+use std::collections::BTreeMap;
+
+use comfy_table::Table;
+use skiff::transport::{LinkStatus, TlsStatus};
+
+use crate::{
+    commands::doctor::{
+        Survey,
+        text::{count, date, names, printable},
+    },
+    output,
+};
+
+pub(super) fn remarks(survey: &Survey) -> Vec<String> {
+    let (now, mut remarks) = (survey.taken_at, Vec::new());
+    let mut authorities = BTreeMap::<_, Vec<_>>::new();
+    for (id, tls) in configured(survey) {
+        tls.authorities.iter().for_each(|ca| authorities.entry(ca).or_default().push(id));
+        remarks.extend(tls.reload_error.iter().map(|why| {
+            format!("`{id}` rejected its changed TLS files, and uses the previous ones: {why}")
+        }));
+        if tls.certificate.is_expiring(now) {
+            let at = date(tls.certificate.not_after, now);
+            remarks.push(format!("renew the certificate of `{id}`: it is valid until {at}"));
+        }
+        let plaintext = tls.links.iter().filter(|link| link.certificate.is_none());
+        let plaintext: Vec<_> = plaintext.map(describe).collect();
+        if !plaintext.is_empty() {
+            remarks.push(format!("`{id}` has plaintext connections: {}", plaintext.join(", ")));
+        }
+    }
+    let open = survey
+        .statuses()
+        .filter(|status| status.tls.as_ref().is_none_or(|tls| tls.mode != "require"));
+    let open = names(open.map(|status| &status.id));
+    if configured(survey).next().is_some() && !open.is_empty() {
+        remarks.push(format!(
+            "nothing is protected until every node has TLS mode `require`: plaintext is accepted \
+             by {open}"
+        ));
+    }
+    for (ca, nodes) in authorities {
+        let (subject, until, nodes) = (&ca.subject, date(ca.not_after, now), names(nodes));
+        remarks.push(format!("CA `{subject}`, valid until {until}, is trusted by {nodes}"));
+    }
+    remarks
+}
+
+/// One row per node.
+pub(super) fn nodes(survey: &Survey) -> Table {
+    let rows = survey.statuses().map(|status| {
+        let id = status.id.clone();
+        let Some(tls) = &status.tls else { return [&*id, "off", "-", "-", "-"].map(printable) };
+        let (own, revoked) = (&tls.certificate, tls.revoked.to_string());
+        let expiry = date(own.not_after, survey.taken_at);
+        [&id, &tls.mode, &own.issuer, &expiry, &revoked].map(|cell| printable(cell))
+    });
+    output::table(["ID", "TLS MODE", "ISSUER", "EXPIRES", "REVOKED"], 4..5, rows)
+}
+
+/// One row per node and remote party.
+pub(super) fn links(survey: &Survey) -> Table {
+    let links = configured(survey).flat_map(|(id, tls)| tls.links.iter().map(move |one| (id, one)));
+    let rows = links.map(|(id, link)| {
+        let [identity, issuer, expiry] = link.certificate.as_ref().map_or_else(
+            || ["plaintext", "-", "-"].map(str::to_owned),
+            |one| [one.subject.clone(), one.issuer.clone(), date(one.not_after, survey.taken_at)],
+        );
+        let direction = if link.incoming { "in" } else { "out" };
+        let (peer, count) =
+            (if link.client { "(client)" } else { &link.name }, link.count.to_string());
+        [&**id, direction, peer, &link.address, &identity, &issuer, &expiry, &count].map(printable)
+    });
+    let header = ["ID", "LINK", "PEER", "ADDRESS", "IDENTITY", "ISSUER", "EXPIRES", "COUNT"];
+    output::table(header, 7..8, rows)
+}
+
+fn configured(survey: &Survey) -> impl Iterator<Item = (&String, &TlsStatus)> {
+    survey.statuses().filter_map(|status| Some((&status.id, status.tls.as_ref()?)))
+}
+
+fn describe(link: &LinkStatus) -> String {
+    match (link.client, link.incoming) {
+        (true, _) => format!("{} from {}", count(link.count, "client"), link.address),
+        (false, true) => format!("from `{}`", link.name),
+        (false, false) => format!("to `{}`", link.name),
+    }
+}

@@ -1,0 +1,64 @@
+//! Runs `skiff doctor` until it reports what a test expects.
+
+#![allow(dead_code, reason = "shared by several test binaries")]
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use serde::Deserialize;
+
+use crate::common::{PATIENCE, said, skiff};
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Finding {
+    pub(crate) code: String,
+    pub(crate) severity: String,
+    pub(crate) node: Option<String>,
+    pub(crate) problem: String,
+    pub(crate) remedy: String,
+    pub(crate) command: String,
+}
+
+#[derive(Deserialize)]
+struct Report {
+    healthy: bool,
+    findings: Vec<Finding>,
+}
+
+/// Runs the doctor once. Checks its exit code, and that the program knows each printed command.
+pub(crate) fn run(flags: &[&str]) -> Vec<Finding> {
+    let output = skiff(&[&["doctor", "--json"], flags].concat());
+    let report: Report = serde_json::from_slice(&output.stdout).expect("a report");
+    assert_eq!(report.healthy, report.findings.is_empty());
+    assert_eq!(output.status.code(), Some(i32::from(!report.healthy)), "{}", said(&output));
+    for words in report.findings.iter().filter_map(|one| one.command.strip_prefix("skiff ")) {
+        let words =
+            words.split(' ').map(|word| if word.contains("ADDRESS") { "a:1" } else { word });
+        let help = skiff(&words.chain(["--help"]).collect::<Vec<_>>());
+        assert!(help.status.success(), "{}", said(&help));
+    }
+    report.findings
+}
+
+pub(crate) fn until(flags: &[&str], is_expected: impl Fn(&[Finding]) -> bool) -> Vec<Finding> {
+    let end = Instant::now() + 2 * PATIENCE;
+    loop {
+        let findings = run(flags);
+        if is_expected(&findings) {
+            return findings;
+        }
+        assert!(Instant::now() < end, "unexpected findings: {findings:#?}");
+        thread::park_timeout(Duration::from_millis(200));
+    }
+}
+
+/// Waits until there is one finding, which has this code.
+pub(crate) fn only(flags: &[&str], code: &str) -> Finding {
+    until(flags, |findings| matches!(findings, [one] if one.code == code)).remove(0)
+}
+
+pub(crate) fn healthy(flags: &[&str]) {
+    until(flags, <[Finding]>::is_empty);
+}
