@@ -59,6 +59,8 @@ pub struct Status {
     pub log_bytes: Option<u64>,
     /// The free space on the log's disk in bytes, if known.
     pub disk_free_bytes: Option<u64>,
+    /// The part of that space that is preallocated for the log and unavailable to other files.
+    pub disk_preallocated_bytes: Option<u64>,
     /// The size of the log's disk in bytes, if known.
     pub disk_total_bytes: Option<u64>,
     /// The number of voters.
@@ -282,6 +284,7 @@ impl From<replica::Status> for Status {
             equal_ms: from.equal.map(|(_, nanos)| nanos / MILLISECOND),
             log_bytes: from.room.as_ref().map(|room| room.log),
             disk_free_bytes: from.room.as_ref().map(|room| room.free),
+            disk_preallocated_bytes: from.room.as_ref().map(|room| room.own),
             disk_total_bytes: from.room.as_ref().map(|room| room.total),
             voters: core.map_or(0, |core| core.membership.voters.len()),
             tolerates: from.tolerates,

@@ -29,6 +29,8 @@ use crate::{connect::Nodes, error::Failure, output};
 const CONFIRMATION_TIMEOUTS: u64 = 7;
 const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 const CONFIRMATION_MAX: Duration = Duration::from_secs(30);
+/// The longest wait for a member that is known to run.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two surveys.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -82,8 +84,7 @@ async fn confirmed_survey(client: &Client<Kv>, nodes: &Nodes) -> Survey {
         let is_busy = |node: &SurveyedNode| {
             node.status.is_none() && node.name.iter().any(|name| is_in_contact(&latest, name))
         };
-        let limit =
-            if latest.nodes.iter().any(is_busy) { nodes.timeout } else { DISCOVERY_TIMEOUT };
+        let limit = if latest.nodes.iter().any(is_busy) { BUSY_TIMEOUT } else { DISCOVERY_TIMEOUT };
         latest = survey_within(client, &nodes.nodes, limit).await;
         if Instant::now() >= end {
             break;

@@ -43,8 +43,9 @@ fn a_full_disk_is_named_until_there_is_space() {
         findings::healthy(&flags);
         let ballast = disk.fill_but(0);
         // The log's preallocated space lasts for a while.
+        assert_eq!(findings::only(&flags, "disk-full").severity, "warning");
         let history = History::of_values(900_000);
-        let _refused = (0..20).try_for_each(|key| nodes.put(&history, &key.to_string()));
+        let _refused = (0..40).try_for_each(|key| nodes.put(&history, &key.to_string()));
         let is_full = |one: &findings::Finding| {
             one.code == "disk-full" && one.severity == severity && one.problem.contains(effect)
         };

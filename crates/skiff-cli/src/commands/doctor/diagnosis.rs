@@ -21,9 +21,10 @@ use super::{Finding, Survey};
 /// A node that has run for less than this may not have all its connections yet.
 const STARTUP_MS: u64 = 2_000;
 
-/// The findings that an election, a restart or a membership change can cause for a moment.
+/// The findings that an election, a restart or a burst of load can cause for a moment.
 const TRANSIENT: &[&str] = &[
     "address-unreachable",
+    "disk-slow",
     "member-down",
     "member-lagging",
     "member-unchecked",

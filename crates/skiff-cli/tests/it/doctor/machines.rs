@@ -171,8 +171,12 @@ impl Transport for Firewall {
 #[test]
 fn a_firewall_that_blocks_one_direction_is_a_one_way_partition() {
     let mut cluster = Cluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let founder = cluster.start::<SOUND>(2, |builder| builder.data_dir(dir.path()));
+    healthy(&cluster.flags());
+    cluster.runtime.block_on(founder.stop()).unwrap();
     cluster.blocked = cluster.addresses[1].clone();
-    let _blocked = cluster.start::<SOUND>(2, |builder| builder);
+    let _blocked = cluster.start::<SOUND>(2, |builder| builder.data_dir(dir.path()));
     let finding = only(&cluster.flags(), "one-way-partition");
     assert!(finding.problem.contains("`n2` cannot connect to `n1`"), "{finding:?}");
 }

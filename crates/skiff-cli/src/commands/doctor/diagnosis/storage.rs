@@ -11,6 +11,8 @@ const TYPICAL_WRITE_MS: u64 = 150;
 const PENDING_WRITE_MS: u64 = 1_000;
 /// A large write may take longer: one millisecond for this many bytes, or 20 MB per second.
 const BYTES_PER_MS: u64 = 20_000;
+/// A disk is full below this size, even while the log has preallocated space.
+const FULL_BYTES: u64 = 1 << 20;
 /// A disk is nearly full below both this size and this fraction of its capacity.
 const LOW_BYTES: u64 = 1 << 30;
 const LOW_DIVISOR: u64 = 10;
@@ -53,6 +55,16 @@ fn space(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
         return Some(full(cluster, format!("the disk of `{name}` is full: {reason}")));
     }
     let (free, total) = status.disk_free_bytes.zip(status.disk_total_bytes)?;
+    let preallocated = status.disk_preallocated_bytes.unwrap_or(0);
+    let free = free.saturating_sub(preallocated);
+    if free < FULL_BYTES {
+        let left = HumanBytes(preallocated);
+        let problem = format!(
+            "the disk of `{name}` is full: writes fail once the {left} that are preallocated for \
+             the log are used"
+        );
+        return Some(full(cluster, problem));
+    }
     (free < LOW_BYTES.min(total / LOW_DIVISOR)).then(|| {
         let (free, total) = (HumanBytes(free), HumanBytes(total));
         let problem = format!("the disk of `{name}` is nearly full: {free} of {total} are free");

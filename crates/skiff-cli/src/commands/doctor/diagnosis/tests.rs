@@ -119,7 +119,8 @@ fn each_condition_has_its_code() {
     assert_eq!(codes(|all| all[2]["unready"] = json!("deleted")), ["data-missing"]);
     assert_eq!(codes(|all| all[2]["pending_apply_ms"] = json!(6_000)), ["state-machine-stuck"]);
     let low = |all: &mut Vec<Value>| {
-        (all[2]["disk_free_bytes"], all[2]["disk_total_bytes"]) = (json!(9), json!(100));
+        (all[2]["disk_free_bytes"], all[2]["disk_total_bytes"]) =
+            (json!(9 << 20), json!(100 << 20));
     };
     assert_eq!(codes(low), ["disk-low"]);
     let split = json!({ "index": 7, "equal": [], "different": ["a", "b", "c"], "silent": [] });
