@@ -51,7 +51,7 @@ pub(crate) struct Doctor {
 
 pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
     let mut survey = confirmed_survey(&args.nodes.client()?, &args.nodes).await;
-    survey.flags = format!("--nodes {}", text::shell_word(&args.nodes.addresses()));
+    survey.flags = args.nodes.flags();
     let (findings, notes) = (diagnose(&survey), notes(&survey));
     if args.json {
         let healthy = findings.is_empty();

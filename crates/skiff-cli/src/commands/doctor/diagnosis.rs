@@ -48,12 +48,15 @@ pub(super) fn is_settled(survey: &Survey) -> bool {
 }
 
 fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
+    let mut findings = certificates::validity(survey);
+    if !findings.is_empty() && survey.statuses().next().is_none() {
+        return findings;
+    }
     // With two instances, no other result can be attributed to the right one.
     if let Some(finding) = access::no_response(survey).or_else(|| instances::check(survey)) {
         return vec![finding];
     }
     let Some(cluster) = Cluster::new(survey) else { return availability::without_members(survey) };
-    let mut findings = certificates::validity(survey);
     replication::diverged(&cluster, &mut findings);
     storage::check(&cluster, &mut findings);
     access::refusals(&cluster, &mut findings);

@@ -11,23 +11,23 @@ use crate::commands::doctor::{
 
 /// Certificates that are invalid now, which is the cause of any refused connection.
 pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
-    let now = survey.taken_at;
-    // A node whose certificate has expired cannot be queried, but its open connections show it.
-    let refused = survey.nodes.iter().filter(|node| node.error_code.as_deref() == Some("ETLS"));
-    let seen = refused.filter_map(|node| {
-        let name = node.name.as_ref()?;
-        let links = nodes(survey).flat_map(|(_, tls)| &tls.links);
-        let own = links.filter(|link| !link.client && link.name == *name);
-        Some((name, own.filter_map(|link| Some(link.certificate.as_ref()?.not_after)).max()?))
-    });
-    let reported = nodes(survey).map(|(status, tls)| (&status.id, tls.certificate.not_after));
-    let finding = |(name, not_after): (&String, i64)| {
-        let at = date(not_after, now);
+    let (now, mut findings) = (survey.taken_at, Vec::new());
+    for node in &survey.nodes {
+        let tls = node.status.as_ref().and_then(|status| status.tls.as_ref());
+        let reported = tls.map(|tls| tls.certificate.not_after).filter(|at| *at < now);
+        // Usually such a node cannot be queried, and only the handshake's error tells.
+        let refusal = node.error.clone().filter(|error| {
+            node.error_code.as_deref() == Some("ETLS") && error.contains("expired at")
+        });
+        let Some(evidence) = reported.map(|at| date(at, now)).or(refusal) else { continue };
+        let holder = node.name.as_ref().map_or_else(|| node.address.clone(), |name| names([name]));
         let problem =
-            format!("the certificate of `{name}` expired at {at}, so new connections fail");
-        renewal("certificate-expired", problem, name).critical_if(true)
-    };
-    reported.chain(seen).filter(|(_, not_after)| *not_after < now).map(finding).collect()
+            format!("the certificate of {holder} has expired, so new connections fail: {evidence}");
+        let finding =
+            renewal("certificate-expired", problem, node.name.as_deref().unwrap_or("NAME"));
+        findings.push(Finding { node: node.name.clone(), ..finding.critical_if(true) });
+    }
+    findings
 }
 
 /// Problems that do not affect the cluster's connections yet.

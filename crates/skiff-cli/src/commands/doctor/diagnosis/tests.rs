@@ -36,7 +36,8 @@ fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
     let node = |status: Value| {
         let status: skiff::Status = serde_json::from_value(status).unwrap();
         let (address, node) = (status.address.clone(), Some(status.node.clone()));
-        SurveyedNode { address, node, status: Some(status), ..SurveyedNode::default() }
+        let name = Some(status.id.clone());
+        SurveyedNode { address, node, name, status: Some(status), ..SurveyedNode::default() }
     };
     let nodes = statuses.into_iter().map(node).collect();
     let flags = "--nodes a:1".to_owned();
