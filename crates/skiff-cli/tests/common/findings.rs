@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::common::{PATIENCE, said, skiff};
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Finding {
     pub(crate) code: String,
     pub(crate) severity: String,
@@ -54,11 +54,20 @@ pub(crate) fn until(flags: &[&str], is_expected: impl Fn(&[Finding]) -> bool) ->
     }
 }
 
-/// Waits until there is one finding, which has this code.
+/// Like [`until`], but ignores a slow or nearly full disk, which the test's host may really have.
+pub(crate) fn induced(flags: &[&str], is_expected: impl Fn(&[Finding]) -> bool) -> Vec<Finding> {
+    let keep = |findings: &[Finding]| -> Vec<Finding> {
+        let is_induced = |one: &&Finding| !matches!(&*one.code, "disk-slow" | "disk-low");
+        findings.iter().filter(is_induced).cloned().collect()
+    };
+    keep(&until(flags, |findings| is_expected(&keep(findings))))
+}
+
+/// Waits until there is one induced finding, which has this code.
 pub(crate) fn only(flags: &[&str], code: &str) -> Finding {
-    until(flags, |findings| matches!(findings, [one] if one.code == code)).remove(0)
+    induced(flags, |findings| matches!(findings, [one] if one.code == code)).remove(0)
 }
 
 pub(crate) fn healthy(flags: &[&str]) {
-    until(flags, <[Finding]>::is_empty);
+    induced(flags, <[Finding]>::is_empty);
 }

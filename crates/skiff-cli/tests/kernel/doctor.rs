@@ -3,6 +3,8 @@
 #[path = "../common/findings.rs"]
 mod findings;
 
+use std::cell::Cell;
+
 use crate::{history::History, means::can_trace, mounted::Mounted, nodes::Nodes, traced::Attached};
 
 #[test]
@@ -14,7 +16,7 @@ fn a_slow_disk_is_named_until_it_recovers() {
     let slow = (nodes.leader() + 1) % 3;
     let pid = nodes.server(slow).pid();
     let Some(attached) = Attached::to(pid, "fdatasync:delay_exit=400000") else { return };
-    let (flags, count) = (["--nodes", nodes.address(0)], std::cell::Cell::new(0));
+    let (flags, count) = (["--nodes", nodes.address(0)], Cell::new(0));
     // Only writes show the speed of a disk.
     let write = || drop(nodes.put(&history, &count.replace(count.get() + 1).to_string()));
     let found = findings::until(&flags, |found| {
@@ -44,12 +46,18 @@ fn a_full_disk_is_named_until_there_is_space() {
         let ballast = disk.fill_but(0);
         // The log's preallocated space lasts for a while.
         assert_eq!(findings::only(&flags, "disk-full").severity, "warning");
-        let history = History::of_values(900_000);
-        let _refused = (0..40).try_for_each(|key| nodes.put(&history, &key.to_string()));
+        let (history, key) = (History::of_values(900_000), Cell::new(0));
+        let write = || nodes.put(&history, &key.replace(key.get() + 1).to_string());
         let is_full = |one: &findings::Finding| {
             one.code == "disk-full" && one.severity == severity && one.problem.contains(effect)
         };
-        let found = findings::until(&flags, |found| matches!(found, [one] if is_full(one)));
+        let found = findings::induced(&flags, |found| {
+            let is_expected = matches!(found, [one] if is_full(one));
+            if !is_expected {
+                let _refused = (0..10).try_for_each(|_| write());
+            }
+            is_expected
+        });
         assert_eq!(found[0].node.as_deref(), Some("n0"));
         ballast.remove();
         findings::healthy(&flags);

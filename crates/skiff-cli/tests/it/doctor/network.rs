@@ -7,7 +7,7 @@ use tokio::runtime::Runtime;
 
 use super::{
     discovery::status_until,
-    findings::{healthy, only, until},
+    findings::{healthy, induced, only},
     run, start,
 };
 use crate::common::{Cluster, Server, free_address, path};
@@ -58,7 +58,7 @@ fn packets_that_are_dropped_one_way_are_a_partition() {
     healthy(&flags);
     network.cut([(1, 2)]);
     // The direction shows only until the connections time out.
-    let found = until(&flags, |found| matches!(found, [one] if one.code.ends_with("partition")));
+    let found = induced(&flags, |found| matches!(found, [one] if one.code.ends_with("partition")));
     let problem = &found[0].problem;
     assert!(["`n1`", "`n2`"].iter().all(|name| problem.contains(name)), "{problem}");
     assert!(!problem.contains("`n0`"), "{problem}");
