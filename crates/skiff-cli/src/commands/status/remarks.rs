@@ -48,7 +48,12 @@ fn leadership(survey: &Survey) -> Option<String> {
 }
 
 fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
-    let line = format!("{}: {}", node.address, node.error.as_deref().unwrap_or("no response"));
+    let (address, error) = (&node.address, node.error.as_deref().unwrap_or("no response"));
+    let line = if error.starts_with("cannot connect") {
+        error.to_owned()
+    } else {
+        format!("{address}: {error}")
+    };
     match node.name.as_ref().filter(|name| is_in_contact(survey, name)) {
         Some(name) => format!("{line}, but `{name}` is connected to the cluster"),
         None => line,

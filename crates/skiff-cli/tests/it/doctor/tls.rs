@@ -2,13 +2,17 @@
 
 use std::fs;
 
+use skiff::Client;
+use skiff_kv::Kv;
+use tokio::runtime::Runtime;
+
 use super::{
     discovery::status_until,
     findings::{healthy, only},
     run, start,
 };
 use crate::{
-    common::{Cluster, free_address, path},
+    common::{Cluster, PATIENCE, free_address, path},
     door,
 };
 
@@ -115,8 +119,15 @@ fn a_rejected_reload_and_an_unfinished_migration_are_named() {
     fs::write(file("mode"), "dial\n").unwrap();
     let finding = only(&secure.flags(), "tls-not-required");
     assert_eq!(finding.command, "echo require > TLS_DIR/mode");
-    let text = status_until(&secure.flags()[..2], |text| text.contains("nothing is protected"));
-    assert!(text.contains("`n0` has plaintext connections: 1 client from 127."), "{text}");
+    let (runtime, address) = (Runtime::new().unwrap(), &secure.cluster.addresses[0]);
+    let _plaintext = runtime.block_on(async {
+        let client = Client::<Kv>::new("skiff", [address]).unwrap().with_timeout(PATIENCE);
+        client.status(address).await.map(|_| client).unwrap()
+    });
+    status_until(&secure.flags(), |text| {
+        text.contains("nothing is protected")
+            && text.contains("`n0` has plaintext connections: 1 client from 127.")
+    });
     assert_eq!(["reload_failed", "required"].map(|name| secure.gauge(name) > 0.0), [false; 2]);
     fs::write(file("mode"), "require\n").unwrap();
     healthy(&secure.flags());
