@@ -4,6 +4,9 @@ use skiff_replica::Comparison;
 
 use crate::status::{MemberStatus, Status};
 
+/// A member that has diverged from a majority stops within this time, and is connected until then.
+const STOP_MS: u64 = 10_000;
+
 pub(super) struct Divergence {
     comparison: Comparison,
     /// The diverged members. One that rejoins keeps its name, but not its node ID.
@@ -23,7 +26,8 @@ impl Divergence {
     /// Drops the members that were removed or replaced, or still run after a later comparison.
     /// Returns `None` if no member is left.
     pub(super) fn unresolved(mut self, status: &Status) -> Option<Self> {
-        let is_superseded = status.equal > Some(self.comparison.index.0);
+        let is_superseded = status.equal > Some(self.comparison.index.0)
+            && (self.comparison.equal.is_empty() || status.equal_ms > Some(STOP_MS));
         let runs = |name: &String| {
             *name == status.id
                 || status.peers.iter().any(|peer| peer.connected && peer.id.as_ref() == Some(name))

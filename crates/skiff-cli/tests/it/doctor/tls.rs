@@ -103,10 +103,7 @@ fn a_rejected_reload_and_an_unfinished_migration_are_named() {
     let links = status_until(&[&secure.flags()[..], &["--links"]].concat(), |text| {
         text.contains("skiff://skiff/peer/n2") && text.contains("is trusted by `n0`, `n1`, `n2`")
     });
-    assert!(
-        links.contains("skiff://skiff/read/monitor") && !links.contains("plaintext"),
-        "{links}"
-    );
+    assert!(links.contains("IDENTITY") && !links.contains("plaintext"), "{links}");
     assert_eq!(["reload_failed", "required"].map(|name| secure.gauge(name) > 0.0), [false, true]);
 
     let key = fs::read(file("tls.key")).unwrap();
