@@ -3,6 +3,7 @@
 //!
 //! A backup is a [snapshot](crate::Snapshots) file whose header also contains the cluster name.
 
+mod encoder;
 mod reader;
 mod recover;
 mod restore;
@@ -18,6 +19,7 @@ use bytes::Bytes;
 use skiff_storage::{SnapshotInfo, SnapshotSource, StoreError, measure};
 
 pub use self::{
+    encoder::BackupEncoder,
     reader::BackupReader,
     recover::{LockedDirectory, is_recovery_interrupted},
     restore::{Restore, RestoreError, is_in_empty_directory, restore, restore_from},

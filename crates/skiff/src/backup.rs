@@ -1,10 +1,13 @@
 //! Backs up a running cluster to a file, and restores a new cluster from such a file.
 
 mod restore;
+mod stream;
 
 use std::{
     future::Future,
+    io,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,7 +22,10 @@ use thiserror::Error;
 use tokio::task::spawn_blocking;
 
 pub use self::restore::{Restore, RestoreError, Restored, restore, restore_from};
-pub(crate) use self::restore::{check_machine_format, is_valid_name};
+pub(crate) use self::{
+    restore::{check_machine_format, is_valid_name},
+    stream::Sink,
+};
 
 /// The bytes to request at a time.
 const CHUNK_BYTES: u32 = 1 << 20;
@@ -65,6 +71,9 @@ pub enum BackupError {
     /// The file could not be written, or failed verification.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The stream could not be written.
+    #[error("cannot write the backup: {0}")]
+    Write(Arc<io::Error>),
 }
 
 impl BackupError {
@@ -85,10 +94,9 @@ pub(crate) trait SnapshotProvider: Sync {
     ) -> impl Future<Output = Result<Bytes, SnapshotError>> + Send;
 }
 
-/// Copies a snapshot into a file.
+/// Copies a snapshot into a file or a stream.
 pub(crate) struct Download<'a, G> {
     pub(crate) from: &'a G,
-    pub(crate) to: &'a Path,
     pub(crate) cluster: &'a str,
     pub(crate) instance: InstanceId,
     /// Whether to copy the node's own state without consulting a quorum.
@@ -129,13 +137,11 @@ impl<G: SnapshotProvider> Download<'_, G> {
     /// Copies the whole snapshot. Dropping the future removes the partial file.
     pub(crate) async fn run(
         &self,
+        to: &Path,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<Downloaded, BackupError> {
-        let offset = if self.is_local { Ask::LOCAL_BACKUP } else { 0 };
-        let begin = Ask::Backup { position: None, offset, bytes_max: 0 };
-        let offer_bytes = self.from.ask(begin, self.capture_timeout).await?;
-        let info = decode_offer(offer_bytes, self.instance)?;
-        let (path, cluster, expected) = (self.to.to_owned(), self.cluster.to_owned(), info.clone());
+        let info = self.begin().await?;
+        let (path, cluster, expected) = (to.to_owned(), self.cluster.to_owned(), info.clone());
         let mut writer = blocking(move || BackupWriter::create(&path, &cluster, &expected)).await?;
         let unfinished = PartialFile(writer.unfinished());
         let mut chunk = self.chunk(&info, 0).await?;
@@ -152,6 +158,14 @@ impl<G: SnapshotProvider> Download<'_, G> {
         }
         let backup = blocking(move || writer.complete()).await?;
         Ok(Downloaded { backup, info, unfinished })
+    }
+
+    /// Has the node take a snapshot, and returns its description.
+    async fn begin(&self) -> Result<SnapshotInfo, SnapshotError> {
+        let offset = if self.is_local { Ask::LOCAL_BACKUP } else { 0 };
+        let begin = Ask::Backup { position: None, offset, bytes_max: 0 };
+        let offer_bytes = self.from.ask(begin, self.capture_timeout).await?;
+        decode_offer(offer_bytes, self.instance)
     }
 
     async fn chunk(&self, info: &SnapshotInfo, offset: u64) -> Result<Bytes, BackupError> {

@@ -5,8 +5,7 @@ mod pipe;
 mod restore;
 
 use std::{
-    fs::File,
-    io::{self, ErrorKind, Write},
+    io::{self, ErrorKind},
     path::{Path, PathBuf},
     thread,
 };
@@ -21,9 +20,9 @@ use skiff::{
     storage::StoreError,
 };
 use skiff_kv::Kv;
-use tokio::sync::oneshot;
+use tokio::{fs::File, io::AsyncWriteExt, sync::oneshot};
 
-use self::pipe::Output;
+use self::pipe::{Output, Writer};
 pub(crate) use self::{
     pipe::{Input, is_stdin},
     restore::{Restore, restore},
@@ -125,15 +124,20 @@ impl Job<'_> {
         copied.map_err(|error| self.error(&error))
     }
 
-    /// Goes through a temporary file.
-    async fn to_pipe(&self, mut to: Box<dyn Write + Send>) -> Result<BackedUp, Failure> {
+    async fn to_pipe(&self, mut to: Writer) -> Result<BackedUp, Failure> {
+        if self.args.data_dir.is_none() {
+            let client = self.args.nodes.client()?;
+            let progress = |done, total| self.progress.update("copying", done, total);
+            let copied = client.backup_to(to, self.local_node(), progress).await;
+            return copied.map_err(|error| self.error(&error));
+        }
+        // The header holds the size and checksum, which are known only after the replay.
         let dir = tempfile::tempdir()
             .context("cannot create a temporary directory; set TMPDIR to a writable directory")?;
         let path = dir.path().join("backup");
         let done = self.to_file(&path).await?;
-        let mut file = File::open(path)?;
-        let copied = on_thread(move || io::copy(&mut file, &mut to).and_then(|_| to.flush()));
-        copied.await?.map_err(|error| self.pipe_error(&error))?;
+        let copied = tokio::io::copy(&mut File::open(path).await?, &mut to).await;
+        copied.and(to.flush().await).map_err(|error| self.pipe_error(&error))?;
         Ok(done)
     }
 
@@ -167,6 +171,7 @@ impl Job<'_> {
                  stopped, was restarted or runs an older release",
                 nodes.flags()
             )),
+            BackupError::Write(error) => self.pipe_error(error),
             BackupError::Store(StoreError::Full { path }) => {
                 Failure::failed(format!("{failed}: no space left for {}", path.display()))
             }

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{NoSnapshot, SnapshotError, transport::Ask};
-use tokio::time::Instant;
+use tokio::{io::AsyncWrite, time::Instant};
 
 use super::{
     Client,
@@ -13,11 +13,17 @@ use super::{
     retry::{Policy, Route},
 };
 use crate::backup::{
-    BackedUp, BackupError, CAPTURE_TIMEOUT, Download, SnapshotProvider, check_target_async,
+    BackedUp, BackupError, CAPTURE_TIMEOUT, Download, Sink, SnapshotProvider, check_target_async,
 };
 
 /// The maximum number of attempts per node.
 const ROUNDS_MAX: usize = 3;
+
+/// Where a backup is written.
+enum Target<'a> {
+    File { path: &'a Path, replaces: bool },
+    Stream(Sink<'a>),
+}
 
 /// The node that a backup is downloaded from.
 struct RemoteNode<'a> {
@@ -71,6 +77,34 @@ impl<M> Client<M> {
         mut progress: impl FnMut(u64, u64) + Send,
     ) -> Result<BackedUp, BackupError> {
         check_target_async(to, replaces).await?;
+        self.backup_from_any(&mut Target::File { path: to, replaces }, &mut progress).await
+    }
+
+    /// As [`backup`](Self::backup), to a stream; with the address of a node in `local`, as
+    /// [`backup_local`](Self::backup_local). Another node is tried only while nothing has been
+    /// written. [`restore`](crate::backup::restore) rejects the partial output of a failure.
+    ///
+    /// # Errors
+    ///
+    /// If no node provides a snapshot, the node fails during the download, or writing fails.
+    pub async fn backup_to(
+        &self,
+        mut to: impl AsyncWrite + Send + Unpin,
+        local: Option<&str>,
+        mut progress: impl FnMut(u64, u64) + Send,
+    ) -> Result<BackedUp, BackupError> {
+        let target = &mut Target::Stream(Sink::new(&mut to));
+        match local {
+            Some(address) => self.backup_from(address, target, true, &mut progress).await,
+            None => self.backup_from_any(target, &mut progress).await,
+        }
+    }
+
+    async fn backup_from_any(
+        &self,
+        target: &mut Target<'_>,
+        progress: &mut (dyn FnMut(u64, u64) + Send),
+    ) -> Result<BackedUp, BackupError> {
         self.cluster
             .check_instances(Instant::now() + self.timeout)
             .await
@@ -81,9 +115,12 @@ impl<M> Client<M> {
             let mut tried = 0;
             while let Some(address) = addresses.get(tried).cloned() {
                 tried += 1;
-                match self.backup_from(&address, (to, replaces), false, &mut progress).await {
+                match self.backup_from(&address, target, false, progress).await {
                     Ok(done) => return Ok(done),
                     Err(error @ (BackupError::Store(_) | BackupError::Exists { .. })) => {
+                        return Err(error);
+                    }
+                    Err(error) if matches!(target, Target::Stream(sink) if sink.has_begun()) => {
                         return Err(error);
                     }
                     // Keep an earlier node's error, which is more informative.
@@ -126,13 +163,14 @@ impl<M> Client<M> {
         mut progress: impl FnMut(u64, u64) + Send,
     ) -> Result<BackedUp, BackupError> {
         check_target_async(to, replaces).await?;
-        self.backup_from(address, (to, replaces), true, &mut progress).await
+        self.backup_from(address, &mut Target::File { path: to, replaces }, true, &mut progress)
+            .await
     }
 
     async fn backup_from(
         &self,
         address: &str,
-        (to, replaces): (&Path, bool),
+        target: &mut Target<'_>,
         is_local: bool,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<BackedUp, BackupError> {
@@ -148,13 +186,17 @@ impl<M> Client<M> {
         let capture_timeout = CAPTURE_TIMEOUT.max(timeout);
         let download = Download {
             from: &provider,
-            to,
             cluster,
             instance,
             is_local,
             capture_timeout,
             chunk_timeout: timeout,
         };
-        download.run(progress).await?.place(to, replaces).await
+        match target {
+            Target::File { path, replaces } => {
+                download.run(path, progress).await?.place(path, *replaces).await
+            }
+            Target::Stream(sink) => download.stream(sink, progress).await,
+        }
     }
 }

@@ -53,14 +53,14 @@ impl<M: Snapshots> Node<M> {
         let instance = self.status().await.instance_id();
         let download = Download {
             from: self,
-            to,
             is_local,
             cluster: self.cluster(),
             instance,
             capture_timeout: self.options().backup_timeout,
             chunk_timeout: self.options().command_timeout,
         };
-        let downloaded = timeout(self.options().backup_timeout, download.run(&mut |_, _| {})).await;
+        let downloaded =
+            timeout(self.options().backup_timeout, download.run(to, &mut |_, _| {})).await;
         downloaded.map_err(|_| SnapshotError::Timeout)??.place(to, false).await
     }
 }

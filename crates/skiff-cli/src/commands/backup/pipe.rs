@@ -2,18 +2,22 @@
 
 use std::{
     fs::{self, File},
-    io::{self, IsTerminal, Read, Write},
+    io::{self, IsTerminal, Read},
     path::{self, Path},
 };
+
+use tokio::io::AsyncWrite;
 
 use crate::error::Failure;
 
 /// Symbolic links are followed this many times.
 const LINKS_MAX: usize = 8;
 
+pub(super) type Writer = Box<dyn AsyncWrite + Send + Unpin>;
+
 /// A destination that is written in place, from start to end.
 pub(super) struct Output {
-    pub(super) writer: Box<dyn Write + Send>,
+    pub(super) writer: Writer,
     pub(super) is_stdout: bool,
 }
 
@@ -21,8 +25,8 @@ impl Output {
     /// Opens `path`, unless it names an ordinary file. Blocks until a named pipe has a reader.
     pub(super) fn open(path: &Path) -> Result<Option<Self>, Failure> {
         let descriptor = if path == Path::new("-") { Some(1) } else { descriptor(path) };
-        let (is_terminal, writer): (_, Box<dyn Write + Send>) = match descriptor {
-            Some(1) => (io::stdout().is_terminal(), Box::new(io::stdout())),
+        let (is_terminal, writer): (_, Writer) = match descriptor {
+            Some(1) => (io::stdout().is_terminal(), Box::new(tokio::io::stdout())),
             Some(0 | 2) => {
                 return Err(Failure::usage(
                     "cannot write a backup to stdin or stderr; use `-` for stdout",
@@ -33,7 +37,7 @@ impl Output {
                 let file = File::options().append(true).open(path).map_err(|error| {
                     Failure::failed(format!("cannot open {}: {error}", path.display()))
                 })?;
-                (file.is_terminal(), Box::new(file))
+                (file.is_terminal(), Box::new(tokio::fs::File::from_std(file)))
             }
         };
         if is_terminal {

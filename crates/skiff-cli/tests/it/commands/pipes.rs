@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::Write,
+    io::{Read, Write},
     process::Stdio,
     thread,
     time::{Duration, Instant},
@@ -78,6 +78,22 @@ fn a_broken_stream_leaves_no_data_directory() {
     }
     shell.run("mkdir -p volume/lost+found; skiff restore flipped --data-dir volume --id r", 5);
     assert_eq!(shell.stdout("ls -A volume"), "lost+found\n");
+}
+
+#[test]
+fn a_backup_fails_if_its_node_dies_mid_stream() {
+    let shell = Shell::new();
+    let mut node = shell.serve("n", &["--bootstrap", "--snapshot-rate", "64KiB"]);
+    shell.stdout("for k in a b c; do head -c 1000000 /dev/zero | client put $k -; done");
+    let mut backup = shell.command("TMPDIR=missing exec skiff backup - --timeout 5s");
+    let mut backup = backup.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let (mut stream, mut partial) = (backup.stdout.take().unwrap(), vec![0; 1000]);
+    stream.read_exact(&mut partial).unwrap();
+    node.kill();
+    stream.read_to_end(&mut partial).unwrap();
+    assert_eq!(end_of(&mut backup).unwrap().code(), Some(1));
+    fs::write(shell.path("partial"), partial).unwrap();
+    shell.fails("skiff restore - --data-dir r --id r < partial", 5, "it is truncated");
 }
 
 #[test]
