@@ -278,7 +278,7 @@ impl Options {
         self.clone().normalize_addresses()?;
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let name = self.id.as_ref().unwrap_or(&tls.identity().name);
+            let name = self.id.as_ref().unwrap_or_else(|| &tls.identity().name);
             tls.check_node(&self.cluster, name, self.insecure)?;
         }
         if self.bootstrap && self.forbid_bootstrap {

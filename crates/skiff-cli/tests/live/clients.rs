@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use skiff::{Client, CommandError, Consistency, Outcome};
+use skiff::{Client, CommandError, Consistency, Outcome, Tls};
 use skiff_kv::{Answer, Command, Kv, Query, Response};
 use tokio::{runtime::Handle, task::JoinSet};
 
@@ -58,6 +58,7 @@ struct Shared {
     addresses: Arc<Mutex<Vec<String>>>,
     /// How long a call may take that any of them can answer.
     patience: Duration,
+    tls: Option<Tls>,
     calls: AtomicU64,
     stop: Arc<AtomicBool>,
 }
@@ -67,14 +68,15 @@ impl Clients {
         runtime: &Handle,
         history: &Arc<History>,
         addresses: &Arc<Mutex<Vec<String>>>,
-        count: u64,
-        patience: Duration,
+        (count, patience): (u64, Duration),
+        tls: Option<Tls>,
     ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let shared = Arc::new(Shared {
             history: Arc::clone(history),
             addresses: Arc::clone(addresses),
             patience,
+            tls,
             calls: AtomicU64::new(0),
             stop: Arc::clone(&stop),
         });
@@ -102,7 +104,7 @@ async fn call_on_and_on(shared: Arc<Shared>, mut dice: Dice, way: Way) {
     while !shared.stop.load(Ordering::Relaxed) {
         let addresses = shared.addresses.lock().unwrap().clone();
         if known != addresses {
-            let plain = client(addresses.clone());
+            let plain = client(addresses.clone(), shared.tls.as_ref());
             all = Some(match way {
                 Way::Plain | Way::Singles => plain,
                 Way::Sessions => plain.exactly_once(SESSION),
@@ -139,8 +141,12 @@ async fn call_on_and_on(shared: Arc<Shared>, mut dice: Dice, way: Way) {
     }
 }
 
-pub(crate) fn client(addresses: Vec<String>) -> Client<Kv> {
-    Client::new("skiff", addresses).unwrap().with_timeout(ATTEMPT)
+pub(crate) fn client(addresses: Vec<String>, tls: Option<&Tls>) -> Client<Kv> {
+    let client = match tls {
+        Some(tls) => Client::with_tls(tls.clone(), addresses),
+        None => Client::new("skiff", addresses),
+    };
+    client.unwrap().with_timeout(ATTEMPT)
 }
 
 async fn change(client: &Client<Kv>, way: Way, command: Command) -> End {

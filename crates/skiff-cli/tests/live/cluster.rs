@@ -10,7 +10,7 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use skiff::{ChangeError, Client, Consistency, MemberChange, Status};
+use skiff::{ChangeError, Client, Consistency, MemberChange, Status, Tls};
 use skiff_kv::{Answer, Command, Kv, Query};
 use tokio::{
     runtime::{self, Runtime},
@@ -46,6 +46,8 @@ pub(crate) struct Cluster {
     options: fn(usize) -> &'static [&'static str],
     /// Wall clocks of their own, if they have such.
     clocks: Option<WallClocks>,
+    /// The credentials of new clients.
+    pub(crate) tls: Option<Tls>,
 }
 
 struct Node {
@@ -98,6 +100,7 @@ impl Cluster {
             program,
             options,
             clocks,
+            tls: None,
         };
         (0..count).for_each(|_| cluster.make_place(false));
         (0..count).for_each(|node| cluster.start(node));
@@ -230,7 +233,13 @@ impl Cluster {
     }
 
     fn clients_within(&self, patience: Duration) -> Clients {
-        Clients::start(self.runtime.handle(), &self.history, &self.asked, CLIENTS, patience)
+        Clients::start(
+            self.runtime.handle(),
+            &self.history,
+            &self.asked,
+            (CLIENTS, patience),
+            self.tls.clone(),
+        )
     }
 
     pub(crate) fn start(&mut self, node: usize) {
@@ -320,13 +329,13 @@ impl Cluster {
 
     pub(crate) fn client(&self) -> Client<Kv> {
         let _inside = self.runtime.enter();
-        client(self.asked.lock().unwrap().clone())
+        client(self.asked.lock().unwrap().clone(), self.tls.as_ref())
     }
 
     /// A patient client that is told of this node only.
     pub(crate) fn client_of(&self, node: usize) -> Client<Kv> {
         let _inside = self.runtime.enter();
-        client(vec![self.nodes[node].at.clone()]).with_timeout(PATIENCE)
+        client(vec![self.nodes[node].at.clone()], self.tls.as_ref()).with_timeout(PATIENCE)
     }
 
     /// How a node stands, if it answers in time.

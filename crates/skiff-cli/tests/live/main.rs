@@ -19,11 +19,13 @@ mod store;
 
 mod clocks;
 mod cuts;
+mod deployment;
 mod engines;
 mod fates;
 mod floods;
 mod kills;
 mod members;
+mod migration;
 mod pauses;
 mod restarts;
 mod transfers;
