@@ -2,10 +2,16 @@
 
 mod child;
 
-use std::{fs, net::TcpListener, path::Path, time::Duration};
+use std::{
+    fs,
+    net::TcpListener,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::Context;
-use skiff::{Client, Status};
+use skiff::{Client, Status, Tls};
 use skiff_kv::Kv;
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -35,6 +41,14 @@ pub(crate) struct LocalCluster {
     file_system: String,
 }
 
+/// What the nodes have beyond the defaults.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extra {
+    Nothing,
+    Metrics,
+    Tls,
+}
+
 impl LocalCluster {
     /// Starts the nodes and waits until they have formed a cluster.
     pub(crate) async fn start(
@@ -42,7 +56,7 @@ impl LocalCluster {
         keep: bool,
         arguments: &[&str],
     ) -> Result<Self, Failure> {
-        Self::start_on_free_ports(dir, keep, arguments, false).await
+        Self::start_on_free_ports(dir, keep, arguments, Extra::Nothing).await
     }
 
     /// Like [`start`](Self::start), with a metrics listener on each node.
@@ -51,30 +65,35 @@ impl LocalCluster {
         keep: bool,
         arguments: &[&str],
     ) -> Result<Self, Failure> {
-        Self::start_on_free_ports(dir, keep, arguments, true).await
+        Self::start_on_free_ports(dir, keep, arguments, Extra::Metrics).await
+    }
+
+    /// Like [`start`](Self::start), with TLS between the nodes and for the client.
+    pub(crate) async fn start_with_tls(dir: Option<&Path>) -> Result<Self, Failure> {
+        Self::start_on_free_ports(dir, false, &[], Extra::Tls).await
     }
 
     async fn start_on_free_ports(
         dir: Option<&Path>,
         keep: bool,
         arguments: &[&str],
-        has_metrics: bool,
+        extra: Extra,
     ) -> Result<Self, Failure> {
         for _ in 1..START_ATTEMPTS {
-            match Self::start_once(dir, keep, arguments, has_metrics).await {
+            match Self::start_once(dir, keep, arguments, extra).await {
                 // Another process took a port after it was found free.
                 Err(failure) if failure.exit == Exit::Listen => {}
                 result => return result,
             }
         }
-        Self::start_once(dir, keep, arguments, has_metrics).await
+        Self::start_once(dir, keep, arguments, extra).await
     }
 
     async fn start_once(
         dir: Option<&Path>,
         keep: bool,
         arguments: &[&str],
-        has_metrics: bool,
+        extra: Extra,
     ) -> Result<Self, Failure> {
         let (dir, file_system) = filesystem::durable_dir(dir)?;
         let mut dir = tempfile::Builder::new()
@@ -82,11 +101,14 @@ impl LocalCluster {
             .tempdir_in(&dir)
             .with_context(|| format!("cannot create a temporary directory in {}", dir.display()))?;
         dir.disable_cleanup(keep);
-        let mut addresses = free_addresses(if has_metrics { 2 * NODES } else { NODES })?;
+        let mut addresses =
+            free_addresses(if extra == Extra::Metrics { 2 * NODES } else { NODES })?;
         let metrics = addresses.split_off(NODES);
         // A unique cluster name keeps out other nodes on this machine.
         let unique = dir.path().file_name().unwrap_or_default().to_string_lossy();
         let cluster = format!("{unique}-{}", random::seed());
+        let certs = (extra == Extra::Tls).then(|| create_certificates(dir.path(), &cluster));
+        let certs = certs.transpose()?;
         let mut nodes = Vec::new();
         for (index, address) in addresses.iter().enumerate() {
             let name = format!("n{}", index + 1);
@@ -94,9 +116,15 @@ impl LocalCluster {
             let mut node_args = vec!["--cluster", &cluster, "--peers", &peers];
             node_args.extend(arguments);
             node_args.extend(metrics.get(index).into_iter().flat_map(|at| ["--metrics", at]));
+            let tls = certs.as_ref().map(|certs| certs.join(&name).display().to_string());
+            node_args.extend(tls.iter().flat_map(|dir| ["--tls", dir]));
             nodes.push(Child::start(&name, address, dir.path(), &node_args)?);
         }
-        let client = Client::new(&*cluster, addresses).map_err(Failure::start)?;
+        let client = match certs.map(|certs| Tls::from_dir(certs.join("admin"))) {
+            Some(tls) => Client::with_tls(tls.map_err(Failure::failed)?, addresses),
+            None => Client::new(&*cluster, addresses),
+        };
+        let client = client.map_err(Failure::start)?;
         let mut started = Self { nodes, metrics, client, dir, file_system };
         for index in 0..NODES {
             started.wait_for(index, Status::is_ready).await?;
@@ -225,6 +253,16 @@ fn without_middle(text: &[u8]) -> Option<Vec<u8>> {
     let end = head.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
     let start = tail.iter().position(|byte| *byte == b'\n').map_or(tail.len(), |at| at + 1);
     Some([&head[..end], b"[older lines removed]\n", &tail[start..]].concat())
+}
+
+/// Runs `skiff cert init`, and returns the directory that it fills.
+fn create_certificates(dir: &Path, cluster: &str) -> Result<PathBuf, Failure> {
+    let (certs, mut init) = (dir.join("certs"), Command::new(std::env::current_exe()?));
+    init.args(["cert", "init", "--nodes", "n1,n2,n3", "--cluster", cluster]).arg(&certs);
+    match init.output()? {
+        output if output.status.success() => Ok(certs),
+        output => Err(Failure::failed(String::from_utf8_lossy(&output.stderr))),
+    }
 }
 
 /// Loopback addresses that are currently unused.

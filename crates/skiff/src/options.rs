@@ -71,7 +71,7 @@ pub struct Options {
     pub change_timeout: Duration,
     /// The timeout for a backup. Default: 1 hour.
     pub backup_timeout: Duration,
-    /// Whether the node joins an existing cluster as a learner that is never promoted.
+    /// Whether the node joins an existing cluster as a learner.
     pub learner: bool,
     /// Whether a removed node rejoins as a new node.
     pub rejoin: bool,

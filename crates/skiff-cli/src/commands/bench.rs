@@ -7,6 +7,7 @@ mod floor;
 mod memory;
 mod row;
 mod snapshots;
+mod tls;
 
 use tokio::runtime::Builder;
 
@@ -29,6 +30,9 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
         }
         if args.durable {
             durable::measure_writes(args, |row| report(args, &mut rows, row)).await?;
+        }
+        if args.tls {
+            tls::measure(args, |row| report(args, &mut rows, row)).await?;
         }
         if let Some(bytes) = args.snapshot {
             snapshots::measure(args, bytes, |row| report(args, &mut rows, row)).await?;

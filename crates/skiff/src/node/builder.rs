@@ -319,8 +319,8 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// Joins an existing cluster as a learner, which receives the log and is never promoted to
-    /// voter.
+    /// Joins an existing cluster as a learner, which receives the log but does not vote unless it
+    /// is [promoted](Node::promote).
     pub const fn learner(mut self) -> Self {
         self.options.learner = true;
         self

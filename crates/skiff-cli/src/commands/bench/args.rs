@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args};
 use crate::parse::{duration, size};
 
 #[derive(Args, Debug)]
-#[command(group = ArgGroup::new("mode").required(true).multiple(true).args(["memory", "durable", "reads", "snapshot"]))]
+#[command(group = ArgGroup::new("mode").required(true).multiple(true).args(["memory", "durable", "tls", "reads", "snapshot"]))]
 pub(crate) struct Bench {
     /// Measure writes to three in-memory nodes in this process
     #[arg(long)]
@@ -15,6 +15,9 @@ pub(crate) struct Bench {
     /// Measure writes to three processes with durable logs, over loopback
     #[arg(long)]
     pub(crate) durable: bool,
+    /// Compare durable writes with and without TLS, in seven interleaved rounds
+    #[arg(long)]
+    pub(crate) tls: bool,
     /// Measure linearizable reads through the followers of three durable nodes
     #[arg(long)]
     pub(crate) reads: bool,

@@ -34,7 +34,10 @@ impl Setup {
     }
 
     pub(super) async fn start(args: &Bench, options: &[&str]) -> Result<Self, Failure> {
-        let mut cluster = LocalCluster::start(args.dir.as_deref(), false, options).await?;
+        Self::of(LocalCluster::start(args.dir.as_deref(), false, options).await?).await
+    }
+
+    pub(super) async fn of(mut cluster: LocalCluster) -> Result<Self, Failure> {
         let (dir, kind) = (cluster.dir(), cluster.file_system());
         output::note(format_args!("started three nodes in {} ({kind})", dir.display()));
         let (leader, _) = cluster.leader().await?;

@@ -1,0 +1,48 @@
+//! Compares durable writes with and without TLS.
+
+use super::{
+    args::Bench,
+    closed_loop,
+    durable::{Setup, put},
+    floor,
+    row::Row,
+};
+use crate::{error::Failure, local_cluster::LocalCluster, output};
+
+/// The two clusters take turns this often, so that changes in the machine's speed affect both.
+const ROUNDS: usize = 7;
+
+/// Reports each cluster's median round, and the ratio of the throughputs over all rounds.
+pub(super) async fn measure(
+    args: &Bench,
+    mut report: impl FnMut(Row) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let secured = Setup::of(LocalCluster::start_with_tls(args.dir.as_deref()).await?).await?;
+    let setups = [("plaintext", Setup::start(args, &[]).await?), ("tls", secured)];
+    for clients in &args.clients {
+        let mut rows: [Vec<Row>; 2] = Default::default();
+        for round in 0..ROUNDS {
+            for side in [round % 2, 1 - round % 2] {
+                let (mode, setup) = &setups[side];
+                let floor = floor::durable_command(setup.cluster.dir())?;
+                let client = setup.client.clone();
+                let call = move |number: u32| put(client.clone(), number);
+                let measured = closed_loop::measure(*clients, args.seconds, &setup.processes, call);
+                rows[side].push(Row::new(mode, *clients, floor, &measured.await?));
+            }
+        }
+        let pairs = rows[0].iter().zip(&rows[1]);
+        let mut ratios: Vec<f64> =
+            pairs.map(|(plain, tls)| tls.ops_per_second / plain.ops_per_second).collect();
+        ratios.sort_by(f64::total_cmp);
+        for mut rows in rows {
+            rows.sort_by(|one, other| one.ops_per_second.total_cmp(&other.ops_per_second));
+            report(rows.swap_remove(ROUNDS / 2))?;
+        }
+        let (low, median, high) = (ratios[0], ratios[ROUNDS / 2], ratios[ROUNDS - 1]);
+        output::note(format_args!(
+            "TLS / plaintext, {clients} clients: median {median:.2}, range {low:.2} to {high:.2}"
+        ));
+    }
+    Ok(())
+}
