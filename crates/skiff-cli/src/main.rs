@@ -13,6 +13,7 @@ mod parse;
 mod platform;
 mod random;
 mod signals;
+mod status_page;
 
 use std::{env, process::ExitCode, time::Duration};
 

@@ -4,8 +4,6 @@ mod ledger;
 mod plan;
 mod progress;
 mod report;
-#[path = "../status_page/mod.rs"]
-pub(crate) mod status_page;
 mod ui;
 mod verify;
 mod writers;

@@ -128,7 +128,7 @@ fn pages() -> Vec<(String, String)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let files = fs::read_dir(folder)
         .unwrap()
-        .filter(|entry| entry.as_ref().unwrap().path().is_file())
+        .filter(|entry| entry.as_ref().unwrap().path().extension().is_some_and(|it| it == "md"))
         .map(|file| file.unwrap().file_name());
     let names = files.map(|file| format!("docs/{}", file.to_str().unwrap()));
     let names = names.chain(["README.md".to_owned(), "CONTRIBUTING.md".to_owned()]);

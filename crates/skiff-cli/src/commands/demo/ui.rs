@@ -11,15 +11,12 @@ use skiff::Client;
 use tokio::net::TcpListener;
 
 use self::failovers::Failovers;
-use super::{
-    Demo,
-    progress::Progress,
-    status_page::{self, Monitor, Sentence, Source, Step, listener, surveyor},
-};
+use super::{Demo, progress::Progress};
 use crate::{
     error::{Exit, Failure},
     local_cluster::LocalCluster,
     output, signals,
+    status_page::{self, Monitor, Sentence, Source, Step, listener, surveyor},
 };
 
 const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(15);

@@ -80,7 +80,7 @@ pub(crate) struct Serve {
     /// Wait to be added to a cluster by `skiff member add`
     #[arg(long, conflicts_with_all = ["peers", "bootstrap", "dev"])]
     pub(crate) wait: bool,
-    /// Join an existing cluster as a learner, which replicates the log but never votes
+    /// Join an existing cluster as a learner, which replicates the log but does not vote
     #[arg(long)]
     pub(crate) learner: bool,
     /// If this node was removed from its cluster, quarantine its data and rejoin as a new node

@@ -17,12 +17,12 @@ use tokio::{
 
 use super::engine::Store;
 use crate::{
-    commands::demo::status_page::{
+    error::{Exit, Failure},
+    status_page::{
         self, Monitor, Source,
         listener::{self, Request, Response},
         node_source::{self, CurrentNode},
     },
-    error::{Exit, Failure},
 };
 
 /// A liveness or readiness probe fails if it takes longer than this.

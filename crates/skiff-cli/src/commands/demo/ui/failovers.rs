@@ -6,12 +6,10 @@ use skiff::Status;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    commands::demo::{
-        progress::Progress,
-        status_page::{Kind, Monitor, Sentence, Step, Tone},
-    },
+    commands::demo::progress::Progress,
     error::Failure,
     local_cluster::LocalCluster,
+    status_page::{Kind, Monitor, Sentence, Step, Tone},
 };
 
 /// The time for which the killed node stays down after the election was announced.

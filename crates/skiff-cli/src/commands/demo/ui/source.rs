@@ -12,8 +12,8 @@ use tokio::{
 };
 
 use crate::{
-    commands::demo::status_page::{Monitor, Readings, SAMPLE_INTERVAL},
     local_cluster::{LocalCluster, NODES},
+    status_page::{Monitor, Readings, SAMPLE_INTERVAL},
 };
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
