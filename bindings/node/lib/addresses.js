@@ -38,7 +38,10 @@ const addressOptions = ({ listen, advertise, peers }) => {
   if (listen) parsed.listen = parsing('options.listen', () => addon.parseListenAddress(listen));
   if (advertise) parsed.advertise = peerAddress('options.advertise', advertise);
   if (peers?.length) {
-    parsed.peers = parsing('options.peers', () => addon.parseAddresses(peers.join()));
+    // The node's own address may be listed even if it cannot be dialled.
+    const own = peers.filter((peer) => peer === listen && peer.endsWith(':0'));
+    const others = peers.filter((peer) => !own.includes(peer));
+    parsed.peers = [...parsing('options.peers', () => addon.parseAddresses(others.join())), ...own];
     // Without peers, the node would not wait for the cluster that was meant.
     if (!parsed.peers?.length) peerAddress('options.peers', '');
   }

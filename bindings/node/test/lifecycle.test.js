@@ -7,7 +7,6 @@ const { test } = require('node:test');
 const Node = require('..');
 const { FAST, backup, directory, eventually, machine, modes, ready, single, trio } = require('./support/native');
 const { heard, start, until } = require('./support/nodes');
-const addresses = require('./support/ports');
 const { follower } = require('./support/scripted');
 
 const record = (node) => {
@@ -115,8 +114,7 @@ test('native: state listeners see the new term when a leader steps down', async 
 });
 
 test('peers lists the other members as they join and leave', async (t) => {
-  const [own] = await addresses(1);
-  const lonely = start(t, { listen: own, peers: [own] });
+  const lonely = start(t, { listen: '127.0.0.1:0', peers: ['127.0.0.1:0'] });
   assert.deepStrictEqual(lonely.peers, []);
   await lonely.stop();
   const a = await ready(t, { id: 'a', bootstrap: true, listen: '127.0.0.1:0' });

@@ -340,11 +340,15 @@ impl Options {
             *address = address.parse::<Address>().map_err(invalid("advertise"))?.into();
         }
         if let Some(peers) = &mut self.peers {
-            let parsed = Address::list(&peers.join(",")).map_err(invalid("peers"))?;
+            // The node's own address may be listed even if it cannot be dialled.
+            let is_own = |one: &String| one == listen && Address::dial(one).is_err();
+            let (own, others): (Vec<_>, Vec<_>) = peers.iter().cloned().partition(is_own);
+            let parsed = Address::list(&others.join(",")).map_err(invalid("peers"))?;
+            let parsed: Vec<String> = parsed.into_iter().map(Into::into).chain(own).collect();
             if parsed.is_empty() && !peers.is_empty() {
                 return Err(OptionsError::EmptyPeer);
             }
-            *peers = parsed.into_iter().map(Into::into).collect();
+            *peers = parsed;
         }
         Ok(())
     }

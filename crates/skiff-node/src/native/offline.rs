@@ -118,6 +118,7 @@ impl From<RestoreError> for Refusal {
     fn from(error: RestoreError) -> Self {
         let code = match error {
             RestoreError::NotEmpty { .. } => "ENOTEMPTY",
+            RestoreError::InvalidName { .. } | RestoreError::InvalidAddress { .. } => "EOPTIONS",
             _ => "ERESTORE",
         };
         Self::new(&error, code, None)
