@@ -25,7 +25,7 @@ const parsing = (name, parse) => {
  * @param {string} text
  * @returns {string}
  */
-const peerAddress = (name, text) => parsing(name, () => addon.parseAddress(text));
+const peerAddress = (name, text) => parsing(name, () => addon.parseDialAddress(text));
 
 /**
  * Returns the address options that are set, without surrounding whitespace.
@@ -36,7 +36,7 @@ const addressOptions = ({ listen, advertise, peers }) => {
   /** @type {Options} */
   const parsed = {};
   if (listen) parsed.listen = parsing('options.listen', () => addon.parseListenAddress(listen));
-  if (advertise) parsed.advertise = peerAddress('options.advertise', advertise);
+  if (advertise) parsed.advertise = parsing('options.advertise', () => addon.parseAddress(advertise));
   if (peers?.length) {
     // The node's own address may be listed even if it cannot be dialled.
     const own = peers.filter((peer) => peer === listen && peer.endsWith(':0'));

@@ -22,7 +22,7 @@ function Node(options) {
   this.setMaxListeners(Infinity);
   this.options = readOptions(options);
   const native = Boolean(this.options.listen || this.options.dataDir);
-  if (native) Object.assign(this.options, addressOptions(this.options));
+  if (this.options.listen) Object.assign(this.options, addressOptions(this.options));
   if (native && hasTls(this.options) && !this.options.listen) {
     throw Object.assign(new TypeError('options.tls needs options.listen'), { code: 'EOPTIONS' });
   }
@@ -68,7 +68,7 @@ Node.prototype.join = function join(peer) {
   if (this.engine.stopped) throw failure('the node has stopped', 'ESTOPPED');
   // Counted twice, a node would be a majority with itself.
   if (peer === this.id) return this.warn(`ignored join(${peer}): a node cannot join itself`, 'EJOINED');
-  if (this.engine instanceof Native) peer = peerAddress('join', peer);
+  if (this.options.listen && peer !== this.options.listen) peer = peerAddress('join', peer);
   if (this.engine.hasJoined(peer)) {
     return this.warn(`ignored join(${peer}): the peer was already added`, 'EJOINED');
   }

@@ -7,7 +7,11 @@ use skiff::{Address, Client, ReadError, Status, Tls};
 use skiff_kv::Kv;
 use tokio::task::JoinSet;
 
-use crate::{error::Failure, parse::duration};
+use crate::{
+    error::Failure,
+    output::{escaped, quoted},
+    parse::duration,
+};
 
 const DEFAULT_CLUSTER: &str = "skiff";
 
@@ -113,18 +117,9 @@ impl Nodes {
 
     /// The options that make a printed command reach the same cluster, quoted for a shell.
     pub(crate) fn flags(&self) -> String {
-        let cluster = self.cluster.as_ref().map(|name| format!(" --cluster {}", quote(name)));
-        let tls = self.tls.as_ref().map(|dir| format!(" --tls {}", quote(&dir.to_string_lossy())));
-        format!("--nodes {}{}", quote(&self.addresses()), tls.or(cluster).unwrap_or_default())
-    }
-}
-
-fn quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/".contains(c);
-    if word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
+        let cluster = self.cluster.as_ref().map(|name| format!(" --cluster {}", quoted(name)));
+        let tls = self.tls.as_ref().map(|dir| format!(" --tls {}", quoted(dir)));
+        format!("--nodes {}{}", quoted(self.addresses()), tls.or(cluster).unwrap_or_default())
     }
 }
 
@@ -143,10 +138,7 @@ pub(crate) fn check_instances(replies: &[StatusReply]) -> Result<(), Failure> {
             instances.entry(instance).or_default().push(address);
         }
         conflicts.extend(
-            status
-                .conflicts
-                .iter()
-                .map(|conflict| format!("{address}: {}", conflict.replace(char::is_control, "?"))),
+            status.conflicts.iter().map(|conflict| format!("{address}: {}", escaped(conflict))),
         );
     }
     if instances.len() > 1 {

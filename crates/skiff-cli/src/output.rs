@@ -21,8 +21,18 @@ use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 
 use self::escape::{escape, escape_json};
-pub(crate) use self::{escape::escaped, next_steps::NextSteps, progress::Progress};
+pub(crate) use self::{
+    escape::{escaped, quoted},
+    next_steps::NextSteps,
+    progress::Progress,
+};
 use crate::error::Failure;
+
+/// Formats seconds since the Unix epoch as in RFC 3339, which ends with the year 9999.
+pub(crate) fn timestamp(seconds: i64) -> String {
+    let since_epoch = Duration::from_secs(seconds.clamp(0, 253_402_300_799).unsigned_abs());
+    humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + since_epoch).to_string()
+}
 
 /// Lines beyond this many are dropped while the reader is stalled.
 const MAX_QUEUED_LINES: usize = 4096;

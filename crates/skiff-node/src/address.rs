@@ -18,6 +18,16 @@ pub fn parse_listen_address(text: String) -> Result<String> {
 ///
 /// # Errors
 ///
+/// If `text` is not `HOST:PORT`, or has port 0.
+#[napi]
+pub fn parse_dial_address(text: String) -> Result<String> {
+    Address::dial(&text).map(String::from).map_err(to_js)
+}
+
+/// Parses an address to advertise.
+///
+/// # Errors
+///
 /// If `text` is not `HOST:PORT`, or has a wildcard host or port 0.
 #[napi]
 pub fn parse_address(text: String) -> Result<String> {

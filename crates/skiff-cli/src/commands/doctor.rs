@@ -21,8 +21,9 @@ pub(crate) use self::{
 use self::{
     diagnosis::{election_timeout_ms, is_settled},
     survey::{DISCOVERY_TIMEOUT, survey_within},
-    text::{count, printable},
+    text::count,
 };
+use crate::output::escaped;
 use crate::{connect::Nodes, error::Failure, output};
 
 /// A problem that an election or a restart can cause must last this many election timeouts.
@@ -59,9 +60,9 @@ pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
     } else {
         findings.iter().for_each(print);
         if findings.is_empty() {
-            output::line(printable(&summary(&survey)));
+            output::line(escaped(&summary(&survey)));
         }
-        notes.iter().for_each(|note| output::line(format_args!("note: {}", printable(note))));
+        notes.iter().for_each(|note| output::line(format_args!("note: {}", escaped(note))));
     }
     match findings.len() {
         0 => Ok(()),
@@ -95,9 +96,9 @@ async fn confirmed_survey(client: &Client<Kv>, nodes: &Nodes) -> Survey {
 
 fn print(finding: &Finding) {
     let Finding { code, severity, problem, remedy, command, .. } = finding;
-    output::line(format_args!("{severity} [{code}]: {}", printable(problem)));
-    output::line(format_args!("  {}:", printable(remedy)));
-    output::line(format_args!("    {}", printable(command)));
+    output::line(format_args!("{severity} [{code}]: {}", escaped(problem)));
+    output::line(format_args!("  {}:", escaped(remedy)));
+    output::line(format_args!("    {}", escaped(command)));
 }
 
 fn summary(survey: &Survey) -> String {

@@ -7,8 +7,8 @@ use comfy_table::{Table, presets};
 use skiff::{Address, ChangeError, Client, MemberChange, ReadError, Status};
 use skiff_kv::Kv;
 
+use crate::output::{escaped, quoted};
 use crate::{
-    commands::doctor::text::{printable, shell_word},
     connect::{self, Nodes},
     error::{Exit, Failure},
     output,
@@ -125,14 +125,14 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
 
 async fn promote(MemberPromote { name, nodes }: MemberPromote) -> Result<(), Failure> {
     nodes.client()?.promote(&name).await.map_err(|error| change_error(&nodes, &error))?;
-    output::line(format_args!("`{}` is now a voter", printable(&name)));
+    output::line(format_args!("`{}` is now a voter", escaped(&name)));
     Ok(())
 }
 
 async fn remove(MemberRemove { name, nodes }: MemberRemove) -> Result<(), Failure> {
     let change = MemberChange::Remove { name: name.clone() };
     nodes.client()?.change(change).await.map_err(|error| change_error(&nodes, &error))?;
-    output::line(format_args!("removed `{}` from the cluster", printable(&name)));
+    output::line(format_args!("removed `{}` from the cluster", escaped(&name)));
     note_valid_certificate(&nodes, &name);
     Ok(())
 }
@@ -141,7 +141,7 @@ async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Resul
     let change = MemberChange::Replace { name: name.clone(), address: address.to_string() };
     let client = nodes.client()?;
     client.change(change).await.map_err(|error| change_error(&nodes, &error))?;
-    output::line(format_args!("the node at {address} replaced `{}`", printable(&name)));
+    output::line(format_args!("the node at {address} replaced `{}`", escaped(&name)));
     note_valid_certificate(&nodes, &name);
     note_unstored_host_name(client, &address).await;
     Ok(())
@@ -150,11 +150,11 @@ async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Resul
 /// Removal does not invalidate a certificate, and a peer certificate grants everything.
 fn note_valid_certificate(nodes: &Nodes, name: &str) {
     if nodes.tls.is_some() {
-        let name = printable(name);
+        let name = escaped(name);
         output::note(format_args!(
             "note: the removed node can come back while its certificate is valid; unless a new \
              node keeps the name `{name}`, revoke it with `skiff cert revoke CERTS_DIR {}`",
-            shell_word(&name)
+            quoted(&name)
         ));
     }
 }
@@ -187,7 +187,7 @@ fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
             "no leader was found within {:?}; nothing was changed. Check `skiff status {flags}`",
             nodes.timeout
         )),
-        _ => Failure::failed(printable(&error.to_string())),
+        _ => Failure::failed(escaped(&error.to_string())),
     }
 }
 
@@ -202,10 +202,10 @@ async fn list(nodes: &Nodes, json: bool) -> Result<(), Failure> {
     for member in &status.members {
         let leads = status.leader.as_deref() == Some(member.name.as_str());
         let role = if leads { "leader" } else { member.role.as_str() };
-        table.add_row([member.name.as_str(), member.address.as_str(), role].map(printable));
+        table.add_row([member.name.as_str(), member.address.as_str(), role].map(escaped));
     }
     output::line(table.trim_fmt());
-    status.waiting_for.iter().map(|reason| printable(reason)).for_each(output::line);
+    status.waiting_for.iter().map(|reason| escaped(reason)).for_each(output::line);
     Ok(())
 }
 

@@ -7,7 +7,8 @@ mod tls;
 use clap::Args;
 use serde_json::json;
 
-use super::doctor::{Survey, SurveyedNode, survey, text::printable};
+use super::doctor::{Survey, SurveyedNode, survey};
+use crate::output::escaped;
 use crate::{
     connect::{Nodes, StatusReply, check_instances, query_statuses},
     error::Failure,
@@ -75,7 +76,7 @@ fn print_json(node: &SurveyedNode) -> Result<(), Failure> {
 fn print(survey: &Survey, links: bool) {
     output::line(table::table(survey).trim_fmt());
     let lines = remarks::remarks(survey).into_iter().chain(tls::remarks(survey));
-    lines.for_each(|line| output::line(printable(&line)));
+    lines.for_each(|line| output::line(escaped(&line)));
     let has_tls = survey.statuses().any(|status| status.tls.is_some());
     if has_tls {
         output::line(format_args!("\n{}", tls::nodes(survey).trim_fmt()));

@@ -1,10 +1,26 @@
 //! Escapes control characters, so that stored text cannot act on a terminal.
 
-use std::fmt::Write;
+use std::{ffi::OsStr, fmt::Write};
 
-/// Escapes every control character, including line breaks.
+/// Escapes every control character, including line breaks and those that change the direction of
+/// text.
 pub(crate) fn escaped(text: &str) -> String {
-    escape(text.as_bytes(), &[])
+    let changes_direction = |c| matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let one =
+        |c: char| if changes_direction(c) { c.escape_unicode().to_string() } else { c.into() };
+    escape(text.as_bytes(), &[]).chars().map(one).collect()
+}
+
+/// Quotes `word` for a shell unless it is safe as it is, without printing control characters.
+pub(crate) fn quoted(word: impl AsRef<OsStr>) -> String {
+    let word = word.as_ref().to_string_lossy();
+    if !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "_-.,/:@+".contains(c)) {
+        word.into_owned()
+    } else if escaped(&word) != word {
+        format!("$'{}'", word.as_bytes().escape_ascii())
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
 }
 
 /// Escapes control characters other than `kept`, and bytes that are not UTF-8.
@@ -38,6 +54,13 @@ pub(super) fn escape_json(json: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn remote_text_cannot_control_a_terminal_or_a_shell() {
+        assert_eq!(escaped("é\x1b[2J\n\u{202e}"), r"é\u{1b}[2J\n\u{202e}");
+        assert_eq!(quoted("a.test:1,b:2"), "a.test:1,b:2");
+        assert_eq!(quoted("it's $(x)"), r"'it'\''s $(x)'");
+    }
 
     #[test]
     fn control_characters_and_binary_data_become_text() {

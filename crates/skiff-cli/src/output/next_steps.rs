@@ -4,6 +4,8 @@ use std::{fmt, path::Path};
 
 use skiff::Address;
 
+use super::quoted;
+
 pub(crate) struct NextSteps<'a> {
     pub(crate) dir: &'a Path,
     /// `None` if the node's address is unknown.
@@ -17,7 +19,7 @@ pub(crate) struct NextSteps<'a> {
 impl fmt::Display for NextSteps<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |address: Option<&Address>| quoted(address.map_or("ADDRESS", Address::as_str));
-        let dir = quoted(&self.dir.to_string_lossy());
+        let dir = quoted(self.dir);
         let (listen, address) = (text(self.listen), text(self.advertise.or(self.listen)));
         let advertise = self.advertise.map_or(String::new(), |_| format!(" --advertise {address}"));
         let cluster = match self.cluster {
@@ -25,7 +27,7 @@ impl fmt::Display for NextSteps<'_> {
             name => format!(" --cluster {}", quoted(name)),
         };
         let is_insecure = self.tls.is_none() && self.listen.is_some_and(|at| !is_loopback(at));
-        let tls = self.tls.map(|dir| format!(" --tls {}", quoted(&dir.to_string_lossy())));
+        let tls = self.tls.map(|dir| format!(" --tls {}", quoted(dir)));
         let (own, others) = match &tls {
             Some(tls) => (tls.as_str(), " --tls CERT_DIR"),
             None if is_insecure => (" --insecure", " --insecure"),
@@ -55,17 +57,6 @@ impl fmt::Display for NextSteps<'_> {
 
 fn is_loopback(address: &Address) -> bool {
     address.ip().map_or_else(|| address.host() == "localhost", |ip| ip.is_loopback())
-}
-
-/// Quotes `word` for a shell, without printing control characters.
-fn quoted(word: &str) -> String {
-    if word.chars().all(|c| c.is_alphanumeric() || "_-./:".contains(c)) {
-        word.to_owned()
-    } else if word.contains(char::is_control) {
-        format!("$'{}'", word.as_bytes().escape_ascii())
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

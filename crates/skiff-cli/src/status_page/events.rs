@@ -227,7 +227,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::commands::demo::status_page::status;
+    use crate::status_page::status;
 
     fn member(name: &str, role: &str) -> Value {
         json!({ "name": name, "node": name, "address": "", "role": role })

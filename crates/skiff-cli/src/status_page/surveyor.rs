@@ -7,7 +7,8 @@ use skiff_kv::Kv;
 use tokio::time::sleep;
 
 use super::Monitor;
-use crate::commands::doctor::{diagnose, survey, text::shell_word};
+use crate::commands::doctor::{diagnose, survey};
+use crate::output::quoted;
 
 /// The pause between surveys, whatever the number of viewers.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,7 +73,7 @@ impl Target {
         match self.cluster.as_str() {
             _ if has_tls => " --tls ADMIN_CERT_DIR".to_owned(),
             "skiff" => String::new(),
-            name => format!(" --cluster {}", shell_word(name)),
+            name => format!(" --cluster {}", quoted(name)),
         }
     }
 }

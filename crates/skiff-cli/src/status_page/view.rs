@@ -159,7 +159,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::commands::demo::status_page::status;
+    use crate::status_page::status;
 
     fn node(id: &str, state: &str, leader: &str, peers: &Value) -> Status {
         let members = ["a", "b", "c"]

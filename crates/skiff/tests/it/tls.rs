@@ -58,8 +58,8 @@ async fn migration_and_rotation_fail_no_write_and_cause_no_election() {
     let client =
         Client::<Counter>::with_tls(tls[3].clone(), addresses).unwrap().with_timeout(PATIENCE);
     let (stop, mut writers) = (Arc::new(AtomicBool::new(false)), tokio::task::JoinSet::new());
-    for node in nodes.iter().cloned() {
-        let (client, stop) = (client.clone(), Arc::clone(&stop));
+    for node in &nodes {
+        let (node, client, stop) = (node.clone(), client.clone(), Arc::clone(&stop));
         writers.spawn(async move {
             let mut written = 0;
             while !stop.load(Ordering::Relaxed) {

@@ -10,9 +10,10 @@ use super::{
     files,
     names::{self, CA_DIR, List},
     record::{Holder, Issued},
-    report::{self, quoted},
+    report::{self},
     tree::Tree,
 };
+use crate::output::quoted;
 use crate::{error::Failure, output};
 
 /// The name of the client certificate that `init` creates.

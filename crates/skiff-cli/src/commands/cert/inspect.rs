@@ -17,8 +17,8 @@ use super::{
     authority,
     files::{self, CA, CERT, CRL},
     record::hex,
-    report::timestamp,
 };
+use crate::output::timestamp;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]

@@ -1,10 +1,5 @@
 //! What the commands that change a tree print: their results and the operator's next steps.
 
-use std::{
-    ffi::OsStr,
-    time::{Duration, UNIX_EPOCH},
-};
-
 use skiff::tls::Role;
 
 use super::{
@@ -15,10 +10,8 @@ use super::{
     record::{Issued, Rotation},
     tree::Tree,
 };
-use crate::output;
+use crate::output::{self, quoted, timestamp};
 
-/// 9999-12-31T23:59:59Z, the last time that a certificate can express.
-const MAX_TIME: i64 = 253_402_300_799;
 const FIRST_PORT: usize = 7001;
 
 pub(super) fn initialised(tree: &Tree, nodes: &[String]) {
@@ -131,19 +124,4 @@ pub(super) fn rotated(tree: &Tree) {
              2. Run {status} and check that no node trusts another CA."
         )),
     }
-}
-
-/// Formats seconds since the Unix epoch as in RFC 3339.
-pub(super) fn timestamp(seconds: i64) -> String {
-    let time = UNIX_EPOCH + Duration::from_secs(seconds.clamp(0, MAX_TIME).unsigned_abs());
-    humantime::format_rfc3339_seconds(time).to_string()
-}
-
-/// Quotes `word` for a shell, replacing control characters.
-pub(super) fn quoted(word: impl AsRef<OsStr>) -> String {
-    let word = word.as_ref().to_string_lossy();
-    if word.chars().all(|c| c.is_alphanumeric() || "_-./:".contains(c)) {
-        return word.into_owned();
-    }
-    format!("'{}'", word.replace(char::is_control, "?").replace('\'', r"'\''"))
 }

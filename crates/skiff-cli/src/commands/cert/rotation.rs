@@ -5,9 +5,10 @@ use super::{
     args::{DEFAULT_CA_LIFETIME, RotateCa, Step},
     authority::Authority,
     record::{Holder, Rotation},
-    report::{self, quoted},
+    report::{self},
     tree::Tree,
 };
+use crate::output::quoted;
 use crate::{error::Failure, output};
 
 pub(super) fn run(args: &RotateCa) -> Result<(), Failure> {

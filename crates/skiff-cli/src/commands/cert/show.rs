@@ -13,10 +13,10 @@ use super::{
     inspect::{self, State, Summary},
     names::CA_DIR,
     record::{Issued, Record, hex},
-    report::{quoted, timestamp},
     rotation::next_step,
     tree::Tree,
 };
+use crate::output::{quoted, timestamp};
 use crate::{error::Failure, output};
 
 pub(super) fn run(args: &Show) -> Result<(), Failure> {
@@ -167,5 +167,5 @@ fn describe_ca(ca: &CertificateStatus) -> String {
 
 /// Keeps text from a certificate from controlling the terminal.
 fn printable(text: impl Display) -> String {
-    text.to_string().replace(char::is_control, "?")
+    output::escaped(&text.to_string())
 }

@@ -16,9 +16,9 @@ use super::{
     files::{self, CA, CERT, CRL, KEY},
     names::CA_DIR,
     record::{Ca, Holder, Issued, Record, hex},
-    report::{quoted, timestamp},
     rotation::next_step,
 };
+use crate::output::{quoted, timestamp};
 use crate::{error::Failure, output};
 
 const RECORD: &str = "record.json";

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use crate::output::quoted;
 use serde::Serialize;
 use skiff::{Client, MemberStatus, ReadError, Status};
 use skiff_kv::Kv;
@@ -13,8 +14,6 @@ use tokio::{
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
-
-use super::text::shell_word;
 
 /// The longest wait for a discovered address, and for a member that the others report as down.
 pub(crate) const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -158,7 +157,7 @@ pub(crate) async fn survey_within(
         taken_at: i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX),
         given: nodes.iter().filter(|node| !node.discovered).cloned().collect(),
         nodes: merge(nodes, &members),
-        flags: format!("--nodes {}", shell_word(&seeds.join(","))),
+        flags: format!("--nodes {}", quoted(seeds.join(","))),
     }
 }
 

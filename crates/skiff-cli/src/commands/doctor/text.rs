@@ -1,12 +1,8 @@
-//! Formats durations, times and remote text for a terminal.
+//! Formats durations, times and lists for the status and the doctor.
 
-use std::{
-    fmt,
-    time::{Duration, SystemTime},
-};
+use std::fmt;
 
-/// The last second that RFC 3339 can express.
-const TIME_MAX: i64 = 253_402_300_799;
+use crate::output::timestamp;
 
 /// Displays milliseconds in a suitable unit.
 pub(crate) struct HumanDuration(pub(crate) u64);
@@ -25,32 +21,9 @@ impl fmt::Display for HumanDuration {
 
 /// Formats a Unix time, followed by its distance from `now`.
 pub(crate) fn date(at: i64, now: i64) -> String {
-    let time = SystemTime::UNIX_EPOCH + Duration::from_secs(at.clamp(0, TIME_MAX).unsigned_abs());
-    let time = humantime::format_rfc3339_seconds(time);
+    let time = timestamp(at);
     let distance = HumanDuration(at.abs_diff(now).saturating_mul(1000));
     if at < now { format!("{time} ({distance} ago)") } else { format!("{time} (in {distance})") }
-}
-
-/// Escapes control characters, and those that change the direction of text.
-pub(crate) fn printable(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => escaped.extend(c.escape_default()),
-            c if c.is_control() => escaped.extend(c.escape_default()),
-            c => escaped.push(c),
-        }
-    }
-    escaped
-}
-
-/// Quotes `text` for a POSIX shell, unless it is safe as it is.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_safe = |c: char| c.is_ascii_alphanumeric() || "-_.,:/@+".contains(c);
-    if !text.is_empty() && text.chars().all(is_safe) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// A count and its noun, as in `1 voter` and `3 voters`.
@@ -80,12 +53,5 @@ mod tests {
         assert_eq!(date(60, 0), "1970-01-01T00:01:00Z (in 1 min)");
         assert!(date(i64::MAX, i64::MIN).starts_with("9999-12-31"));
         assert!(date(i64::MIN, i64::MAX).starts_with("1970-01-01"));
-    }
-
-    #[test]
-    fn remote_text_cannot_control_a_terminal_or_a_shell() {
-        assert_eq!(printable("é\x1b[2J\n\u{202e}"), r"é\u{1b}[2J\n\u{202e}");
-        assert_eq!(shell_word("a.test:1,b:2"), "a.test:1,b:2");
-        assert_eq!(shell_word("it's $(x)"), r"'it'\''s $(x)'");
     }
 }

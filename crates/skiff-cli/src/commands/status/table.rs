@@ -4,10 +4,8 @@ use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use skiff::{PeerStatus, Status};
 
-use crate::commands::doctor::{
-    Survey,
-    text::{HumanDuration, printable},
-};
+use crate::commands::doctor::{Survey, text::HumanDuration};
+use crate::output::escaped;
 
 pub(super) fn table(survey: &Survey) -> Table {
     let mut table = Table::new();
@@ -36,7 +34,7 @@ pub(super) fn table(survey: &Survey) -> Table {
                 vec![node.address.clone(), name, "no response".to_owned()]
             }
         };
-        table.add_row(cells.iter().map(|cell| printable(cell)));
+        table.add_row(cells.iter().map(|cell| escaped(cell)));
     }
     table
 }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use comfy_table::Table;
 use skiff::transport::{LinkStatus, TlsStatus};
 
+use crate::output::escaped;
 use crate::{
     commands::doctor::{
         Survey,
-        text::{count, date, names, printable},
+        text::{count, date, names},
     },
     output,
 };
@@ -52,10 +53,10 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
 pub(super) fn nodes(survey: &Survey) -> Table {
     let rows = survey.statuses().map(|status| {
         let id = status.id.clone();
-        let Some(tls) = &status.tls else { return [&*id, "off", "-", "-", "-"].map(printable) };
+        let Some(tls) = &status.tls else { return [&*id, "off", "-", "-", "-"].map(escaped) };
         let (own, revoked) = (&tls.certificate, tls.revoked.to_string());
         let expiry = date(own.not_after, survey.taken_at);
-        [&id, &tls.mode, &own.issuer, &expiry, &revoked].map(|cell| printable(cell))
+        [&id, &tls.mode, &own.issuer, &expiry, &revoked].map(|cell| escaped(cell))
     });
     output::table(["ID", "TLS MODE", "ISSUER", "EXPIRES", "REVOKED"], 4..5, rows)
 }
@@ -71,7 +72,7 @@ pub(super) fn links(survey: &Survey) -> Table {
         let direction = if link.incoming { "in" } else { "out" };
         let (peer, count) =
             (if link.client { "(client)" } else { &link.name }, link.count.to_string());
-        [&**id, direction, peer, &link.address, &identity, &issuer, &expiry, &count].map(printable)
+        [&**id, direction, peer, &link.address, &identity, &issuer, &expiry, &count].map(escaped)
     });
     let header = ["ID", "LINK", "PEER", "ADDRESS", "IDENTITY", "ISSUER", "EXPIRES", "COUNT"];
     output::table(header, 7..8, rows)

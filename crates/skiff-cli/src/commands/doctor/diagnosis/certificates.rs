@@ -6,8 +6,9 @@ use skiff::{Status, transport::TlsStatus};
 
 use crate::commands::doctor::{
     Finding, Survey,
-    text::{date, names, shell_word},
+    text::{date, names},
 };
+use crate::output::quoted;
 
 /// Certificates that are invalid now, which is the cause of any refused connection.
 pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
@@ -63,7 +64,7 @@ fn renewal(code: &'static str, problem: String, name: &str) -> Finding {
     let remedy = "renew it and copy the new files into the node's --tls directory; no restart is \
                   needed";
     let separator = if name.starts_with('-') { "-- " } else { "" };
-    let command = format!("skiff cert renew CERTS_DIR {separator}{}", shell_word(name));
+    let command = format!("skiff cert renew CERTS_DIR {separator}{}", quoted(name));
     Finding::warning(code, problem, remedy, command).on(name)
 }
 

@@ -2,7 +2,8 @@
 
 use skiff::{MemberStatus, PeerStatus, Status};
 
-use crate::commands::doctor::{Survey, SurveyedNode, text::shell_word};
+use crate::commands::doctor::{Survey, SurveyedNode};
+use crate::output::quoted;
 
 /// Assumed for nodes that do not report theirs.
 const DEFAULT_ELECTION_TIMEOUT_MS: u64 = 300;
@@ -72,7 +73,7 @@ impl<'a> Cluster<'a> {
 
     /// A command line for this cluster. `name` is a member's name, and `rest` follows it.
     pub(super) fn member_command(&self, action: &str, name: &str, rest: &str) -> String {
-        let (flags, operands) = (&self.survey.flags, format!("{} {rest}", shell_word(name)));
+        let (flags, operands) = (&self.survey.flags, format!("{} {rest}", quoted(name)));
         let operands = operands.trim_end();
         if name.starts_with('-') {
             return format!("skiff member {action} {flags} -- {operands}");
