@@ -20,7 +20,7 @@ struct NodesArgs {
     /// Comma-separated node addresses; a subset of the cluster, or a TCP load balancer, is enough
     #[arg(long, env = "SKIFF_NODES", default_value = "127.0.0.1:7001", value_name = "ADDRESSES")]
     nodes: Vec<String>,
-    /// Cluster name. Default: the certificate's, or `skiff`
+    /// Cluster name; with --tls, the certificate's [default: skiff]
     #[arg(long, env = "SKIFF_CLUSTER", value_name = "NAME")]
     cluster: Option<String>,
     /// Directory with the client's ca.crt, tls.crt and tls.key, such as certs/admin
@@ -55,7 +55,7 @@ impl Args for Nodes {
 impl FromArgMatches for Nodes {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let NodesArgs { nodes, cluster, tls, timeout } = NodesArgs::from_arg_matches(matches)?;
-        let invalid = |reason: String| clap::Error::raw(ErrorKind::ValueValidation, reason);
+        let invalid = |reason: String| clap::Error::raw(ErrorKind::ValueValidation, reason + "\n");
         let nodes = Address::list(&nodes.join(","))
             .map_err(|error| invalid(format!("--nodes (or SKIFF_NODES): {error}")))?;
         if nodes.is_empty() {
@@ -121,6 +121,14 @@ impl Nodes {
         let tls = self.tls.as_ref().map(|dir| format!(" --tls {}", quoted(dir)));
         format!("--nodes {}{}", quoted(self.addresses()), tls.or(cluster).unwrap_or_default())
     }
+}
+
+/// One line for each node that the client could not connect to, to follow a timeout's message.
+pub(crate) fn causes(client: &Client<Kv>) -> String {
+    let errors = client.connection_errors().into_iter();
+    let lines =
+        errors.map(|error| format!("cannot connect to {}: {}", error.address, error.reason));
+    lines.flat_map(|line| ["\n  ".to_owned(), escaped(&line)]).collect()
 }
 
 /// A node's address and the result of asking for its status.

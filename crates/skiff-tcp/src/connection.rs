@@ -143,11 +143,16 @@ impl State {
     /// Ends the current link, if any, even if it is still shared.
     pub(crate) fn detach(&self) {
         let link = lock(&self.link).take();
+        let was_client = lock(&self.hello).take().is_some_and(|it| it.standing == Standing::Client);
         if let Some(link) = link {
             link.shut();
+            if let Some(tls) = self.shared.tls.as_ref().filter(|_| was_client)
+                && link.sockets().iter().all(|socket| socket.proof().is_none())
+            {
+                tls.plaintext_client_left(&self.peer);
+            }
         }
         drop(lock(&self.place).take());
-        drop(lock(&self.hello).take());
     }
 
     fn count(&self, ended: &Ended) {

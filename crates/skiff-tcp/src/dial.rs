@@ -4,6 +4,7 @@ use std::{
     convert::Infallible,
     io,
     net::SocketAddr,
+    pin::pin,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
@@ -28,8 +29,9 @@ use crate::{
 /// thread, so it is not restarted often.
 const RESOLVE: Duration = Duration::from_secs(5);
 
-/// The least time after which a client assumes that a silent listener waits for all three lanes.
+/// The least time after which a client opens two more sockets, in plaintext and with TLS.
 const FALLBACK_DELAY: Duration = Duration::from_millis(50);
+const TLS_FALLBACK_DELAY: Duration = Duration::from_millis(500);
 
 /// The initial and the maximum delay between attempts to replace a link's sockets.
 const RENEWAL_BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
@@ -183,41 +185,41 @@ impl Dialler<'_> {
         Ok(sockets)
     }
 
-    /// Offers one socket. A version without that option ignores the offer and waits for the other
-    /// two lanes, so they follow if no welcome arrives. Such a version has no TLS.
+    /// Offers one socket, and two more if no welcome arrives. A version without the option ignores
+    /// it and waits for all three lanes. Behind a load balancer, they may bypass a paused node.
     async fn greet_single(
         &self,
         control: Socket,
         address: SocketAddr,
         round_trip: Duration,
     ) -> io::Result<Vec<Socket>> {
-        let control = self.introduce(control, Lane::Control).await?;
-        let may_be_old = control.proof().is_none() && !self.flags.renewal;
-        let lane = async |lane| {
-            let socket = Socket::dial(address, self.shared.settings.connect_timeout).await?;
-            let preamble = self.preamble(lane, Flags::default());
-            socket.write(&preamble).await.map(|()| socket)
+        let greet = async |socket, lane| {
+            let socket = self.introduce(socket, lane).await?;
+            self.read_welcome(&socket).await.map(|flags| (lane, socket, flags))
         };
-        let others = async {
-            sleep(FALLBACK_DELAY.max(round_trip * 3)).await;
-            tokio::try_join!(lane(Lane::Bulk), lane(Lane::Snapshots))
+        let has_tls = self.shared.tls.as_ref().is_some_and(|tls| tls.dials_with_tls());
+        let delay = if has_tls { TLS_FALLBACK_DELAY } else { FALLBACK_DELAY }.max(round_trip * 3);
+        let later = async |lane| {
+            sleep(delay).await;
+            greet(Socket::dial(address, self.shared.settings.connect_timeout).await?, lane).await
         };
-        let (flags, others) = tokio::select! {
-            biased;
-            flags = self.read_welcome(&control) => (flags?, None),
-            Ok(others) = others, if may_be_old => (self.read_welcome(&control).await?, Some(others)),
-        };
-        if flags.single {
-            return Ok(vec![control]);
+        let mut control = pin!(greet(control, Lane::Control));
+        let (mut bulk, mut snapshots) = (pin!(later(Lane::Bulk)), pin!(later(Lane::Snapshots)));
+        let mut lanes = [None, None, None];
+        while lanes.iter().any(Option::is_none) {
+            let (lane, socket, flags) = tokio::select! {
+                biased;
+                greeted = &mut control, if lanes[0].is_none() => greeted?,
+                greeted = &mut bulk, if lanes[1].is_none() && !self.flags.renewal => greeted?,
+                greeted = &mut snapshots, if lanes[2].is_none() && !self.flags.renewal => greeted?,
+                else => return Err(io::Error::other("the listener did not confirm the socket")),
+            };
+            if flags.single {
+                return Ok(vec![socket]);
+            }
+            lanes[lane.place()] = Some(socket);
         }
-        let (bulk, snapshots) = others.ok_or_else(|| io::Error::other(PreambleError::Early))?;
-        self.read_welcome(&bulk).await?;
-        self.read_welcome(&snapshots).await?;
-        Ok(vec![control, bulk, snapshots])
-    }
-
-    fn preamble(&self, lane: Lane, flags: Flags) -> [u8; Preamble::LENGTH] {
-        Preamble { versions: VERSIONS, lane, flags, connection: self.id }.encode()
+        Ok(lanes.into_iter().flatten().collect())
     }
 
     /// Runs the TLS handshake, if any, and sends the preamble.
@@ -227,7 +229,9 @@ impl Dialler<'_> {
             None => None,
         };
         let socket = socket.secured(session);
-        socket.write(&self.preamble(lane, self.flags)).await?;
+        let preamble =
+            Preamble { versions: VERSIONS, lane, flags: self.flags, connection: self.id };
+        socket.write(&preamble.encode()).await?;
         Ok(socket)
     }
 

@@ -41,6 +41,14 @@ impl Endpoint {
         match *self {}
     }
 
+    pub(crate) fn dials_with_tls(&self) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn plaintext_client_left(&self, _: &str) {
+        match *self {}
+    }
+
     pub(crate) fn supervise(&self, _: &Arc<Shared>) {
         match *self {}
     }

@@ -62,7 +62,7 @@ pub struct LinkStatus {
     pub incoming: bool,
     /// The remote party's certificate; `None` for plaintext.
     pub certificate: Option<CertificateStatus>,
-    /// The number of connections.
+    /// The number of connections; 0 for a plaintext client that disconnected in the last minute.
     pub count: usize,
 }
 

@@ -162,6 +162,9 @@ impl Job<'_> {
             BackupError::Snapshot(SnapshotError::Disconnected) => {
                 Failure::failed(format!("{failed}: {}", nodes.unreachable_message()))
             }
+            BackupError::Snapshot(error) if matches!(error.code(), "EDENIED" | "ETLS") => {
+                Failure::failed(format!("{failed}: {error}"))
+            }
             BackupError::Snapshot(error) if self.args.local => Failure::failed(format!(
                 "{failed}: {error}. Stop the node and use --data-dir instead of --local"
             )),

@@ -40,6 +40,7 @@ pub(crate) struct Init {
 
 pub(crate) async fn run(args: Init) -> Result<(), Failure> {
     let addresses = args.addresses.parse()?;
+    addresses.check_reachable()?;
     let certificate = args.tls.node_certificate()?;
     // Templates leave SKIFF_CLUSTER empty.
     let cluster = args.cluster.as_deref().filter(|name| !name.is_empty());

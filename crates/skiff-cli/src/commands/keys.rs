@@ -11,7 +11,7 @@ use skiff_kv::{Answer, Command, Kv, MAX_PAGE, Query, Response};
 
 pub(crate) use self::cas::{Cas, cas};
 use crate::{
-    connect::Nodes,
+    connect::{Nodes, causes},
     error::{Exit, Failure},
     output,
 };
@@ -154,14 +154,15 @@ async fn write(nodes: &Nodes, command: Command) -> Result<Option<Bytes>, Failure
 /// Executes a command exactly once.
 async fn execute(nodes: &Nodes, command: Command) -> Result<Response, Failure> {
     command.within_limits().map_err(Failure::usage)?;
-    match nodes.client()?.command_once(command).await {
+    let client = nodes.client()?;
+    match client.command_once(command).await {
         Ok(Response::Refused(refusal)) => Err(Failure::usage(refusal)),
         Ok(response) => Ok(response),
-        Err(error) => Err(write_error(nodes, &error)),
+        Err(error) => Err(write_error(nodes, &client, &error)),
     }
 }
 
-fn write_error(nodes: &Nodes, error: &CommandError) -> Failure {
+fn write_error(nodes: &Nodes, client: &Client<Kv>, error: &CommandError) -> Failure {
     let (flags, timeout) = (nodes.flags(), nodes.timeout);
     match error.outcome() {
         // `NotLeader` means that the client reached only non-leaders until the timeout.
@@ -170,7 +171,8 @@ fn write_error(nodes: &Nodes, error: &CommandError) -> Failure {
         {
             Failure::failed(format!(
                 "no leader was found within {timeout:?}; nothing was written. Check `skiff status \
-                 {flags}`"
+                 {flags}`{}",
+                causes(client)
             ))
         }
         Outcome::NotApplied => Failure::failed(format!("{error}; nothing was written")),
@@ -203,13 +205,15 @@ async fn read(
     answer.map_err(|error| match (&error, local) {
         (ReadError::Timeout | ReadError::NotLeader { .. }, false) => Failure::failed(format!(
             "no leader with a quorum responded within {:?}. Check `skiff status {flags}`, \
-             or use --local for a possibly stale read",
+             or use --local for a possibly stale read{}",
             nodes.timeout,
+            causes(client),
             flags = nodes.flags()
         )),
         (ReadError::Timeout, true) => Failure::failed(format!(
-            "no response from {}; is the node running?",
-            at.unwrap_or_default()
+            "no response from {}; is the node running?{}",
+            at.unwrap_or_default(),
+            causes(client)
         )),
         _ => Failure::failed(error),
     })

@@ -60,7 +60,9 @@ pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
         survey.given.into_iter().filter_map(reply).collect()
     };
     if replies.iter().all(|(_, reply)| reply.is_err()) {
-        return Err(Failure::failed(args.nodes.unreachable_message()));
+        return Err(Failure::failed(
+            args.nodes.unreachable_message() + &crate::connect::causes(&client),
+        ));
     }
     check_instances(&replies)
 }

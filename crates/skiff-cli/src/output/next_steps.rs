@@ -45,6 +45,9 @@ impl fmt::Display for NextSteps<'_> {
         )?;
         let tls = tls.unwrap_or_default();
         write!(f, "add each:     skiff member add ADDRESS --nodes {address}{cluster}{tls}")?;
+        if self.tls.is_none() && !is_insecure {
+            f.write_str("\nthese commands use no TLS; in a TLS cluster, add --tls DIR to each")?;
+        }
         if is_insecure {
             f.write_str(
                 "\nwith --insecure, anyone who reaches a node can read and change its data; to \

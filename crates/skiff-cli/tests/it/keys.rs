@@ -108,8 +108,21 @@ fn a_client_of_another_cluster_is_told_both_names_and_the_node_goes_on() {
 fn what_is_no_address_is_refused_at_once() {
     for command in [&["put", "k", "v"][..], &["get", "k"], &["status"]] {
         let output = skiff(&[command, &["--nodes", "nowhere", "--timeout", "1m"]].concat());
-        assert_eq!(output.status.code(), Some(1), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(2), "{}", said(&output));
         assert!(said(&output).contains("invalid address `nowhere`"), "{}", said(&output));
+    }
+}
+
+#[test]
+fn a_timeout_names_the_connection_error() {
+    let silent = free_address();
+    for command in [&["put", "k", "v"][..], &["get", "k"], &["status"]] {
+        let output = skiff(&[command, &["--nodes", &silent, "--timeout", "1s"]].concat());
+        assert!(
+            said(&output).contains(&format!("cannot connect to {silent}: ")),
+            "{}",
+            said(&output)
+        );
     }
 }
 

@@ -161,10 +161,7 @@ impl Lab {
         let mut bash = Command::new("bash");
         let path = format!("{}/bin:/usr/sbin:/usr/bin:/sbin:/bin", self.dir.display());
         bash.env_clear().env("PATH", path).env("SKIFF", SKIFF).env("REPOSITORY", REPOSITORY);
-        bash.env(
-            "BASH_ENV",
-            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/live/deployment/hosts.sh"),
-        );
+        bash.env("BASH_ENV", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/live/hosts.sh"));
         bash.env("LAB", &self.dir).env("HOME", &self.dir).current_dir(&self.dir);
         bash.env("SKIFF_TLS", self.dir.join("certs/admin"));
         bash.env("SKIFF_NODES", addresses(NODES).join(",")).args(["-c", script]);

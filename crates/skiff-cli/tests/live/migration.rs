@@ -49,7 +49,9 @@ fn a_migration_to_tls_fails_no_call() {
     set_mode(&nodes, "dial");
     until(&cluster, |tls| tls.links.iter().all(|link| link.client || link.certificate.is_some()));
     set_mode(&["admin"], "dial");
-    until(&cluster, |tls| tls.links.iter().all(|link| link.certificate.is_some()));
+    until(&cluster, |tls| {
+        tls.links.iter().all(|link| link.count == 0 || link.certificate.is_some())
+    });
     set_mode(&nodes, "require");
     until(&cluster, |tls| tls.mode == "require");
     let plain = skiff(&["get", "k", "--nodes", cluster.address(0), "--timeout", "20s"]);

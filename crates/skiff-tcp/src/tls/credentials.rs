@@ -172,7 +172,7 @@ fn count_revoked(
         if !lists.iter().any(|list| list.issuer().as_raw() == authority.subject().as_raw()) {
             let name = authority.subject().to_string();
             return Err(format!(
-                "it has no list from the trusted CA {name:?}; add one, even if empty"
+                "it has no list from the trusted CA {name:?}; copy the current ca/crl.pem of `skiff cert`, or add an empty list"
             ));
         }
     }

@@ -1,9 +1,11 @@
 //! A transport's use of its credentials: the handshakes of dialled and accepted sockets.
 
 use std::{
+    collections::BTreeMap,
     io,
     net::IpAddr,
     sync::{Arc, Mutex, Once},
+    time::Instant,
 };
 
 use rustls::{ClientConnection, ServerConnection};
@@ -25,6 +27,8 @@ pub(crate) struct Endpoint {
     pub(super) tls: Tls,
     /// The open connections, as of the supervisor's last round.
     pub(super) links: Mutex<Vec<LinkStatus>>,
+    /// When a plaintext client from each address last disconnected.
+    pub(super) departed: Mutex<BTreeMap<String, Instant>>,
     budget: Budget,
     turns: Semaphore,
     supervised: Once,
@@ -34,7 +38,14 @@ impl Endpoint {
     /// `sockets` is the limit of accepted sockets.
     pub(crate) fn new(tls: Tls, sockets: usize) -> Self {
         let (budget, turns) = (Budget::new(sockets), Semaphore::new(1));
-        Self { tls, links: Mutex::default(), budget, turns, supervised: Once::new() }
+        Self {
+            tls,
+            links: Mutex::default(),
+            departed: Mutex::default(),
+            budget,
+            turns,
+            supervised: Once::new(),
+        }
     }
 
     /// Checks that the credentials belong to the node that opens the transport.
@@ -105,6 +116,10 @@ impl Endpoint {
         Session::establish(connection.into(), socket.stream(), &own, None).await.map(Some)
     }
 
+    pub(crate) fn dials_with_tls(&self) -> bool {
+        self.tls.mode() != Mode::Accept
+    }
+
     /// Checks that the current credentials allow an established socket.
     pub(crate) fn check(&self, socket: &Socket) -> Result<(), String> {
         supervisor::check_socket(socket, &self.tls.credentials())
@@ -113,6 +128,14 @@ impl Endpoint {
     /// Starts the tasks that reload the credentials and apply them to open connections, once.
     pub(crate) fn supervise(&self, shared: &Arc<Shared>) {
         self.supervised.call_once(|| supervisor::spawn(shared, &self.tls));
+    }
+
+    /// Keeps a short-lived plaintext client in the status, so that a migration does not miss it.
+    pub(crate) fn plaintext_client_left(&self, address: &str) {
+        let mut departed = lock(&self.departed);
+        if departed.len() < supervisor::LINKS_MAX || departed.contains_key(address) {
+            departed.insert(address.to_owned(), Instant::now());
+        }
     }
 
     pub(crate) fn status(&self) -> TlsStatus {

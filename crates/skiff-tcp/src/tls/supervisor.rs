@@ -22,8 +22,10 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 const SETTLE_TIME: Duration = Duration::from_millis(200);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+/// How long the status lists a plaintext client that has disconnected.
+const DEPARTED_LIFETIME: Duration = Duration::from_secs(60);
 /// The most entries in the status.
-const LINKS_MAX: usize = 64;
+pub(super) const LINKS_MAX: usize = 64;
 
 pub(super) fn spawn(shared: &Arc<Shared>, tls: &Tls) {
     let (runtime, shared, tls) = (shared.runtime(), Arc::clone(shared), tls.clone());
@@ -65,6 +67,14 @@ async fn watch_connections(shared: &Shared, tls: &Tls) {
             }
         }
         if let Some(endpoint) = &shared.tls {
+            let mut departed = lock(&endpoint.departed);
+            departed
+                .retain(|_, at| own.pem.mode != Mode::Require && at.elapsed() < DEPARTED_LIFETIME);
+            for address in departed.keys() {
+                let mut link = LinkStatus::default();
+                (link.client, link.incoming, link.address) = (true, true, address.clone());
+                links.entry(link).or_default();
+            }
             *lock(&endpoint.links) = summarize(links);
         }
         if warned_at.is_none_or(|at| at.elapsed() >= EXPIRY_WARNING_INTERVAL) {

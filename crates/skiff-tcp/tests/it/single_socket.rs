@@ -35,3 +35,16 @@ fn a_client_opens_three_sockets_to_an_old_listener() {
         got.extend(byte);
     }
 }
+
+#[test]
+fn a_client_bypasses_a_paused_node_behind_a_balancer() {
+    let paused = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (paused_at, node) =
+        (paused.local_addr().unwrap().to_string(), Node::start(TcpTransport::builder()));
+    let client =
+        Node::client(TcpTransport::builder().handshake_timeout(crate::support::DEADLINE * 3));
+    let connection = client.dial(&Relay::to(&[&paused_at, &node.address, &paused_at]).address);
+    client.wait_up();
+    connection.send(heartbeat(1)).unwrap();
+    node.wait_received(&heartbeat(1));
+}

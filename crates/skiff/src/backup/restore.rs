@@ -216,9 +216,9 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 /// except one with control characters or a malformed `IPV4:PORT`.
 fn stored_address(address: &str) -> Result<String, RestoreError> {
     let invalid = |reason| Err(RestoreError::InvalidAddress { address: address.into(), reason });
-    let has_numeric_host = address
-        .rsplit_once(':')
-        .is_some_and(|(host, _)| host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.'));
+    let has_numeric_host = address.rsplit_once(':').is_some_and(|(host, _)| {
+        host.contains('.') && host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
+    });
     match Address::listen(address) {
         Ok(_) => Ok(address.parse::<Address>().map(String::from).unwrap_or_default()),
         Err(error) if has_numeric_host => invalid(error.reason),
@@ -259,14 +259,14 @@ mod tests {
 
     #[test]
     fn addresses_of_any_transport_are_stored_and_unusable_ones_are_not() {
-        for kept in ["", "a", "a:1", "[::1]:1", "unix:/run/a.sock", "wss://a/raft", "vsock:3:9"] {
+        for kept in ["", "a", "a:1", "[::1]:1", "unix:/run/a.sock", "wss://a/raft", "3:9"] {
             assert_eq!(stored_address(kept).unwrap(), kept);
         }
         assert_eq!(stored_address(" a:1\r").unwrap(), "a:1");
         for listen_only in ["0.0.0.0:7001", "[::]:7001", "127.0.0.1:0"] {
             assert_eq!(stored_address(listen_only).unwrap(), "");
         }
-        for invalid in [":7001", "127.0.0.1:", "127.0.0.1:70001", "127.0.0.256:1", "a\nb"] {
+        for invalid in ["127.0.0.1:", "127.0.0.1:70001", "127.0.0.256:1", "a\nb"] {
             assert!(stored_address(invalid).is_err(), "{invalid}");
         }
     }

@@ -216,6 +216,7 @@ impl RequestCounters {
 impl NodeMetrics {
     pub(crate) fn new(node: &str) -> Self {
         METRICS.iter().for_each(describe);
+        let node = &*label_of(node);
         let label = || node.to_owned();
         let counter = |name: &'static str| metrics::counter!(name, "node" => label());
         let histogram = |name: &'static str| metrics::histogram!(name, "node" => label());
@@ -378,7 +379,7 @@ impl NodeMetrics {
             let node = &self.node;
             let gauges = self.peers.entry(id.clone()).or_insert_with(|| {
                 let gauge = |m: &Metric| {
-                    let (node, peer) = (node.clone(), id.clone());
+                    let (node, peer) = (node.clone(), label_of(id));
                     (m.name, metrics::gauge!(m.name, "node" => node, "peer" => peer))
                 };
                 of_peers().map(gauge).collect()
@@ -402,6 +403,11 @@ impl NodeMetrics {
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
 fn number(value: u64) -> f64 {
     value as f64
+}
+
+/// Names stored by the first release may contain control characters, which exporters pass on.
+fn label_of(name: &str) -> String {
+    name.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
 }
 
 fn describe(metric: &Metric) {

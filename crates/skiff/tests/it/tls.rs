@@ -86,8 +86,12 @@ async fn migration_and_rotation_fail_no_write_and_cause_no_election() {
         let expected = issuer.map_or("CN=old", |(_, name)| name);
         for node in &nodes {
             until(node, |status| {
-                let mut certificates =
-                    status.tls.iter().flat_map(|tls| &tls.links).map(|link| &link.certificate);
+                let mut certificates = status
+                    .tls
+                    .iter()
+                    .flat_map(|tls| &tls.links)
+                    .filter(|link| link.count > 0)
+                    .map(|link| &link.certificate);
                 certificates.all(|one| one.as_ref().is_some_and(|one| one.issuer == expected))
             })
             .await;

@@ -46,6 +46,11 @@ pub(crate) struct Restore {
 
 pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
     let addresses = args.addresses.parse()?;
+    if addresses.check_reachable().is_err() {
+        output::note(
+            "peers cannot dial --listen, so no address is stored; start the node with --advertise",
+        );
+    }
     let certificate = args.tls.node_certificate()?;
     let Names { id, cluster } =
         Names::new(args.id.as_deref(), args.cluster.as_deref(), certificate.as_ref())?;

@@ -33,20 +33,24 @@ pub(crate) struct Addresses {
 
 impl AddressArgs {
     pub(crate) fn parse(&self) -> Result<Addresses, Failure> {
-        let invalid = |flag: &str, error: skiff::AddressError, remedy: &str| {
-            Failure::usage(format!("invalid {flag} `{}`: {}{remedy}", error.address, error.reason))
+        let invalid = |flag: &str, error: skiff::AddressError| {
+            Failure::usage(format!("invalid {flag} `{}`: {}", error.address, error.reason))
         };
-        let listen = Address::listen(&self.listen).map_err(|e| invalid("--listen", e, ""))?;
+        let listen = Address::listen(&self.listen).map_err(|e| invalid("--listen", e))?;
         let advertise = self.advertise.as_deref().map(str::parse).transpose();
-        let advertise = advertise.map_err(|error| invalid("--advertise", error, ""))?;
-        if let (None, Err(error)) = (&advertise, self.listen.parse::<Address>()) {
-            return Err(invalid("--listen", error, ", or add --advertise HOST:PORT"));
-        }
+        let advertise = advertise.map_err(|error| invalid("--advertise", error))?;
         Ok(Addresses { listen, advertise })
     }
 }
 
 impl Addresses {
+    /// Fails if peers cannot dial the node.
+    pub(crate) fn check_reachable(&self) -> Result<(), Failure> {
+        self.advertised().as_str().parse::<Address>().map(drop).map_err(|error| {
+            Failure::usage(format!("--listen: {error}, or add --advertise HOST:PORT"))
+        })
+    }
+
     /// The address that peers dial.
     pub(crate) fn advertised(&self) -> &Address {
         self.advertise.as_ref().unwrap_or(&self.listen)

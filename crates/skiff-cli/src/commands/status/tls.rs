@@ -84,6 +84,9 @@ fn configured(survey: &Survey) -> impl Iterator<Item = (&String, &TlsStatus)> {
 
 fn describe(link: &LinkStatus) -> String {
     match (link.client, link.incoming) {
+        (true, _) if link.count == 0 => {
+            format!("a client from {} in the last minute", link.address)
+        }
         (true, _) => format!("{} from {}", count(link.count, "client"), link.address),
         (false, true) => format!("from `{}`", link.name),
         (false, false) => format!("to `{}`", link.name),

@@ -10,7 +10,6 @@ fn invalid_names_and_addresses_are_refused_before_anything_is_written() {
         ("--id a --listen http://127.0.0.1:7001", "not a URL"),
         ("--id a --listen :7001", "host is missing"),
         ("--id a --listen ''", "empty"),
-        ("--id a --listen 0.0.0.0:7001", "add --advertise"),
         ("--id a --advertise 0.0.0.0:7001", "invalid --advertise"),
         ("--id $'a\\r'", "Windows line endings"),
         ("--id ''", "invalid --id"),
@@ -22,6 +21,13 @@ fn invalid_names_and_addresses_are_refused_before_anything_is_written() {
         }
     }
     shell.fails("skiff restore - --data-dir d", 2, "--id");
+    shell.fails("skiff init --data-dir d --listen 0.0.0.0:7001", 2, "add --advertise");
+    // The first release's `restore` has no --advertise, so it gets as far as the corrupt input.
+    shell.fails(
+        "echo x | skiff restore - --data-dir d --id a --listen 0.0.0.0:7001",
+        5,
+        "--advertise",
+    );
     let steps = shell.stdout("skiff init --data-dir d --listen 0.0.0.0:7001 --advertise a.test:1");
     assert!(steps.contains("--advertise a.test:1 --no-bootstrap --insecure"), "{steps}");
     let files = shell.stdout("ls d");

@@ -129,3 +129,17 @@ fn a_rejected_reload_and_an_unfinished_migration_are_named() {
     fs::write(file("mode"), "require\n").unwrap();
     healthy(&secure.flags());
 }
+
+#[test]
+fn a_revocation_that_one_node_lacks_is_reported() {
+    let secure = Secure::new();
+    run(&["cert", "revoke", &secure.certs, "admin"]);
+    let list = format!("{}/n1/crl.pem", secure.certs);
+    fs::remove_file(&list).unwrap();
+    status_until(&secure.flags(), |text| {
+        text.lines().filter(|row| row.trim_end().ends_with(" 1")).count() == 2
+    });
+    only(&secure.flags(), "tls-revocations-differ");
+    fs::copy(format!("{}/ca/crl.pem", secure.certs), list).unwrap();
+    healthy(&secure.flags());
+}

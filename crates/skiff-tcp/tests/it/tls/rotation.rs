@@ -174,6 +174,22 @@ fn a_plaintext_socket_from_before_require_delivers_nothing_after_it() {
 }
 
 #[test]
+fn a_plaintext_client_stays_listed_after_it_has_left() {
+    let ca = Ca::new("CA");
+    let server = party(&Tls::from_pem(ca.issue("peer/a").pem(&[&ca]).mode(Mode::Dial)).unwrap());
+    let client = Node::client(skiff_tcp::TcpTransport::builder());
+    let connection = client.dial(&server.address);
+    client.wait_up();
+    connection.send(hello("orders", "", Standing::Client)).unwrap();
+    server.wait_received(&hello("orders", "", Standing::Client));
+    drop(connection);
+    eventually("the departed client", || {
+        let links = server.transport.tls_status().unwrap().links;
+        links.iter().any(|link| link.client && link.certificate.is_none() && link.count == 0)
+    });
+}
+
+#[test]
 fn expiry_ends_a_client_connection_but_not_a_member_connection() {
     let ca = Ca::new("CA");
     let server = party(&ca.tls("peer/a"));

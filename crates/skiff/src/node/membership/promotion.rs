@@ -22,28 +22,32 @@ impl Status {
     ) -> Result<Option<(MemberChange, Duration)>, ChangeError> {
         let started = Instant::now();
         let left = || timeout.saturating_sub(started.elapsed());
+        let mut begun = false;
         loop {
             let status = fetch(left()).await?;
             if status.leader.is_some() {
                 match status.promotion(name) {
                     Ok(change) => return Ok(change.map(|change| (change, left()))),
+                    Err(ChangeError::Timeout { .. }) => begun = true,
                     Err(error) if status.is_final(&error) => return Err(error),
                     Err(error) if started.elapsed() >= GRACE.min(timeout / 2) => return Err(error),
                     Err(_) => {}
                 }
             }
             if left() <= POLL_INTERVAL {
-                return Err(ChangeError::Timeout { begun: false });
+                return Err(ChangeError::Timeout { begun });
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
+    /// Fails with `Timeout` while the member is already on its way to becoming a voter.
     fn promotion(&self, name: &str) -> Result<Option<MemberChange>, ChangeError> {
         let refuse = |why, message| Err(ChangeError::Refused { why, message });
         let quoted = |name: &str| format!("`{}`", name.escape_debug());
         // During a replacement two members share a name, and the new one is meant.
         let named = self.members.iter().filter(|member| member.name == name);
+        let is_replacing = named.clone().count() > 1;
         let member = named.min_by_key(|member| (member.role == "leaving", member.role == "voter"));
         let Some(MemberStatus { address, role, .. }) = member else {
             let names: Vec<_> = self.members.iter().map(|member| quoted(&member.name)).collect();
@@ -56,12 +60,14 @@ impl Status {
         let name = quoted(name);
         match role.as_str() {
             "leaving" => refuse(Why::InProgress, format!("{name} is being removed")),
-            "voter" if address.is_empty() => Ok(None),
+            _ if is_replacing => Err(ChangeError::Timeout { begun: true }),
+            // Another node may be waiting at the address of a member that is down.
+            "voter" if address.is_empty() || !is_connected => Ok(None),
             _ if address.is_empty() => refuse(
                 Why::NobodyThere,
                 format!("learner {name} has no address: restart it with a listen address"),
             ),
-            "learner" if !is_connected => refuse(
+            _ if !is_connected => refuse(
                 Why::Unready,
                 format!(
                     "learner {name} at {} is not connected to {}, so it was not promoted: start \
@@ -98,9 +104,11 @@ mod tests {
 
     #[test]
     fn the_role_and_the_address_decide() {
-        let add = |address: &str| Ok(Some(MemberChange::AddVoter { address: address.into() }));
-        assert_eq!(promotion(&[("voter", "old:1"), ("joining", "new:1")]), add("new:1"));
-        assert_eq!(promotion(&[("leaving", "old:1"), ("voter", "new:1")]), add("new:1"));
+        for replacement in [["voter", "joining"], ["leaving", "voter"]] {
+            assert_eq!(promotion(&replacement.map(|role| (role, "b:1"))), Err("ETIMEDOUT".into()));
+        }
+        assert_eq!(promotion(&[("voter", "b:1")]), Ok(None));
+        assert_eq!(promotion(&[("joining", "b:1")]), Err("EUNREADY".into()));
         assert_eq!(promotion(&[("voter", "")]), Ok(None));
         assert_eq!(promotion(&[("learner", "")]), Err("ENOBODYTHERE".into()));
         assert_eq!(promotion(&[("learner", "b:1")]), Err("EUNREADY".into()));

@@ -52,6 +52,7 @@ pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
         }
     }
     findings.extend(authority(survey));
+    findings.extend(revocations(survey));
     findings.extend(mode(survey));
     findings
 }
@@ -87,6 +88,19 @@ fn authority(survey: &Survey) -> Option<Finding> {
         format!("the CA `{}` {verb} at {}", ca.subject, date(ca.not_after, now)),
         "replace the CA in three steps, each of which prints the next. The next step is",
         format!("skiff cert rotate-ca CERTS_DIR {step}"),
+    ))
+}
+
+/// Nodes that still accept a certificate that another node knows to be revoked.
+fn revocations(survey: &Survey) -> Option<Finding> {
+    let most = nodes(survey).map(|(_, tls)| tls.revoked).max()?;
+    let behind = nodes(survey).filter(|(_, tls)| tls.revoked < most);
+    let behind = Some(names(behind.map(|(status, _)| &status.id))).filter(|all| !all.is_empty())?;
+    Some(Finding::warning(
+        "tls-revocations-differ",
+        format!("revoked certificates may still be accepted by {behind}, whose list is shorter"),
+        "copy the current list into each node's --tls directory",
+        "cp CERTS_DIR/ca/crl.pem TLS_DIR/",
     ))
 }
 
