@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn the_role_and_the_address_decide() {
         for replacement in [["voter", "joining"], ["leaving", "voter"]] {
-            assert_eq!(promotion(&replacement.map(|role| (role, "b:1"))), Err("ETIMEDOUT".into()));
+            assert_eq!(promotion(&replacement.map(|role| (role, "b:1"))), Err("ETIMEOUT".into()));
         }
         assert_eq!(promotion(&[("voter", "b:1")]), Ok(None));
         assert_eq!(promotion(&[("joining", "b:1")]), Err("EUNREADY".into()));
