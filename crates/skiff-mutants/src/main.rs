@@ -20,6 +20,9 @@ const RUN: &str = "run --package skiff-cli";
 const TEST: &str = "test --package skiff-cli --package skiff-sim --no-fail-fast \
                     --test explore_mutants --test crash_points_mutants --test leases";
 
+/// The program links these crates, but a simulation spends no time in them.
+const UNOPTIMISED: [&str; 5] = ["skiff", "skiff-cli", "skiff-kv", "skiff-redb", "skiff-tcp"];
+
 fn main() -> ExitCode {
     run().unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
@@ -45,6 +48,9 @@ fn run() -> Result<ExitCode> {
 
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(action.split_whitespace()).arg("--release");
+    for package in UNOPTIMISED {
+        cargo.arg(format!("--config=profile.release.package.{package}.opt-level=0"));
+    }
     cargo.arg("--manifest-path").arg(copy.join("Cargo.toml"));
     // The copy's `skiff` must not replace the normal one. Only intermediate artifacts are shared,
     // which saves compiling third-party crates again (with Cargo 1.91 or later).
