@@ -48,6 +48,13 @@ fn run() -> Result<ExitCode> {
 
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(action.split_whitespace()).arg("--release");
+    // `cargo run` sets these for this program, and ring is rebuilt whenever they change.
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&name);
+        }
+    }
     for package in UNOPTIMISED {
         cargo.arg(format!("--config=profile.release.package.{package}.opt-level=0"));
     }
