@@ -1,4 +1,4 @@
-//! Reads a holder's directory, whichever tool created it, and judges whether it is usable.
+//! Reads a holder's directory, whichever tool created it, and checks whether it is usable.
 
 use std::path::Path;
 
