@@ -131,6 +131,39 @@ impl Change {
     }
 }
 
+/// A change as the leader tracks it. [`Change`] is exhaustive, so it cannot name a demotion.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Goal {
+    Change(Change),
+    Demote(NodeId),
+}
+
+impl Goal {
+    pub(crate) fn begin(&self, members: &Membership) -> Result<Membership, Reject> {
+        match self {
+            Self::Change(change) => change.begin(members),
+            Self::Demote(id) => members.demote(*id),
+        }
+    }
+
+    pub(crate) const fn added_node(&self) -> Option<NodeId> {
+        let Self::Change(change) = self else { return None };
+        change.added_node()
+    }
+
+    pub(crate) fn is_done(&self, members: &Membership) -> bool {
+        match self {
+            Self::Change(change) => change.is_done(members),
+            Self::Demote(id) => !members.is_joint() && members.learners.contains(id),
+        }
+    }
+
+    pub(crate) fn superseded(&self, members: &Membership) -> Option<Reject> {
+        let Self::Change(change) = self else { return None };
+        change.superseded(members)
+    }
+}
+
 /// Rejects a node that could not read the entries allowed at `level`.
 fn require_level(level: u32, id: NodeId, node: &Node) -> Result<(), Reject> {
     if node.feature_level() >= level { Ok(()) } else { Err(Reject::TooOld { node: id }) }
@@ -203,6 +236,21 @@ impl Membership {
         }
         let mut next = self.enter_joint(voters);
         next.forget_promotions(id);
+        Ok(next)
+    }
+
+    /// Makes a member a learner. While the membership is joint, a demoted voter is both a learner
+    /// and an outgoing voter.
+    fn demote(&self, id: NodeId) -> Result<Self, Reject> {
+        let mut pending = self.wishes.iter().filter_map(|(new, old)| Some([*new, (*old)?]));
+        if !self.contains(id) {
+            return Err(Reject::UnknownNode { node: id });
+        } else if pending.any(|replacement| replacement.contains(&id)) {
+            return Err(Reject::ChangeInProgress);
+        }
+        let mut next = if self.voters.contains(&id) { self.without(id)? } else { self.clone() };
+        next.wishes.remove(&id);
+        next.learners.insert(id);
         Ok(next)
     }
 

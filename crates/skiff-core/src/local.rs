@@ -7,6 +7,7 @@ use crate::{
     config::{Config, Options},
     entry::{Entry, Payload},
     error::Fatal,
+    lease::Leasing,
     loads::Loads,
     log::Log,
     membership::Membership,
@@ -47,6 +48,8 @@ pub(crate) struct Local {
     pub(crate) deferred_compaction: Index,
     /// See [`Raft::set_commit_interval`](crate::Raft::set_commit_interval).
     pub(crate) commit_interval: u64,
+    /// Present if leases are enabled.
+    pub(crate) leasing: Option<Leasing>,
 }
 
 impl Local {
@@ -77,8 +80,8 @@ impl Local {
         (min.saturating_mul(factor), max.saturating_mul(factor))
     }
 
-    /// Whether this node may start an election: it is a voter or its removal is still uncommitted
-    /// (dissertation 4.2.2), its disk is working, and its term can be incremented.
+    /// Whether this node may start an election: it is a voter or its removal or demotion is still
+    /// uncommitted (dissertation 4.2.2), its disk is working, and its term can be incremented.
     pub(crate) fn may_campaign(&self) -> bool {
         let (index, membership) = self.members.latest();
         // A node that no known membership includes is joining, or missed its time as a member.
@@ -86,7 +89,10 @@ impl Local {
             && !membership.voters.is_empty()
             && *index > self.log.committed
             && self.members.ever_contained(self.id());
-        (membership.is_voter(self.id()) || outside)
+        let demoted = membership.learners.contains(&self.id())
+            && *index > self.log.committed
+            && self.members.at(index.prev()).1.is_voter(self.id());
+        (membership.is_voter(self.id()) || outside || demoted)
             && !self.removed
             && self.hard.term.next() > self.hard.term
             && !self.is_disk_stuck()

@@ -17,7 +17,8 @@ pub struct Membership {
     pub voters: BTreeSet<NodeId>,
     /// The old voters while joint; otherwise empty.
     pub outgoing: BTreeSet<NodeId>,
-    /// Members that receive the log but do not count towards a quorum.
+    /// Members that receive the log but do not count towards a quorum. A voter whose demotion is in
+    /// progress is also in `outgoing`, and counts there.
     pub learners: BTreeSet<NodeId>,
     /// The details of every member.
     pub nodes: BTreeMap<NodeId, Node>,

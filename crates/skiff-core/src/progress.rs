@@ -42,6 +42,10 @@ pub(crate) struct Progress {
     pub(crate) commit_sent_at: Instant,
     pub(crate) round_sent: Round,
     pub(crate) round_acked: Round,
+    /// See [`Raft::set_promise`](crate::Raft::set_promise).
+    pub(crate) promise: u64,
+    /// The peer supports no election before this instant of the leader's clock.
+    pub(crate) promised_until: Instant,
     /// The time of the last reply; initially, when the leader started tracking the peer.
     pub(crate) last_contact: Instant,
     pub(crate) has_replied: bool,

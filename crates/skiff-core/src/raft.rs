@@ -14,6 +14,7 @@ use alloc::{boxed::Box, vec::Vec};
 use self::{compaction::SnapshotPoint, invariants::PreviousState};
 use crate::{
     apply::ApplyQueue,
+    change::Goal,
     config::{Config, Recovered},
     entry::Entry,
     error::{Fatal, LoadError, Reject, StartError, TransferFailure},
@@ -82,6 +83,7 @@ impl Raft {
             removed: false,
             deferred_compaction: Index::ZERO,
             commit_interval: 0,
+            leasing: None,
         };
         let role = Role::Follower(Follower::new(&mut local, None));
         local.outbox.event(Event::State(StateName::Follower));
@@ -101,9 +103,26 @@ impl Raft {
         if self.stopped.is_some() {
             return self.reject_stopped(&input);
         }
+        self.advance(now, |raft| raft.dispatch(input));
+    }
+
+    /// Turns a voter into a learner, or cancels a learner's pending promotion. It is a membership
+    /// change like those of [`Input::ChangeMembership`], with the same responses. A leader that is
+    /// demoted transfers leadership once the change is committed.
+    pub fn demote(&mut self, now: Instant, token: Token, id: NodeId) {
+        if self.stopped.is_some() {
+            return self.local.reject(token, Reject::Stopped { position: None });
+        }
+        self.advance(now, |raft| {
+            raft.as_leader(token, |leader, local| leader.change(local, token, Goal::Demote(id)));
+        });
+    }
+
+    /// Runs one step at `now`, and the checks that follow every step.
+    fn advance(&mut self, now: Instant, step: impl FnOnce(&mut Self)) {
         let before = self.local.config.check_invariants.then(|| PreviousState::of(self));
         self.local.now = self.local.now.max(now);
-        self.dispatch(input);
+        step(self);
         self.settle_transfer();
         self.check_removal();
         if let Some(before) = before
@@ -129,7 +148,9 @@ impl Raft {
                 self.as_leader(token, |leader, local| leader.begin_transfer(local, token, to));
             }
             Input::ChangeMembership { token, change } => {
-                self.as_leader(token, |leader, local| leader.change(local, token, change));
+                self.as_leader(token, |leader, local| {
+                    leader.change(local, token, Goal::Change(change))
+                });
             }
             Input::Cancel { token } => self.cancel(token),
             Input::SetMembership { membership } => self.set_membership(*membership),
@@ -175,6 +196,9 @@ impl Raft {
             return Some(Output::Persist(write));
         }
         if let Some((to, message)) = self.next_send() {
+            if let (Message::TimeoutNow, Role::Leader(leader)) = (&message, &mut self.role) {
+                leader.lease.forfeit();
+            }
             return Some(Output::Send { to, term: self.local.hard.term, message });
         }
         self.next_work().or_else(|| self.local.outbox.ready.pop_front())
@@ -196,7 +220,9 @@ impl Raft {
             return;
         }
         match message {
-            Message::Vote { last, .. } => return self.handle_vote_request(from, last),
+            Message::Vote { last, transfer } => {
+                return self.handle_vote_request(from, last, transfer);
+            }
             Message::ReadIndex { batch } if !self.is_leader() => {
                 let reply = Message::ReadIndexReply { batch, index: None };
                 return self.local.send(from, reply);

@@ -1,6 +1,6 @@
 //! Basic types: terms, indexes, identifiers and time.
 
-use core::fmt;
+use core::{fmt, ops::Add, time::Duration};
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
@@ -67,6 +67,23 @@ number! {
 number! {
     /// The timestamp of an entry, in nanoseconds. It never decreases along the log.
     LogTime
+}
+
+impl LogTime {
+    /// The log time that has passed since `earlier`; zero if `earlier` is later.
+    #[must_use]
+    pub const fn since(self, earlier: Self) -> Duration {
+        Duration::from_nanos(self.0.saturating_sub(earlier.0))
+    }
+}
+
+/// Saturates at the maximum, which is 584 years.
+impl Add<Duration> for LogTime {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
+    }
 }
 
 /// Identifies one incarnation of a node: 128 random bits generated with its data directory.

@@ -2,7 +2,7 @@
 //! recognise states it has visited.
 //!
 //! Times are hashed relative to now, and capped where a larger value makes no difference. Omitted
-//! are write and load IDs, the configuration, the RNG (see [`Raft::load_dice`]), payloads (implied
+//! are write and load IDs, the configuration, leases, the RNG (see [`Raft::load_dice`]), payloads (implied
 //! by Log Matching) and the next heartbeat time, so the checker must always advance by a full
 //! heartbeat interval. A collision can hide states, but cannot produce an unreachable one.
 

@@ -92,6 +92,12 @@ impl Raft {
         matches!(self.role, Role::Leader(_))
     }
 
+    /// Whether this node leads and its state machine has applied every entry of earlier terms.
+    #[must_use]
+    pub fn is_caught_up_leader(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if self.local.apply.applied >= leader.term_start)
+    }
+
     /// The leader of the current term, if known.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {

@@ -42,9 +42,11 @@ impl Raft {
         false
     }
 
-    /// Whether vote requests are rejected because a leader is active (4.2.3).
+    /// Whether vote requests are rejected because a leader is active (4.2.3) or may hold a lease.
     fn refuses_votes(&self) -> bool {
-        self.local.config.options.refuse_while_led && self.role.has_recent_leader(&self.local)
+        let is_led =
+            self.local.config.options.refuse_while_led && self.role.has_recent_leader(&self.local);
+        is_led || self.local.promise_left() > 0
     }
 
     /// Replies whether this node would vote for `from` in term `campaign`.
@@ -63,13 +65,16 @@ impl Raft {
 
     /// Handles RequestVote in the current term. The receiver's membership may be out of date, so it
     /// is not consulted: the candidate decides whether the vote counts (4.1).
-    pub(crate) fn handle_vote_request(&mut self, from: NodeId, last: Position) {
+    pub(crate) fn handle_vote_request(&mut self, from: NodeId, last: Position, transfer: bool) {
         // A node votes for at most one candidate per term (3.4). Any two majorities overlap, so at
         // most one candidate wins the term (Election Safety).
         let vote = self.local.hard.vote;
         let has_leader = self.role.leader(self.local.id()).is_some();
         let free = vote == Some(from) || (vote.is_none() && !has_leader);
-        let may_vote = matches!(self.role, Role::Follower(_) | Role::PreCandidate(_));
+        // Another message may have raised the term since the promise was made.
+        let is_released = transfer || self.local.promise_left() == 0;
+        let may_vote =
+            is_released && matches!(self.role, Role::Follower(_) | Role::PreCandidate(_));
         // The candidate's log must be at least as up to date as the voter's (3.6.1). Every majority
         // includes a holder of each committed entry, so the winner has them all.
         let up_to_date = last.is_as_up_to_date_as(self.local.log.last);

@@ -57,14 +57,15 @@ impl Follower {
     }
 
     /// Starts a pre-vote early if the connection to the leader closed. If the leader is still
-    /// healthy, the pre-vote fails without disrupting it.
+    /// healthy, the pre-vote fails without disrupting it. A lease promise is kept first.
     pub(crate) fn unreachable(&mut self, local: &mut Local, node: NodeId) {
         if self.leader != Some(node) || !local.config.options.pre_vote {
             return;
         }
         self.last_contact = None;
         if let Some(at) = local.election_deadline {
-            let soon = local.now.after(local.rng.between(0, local.config.heartbeat_interval));
+            let released = local.now.after(local.promise_left());
+            let soon = released.after(local.rng.between(0, local.config.heartbeat_interval));
             local.election_deadline = Some(at.min(soon));
         }
     }
@@ -148,6 +149,7 @@ impl Follower {
             Some(_) => {}
         }
         self.last_contact = Some(local.now);
+        local.promise();
         local.failed_elections = 0;
         local.restart_election_timer();
         true

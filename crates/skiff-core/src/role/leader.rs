@@ -1,6 +1,7 @@
 //! The leader role (dissertation 3.5): proposals, heartbeats, check-quorum and stepping down.
 
 mod commit;
+mod lease;
 pub(crate) mod membership_change;
 mod read_index;
 mod replication;
@@ -10,7 +11,7 @@ mod transfer;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(crate) use self::read_index::Reader;
-use self::{membership_change::Changes, read_index::Read};
+use self::{lease::LeaseTracker, membership_change::Changes, read_index::Read};
 use crate::{
     apply::remove_first,
     entry::{Entry, Payload},
@@ -47,6 +48,7 @@ pub(crate) struct Leader {
     /// An index that another voter holds but is not yet durable locally, and since when.
     pub(crate) behind_voter: Option<(Index, Instant)>,
     pub(crate) reads: VecDeque<Read>,
+    pub(crate) lease: LeaseTracker,
     pub(crate) transfer: Option<Transfer>,
     pub(crate) tried_disk_transfer: bool,
     pub(crate) changes: Changes,
@@ -67,6 +69,7 @@ impl Leader {
             changes: Changes::new(last, local.now),
             ..Self::default()
         };
+        leader.lease.round_began(leader.round, local);
         leader.sync_peers(local);
         if local.config.options.noop {
             leader.term_start = local.append_own(Payload::Noop, LogTime::ZERO);
@@ -91,6 +94,7 @@ impl Leader {
         for id in others {
             self.peers.entry(id).or_insert_with(|| Progress::new(next, local.now, floor));
         }
+        self.update_lease(local);
     }
 
     pub(crate) fn step(&mut self, local: &mut Local, from: NodeId, message: Message) -> Transition {

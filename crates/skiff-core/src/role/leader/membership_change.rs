@@ -7,7 +7,7 @@ use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
 use super::Leader;
 use crate::{
-    change::Change,
+    change::Goal,
     entry::Payload,
     error::Reject,
     local::Local,
@@ -26,16 +26,16 @@ const LEAVE_TIMEOUTS: u64 = 2;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
     /// A change that has not started, and when it was requested.
-    pub(crate) waiting: Option<(Token, Change, Instant)>,
+    pub(crate) waiting: Option<(Token, Goal, Instant)>,
     /// Requests whose change has started.
-    pub(crate) started: Vec<(Token, Change)>,
+    pub(crate) started: Vec<(Token, Goal)>,
     /// The change in progress, if it was requested through this leader.
-    pub(crate) active: Option<Change>,
+    pub(crate) active: Option<Goal>,
     pub(crate) leaving: Option<Leaving>,
     pub(crate) catch_up: CatchUp,
 }
 
-/// The state of a leader whose own removal is committed.
+/// The state of a leader whose own removal or demotion is committed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leaving {
     pub(crate) since: Instant,
@@ -67,9 +67,9 @@ impl Changes {
 
 impl Leader {
     /// Accepts a change request. It waits for any change that no local caller requested.
-    pub(crate) fn change(&mut self, local: &mut Local, token: Token, change: Change) {
-        let is_other = |active: &Change| *active != change;
-        let has_caller = |(one, ..): &(Token, Change, Instant)| *one != Token::ZERO;
+    pub(crate) fn change(&mut self, local: &mut Local, token: Token, change: Goal) {
+        let is_other = |active: &Goal| *active != change;
+        let has_caller = |(one, ..): &(Token, Goal, Instant)| *one != Token::ZERO;
         let Changes { waiting, started, active, leaving, .. } = &mut self.changes;
         if local.config.options.fixed_membership {
             return local.respond(token, Err(Reject::FixedMembership));
@@ -97,7 +97,7 @@ impl Leader {
         let (index, membership) = (*index, Arc::clone(membership));
         let is_committed = index <= local.log.committed;
         let settled = is_committed && !membership.is_joint() && membership.wishes.is_empty();
-        if settled && self.changes.is_idle() && membership.contains(local.id()) {
+        if settled && self.changes.is_idle() && membership.is_voter(local.id()) {
             return;
         }
         if !self.has_committed_in_term(local) {
@@ -122,7 +122,7 @@ impl Leader {
         }
         self.changes.active = None;
         self.complete_changes(local, &membership);
-        if !membership.contains(local.id()) {
+        if !membership.is_voter(local.id()) {
             return self.leave(local, &membership);
         }
         let next = self.begin_waiting(local, &membership);
@@ -188,7 +188,7 @@ impl Leader {
     pub(super) fn expire_waiting(&mut self, local: &mut Local) {
         let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
         let overdue =
-            |(_, _, since): &mut (Token, Change, Instant)| local.now >= since.after(timeout);
+            |(_, _, since): &mut (Token, Goal, Instant)| local.now >= since.after(timeout);
         let Some((token, change, _)) = self.changes.waiting.take_if(overdue) else { return };
         let next = change.begin(local.membership());
         let node = next.ok().and_then(|next| self.first_unready(local, &next.voters));
@@ -241,8 +241,8 @@ impl Leader {
         }
     }
 
-    /// Transfers leadership after this leader's removal is committed (4.2.2). The successor must
-    /// hold the whole log and know that it is committed.
+    /// Transfers leadership after this leader's removal or demotion is committed (4.2.2). The
+    /// successor must hold the whole log and know that it is committed.
     fn leave(&mut self, local: &mut Local, membership: &Membership) {
         if let Some((token, ..)) = self.changes.waiting.take() {
             local.respond(token, Err(Reject::NotLeader { leader: None }));

@@ -46,6 +46,7 @@ impl Leader {
 
     pub(super) fn begin_round(&mut self, local: &mut Local) {
         self.round = self.round.next();
+        self.lease.round_began(self.round, local);
         // A sole voter confirms its own round.
         self.confirm_reads(local);
     }

@@ -61,6 +61,7 @@ impl Leader {
                 progress.handle_mismatch(local, from, reply, (prev, hint));
             }
         }
+        self.extend_lease(local, from, reply.round);
         self.confirm_reads(local);
     }
 
