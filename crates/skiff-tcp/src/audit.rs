@@ -15,6 +15,7 @@ pub(crate) fn describe(request: &Request, is_reading: impl FnOnce() -> bool) -> 
         Ask::Change(change) => format!("{change:?}"),
         Ask::Transfer { to: Some(name) } => format!("Transfer to {name:?}"),
         Ask::Transfer { to: None } => "Transfer".to_owned(),
+        Ask::Demote { name } => format!("Demote {name:?}"),
         Ask::Snapshot => "Snapshot".to_owned(),
         Ask::Compare => "Compare".to_owned(),
         Ask::Backup { position: None, .. } => "Backup".to_owned(),

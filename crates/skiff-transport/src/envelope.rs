@@ -1,5 +1,7 @@
 //! What travels between nodes, and between clients and nodes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use skiff_core::{Entry, Index, LogTime, Membership, Message, NodeId, Position, Term};
 
@@ -54,6 +56,7 @@ impl Envelope {
         match &self.body {
             Body::Request(request) => match &request.ask {
                 Ask::Command(bytes)
+                | Ask::IndexedCommand(bytes)
                 | Ask::Query { query: bytes, .. }
                 | Ask::Session(
                     SessionAsk::Command { command: bytes, .. }
@@ -123,6 +126,19 @@ pub enum Body {
         /// `false` from the leader, and `true` from a member that could take over.
         is_reply: bool,
     },
+    /// The sender's settings for leases and leader placement. Follows each hello to a member,
+    /// unless the sender uses neither.
+    Profile(Profile),
+}
+
+/// The body of [`Body::Profile`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Profile {
+    /// The nanoseconds after each Append for which the sender supports no election.
+    pub lease_promise: u64,
+    /// The sender's priority as a leader; zero while it is unfit to lead.
+    pub priority: u32,
 }
 
 /// The body of [`Body::Admission`].
@@ -452,6 +468,14 @@ pub enum Ask {
     Time,
     /// Changes the membership.
     Change(MemberChange),
+    /// Turns a voter into a learner.
+    Demote {
+        /// The member's name.
+        name: String,
+    },
+    /// Like [`Command`](Self::Command), but the response starts with the command's log index, as a
+    /// little-endian `u64`.
+    IndexedCommand(Bytes),
 }
 
 impl Ask {
@@ -530,10 +554,24 @@ pub enum Consistency {
     Linearizable,
     /// The read sees this node's applied state without waiting. It may be arbitrarily stale.
     Local,
-    /// A linearizable read that relies on the leader's lease instead of a quorum. Not implemented.
+    /// Like [`Linearizable`](Self::Linearizable), but a leader that holds a lease needs no round
+    /// trip. Requires leases to be enabled, and relies on their bound on clock drift.
     Lease,
-    /// The read is stale by at most this many milliseconds. Not implemented.
+    /// The read sees every command acknowledged at least this many milliseconds before it began. A
+    /// node that has confirmed its state that recently needs no round trip.
     BoundedStale(u64),
+    /// The read waits until this node has applied the entry at this index. With the index of a
+    /// command, it sees that command on any node.
+    #[doc(alias = "read-your-writes")]
+    AtLeast(Index),
+}
+
+impl Consistency {
+    /// [`BoundedStale`](Self::BoundedStale) for a duration, rounded down to milliseconds.
+    #[must_use]
+    pub fn max_age(age: Duration) -> Self {
+        Self::BoundedStale(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
+    }
 }
 
 /// The body of [`Body::Answer`].

@@ -31,8 +31,9 @@ const fn required_role(ask: &Ask) -> Role {
     match ask {
         Ask::Query { .. } | Ask::Status | Ask::Fate { .. } => Role::Read,
         // Asking for the time can append an entry.
-        Ask::Command(_) | Ask::Session(_) | Ask::Time => Role::Write,
+        Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_) | Ask::Time => Role::Write,
         Ask::Change(_)
+        | Ask::Demote { .. }
         | Ask::Transfer { .. }
         | Ask::Snapshot
         | Ask::Backup { .. }

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::envelope::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
-    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal,
-    Request, SessionAsk, SnapshotPiece, Standing,
+    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
+    Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 /// Decodes all of `bytes` as one envelope. Entry payloads and large commands are not copied, so
@@ -94,6 +94,10 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
         body::PROGRESS => {
             let pb::Progress { applied, is_reply } = pb::Progress::decode(part)?;
             return Ok(Body::Progress { applied: Index(applied), is_reply });
+        }
+        body::PROFILE => {
+            let pb::Profile { lease_promise, priority } = pb::Profile::decode(part)?;
+            return Ok(Body::Profile(Profile { lease_promise, priority }));
         }
         body::FETCHED => return fetched(part).map(|it| Body::Fetched(Box::new(it))),
         body::PRE_VOTE => {
@@ -279,20 +283,24 @@ const fn got(it: pb::Got) -> Got {
 /// A command of so many bytes is copied out of what was read.
 const SMALL: usize = 16 << 10;
 
+/// Copies a small command, which would keep the whole read buffer alive in the log's cache.
+fn detached(command: Bytes) -> Bytes {
+    if command.len() <= SMALL { Bytes::copy_from_slice(&command) } else { command }
+}
+
 fn request(part: Bytes) -> Result<Request, WireError> {
     let it = pb::Request::decode(part.clone())?;
     let ask = match it.ask {
-        // It stays in the log's cache for long, and all that was read with it would stay as well.
-        Some(pb::request::Ask::Command(command)) if command.len() <= SMALL => {
-            Ask::Command(Bytes::copy_from_slice(&command))
-        }
-        Some(pb::request::Ask::Command(command)) => Ask::Command(command),
+        Some(pb::request::Ask::Command(command)) => Ask::Command(detached(command)),
+        Some(pb::request::Ask::IndexedCommand(command)) => Ask::IndexedCommand(detached(command)),
+        Some(pb::request::Ask::Demote(name)) => Ask::Demote { name },
         Some(pb::request::Ask::Query(it)) => {
             let consistency = match it.consistency {
                 0 => Consistency::Linearizable,
                 1 => Consistency::Local,
                 2 => Consistency::Lease,
                 3 => Consistency::BoundedStale(it.max_age_ms),
+                4 => Consistency::AtLeast(Index(it.index)),
                 number => return Err(WireError::Unknown { what: "consistency", number }),
             };
             Ask::Query { query: it.query, consistency }

@@ -43,6 +43,10 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
             let it = pb::Progress { applied: applied.0, is_reply: *is_reply };
             message::encode(body::PROGRESS, &it, out);
         }
+        Body::Profile(it) => {
+            let it = pb::Profile { lease_promise: it.lease_promise, priority: it.priority };
+            message::encode(body::PROFILE, &it, out);
+        }
         Body::Fetched(it) => entries::encode(body::FETCHED, &fetched(it), out),
         Body::Offer(it) => message::encode(body::OFFER, &offer(it), out),
         Body::Piece(it) => message::encode(body::PIECE, &piece(it), out),
@@ -190,13 +194,15 @@ fn request(request: &Request) -> pb::Request {
         Ask::Command(command) => pb::request::Ask::Command(command.clone()),
         Ask::Session(ask) => pb::request::Ask::Session(session(ask)),
         Ask::Query { query, consistency } => {
-            let (consistency, max_age_ms) = match consistency {
-                Consistency::Linearizable => (0, 0),
-                Consistency::Local => (1, 0),
-                Consistency::Lease => (2, 0),
-                Consistency::BoundedStale(max_age_ms) => (3, *max_age_ms),
+            let (consistency, max_age_ms, index) = match consistency {
+                Consistency::Linearizable => (0, 0, 0),
+                Consistency::Local => (1, 0, 0),
+                Consistency::Lease => (2, 0, 0),
+                Consistency::BoundedStale(max_age_ms) => (3, *max_age_ms, 0),
+                Consistency::AtLeast(index) => (4, 0, index.0),
             };
-            pb::request::Ask::Query(pb::Query { query: query.clone(), consistency, max_age_ms })
+            let query = query.clone();
+            pb::request::Ask::Query(pb::Query { query, consistency, max_age_ms, index })
         }
         Ask::Status => pb::request::Ask::Status(pb::Status {}),
         Ask::Transfer { to } => {
@@ -214,6 +220,8 @@ fn request(request: &Request) -> pb::Request {
             pb::request::Ask::Fate(pb::Fate { instance, position })
         }
         Ask::Change(it) => pb::request::Ask::Change(change(it)),
+        Ask::Demote { name } => pb::request::Ask::Demote(name.clone()),
+        Ask::IndexedCommand(command) => pb::request::Ask::IndexedCommand(command.clone()),
     };
     pb::Request {
         id: request.id,

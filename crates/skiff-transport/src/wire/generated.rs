@@ -32,7 +32,7 @@ pub struct Envelope {
     /// Fields numbered 16 and above are bodies. Exactly one must be present.
     #[prost(
         oneof = "envelope::Body",
-        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
+        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -65,6 +65,8 @@ pub mod envelope {
         OldCopy(super::OldCopy),
         #[prost(message, tag = "27")]
         Progress(super::Progress),
+        #[prost(message, tag = "28")]
+        Profile(super::Profile),
         #[prost(message, tag = "30")]
         Piece(super::Piece),
         #[prost(message, tag = "31")]
@@ -244,6 +246,16 @@ pub struct Progress {
     #[prost(bool, tag = "2")]
     pub is_reply: bool,
 }
+/// The sender's settings for leases and leader placement. Follows a Hello, from feature level 3 on.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Profile {
+    /// The nanoseconds after each Append for which the sender supports no election.
+    #[prost(uint64, tag = "1")]
+    pub lease_promise: u64,
+    /// The sender's priority as a leader; zero while it is unfit to lead.
+    #[prost(uint32, tag = "2")]
+    pub priority: u32,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Request {
     #[prost(uint64, tag = "1")]
@@ -252,7 +264,10 @@ pub struct Request {
     pub timeout_ms: u64,
     #[prost(uint32, tag = "3")]
     pub hops: u32,
-    #[prost(oneof = "request::Ask", tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31")]
+    #[prost(
+        oneof = "request::Ask",
+        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33"
+    )]
     pub ask: ::core::option::Option<request::Ask>,
 }
 /// Nested message and enum types in `Request`.
@@ -281,6 +296,12 @@ pub mod request {
         Compare(super::Compare),
         #[prost(message, tag = "31")]
         LogTime(super::LogTime),
+        /// The name of the voter to turn into a learner.
+        #[prost(string, tag = "32")]
+        Demote(::prost::alloc::string::String),
+        /// A command whose response starts with its index, as a little-endian 64-bit number.
+        #[prost(bytes, tag = "33")]
+        IndexedCommand(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -319,11 +340,13 @@ pub struct Change {
 pub struct Query {
     #[prost(bytes = "bytes", tag = "1")]
     pub query: ::prost::bytes::Bytes,
-    /// 0 linearizable, 1 local, 2 lease, 3 at most `max_age_ms` old.
+    /// 0 linearizable, 1 local, 2 lease, 3 at most `max_age_ms` old, 4 at or after `index`.
     #[prost(uint32, tag = "2")]
     pub consistency: u32,
     #[prost(uint64, tag = "3")]
     pub max_age_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Status {}

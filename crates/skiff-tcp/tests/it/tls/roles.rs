@@ -22,11 +22,11 @@ fn examples() -> impl Iterator<Item = (&'static str, Envelope)> {
 
 fn least_role(name: &str) -> Role {
     match name.strip_prefix("request ") {
-        Some("query" | "stale query" | "status" | "fate") => Role::Read,
-        Some("command" | "log time") => Role::Write,
+        Some("query" | "stale query" | "query at an index" | "status" | "fate") => Role::Read,
+        Some("command" | "indexed command" | "log time") => Role::Write,
         Some(request) if request.ends_with("a session") => Role::Write,
         Some("transfer" | "snapshot" | "backup" | "compare") => Role::Admin,
-        Some("add learner" | "add voter" | "remove" | "replace") => Role::Admin,
+        Some("add learner" | "add voter" | "remove" | "replace" | "demotion") => Role::Admin,
         Some(other) => panic!("decide which role may send a request for {other}"),
         None => Role::Peer,
     }

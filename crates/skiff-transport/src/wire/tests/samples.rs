@@ -9,8 +9,8 @@ use skiff_core::{
 
 use crate::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
-    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal,
-    Request, SessionAsk, SnapshotPiece, Standing,
+    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
+    Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 pub(super) fn any_envelope() -> BoxedStrategy<Envelope> {
@@ -61,7 +61,8 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => text().prop_map(|reason| Body::OldCopy { reason }),
         1 => any::<(u64, bool)>()
             .prop_map(|(index, is_reply)| Body::Progress { applied: Index(index), is_reply }),
-        1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
+        1 => any::<(u64, u32)>().prop_map(|(lease_promise, priority)| Body::Profile(Profile { lease_promise, priority })),
+1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
         1 => any_offer().prop_map(|it| Body::Offer(Box::new(it))),
         1 => any_piece().prop_map(|it| Body::Piece(Box::new(it))),
         1 => any_got().prop_map(|it| Body::Got(Box::new(it))),
@@ -259,6 +260,7 @@ fn any_request() -> BoxedStrategy<Request> {
         Just(Consistency::Local),
         Just(Consistency::Lease),
         number().prop_map(Consistency::BoundedStale),
+        number().prop_map(|index| Consistency::AtLeast(Index(index))),
     ];
     let ask = prop_oneof![
         content().prop_map(Ask::Command),
@@ -273,6 +275,8 @@ fn any_request() -> BoxedStrategy<Request> {
             Ask::Session(SessionAsk::Single { key, until, command })
         }),
         Just(Ask::Time),
+        "[a-z]{0,9}".prop_map(|name| Ask::Demote { name }),
+        any::<Vec<u8>>().prop_map(|command| Ask::IndexedCommand(command.into())),
         option::of("[a-z]{1,9}").prop_map(|to| Ask::Transfer { to }),
         (any::<u128>(), position())
             .prop_map(|(instance, position)| Ask::Fate { instance, position }),
