@@ -4,13 +4,19 @@ mod checkpoints;
 mod clock;
 mod compare;
 mod digests;
+mod freshness;
 mod stall;
+mod timer;
 
 use std::mem;
 
 use skiff_core::{self as core, Entry, Index, Instant, LogTime, Position, Raft};
 
-use self::{checkpoints::Checkpoints, clock::Clock, digests::Digests, stall::Unapplied};
+use self::{
+    checkpoints::Checkpoints, clock::Clock, digests::Digests, freshness::Freshness,
+    stall::Unapplied,
+};
+pub(crate) use self::{freshness::REFRESH, timer::Timer};
 use crate::{context::Context, error::ReplicaError, local::Local};
 
 #[derive(Debug)]
@@ -24,6 +30,7 @@ pub(crate) struct Member {
     clock: Clock,
     checkpoints: Checkpoints,
     digests: Digests,
+    freshness: Freshness,
     /// The state machine's reason for failing at an entry.
     machine_error: Option<String>,
 }
@@ -42,6 +49,9 @@ pub(crate) struct MachineStart {
 impl Member {
     pub(crate) fn new(mut raft: Raft, start: MachineStart, local: &Local) -> Self {
         raft.set_commit_interval(local.policy.commit_interval);
+        if let Some(drift_ppm) = local.policy.lease_drift_ppm {
+            raft.enable_leases(drift_ppm);
+        }
         let applied = raft.status().applied;
         Self {
             raft,
@@ -51,6 +61,7 @@ impl Member {
             clock: Clock::new(start.time, local.now),
             checkpoints: Checkpoints::new(start.checkpoint, start.stored),
             digests: Digests::default(),
+            freshness: Freshness::default(),
             machine_error: None,
         }
     }

@@ -293,6 +293,20 @@ pub enum Event {
     },
     /// A [stalled](Self::MachineStalled) state machine has made progress.
     MachineResumed,
+    /// A voter became a learner.
+    #[non_exhaustive]
+    MemberDemoted {
+        /// The member's name.
+        name: String,
+        /// Its node ID.
+        node: NodeId,
+    },
+    /// The state machine's [timer](crate::StateMachine::timer) cannot fire as requested.
+    #[non_exhaustive]
+    TimerFailed {
+        /// The problem and its remedy.
+        reason: String,
+    },
 }
 
 /// Why a peer was rejected.

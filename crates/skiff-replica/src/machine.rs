@@ -88,6 +88,27 @@ pub trait StateMachine: Send + Sync + 'static {
     fn digest(&self) -> Option<u64> {
         None
     }
+
+    /// The log time at which the state machine next wants a command, and that command. Derive it
+    /// from the replicated state, cheaply: it is called after each batch and each restore.
+    ///
+    /// The leader appends the command once that time has come, so [`At::time`] is never earlier. It
+    /// is applied on every node like any other, and must clear or move the timer. A command that
+    /// was already in flight may have moved the timer too, so check the deadline in `apply`.
+    #[doc(alias("alarm", "wake", "schedule", "ttl"))]
+    fn timer(&self) -> Option<(LogTime, Self::Command)> {
+        None
+    }
+
+    /// Moves local fields, such as a `#[serde(skip)]` channel, out of the `previous` value. A restore
+    /// replaces a serde state as a whole, also when the node starts. Local fields must not affect
+    /// the replicated state or a response. Not called for a type that implements [`Snapshots`].
+    fn keep_local(&mut self, previous: Self)
+    where
+        Self: Sized,
+    {
+        drop(previous);
+    }
 }
 
 /// Optional read-only queries that remote clients can send to a state machine.
@@ -112,7 +133,8 @@ pub struct At {
     pub index: Index,
     /// The term in which the command was appended.
     pub term: Term,
-    /// The log time in nanoseconds. It is monotonic and pauses while there is no leader.
+    /// The log time in nanoseconds. It is monotonic, never runs ahead of real time, and pauses
+    /// while there is no leader.
     pub time: LogTime,
     /// A pseudorandom number that differs for each command.
     pub random: u64,

@@ -4,6 +4,7 @@
 pub(crate) mod admission;
 pub(crate) mod changes;
 pub(crate) mod peer_list;
+pub(crate) mod placement;
 pub(crate) mod removal;
 pub(crate) mod transfer;
 
@@ -61,6 +62,8 @@ fn emit_changes(before: &Membership, after: &Membership, local: &mut Local) {
             local.emit(Event::MemberJoined { name, node, address, voter: after.is_voter(node) });
         } else if after.is_voter(node) && !before.is_voter(node) {
             local.emit(Event::MemberPromoted { name, node });
+        } else if before.is_voter(node) && !after.is_voter(node) {
+            local.emit(Event::MemberDemoted { name, node });
         } else if address != info(before, node).address {
             local.emit(Event::MemberMoved { name, node, address });
         }

@@ -10,7 +10,7 @@ mod status;
 use std::collections::BTreeSet;
 
 use skiff_core::{Instant, Membership, Message, Node, NodeId};
-use skiff_transport::{Body, Envelope, Genesis, Hello};
+use skiff_transport::{Body, Envelope, Genesis, Hello, Profile};
 
 pub(crate) use self::{
     handshake::{MISNAMED, Verdict, verify_hello},
@@ -139,6 +139,10 @@ impl Peers {
         }
     }
 
+    pub(crate) fn set_profile(&mut self, link: LinkId, profile: Profile) {
+        self.links.set_profile(link, profile);
+    }
+
     /// Marks a connection as down. Returns the peer's ID if it has no other connection.
     pub(crate) fn disconnected(
         &mut self,
@@ -256,7 +260,8 @@ impl Peers {
                 | Body::Offer(_)
                 | Body::Piece(_)
                 | Body::Got(_)
-                | Body::Progress { .. },
+                | Body::Progress { .. }
+                | Body::Profile(_),
                 None,
             ) => None,
             (_, None) => Some(Received::BeforeHello),

@@ -55,6 +55,13 @@ pub struct Policy {
     pub stall_timeout: Option<u64>,
     /// See [`Raft::set_commit_interval`](skiff_core::Raft::set_commit_interval).
     pub commit_interval: u64,
+    /// Enables leases; see [`Raft::enable_leases`](skiff_core::Raft::enable_leases).
+    pub lease_drift_ppm: Option<u32>,
+    /// A leader transfers leadership to a fit voter whose priority is higher than its own.
+    pub priority: u32,
+    /// The node confirms once per `max_election_timeout` that its state is current, so that
+    /// bounded-staleness reads work for a while without a quorum. A priority implies it.
+    pub track_staleness: bool,
     classify: Option<fn(&Bytes) -> CommandClass>,
     is_extended: Option<fn(&Bytes) -> bool>,
 }
@@ -75,6 +82,10 @@ impl Policy {
             is_extended: Some(M::Command::is_extended),
             ..Self::default()
         }
+    }
+
+    pub(crate) const fn tracks_staleness(&self) -> bool {
+        self.track_staleness || self.priority > 0
     }
 
     /// Whether the command has an encoding that feature level 2 cannot decode.

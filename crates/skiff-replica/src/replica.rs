@@ -1,21 +1,23 @@
 //! The replica's entry points, and the dispatch of inputs and core outputs to its components.
 //!
-//! The submodules dispatch the rest: `messages` for connections, `routing` for requests, and
-//! `lifecycle` for changes of phase. They hold no state and only call components.
+//! The submodules dispatch the rest: `messages` for connections, `routing` and `reads` for
+//! requests, and `lifecycle` for changes of phase. They hold no state and only call components.
 
 mod lifecycle;
 mod messages;
 mod phase;
+mod reads;
 mod report;
 mod routing;
 
 use bytes::Bytes;
-use skiff_core::{self as core, Fault, Instant, Output, Raft, StateName, Token};
+use skiff_core::{self as core, Fault, Instant, LogTime, Output, Raft, StateName, Token};
 use skiff_storage::{Identity, Standing};
-use skiff_transport::Body;
+use skiff_transport::{Ask, Body};
 
 use self::phase::{Exit, Phase};
 use crate::{
+    apply::{REFRESH, Timer},
     bootstrap::{Bootstrap, restart},
     context::Context,
     error::{Leader, Outcome, Refused, ReplicaError, StartError},
@@ -27,6 +29,7 @@ use crate::{
     membership::{
         Roster, changes,
         peer_list::PeerListCheck,
+        placement::Placement,
         removal,
         transfer::{self, Shutdown},
     },
@@ -52,6 +55,8 @@ pub struct Replica {
     bootstrap: Bootstrap,
     roster: Roster,
     peer_list: PeerListCheck,
+    placement: Placement,
+    timer: Timer,
     snapshots: Snapshots,
     repair_server: RepairServer,
     /// Present until a restarted member has applied its log.
@@ -95,6 +100,8 @@ impl Replica {
             bootstrap: Bootstrap::new(founders, &local),
             roster: Roster::default(),
             peer_list: PeerListCheck::default(),
+            placement: Placement::default(),
+            timer: Timer::default(),
             snapshots: Snapshots::default(),
             repair_server: RepairServer::default(),
             replay: Replay::at_start(log.last, &local),
@@ -124,15 +131,41 @@ impl Replica {
     /// Handles one input. An earlier `now` than before counts as the latest one seen. After
     /// [`Job::Stop`], requests are refused and all other inputs ignored.
     pub fn step(&mut self, now: Instant, input: Input) {
+        let token = if let Input::Call { token, .. } = input { Some(token) } else { None };
+        self.advance(now, token, |replica| replica.dispatch(input));
+    }
+
+    /// Like an [`Input::Call`], for the requests that [`Call`] cannot express: [`Ask::Demote`] and
+    /// [`Ask::IndexedCommand`]. If the latter completes with a [`Job::Apply`], its index is there.
+    pub fn ask(&mut self, now: Instant, token: Token, ask: Ask, deadline: Instant) {
+        self.advance(now, Some(token), |replica| {
+            replica.local_request(token, ask, deadline);
+            Ok(())
+        });
+    }
+
+    /// Reports the state machine's [timer](crate::Applier::timer). Call it once the state machine is
+    /// open, and whenever a batch or a restore changes the timer, before reporting that job's result.
+    pub fn set_timer(&mut self, timer: Result<Option<(LogTime, Bytes)>, MachineError>) {
+        self.timer.set(timer.map_err(|error| error.reason), &mut self.cx.local);
+    }
+
+    /// Runs one step, and the checks that follow every step. `request` is the request that it opens.
+    fn advance(
+        &mut self,
+        now: Instant,
+        request: Option<Token>,
+        step: impl FnOnce(&mut Self) -> Result<(), ReplicaError>,
+    ) {
         self.cx.local.now = self.cx.local.now.max(now);
         if let Phase::Stopped = self.phase {
-            if let Input::Call { token, .. } = input {
+            if let Some(token) = request {
                 let reason = Refused::Stopped { outcome: Outcome::NotApplied, position: None };
                 self.cx.local.push(Job::Refuse { token, reason });
             }
             return;
         }
-        if let Err(error) = self.dispatch(input) {
+        if let Err(error) = step(self) {
             self.stop(Err(error));
         }
         if let Phase::New = self.phase {
@@ -141,6 +174,10 @@ impl Replica {
         self.check_replay();
         self.follow_membership();
         self.continue_shutdown();
+        self.timer.run(self.phase.member(), &mut self.cx);
+        if let Some(member) = self.phase.member() {
+            member.count_idle_time(&self.cx.local);
+        }
         self.cx.requests.trim();
     }
 
@@ -187,7 +224,7 @@ impl Replica {
             (self.snapshots.deadline(), self.shutdown.map(Shutdown::deadline));
         // A branch-free fold, since drivers call this after every step.
         let never = Instant(u64::MAX);
-        let all = [phase, machine, peers, requests, snapshots, shutdown];
+        let all = [phase, machine, peers, requests, snapshots, shutdown, self.timer.deadline()];
         Some(all.iter().fold(never, |next, at| next.min(at.unwrap_or(never))))
             .filter(|at| *at != never)
     }
@@ -226,6 +263,13 @@ impl Replica {
     #[must_use]
     pub fn raft(&self) -> Option<&Raft> {
         self.phase.view().raft
+    }
+
+    /// The state machine holds every command that was acknowledged before this instant.
+    #[must_use]
+    pub const fn current_at(&self) -> Option<Instant> {
+        let Phase::Member(member) = &self.phase else { return None };
+        member.current_at()
     }
 
     /// Whether the node is repairing a corrupt log.
@@ -472,6 +516,8 @@ impl Replica {
                 return Some(self.snapshots.restore(position, member, &cx.local));
             }
             Output::SendSnapshot { to, position } => self.snapshots.send(to, position, member, cx),
+            Output::ReadReady { token: REFRESH, .. } => member.refresh_completed(),
+            Output::Rejected { token: REFRESH, .. } => member.refresh_failed(),
             Output::ReadReady { token, index } => match *cx.requests.stage(token)? {
                 Stage::BackupBarrier => {
                     self.snapshots.await_snapshot(token, index, true, member, cx)
@@ -512,6 +558,9 @@ impl Replica {
                 Event::State(state.into())
             }
             core::Event::Leader { leader, term } => {
+                if cx.local.policy.tracks_staleness() {
+                    member.refresh(cx.local.now);
+                }
                 self.release_held();
                 Event::LeaderChanged {
                     leader: leader.and_then(|id| self.phase.view().contact(id)),

@@ -18,7 +18,7 @@ use skiff_transport::Answer;
 use self::{deadlines::Deadlines, order::Order, ring::Ring, stage::OVERHEAD};
 pub(crate) use self::{
     replay::Replay,
-    stage::{BackupRead, Operation, Stage},
+    stage::{BackupRead, ChangeRequest, Operation, Stage},
 };
 use crate::{
     error::{Outcome, Refused},
@@ -70,6 +70,8 @@ pub(crate) struct Requests {
     abandoned: BTreeMap<Token, usize>,
     /// Membership changes that a previous leader may have started.
     in_doubt: BTreeSet<Token>,
+    /// Commands whose encoded response starts with their index.
+    indexed: BTreeSet<Token>,
     /// After the state machine failed, a committed command may never be applied.
     has_machine_failed: bool,
 }
@@ -180,6 +182,7 @@ impl Requests {
         let stage = self.ring_mut(token).close(token)?;
         self.waiting_bytes -= stage.size();
         self.in_doubt.remove(&token);
+        self.indexed.remove(&token);
         let origin = if is_remote(token) { self.origins.remove(&token) } else { None };
         self.remote_bytes -= origin.map_or(0, |origin| origin.bytes);
         Some((stage, origin))
@@ -200,7 +203,21 @@ impl Requests {
         self.remote_bytes -= self.abandoned.remove(&token).unwrap_or(0);
     }
 
-    pub(crate) fn respond(&mut self, token: Token, response: Bytes) -> Option<Reply> {
+    pub(crate) fn set_indexed(&mut self, token: Token, is_indexed: bool) {
+        self.indexed.extend(is_indexed.then_some(token));
+    }
+
+    pub(crate) fn is_indexed(&self, token: Token) -> bool {
+        self.indexed.contains(&token)
+    }
+
+    pub(crate) fn respond(&mut self, token: Token, mut response: Bytes) -> Option<Reply> {
+        // The response to a forwarded command has its index already.
+        if self.is_indexed(token)
+            && let Some(Stage::Committed(position)) = self.stage(token)
+        {
+            response = [&position.index.0.to_le_bytes(), &response[..]].concat().into();
+        }
         Some(match self.close(token)?.1 {
             Some(Origin { link, id, .. }) => {
                 Reply::Remote(link, Answer { id, result: Ok(response) })

@@ -192,13 +192,22 @@ impl Sessions {
     }
 
     /// Replays an entry that the state machine has already applied, with its stored response.
-    pub(crate) fn replay(&mut self, entry: &Entry, op: SessionEntry, response: Option<&Bytes>) {
+    /// Returns whether the entry executed a command.
+    pub(crate) fn replay(
+        &mut self,
+        entry: &Entry,
+        op: SessionEntry,
+        response: Option<&Bytes>,
+    ) -> bool {
         let (id, number, verdict) = match op {
             SessionEntry::Begin { timeout, limits } => {
                 let _refused = self.begin(SessionId(entry.index.0), entry.time, timeout, limits);
-                return;
+                return false;
             }
-            SessionEntry::End { session } => return self.close(session),
+            SessionEntry::End { session } => {
+                self.close(session);
+                return false;
+            }
             SessionEntry::Command { session, number, .. } => {
                 (session, number, self.admit(session, number, entry.time))
             }
@@ -206,9 +215,10 @@ impl Sessions {
                 (session, 1, self.admit_single(session, until, entry.time, limits))
             }
         };
-        if let (Verdict::Execute, Some(response)) = (verdict, response) {
+        if let (Verdict::Execute, Some(response)) = (&verdict, response) {
             self.cache_response(id, number, response);
         }
+        verdict == Verdict::Execute
     }
 
     /// Closes a session at the client's request. A single-command session stays until it expires,

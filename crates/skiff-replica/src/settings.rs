@@ -23,7 +23,11 @@ pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
 /// | 1 | the base protocol |
 /// | 2 | digests |
 /// | 3 | extended serde encodings; members' state machine versions; declining a replacement |
-pub const FEATURE_LEVEL: u32 = 3;
+/// | 4 | leases; priorities; demotion; commands that return their index |
+pub const FEATURE_LEVEL: u32 = 4;
+
+/// From this feature level on, a node knows profiles, demotions and indexed commands.
+pub(crate) const APPLICATION_API: u32 = 4;
 /// From this feature level on, a new node that names itself as its former self replaces no member.
 pub(crate) const DECLINED_REPLACEMENT: u32 = 3;
 /// From this feature level on, a node decodes the extended forms of serde values.

@@ -109,6 +109,10 @@ impl From<StateName> for State {
 pub struct Health {
     /// See [`Replica::is_replaying`](crate::Replica::is_replaying).
     pub replaying: bool,
+    /// The node's [priority](crate::Policy::priority).
+    pub priority: u32,
+    /// The nanoseconds left of this leader's lease; `None` without a valid one.
+    pub lease: Option<u64>,
     /// Why the node refuses writes while it leads.
     pub writes_refused: Option<String>,
     /// Why the store's files are no longer in its directory.

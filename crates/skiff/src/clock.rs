@@ -1,5 +1,8 @@
-//! A node's monotonic clock, in nanoseconds since its start. It is the clock of the runtime that
-//! runs the driver, so it follows `tokio::time::pause` and `advance`.
+//! A node's monotonic clock, in nanoseconds since its start.
+//!
+//! An isolated node uses a system clock that keeps counting while the machine is suspended, or a
+//! lease could outlast its time. Any other node uses the clock of its runtime, and so follows
+//! `tokio::time::pause` and `advance`.
 
 use std::{sync::mpsc, time::Duration};
 
@@ -10,8 +13,9 @@ use tokio::time::Instant;
 const HOLD_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock {
-    origin: Instant,
+pub(crate) enum Clock {
+    Runtime(Instant),
+    System(u64),
 }
 
 /// Keeps a paused clock from advancing by itself, until dropped.
@@ -21,16 +25,27 @@ pub(crate) struct Hold {
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        Self { origin: Instant::now() }
+        Self::Runtime(Instant::now())
+    }
+
+    pub(crate) fn start_system() -> Self {
+        system_nanos().map_or_else(Self::start, Self::System)
     }
 
     pub(crate) fn now(self) -> replica::Instant {
-        replica::Instant(nanos(self.origin.elapsed()))
+        replica::Instant(match self {
+            Self::Runtime(origin) => nanos(origin.elapsed()),
+            Self::System(origin) => system_nanos().unwrap_or(origin).saturating_sub(origin),
+        })
     }
 
     /// Converts an instant of this clock to a tokio instant.
     pub(crate) fn runtime_instant(self, at: replica::Instant) -> Instant {
-        self.origin + Duration::from_nanos(at.0).min(FOREVER)
+        let (start, nanos) = match self {
+            Self::Runtime(origin) => (origin, at.0),
+            Self::System(_) => (Instant::now(), at.since(self.now())),
+        };
+        start + Duration::from_nanos(nanos).min(FOREVER)
     }
 
     /// Returns a hold for a job on another thread, if the clock has stood still since `earlier`.
@@ -38,12 +53,28 @@ impl Clock {
     /// An idle runtime advances a paused clock to its next timer, so the job would seem to take
     /// seconds. Tokio does not do that while a blocking task runs.
     pub(crate) fn hold(self, earlier: replica::Instant) -> Option<Hold> {
-        (self.now() == earlier).then(|| {
+        (matches!(self, Self::Runtime(_)) && self.now() == earlier).then(|| {
             let (release, released) = mpsc::channel();
             tokio::task::spawn_blocking(move || released.recv_timeout(HOLD_MAX));
             Hold { _release: release }
         })
     }
+}
+
+#[cfg(unix)]
+fn system_nanos() -> Option<u64> {
+    use rustix::time::{ClockId, clock_gettime};
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    let time = clock_gettime(ClockId::Boottime);
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    let time = clock_gettime(ClockId::Monotonic);
+    Duration::try_from(time).ok().map(nanos)
+}
+
+/// The standard clock of Windows keeps counting during sleep.
+#[cfg(not(unix))]
+const fn system_nanos() -> Option<u64> {
+    None
 }
 
 /// Finds out whether the current runtime's clock is paused.

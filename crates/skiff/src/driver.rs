@@ -4,32 +4,33 @@
 //! `machine` uses `storage` and `callers`; `network` uses none of them. Components return immediate
 //! results to the driver, and send later ones to its `mailbox`.
 
+pub(crate) mod applied;
 pub(crate) mod callers;
 pub(crate) mod machine;
 pub(crate) mod mailbox;
 pub(crate) mod network;
+pub(crate) mod publisher;
 pub(crate) mod reply;
 pub(crate) mod shutdown;
 pub(crate) mod storage;
 pub(crate) mod wakeups;
 
-use std::{future::poll_fn, mem, pin::Pin, task::Poll, time::Duration};
+use std::{future::poll_fn, mem, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, Event, Index, Input, Instant, Job, Outcome, Refused, Replica, storage::LogStore,
-    transport::Signal,
+    Call, Event, Index, Input, Instant, Job, Outcome, Refused, Replica, Token,
+    storage::LogStore,
+    transport::{Ask, Signal},
 };
-use tokio::{
-    runtime::{Handle, RuntimeFlavor},
-    time::Sleep,
-};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::{
     callers::{Caller, Callers},
     machine::{MachineLane, Work},
-    mailbox::{Mailbox, Message, Receiver, Request},
+    mailbox::{Mailbox, Message, Mode, Receiver, Request},
     network::Network,
+    publisher::Publisher,
     storage::Storage,
 };
 use crate::{
@@ -53,6 +54,7 @@ pub(crate) struct Components {
     pub(crate) machine: MachineLane,
     pub(crate) callers: Callers,
     pub(crate) telemetry: Telemetry,
+    pub(crate) publisher: Publisher,
 }
 
 pub(crate) struct Driver {
@@ -62,6 +64,7 @@ pub(crate) struct Driver {
     machine: MachineLane,
     callers: Callers,
     telemetry: Telemetry,
+    publisher: Publisher,
     mailbox: Mailbox,
     clock: Clock,
     now: Instant,
@@ -85,7 +88,7 @@ impl Driver {
         clock: Clock,
         slow_apply: Duration,
     ) -> Self {
-        let Components { network, storage, machine, callers, telemetry } = components;
+        let Components { network, storage, machine, callers, telemetry, publisher } = components;
         let now = clock.now();
         Self {
             replica,
@@ -94,6 +97,7 @@ impl Driver {
             machine,
             callers,
             telemetry,
+            publisher,
             mailbox,
             clock,
             now,
@@ -112,6 +116,7 @@ impl Driver {
         let has_workers = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
         let timer = tokio::time::sleep_until(self.clock.runtime_instant(self.now));
         tokio::pin!(timer);
+        let mut armed_for = self.now;
         loop {
             self.run_jobs();
             self.admit_clients();
@@ -125,7 +130,11 @@ impl Driver {
             }
             let tick = self.tick().min(self.network.due());
             let deadline = self.replica.deadline().map_or(tick, |at| at.min(tick));
-            arm(timer.as_mut(), self.clock, deadline);
+            // An early wake-up is harmless, and cheaper than resetting the timer for every message.
+            if timer.is_elapsed() || deadline < armed_for {
+                armed_for = deadline;
+                timer.as_mut().reset(self.clock.runtime_instant(deadline));
+            }
             tokio::select! {
                 biased;
                 result = self.storage.completed(), if self.storage.is_busy() => {
@@ -188,7 +197,7 @@ impl Driver {
         self.run_jobs();
         let machine = self.machine.close(self.now, node_span(&self.replica));
         self.network.shutdown();
-        drop((self.telemetry, self.replica, self.callers));
+        drop((self.publisher, self.telemetry, self.replica, self.callers));
         let stored = self.storage.close().await;
         let checkpointed = machine.await;
         stored.map_err(NodeError::from).and(ended).and(checkpointed)
@@ -260,6 +269,7 @@ impl Driver {
                 self.deferred_stops.push(stop);
             }
             Message::Input(input) => self.step(input),
+            Message::Timer(timer) => self.replica.set_timer(*timer),
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),
             Message::Accepted(connection) => self.network.accept(connection),
@@ -268,7 +278,14 @@ impl Driver {
 
     fn serve(&mut self, request: Request) {
         match request {
-            Request::Command { command, is_ordered: true, timeout, reply } => {
+            Request::Command { command, mode: Mode::Indexed, timeout, reply } => {
+                self.ask(Caller::Command(reply), Ask::IndexedCommand(command), timeout);
+            }
+            Request::Demote { name, timeout, reply } => {
+                self.ask(Caller::Admin(reply), Ask::Demote { name }, timeout)
+            }
+            Request::Entries { range, reply } => self.storage.read_entries(range, reply),
+            Request::Command { command, mode: Mode::Ordered, timeout, reply } => {
                 let (token, now) = (self.callers.insert(Caller::Command(reply)), self.now);
                 self.replica.submit(now, token, command, now.after(nanos(timeout)));
             }
@@ -292,21 +309,41 @@ impl Driver {
         }
     }
 
+    fn call(&mut self, caller: Caller, call: Call, timeout: Duration) {
+        self.open(caller, timeout, |driver, token, deadline| {
+            driver.step(Input::Call { token, call, deadline })
+        });
+    }
+
+    fn ask(&mut self, caller: Caller, ask: Ask, timeout: Duration) {
+        self.open(caller, timeout, |driver, token, deadline| {
+            driver.replica.ask(driver.now, token, ask, deadline)
+        });
+    }
+
     /// Submits a local request unless its caller is gone. While the request can still be cancelled,
     /// dropping the caller cancels it.
-    fn call(&mut self, caller: Caller, call: Call, timeout: Duration) {
+    fn open(
+        &mut self,
+        caller: Caller,
+        timeout: Duration,
+        submit: impl FnOnce(&mut Self, Token, Instant),
+    ) {
         if caller.is_gone() {
             return;
         }
         let (token, deadline) = (self.callers.insert(caller), self.now.after(nanos(timeout)));
-        self.step(Input::Call { token, call, deadline });
+        submit(self, token, deadline);
         if self.replica.can_cancel(token) {
             self.callers.watch(token, &self.mailbox);
         }
     }
 
     fn run_jobs(&mut self) {
-        while let Some(job) = self.replica.poll() {
+        loop {
+            let job = self.replica.poll();
+            self.publisher.publish(&self.replica);
+            let Some(job) = job else { break };
             self.run_job(job);
         }
         let committed = self.replica.raft().map(|raft| raft.committed());
@@ -455,15 +492,6 @@ impl Driver {
             (self.network.transport().counts(), self.machine.batches_in_flight());
         let status = self.status();
         self.telemetry.publish(&self.replica, status, &counts, self.mailbox.queued(), batches);
-    }
-}
-
-/// Moves the timer to `deadline` unless it fires earlier. An early wake-up is harmless, and cheaper
-/// than resetting the timer for every message.
-fn arm(timer: Pin<&mut Sleep>, clock: Clock, deadline: Instant) {
-    let at = clock.runtime_instant(deadline);
-    if timer.is_elapsed() || at < timer.deadline() {
-        timer.reset(at);
     }
 }
 

@@ -72,6 +72,9 @@ pub enum NodeError {
     /// The node did not stop in time, and may still be shutting down.
     #[error("the node did not stop within {0:?}")]
     StopTimeout(std::time::Duration),
+    /// The node was stopped before the wait ended.
+    #[error("the node stopped")]
+    Stopped,
 }
 
 impl StartError {

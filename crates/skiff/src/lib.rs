@@ -19,7 +19,10 @@ mod view_stream;
 
 pub use client::Client;
 pub use error::{NodeError, StartError};
-pub use node::{Builder, Events, Idle, Node, Session, Submitted, Watch};
+pub use node::{
+    Builder, Changes, Events, Feed, FeedError, FeedItem, Idle, Leadership, Node, Role, Session,
+    Submitted, Watch,
+};
 pub use options::{IdGenerator, Options, OptionsError};
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;

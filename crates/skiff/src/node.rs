@@ -3,37 +3,36 @@
 mod backup;
 mod builder;
 mod events;
+mod feed;
+mod leadership;
 mod membership;
+mod reads;
 mod session;
 mod submitted;
 
-use std::{
-    fmt,
-    marker::PhantomData,
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::Arc,
-    time::Duration,
-};
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use skiff_replica::{
-    Call, CommandError, Comparison, Encoded, EntryPosition, Fate, Input, KeepsNothing, Leader,
-    Outcome, ReadError, Refused, SnapshotError, Snapshots, Taken, TransferError,
-    transport::Consistency,
+    Call, CommandError, Comparison, Encoded, EntryPosition, Fate, Index, Input, InstanceId,
+    KeepsNothing, Leader, Outcome, Refused, SnapshotError, Snapshots, Taken, TransferError,
+    core::NodeId,
 };
-use tokio::{
-    sync::{broadcast, oneshot},
-    time::timeout_at,
-};
+use tokio::sync::{broadcast, oneshot};
 
 pub use self::{
     builder::{Builder, Idle},
     events::{Events, Watch},
+    feed::{Changes, Feed, FeedError, FeedItem},
+    leadership::{Leadership, Role},
     session::Session,
     submitted::Submitted,
 };
 use crate::{
-    clock::deadline_after,
-    driver::{mailbox::Request, reply, shutdown::stop_timeout},
+    driver::{
+        mailbox::{AdminReply, Mode, Request},
+        reply,
+        shutdown::stop_timeout,
+    },
     error::NodeError,
     options::Options,
     response::{decode_comparison, decode_fate, decode_taken},
@@ -96,7 +95,20 @@ impl<M: Snapshots> Node<M> {
         (!address.is_empty()).then_some(address)
     }
 
-    /// `idle`, `follower`, `candidate` or `leader`.
+    /// The node's ID. A node that rejoins gets a new one.
+    #[must_use]
+    pub fn node_id(&self) -> NodeId {
+        NodeId(u128::from_str_radix(&self.shared.status.borrow().node, 16).unwrap_or(0))
+    }
+
+    /// The cluster's instance, once the node is a member.
+    #[must_use]
+    pub fn instance(&self) -> Option<InstanceId> {
+        let status = self.shared.status.borrow();
+        status.instance.is_some().then(|| status.instance_id())
+    }
+
+    /// `idle`, `follower`, `candidate` or `leader`. See [`role`](Self::role) for a typed value.
     #[doc(alias = "state.name")]
     #[must_use]
     pub fn state(&self) -> String {
@@ -198,8 +210,25 @@ impl<M: Snapshots> Node<M> {
         command: impl Into<M::Command>,
         timeout: Duration,
     ) -> Result<M::Response, CommandError> {
-        let submitted = self.enqueue(&command.into(), false, timeout)?;
+        let submitted = self.enqueue(&command.into(), Mode::Plain, timeout)?;
         submitted.await
+    }
+
+    /// Like [`command`](Self::command), and also returns the command's log index. A read with
+    /// [`Consistency::AtLeast`](crate::Consistency::AtLeast) that index sees the command on any node.
+    ///
+    /// # Errors
+    ///
+    /// As [`command`](Self::command). A follower fails with [`CommandError::UpgradeRequired`] if
+    /// the leader's release cannot return the index.
+    #[doc(alias = "read-your-writes")]
+    pub async fn command_indexed(
+        &self,
+        command: impl Into<M::Command>,
+    ) -> Result<(M::Response, Index), CommandError> {
+        let submitted =
+            self.enqueue(&command.into(), Mode::Indexed, self.options().command_timeout)?;
+        submitted.indexed().await
     }
 
     /// Queues a command and returns at once, so that one task can keep thousands of commands in
@@ -237,7 +266,7 @@ impl<M: Snapshots> Node<M> {
         command: impl Into<M::Command>,
     ) -> Result<Submitted<M::Response>, CommandError> {
         let timeout = self.shared.options.command_timeout;
-        let mut submitted = self.enqueue(&command.into(), true, timeout)?;
+        let mut submitted = self.enqueue(&command.into(), Mode::Ordered, timeout)?;
         submitted.0.detach();
         Ok(submitted)
     }
@@ -245,7 +274,7 @@ impl<M: Snapshots> Node<M> {
     fn enqueue(
         &self,
         command: &M::Command,
-        is_ordered: bool,
+        mode: Mode,
         timeout: Duration,
     ) -> Result<Submitted<M::Response>, CommandError> {
         let command = command.encode().map_err(|error| CommandError::Undecodable {
@@ -253,7 +282,7 @@ impl<M: Snapshots> Node<M> {
             outcome: Outcome::NotApplied,
         })?;
         let (reply, answer) = reply::channel();
-        let request = Request::Command { command, is_ordered, timeout, reply: reply.erase() };
+        let request = Request::Command { command, mode, timeout, reply: reply.erase() };
         let put = self.shared.mailbox.request(request);
         put.inspect_err(|error| self.shared.calls.refused(error.outcome()))?;
         Ok(Submitted(answer))
@@ -270,53 +299,6 @@ impl<M: Snapshots> Node<M> {
 
     fn shared(&self) -> &RunningNode {
         &self.shared
-    }
-
-    /// Calls `read` with the state machine, between two batches of commands. Keep it short: no
-    /// command is applied while it runs.
-    ///
-    /// [`Consistency::Linearizable`] sees every command acknowledged before this call; the leader
-    /// confirms that with a majority. [`Consistency::Local`] sees the commands that this node has
-    /// applied. After a restart it first waits for the log to be replayed, and fails with
-    /// [`ReadError::NotReplayed`] on timeout. Takes at most the
-    /// [command timeout](crate::Options::command_timeout).
-    ///
-    /// # Errors
-    ///
-    /// If no leader is known or a majority does not respond. A read is always safe to retry.
-    pub async fn read<T>(
-        &self,
-        consistency: Consistency,
-        read: impl FnOnce(&M) -> T,
-    ) -> Result<T, ReadError> {
-        let timeout = self.shared.options.command_timeout;
-        // The deadline also limits the wait for a slow state machine.
-        let until = deadline_after(timeout);
-        if consistency != Consistency::Local {
-            let (reply, ready) = reply::channel();
-            let _ended = self.shared.mailbox.request(Request::Read { consistency, timeout, reply });
-            ready.await.unwrap_or(Err(ReadError::Stopped))?;
-        }
-        if consistency == Consistency::Local {
-            self.shared.replayed(until).await?;
-        }
-        let Some(machine) = self.shared.machine.get() else {
-            let away = ReadError::NotLeader { leader: None };
-            return Err(if self.shared.mailbox.is_closed() { ReadError::Stopped } else { away });
-        };
-        let machine = timeout_at(until, machine.read()).await;
-        let machine = machine.map_err(|_| ReadError::Timeout)?;
-        let machine = machine.typed::<M>();
-        match machine.failed() {
-            None => match catch_unwind(AssertUnwindSafe(|| read(machine.machine()))) {
-                Ok(value) => Ok(value),
-                // The engine found corruption and is stopping the node.
-                Err(payload) if payload.is::<crate::MachineError>() => Err(ReadError::Stopped),
-                Err(panic) => resume_unwind(panic),
-            },
-            // A failed state machine may hold a partly applied command.
-            Some(_) => Err(ReadError::Stopped),
-        }
     }
 
     /// The node's current status, or its last status if it has stopped.
@@ -428,8 +410,15 @@ impl<M: Snapshots> Node<M> {
 
     /// Sends a request for the node itself rather than its state machine.
     async fn admin_request(&self, call: Call, timeout: Duration) -> Result<bytes::Bytes, Refused> {
-        let ((reply, answer), call) = (reply::channel(), Box::new(call));
-        let _ended = self.shared.mailbox.request(Request::Admin { call, timeout, reply });
+        self.request(|reply| Request::Admin { call: Box::new(call), timeout, reply }).await
+    }
+
+    async fn request(
+        &self,
+        request: impl FnOnce(AdminReply) -> Request,
+    ) -> Result<bytes::Bytes, Refused> {
+        let (reply, answer) = reply::channel();
+        let _ended = self.shared.mailbox.request(request(reply));
         let gone = Refused::Stopped { outcome: Outcome::Unknown, position: None };
         answer.await.unwrap_or(Err(gone))
     }
@@ -454,6 +443,11 @@ impl<M: Snapshots> Node<M> {
             Ok(ended) => ended,
             Err(_) => Err(NodeError::StopTimeout(timeout)),
         }
+    }
+
+    /// The error for a wait that the node's end has interrupted.
+    async fn stop_error(&self) -> NodeError {
+        self.stopped().await.err().unwrap_or(NodeError::Stopped)
     }
 
     /// Waits until the node has stopped.

@@ -130,6 +130,10 @@ pub struct Options {
     pub isolated: Option<bool>,
     /// See [`Builder::stall_timeout`](crate::Builder::stall_timeout).
     pub stall_timeout: Option<Duration>,
+    /// The bound on clock drift, if [lease reads](crate::Builder::lease_reads) are enabled.
+    pub lease_reads: Option<f64>,
+    /// See [`Builder::priority`](crate::Builder::priority).
+    pub priority: u32,
     /// See [`Builder::tls`](crate::Builder::tls).
     #[cfg(feature = "tls")]
     pub tls: Option<crate::Tls>,
@@ -179,6 +183,8 @@ impl Default for Options {
             max_client_queue_bytes: 96 << 20,
             isolated: None,
             stall_timeout: Some(Duration::from_secs(5)),
+            lease_reads: None,
+            priority: 0,
             #[cfg(feature = "tls")]
             tls: None,
         }
@@ -259,6 +265,11 @@ pub enum OptionsError {
     /// TLS is set, but the node does not use TCP.
     #[error("`tls` secures TCP connections, so it needs `listen`")]
     TlsWithoutListen,
+    /// The bound on clock drift for lease reads is out of range.
+    #[error(
+        "the clock drift bound for lease reads is {0}; give a fraction from 0 to 1, such as 0.1 for 10%"
+    )]
+    ClockDrift(String),
 }
 
 impl Options {
@@ -283,6 +294,9 @@ impl Options {
         }
         if self.bootstrap && self.forbid_bootstrap {
             return Err(OptionsError::Both("bootstrap", "forbid_bootstrap"));
+        }
+        if let Some(drift) = self.lease_reads.filter(|drift| !(0.0..=1.0).contains(drift)) {
+            return Err(OptionsError::ClockDrift(drift.to_string()));
         }
         let zero = [
             ("the heartbeat interval", self.heartbeat_interval.is_zero()),
@@ -358,6 +372,11 @@ impl Options {
         let mut names = self.id.iter().chain([&self.cluster]);
         let invalid = names.find(|name| name.contains(char::is_control));
         invalid.map_or(Ok(()), |name| Err(OptionsError::ControlCharacter(name.clone())))
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "a valid bound is at most a million")]
+    pub(crate) fn lease_drift_ppm(&self) -> Option<u32> {
+        self.lease_reads.map(|drift| (drift * 1e6).ceil() as u32)
     }
 
     pub(crate) const fn has_tls(&self) -> bool {

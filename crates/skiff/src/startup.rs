@@ -4,7 +4,7 @@ use std::{any::TypeId, pin::Pin, sync::Arc, time::Duration};
 
 use skiff_replica::{
     Admission, Event, Input, Lineage, Opened, Outcome, Policy, Refused, Replica, Settings,
-    Standing, Start,
+    Standing, Start, Term,
     core::{Config, NodeId},
     storage::{MemoryPersistence, OnLostData, Opening, Persistence, Store, StoreError},
     transport::{Accepted, Local, MemoryNetwork, MemoryTransport, Transport},
@@ -21,10 +21,12 @@ use crate::{
     clock::{Clock, PauseProbe, nanos},
     driver::{
         Components, Driver,
+        applied::AppliedLog,
         callers::Callers,
         machine::{Initial, MachineLane, MachineSlot, MachineSource, QueryFn},
         mailbox::{Mailbox, Message},
         network::Network,
+        publisher::{Publisher, ReadPermits},
         storage::Storage,
         wakeups::{Relay, Wakeups},
     },
@@ -50,6 +52,10 @@ pub(crate) struct RunningNode {
     pub(crate) mailbox: Mailbox,
     pub(crate) calls: RequestCounters,
     pub(crate) machine: MachineSlot,
+    pub(crate) applied: Arc<AppliedLog>,
+    pub(crate) permits: Arc<ReadPermits>,
+    /// The term, while this node leads and its state machine has caught up.
+    pub(crate) leadership: watch::Receiver<Option<Term>>,
     pub(crate) events: broadcast::WeakSender<Event>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) ended: watch::Receiver<Option<Result<(), NodeError>>>,
@@ -204,7 +210,7 @@ impl Startup {
         settings.lone = lone;
         settings.has_peers = options.peers.iter().flatten().chain(&joined).next().is_some();
         configure(&mut settings, &mut policy, &options, payload_max);
-        let clock = Clock::start();
+        let clock = if is_isolated { Clock::start_system() } else { Clock::start() };
         let mut replica = match Replica::with_policy(clock.now(), settings, policy, start) {
             Ok(replica) => replica,
             Err(error) => {
@@ -235,7 +241,10 @@ impl Startup {
         );
         let (slot, callers) = (machine.slot(), Callers::new(calls.clone(), Wakeups::new(relay)));
         let telemetry = Telemetry::new(metrics, events.clone(), status);
-        let components = Components { network, storage, machine, callers, telemetry };
+        let applied = machine.applied_log();
+        let publisher = Publisher::new(clock, Arc::clone(&applied));
+        let (permits, leadership) = (publisher.permits(), publisher.leadership());
+        let components = Components { network, storage, machine, callers, telemetry, publisher };
         let driver =
             Driver::new(replica, components, mailbox.clone(), clock, options.max_election_timeout);
         let (end, ended) = watch::channel(None);
@@ -254,6 +263,9 @@ impl Startup {
             mailbox,
             calls,
             machine: slot,
+            applied,
+            permits,
+            leadership,
             events: events.downgrade(),
             status: watched,
             ended,
@@ -268,6 +280,9 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     policy.stall_timeout = options.stall_timeout.map(nanos);
     policy.commit_interval = COMMIT_INTERVAL.min(settings.core.heartbeat_interval / 4);
     policy.admission = options.admission;
+    policy.lease_drift_ppm = options.lease_drift_ppm();
+    policy.priority = options.priority;
+    policy.track_staleness = true;
     policy.forbid_bootstrap = options.forbid_bootstrap;
     policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
     policy.retained_log_bytes = options.max_retained_log_bytes;

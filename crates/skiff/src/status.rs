@@ -123,6 +123,10 @@ pub struct Status {
     pub tls: Option<TlsStatus>,
     /// Why outgoing connections are down, and recent refusals of incoming ones.
     pub connection_errors: Vec<ConnectionError>,
+    /// The node's [priority](crate::Builder::priority) as a leader.
+    pub priority: u32,
+    /// The milliseconds left of this leader's [lease](crate::Builder::lease_reads), if it holds one.
+    pub lease_ms: Option<u64>,
 }
 
 /// One write to the log, including its sync.
@@ -230,6 +234,8 @@ impl Status {
             feature_level: Some(health.feature_level),
             election_timeout_ms: Some(health.election_timeout / MILLISECOND),
             disk_full: health.disk_full,
+            priority: health.priority,
+            lease_ms: health.lease.map(|nanos| nanos / MILLISECOND),
             replaying: health.replaying,
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
             writes_refused: health.writes_refused,

@@ -86,7 +86,7 @@ impl Drop for Telemetry {
         self.status.send_modify(|status| {
             State::Idle.as_str().clone_into(&mut status.state);
             (status.leader, status.leader_address, status.waiting_calls) = (None, None, 0);
-            (status.tolerates, status.stalled_ms) = (None, None);
+            (status.tolerates, status.stalled_ms, status.lease_ms) = (None, None, None);
             (status.pending_write, status.pending_apply_ms) = (None, None);
             for peer in &mut status.peers {
                 peer.connected = false;

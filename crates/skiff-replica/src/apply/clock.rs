@@ -1,7 +1,8 @@
 //! The log time, which a leader stamps on its entries.
 //!
-//! It is the time of the last entry at the leader's election, plus the time since. So it never goes
-//! back, and it stands still while there is no leader.
+//! It is the time of the last entry at the leader's election, plus the time for which that node has
+//! known a leader since it received the entry, plus the time since the election. So it never goes
+//! back, never runs ahead of real time, and stands still while there is no leader.
 
 use skiff_core::{self as core, Instant, LogTime, Payload, Position, Term, Token};
 
@@ -16,11 +17,24 @@ pub(super) struct Clock {
     term: Term,
     base: LogTime,
     elected_at: Instant,
+    /// The time of the last entry, and the nanoseconds spent under a leader since it changed.
+    last_time: LogTime,
+    idle: u64,
+    /// The previous step, if a leader was known then.
+    led_at: Option<Instant>,
 }
 
 impl Clock {
     pub(super) const fn new(state_time: Option<LogTime>, now: Instant) -> Self {
-        Self { state_time, term: Term(0), base: LogTime::ZERO, elected_at: now }
+        Self {
+            state_time,
+            term: Term(0),
+            base: LogTime::ZERO,
+            elected_at: now,
+            last_time: LogTime::ZERO,
+            idle: 0,
+            led_at: None,
+        }
     }
 
     pub(super) const fn set_state_time(&mut self, time: LogTime) {
@@ -29,12 +43,27 @@ impl Clock {
 }
 
 impl Member {
+    /// Counts the idle time since the last entry. Called after every step.
+    #[inline]
+    pub(crate) fn count_idle_time(&mut self, local: &Local) {
+        let (clock, last_time) = (&mut self.clock, self.raft.last_time());
+        if clock.last_time != last_time {
+            (clock.last_time, clock.idle) = (last_time, 0);
+        } else if let Some(at) = clock.led_at {
+            // After a longer gap this node was paused, and the leader may have been gone.
+            clock.idle += local.now.since(at).min(local.timeouts.election);
+        }
+        clock.led_at = self.raft.leader().map(|_| local.now);
+    }
+
     /// Starts the clock of a new leader. A request can reach the core before the election's event
     /// is polled, so this may be called more than once.
     pub(crate) fn elected(&mut self, now: Instant) {
         if self.clock.term != self.raft.term() {
             // Not the time of the state: unapplied entries may be much later.
-            let (term, base) = (self.raft.term(), self.raft.last_time());
+            let (term, last_time) = (self.raft.term(), self.raft.last_time());
+            let idle = if self.clock.last_time == last_time { self.clock.idle } else { 0 };
+            let base = LogTime(last_time.0.saturating_add(idle));
             self.clock = Clock { term, base, elected_at: now, ..self.clock };
         }
     }

@@ -96,7 +96,7 @@ pub enum CommandError {
     #[error("the command was already applied, but its response is no longer available")]
     ResponseLost,
     /// The operation is not supported. The command was not applied.
-    #[error("{what} is not supported yet")]
+    #[error("{what} is not supported")]
     Unsupported {
         /// The unsupported operation.
         what: String,
@@ -146,7 +146,7 @@ pub enum ReadError {
         reason: String,
     },
     /// The operation is not supported.
-    #[error("{what} is not supported yet")]
+    #[error("{what} is not supported")]
     Unsupported {
         /// The unsupported operation.
         what: String,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io::Read, mem};
 
 use bytes::Bytes;
-use skiff_core::{Apply, Entry, Index, Payload, Token};
+use skiff_core::{Apply, Entry, Index, LogTime, Payload, Token};
 use skiff_storage::InstanceId;
 use thiserror::Error;
 
@@ -32,6 +32,8 @@ pub struct Applier<M> {
     /// Responses to session commands that the state machine has persisted but `sessions` lacks.
     stored: BTreeMap<Index, Bytes>,
     answers: Vec<Answer>,
+    /// The session entries of the last batch that executed no command.
+    unexecuted: Vec<Index>,
     failed: Option<ApplyError>,
 }
 
@@ -58,6 +60,7 @@ impl<M: Snapshots> Applier<M> {
             sessions_at: Index::ZERO,
             stored: BTreeMap::new(),
             answers: Vec::new(),
+            unexecuted: Vec::new(),
             failed: None,
         };
         if let Err(error) = applier.resume(&opened) {
@@ -156,6 +159,34 @@ impl<M: Snapshots> Applier<M> {
         &self.sessions
     }
 
+    /// The last entry that the [sessions](Self::sessions) reflect. It trails [`applied`](Self::applied)
+    /// until the entries after a persistent state machine's checkpoint are replayed.
+    #[must_use]
+    pub const fn sessions_at(&self) -> Index {
+        self.sessions_at
+    }
+
+    /// The session entries of the last batch that executed no command, such as retries, in order.
+    #[must_use]
+    pub fn unexecuted(&self) -> &[Index] {
+        &self.unexecuted
+    }
+
+    /// The state machine's [timer](super::StateMachine::timer), with its command encoded. `None` after a failure.
+    ///
+    /// # Errors
+    ///
+    /// If the state machine panics, or the command cannot be encoded.
+    pub fn timer(&self) -> Result<Option<(LogTime, Bytes)>, MachineError> {
+        if self.failed.is_some() {
+            return Ok(None);
+        }
+        catch(|| {
+            let Some((due, command)) = self.machine.timer() else { return Ok(None) };
+            Ok(Some((due, command.encode()?)))
+        })
+    }
+
     /// Takes the results of the session entries applied since the last call, in log order.
     pub fn take_answers(&mut self) -> Vec<Answer> {
         mem::take(&mut self.answers)
@@ -176,6 +207,7 @@ impl<M: Snapshots> Applier<M> {
         if let Some(failed) = &self.failed {
             return Err(failed.clone());
         }
+        self.unexecuted.clear();
         let answered = responses.len();
         let result = self.apply_new(apply, responses);
         if let Err(failed) = &result {
@@ -215,6 +247,7 @@ impl<M: Snapshots> Applier<M> {
             let reason = "the state machine left commands of a batch unanswered".to_owned();
             return Err(ApplyError { index: current, reason });
         }
+        self.unexecuted.extend(answers.iter().filter(|one| !one.executed).map(|one| one.index));
         self.answers.extend(answers);
         (self.applied, self.sessions_at) = (last.index, last.index);
         Ok(self.applied)
@@ -228,7 +261,9 @@ impl<M: Snapshots> Applier<M> {
                 let session_entry = SessionEntry::decode(bytes)
                     .map_err(|error| ApplyError { index, reason: error.reason })?;
                 let answer = self.stored.remove(&index);
-                self.sessions.replay(entry, session_entry, answer.as_ref());
+                if !self.sessions.replay(entry, session_entry, answer.as_ref()) {
+                    self.unexecuted.push(index);
+                }
             }
         }
         let last = stored.last().map_or(self.sessions_at, |entry| entry.index);

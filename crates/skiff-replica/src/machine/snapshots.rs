@@ -1,6 +1,9 @@
 //! Snapshots and persistence of a state machine.
 
-use std::io::{self, Read, Write};
+use std::{
+    io::{self, Read, Write},
+    mem,
+};
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -125,12 +128,14 @@ impl<M: StateMachine + Clone + Serialize + DeserializeOwned> Snapshots for M {
     fn restore(&mut self, from: &mut dyn Read, version: u32, _: Mark) -> Result<(), MachineError> {
         let mut bytes = Vec::new();
         from.take(1).read_to_end(&mut bytes)?;
-        *self = if Self::VERIFY_SNAPSHOTS || codec::is_extended(&bytes) {
+        let restored = if Self::VERIFY_SNAPSHOTS || codec::is_extended(&bytes) {
             from.read_to_end(&mut bytes)?;
             codec::decode_state(&bytes).map_err(MachineError::new)?
         } else {
             rmp_serde::from_read(bytes.chain(from)).map_err(MachineError::new)?
         };
+        let previous = mem::replace(self, restored);
+        self.keep_local(previous);
         if version < Self::VERSION {
             self.upgrade(version);
         }

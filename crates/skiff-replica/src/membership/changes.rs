@@ -1,5 +1,5 @@
-//! Serves requests to add, remove or replace a member. These are idempotent, so a request whose
-//! leader fails is retried with the next one until its deadline.
+//! Serves requests to add, remove, replace or demote a member. These are idempotent, so a request
+//! whose leader fails is retried with the next one until its deadline.
 
 use std::fmt;
 
@@ -13,7 +13,8 @@ use crate::{
     error::{Outcome, Refused, Why},
     event::Refusal,
     peers::Links,
-    requests::{Operation, Stage},
+    requests::{ChangeRequest, Operation, Stage, validation::lacks_application_api},
+    settings::APPLICATION_API,
     types::LinkId,
     view::{View, member_at, member_named},
 };
@@ -22,9 +23,17 @@ use crate::{
 type Invalid = (Why, String);
 
 /// Starts a change on the leader; elsewhere forwards it or holds it.
-pub(crate) fn route(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) {
+pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &mut Context) {
     if raft.is_leader() {
-        return start(token, change, raft, cx);
+        return match change {
+            ChangeRequest::Member(change) => start(token, change, raft, cx),
+            ChangeRequest::Demote { name } => demote(token, name, raft, cx),
+        };
+    }
+    if let (ChangeRequest::Demote { .. }, Some(leader)) = (&change, raft.leader())
+        && let Some(message) = lacks_application_api(leader, "demote a voter", cx.links())
+    {
+        return cx.refuse(token, Refused::Change { why: Why::TooOld, message });
     }
     if !cx.requests.has_hops_left(token, &cx.local) {
         return cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() });
@@ -41,14 +50,36 @@ pub(crate) fn route(token: Token, change: MemberChange, raft: &mut Raft, cx: &mu
 fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) {
     match resolve(&change, raft.membership(), cx.links()) {
         Ok(Some(resolved)) => {
-            cx.requests.advance(token, Stage::Changing(change));
+            cx.requests.advance(token, Stage::Changing(change.into()));
             raft.step(cx.local.now, core::Input::ChangeMembership { token, change: resolved });
         }
         Ok(None) => {
             cx.peers.dial(address_of(&change).unwrap_or_default(), &mut cx.local);
             cx.requests.advance(token, Stage::Inviting(change));
         }
-        Err((why, message)) => refuse(token, &change, Refused::Change { why, message }, cx),
+        Err((why, message)) => refuse(token, &change.into(), Refused::Change { why, message }, cx),
+    }
+}
+
+fn demote(token: Token, name: String, raft: &mut Raft, cx: &mut Context) {
+    let members = raft.membership();
+    // An older release that is elected during its demotion would keep leading as a learner.
+    let is_old = |id, node| cx.peers.feature_level(id, node, &cx.local) < APPLICATION_API;
+    let found = find(&name, members).and_then(|id| match members.nodes.get(&id) {
+        Some(node) if members.is_voter(id) && is_old(id, node) => Err((
+            Why::TooOld,
+            format!(
+                "`{name}` is not known to run a release that can be demoted: upgrade and start it"
+            ),
+        )),
+        _ => Ok(id),
+    });
+    match found {
+        Ok(id) => {
+            cx.requests.advance(token, Stage::Changing(ChangeRequest::Demote { name }));
+            raft.demote(cx.local.now, token, id);
+        }
+        Err((why, message)) => cx.refuse(token, Refused::Change { why, message }),
     }
 }
 
@@ -73,17 +104,15 @@ pub(crate) fn connection_lost(link: LinkId, cx: &mut Context) {
     }
 }
 
-fn retry_in_doubt(token: Token, change: MemberChange, cx: &mut Context) {
+fn retry_in_doubt(token: Token, change: ChangeRequest, cx: &mut Context) {
     cx.requests.set_in_doubt(token);
     cx.hold(token, Operation::Change(change));
 }
 
 /// Refuses a change, unless it is a retried removal whose first attempt succeeded.
-fn refuse(token: Token, change: &MemberChange, refused: Refused, cx: &mut Context) {
-    let is_gone = matches!(
-        (change, &refused),
-        (MemberChange::Remove { .. }, Refused::Change { why: Why::UnknownMember, .. })
-    );
+fn refuse(token: Token, change: &ChangeRequest, refused: Refused, cx: &mut Context) {
+    let is_gone = change.removes().is_some()
+        && matches!(refused, Refused::Change { why: Why::UnknownMember, .. });
     if is_gone && cx.requests.is_in_doubt(token) {
         return cx.respond(token, Bytes::new());
     }
@@ -231,7 +260,8 @@ fn rejected_at(address: &str, reason: impl fmt::Display) -> String {
 /// a name, and a removal by that name is done only once both are gone.
 pub(crate) fn finished(token: Token, raft: &mut Raft, cx: &mut Context) {
     let members = raft.membership();
-    if let Some(Stage::Changing(change @ MemberChange::Remove { name })) = cx.requests.stage(token)
+    if let Some(Stage::Changing(change)) = cx.requests.stage(token)
+        && let Some(name) = change.removes()
         && member_named(members, name).is_some_and(|left| members.is_voter(left))
     {
         let change = change.clone();
@@ -244,7 +274,7 @@ pub(crate) fn finished(token: Token, raft: &mut Raft, cx: &mut Context) {
 /// The core has rejected a change.
 pub(crate) fn rejected(
     token: Token,
-    change: MemberChange,
+    change: ChangeRequest,
     reason: Reject,
     view: View<'_>,
     cx: &mut Context,
@@ -314,7 +344,7 @@ mod tests {
         cx.requests.set_in_doubt(Token(2));
         for token in [Token(1), Token(2)] {
             cx.requests.open(token, core::Instant(u64::MAX));
-            route(token, MemberChange::Remove { name: "gone".into() }, &mut raft, &mut cx);
+            route(token, MemberChange::Remove { name: "gone".into() }.into(), &mut raft, &mut cx);
         }
         let unknown =
             |reason: &_| matches!(reason, Refused::Change { why: Why::UnknownMember, .. });

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_core::{Index, Instant, NodeId, Term};
 use skiff_storage::InstanceId;
-use skiff_transport::{Hello, Standing};
+use skiff_transport::{Hello, Profile, Standing};
 
 use crate::{settings::EXTENDED_ENCODING, types::LinkId};
 
@@ -16,6 +16,8 @@ pub(crate) struct Link {
     address: Option<String>,
     /// The other end, once it has sent a hello.
     pub(super) peer: Option<Peer>,
+    /// The peer's latest profile. It holds only for the process that sent it.
+    profile: Profile,
     pub(super) up_since: Instant,
     pub(crate) heard_at: Instant,
     /// Set for a rejected peer: the connection stays open until then for a last message.
@@ -153,6 +155,17 @@ impl Links {
         self.links.get(&link).filter(|link| link.close_at.is_none())?.peer.as_ref()
     }
 
+    /// The profile of the peer on a connection; the default if it has sent none.
+    pub(crate) fn profile(&self, link: LinkId) -> Profile {
+        self.links.get(&link).map(|link| link.profile).unwrap_or_default()
+    }
+
+    pub(super) fn set_profile(&mut self, link: LinkId, profile: Profile) {
+        if let Some(link) = self.links.get_mut(&link) {
+            link.profile = profile;
+        }
+    }
+
     /// The peer on a connection, even if it was rejected.
     pub(crate) fn claimed(&self, link: LinkId) -> Option<&Peer> {
         self.links.get(&link)?.peer.as_ref()
@@ -278,6 +291,9 @@ impl Links {
             dial.rejection = None;
         }
         let Some(link) = self.links.get_mut(&link) else { return false };
+        if link.peer.as_ref().is_none_or(|before| (before.node, before.boot) != (node, boot)) {
+            link.profile = Profile::default();
+        }
         link.peer = Some(peer);
         if is_client {
             return false;

@@ -5,7 +5,7 @@ use std::mem;
 use bytes::Bytes;
 use skiff_core::{Node, NodeId};
 use skiff_storage::{Identity, SnapshotInfo, Standing};
-use skiff_transport::{Genesis, MemberChange};
+use skiff_transport::Genesis;
 
 use super::{
     Replica,
@@ -200,10 +200,12 @@ impl Replica {
         for token in cx.requests.find(|_| true) {
             match cx.requests.stage(token) {
                 Some(
-                    Stage::Changing(MemberChange::Remove { name })
-                    | Stage::ChangeForwarded { change: MemberChange::Remove { name }, .. }
-                    | Stage::Held(Operation::Change(MemberChange::Remove { name })),
-                ) if *name == cx.local.identity.name => cx.respond(token, Bytes::new()),
+                    Stage::Changing(change)
+                    | Stage::ChangeForwarded { change, .. }
+                    | Stage::Held(Operation::Change(change)),
+                ) if change.removes() == Some(&cx.local.identity.name) => {
+                    cx.respond(token, Bytes::new())
+                }
                 Some(Stage::Held(_)) => cx.refuse(token, Refused::NotLeader { leader: None }),
                 _ => cx.refuse_stopped(token),
             }

@@ -60,9 +60,15 @@ impl Replica {
         let may_admit = is_ours || (is_member && is_new);
         match body {
             Body::Raft { term, message } if is_ours => {
+                if self.cx.local.policy.lease_drift_ppm.is_some()
+                    && let Some(member) = self.phase.member()
+                {
+                    member.raft.set_promise(from, self.cx.links().profile(link).lease_promise);
+                }
                 self.phase
                     .step_core(self.cx.local.now, core::Input::Message { from, term, message });
             }
+            Body::Profile(profile) => self.cx.peers.set_profile(link, profile),
             Body::Request(request) => self.remote_request(link, *request),
             Body::Answer(answer) => self.answered(link, *answer),
             Body::Genesis(shown) if is_member && !is_ours && self.bootstrapped_alone() => {
@@ -199,6 +205,8 @@ impl Replica {
         }
         if starts_shutdown {
             self.send_hello(link);
+        } else if before.is_none() {
+            self.send_profile(link);
         }
         if let Some(member) = self.phase.member() {
             removal::notify(link, node, &mut member.raft, &mut self.cx);
@@ -364,6 +372,10 @@ impl Replica {
             self.peer_list.check(&member.raft, &mut self.cx);
             member.append_due_digest(&self.cx);
             member.seek_successor(&mut self.cx);
+            self.placement.check(&mut member.raft, &self.cx);
+            if self.cx.local.policy.tracks_staleness() {
+                member.refresh(self.cx.local.now);
+            }
         }
         self.check_digests();
         self.broadcast_hello();
@@ -379,5 +391,13 @@ impl Replica {
         let is_leaving = self.shutdown.is_some_and(Shutdown::is_announced);
         let hello = report::hello(link, is_leaving, &self.phase, &self.bootstrap, &self.cx);
         self.cx.send(link, Body::Hello(Box::new(hello)));
+        self.send_profile(link);
+    }
+
+    fn send_profile(&mut self, link: LinkId) {
+        if let Some(profile) = report::profile(link, self.shutdown.is_some(), &self.phase, &self.cx)
+        {
+            self.cx.send(link, Body::Profile(profile));
+        }
     }
 }

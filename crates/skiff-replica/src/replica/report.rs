@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 
 use skiff_core::{self as core, Index, NodeId, Raft, quorum};
 use skiff_storage::Standing;
-use skiff_transport::{self as wire, Hello};
+use skiff_transport::{self as wire, Hello, Profile};
 
 use super::phase::{Exit, Phase};
 use crate::{
     bootstrap::Bootstrap,
     context::Context,
-    membership::{self, admission},
+    membership::{self, admission, placement},
     peers::addresses,
     requests::validation::full_quorum,
+    settings::APPLICATION_API,
     snapshot::Snapshots,
     status::{Health, PeerProgress, PeerStatus, State, Status, TrailsBy, Waiting},
     stored::Durable,
@@ -74,8 +75,12 @@ pub(super) fn health(phase: &Phase, replaying: bool, cx: &Context) -> Health {
         dials().filter_map(|dial| Some((dial.address.clone(), cx.links().peer(dial.link?)?.node)));
     let rejections =
         dials().filter_map(|dial| Some((dial.address.clone(), dial.rejection.clone()?)));
+    let lease = view.raft.and_then(Raft::lease).map(|lease| lease.until.since(cx.local.now));
     Health {
         replaying,
+        priority: cx.local.policy.priority,
+        // A sole voter's lease has no end.
+        lease: lease.filter(|left| *left > 0).map(|left| left.min(cx.local.timeouts.election)),
         disk_full: cx.space().detached().is_none() && cx.space().refuses(0).is_some(),
         feature_level: cx.local.settings.feature_level,
         election_timeout: cx.local.timeouts.election,
@@ -161,6 +166,26 @@ pub(super) fn hello(
     }
     admission::request(&mut hello, link, matches!(phase, Phase::New), cx);
     hello
+}
+
+/// The profile that follows a hello on `link`, if this node needs one and the peer can read it.
+pub(super) fn profile(
+    link: LinkId,
+    is_stopping: bool,
+    phase: &Phase,
+    cx: &Context,
+) -> Option<Profile> {
+    let (policy, settings) = (&cx.local.policy, &cx.local.settings);
+    let peer = cx.links().peer(link).filter(|peer| !peer.is_client())?;
+    let is_needed = policy.lease_drift_ppm.is_some() || policy.priority > 0;
+    (is_needed && peer.hello.feature_level >= APPLICATION_API).then(|| {
+        let is_fit = matches!(phase, Phase::Member(member) if placement::is_fit(member, cx));
+        let mut profile = Profile::default();
+        profile.lease_promise =
+            policy.lease_drift_ppm.map_or(0, |_| settings.core.min_election_timeout);
+        profile.priority = if is_fit && !is_stopping { policy.priority } else { 0 };
+        profile
+    })
 }
 
 /// Whether the peer on `link` is shutting down and owes this node no answer.

@@ -1,14 +1,10 @@
 //! Routes each request: to the core, to a component, to the leader, or into a queue.
 
 use bytes::Bytes;
-use skiff_core::{self as core, Index, Instant, NodeId, Raft, Reject, Token};
-use skiff_transport::{Answer, Consistency, Envelope, Request, SessionAsk};
+use skiff_core::{self as core, Instant, NodeId, Raft, Reject, Token};
+use skiff_transport::{Answer, Ask, Consistency, Envelope, Request, SessionAsk};
 
-use super::{
-    Replica,
-    phase::{Exit, Phase},
-    report,
-};
+use super::{Replica, phase::Phase, report};
 use crate::{
     commit_status::Fate,
     error::{NoSnapshot, Refused},
@@ -28,6 +24,7 @@ const REPLAY_WAIT_MS: u64 = 5_000;
 impl Replica {
     pub(super) fn remote_request(&mut self, link: LinkId, request: Request) {
         let Request { id, mut timeout_ms, hops, ask } = request;
+        let is_indexed = matches!(ask, Ask::IndexedCommand(_));
         let Some(operation) = Operation::from_ask(ask, &self.cx.local) else {
             return self.cx.peers.count_dropped();
         };
@@ -40,8 +37,26 @@ impl Replica {
         }
         let cx = &mut self.cx;
         match cx.requests.open_remote(link, (id, hops, timeout_ms), &operation, &cx.local) {
-            (token, Ok(deadline)) => self.request(token, operation, deadline),
+            (token, Ok(deadline)) => {
+                cx.requests.set_indexed(token, is_indexed);
+                self.request(token, operation, deadline);
+            }
             (token, Err(busy)) => cx.refuse(token, busy),
+        }
+    }
+
+    pub(super) fn local_request(&mut self, token: Token, ask: Ask, deadline: Instant) {
+        let cx = &mut self.cx;
+        cx.requests.open(token, deadline);
+        cx.requests.set_indexed(token, matches!(ask, Ask::IndexedCommand(_)));
+        match Operation::from_ask(ask, &cx.local) {
+            Some(Operation::Status | Operation::Query { .. }) | None => {
+                cx.refuse(
+                    token,
+                    Refused::Unsupported { what: "this request from a local caller".to_owned() },
+                );
+            }
+            Some(operation) => self.request(token, operation, deadline),
         }
     }
 
@@ -73,7 +88,10 @@ impl Replica {
             && match operation {
                 Operation::Snapshot => !matches!(self.phase, Phase::New),
                 Operation::Backup(read) => read.is_local(),
-                operation => operation.consistency() == Some(Consistency::Local),
+                operation => matches!(
+                    operation.consistency(),
+                    Some(Consistency::Local | Consistency::AtLeast(_))
+                ),
             }
     }
 
@@ -100,16 +118,7 @@ impl Replica {
                     Some(refused) => cx.refuse(token, refused),
                 }
             }
-            (read @ (Operation::Read(_) | Operation::Query { .. }), _) => {
-                match read.consistency().unwrap_or(Consistency::Linearizable) {
-                    Consistency::Linearizable => self.route(token, read),
-                    Consistency::Local => self.read_locally(token, read),
-                    consistency => {
-                        let what = format!("reading with consistency {consistency:?}");
-                        cx.refuse(token, Refused::Unsupported { what });
-                    }
-                }
-            }
+            (read @ (Operation::Read(_) | Operation::Query { .. }), _) => self.read(token, read),
             (change @ Operation::Change(_), _) => self.route(token, change),
             (Operation::Status, _) => {
                 cx.requests.advance(token, Stage::Responding);
@@ -166,22 +175,8 @@ impl Replica {
         }
     }
 
-    fn read_locally(&mut self, token: Token, read: Operation) {
-        let index = match &self.phase {
-            Phase::Member(member) => member.applied(),
-            Phase::New if !self.bootstrap.is_lost() => Index::ZERO,
-            Phase::Joining(_) | Phase::Exiting(Exit::Removed, _) => Index::ZERO,
-            // The state machine is not restored, or cannot be trusted.
-            _ => return self.cx.refuse(token, Refused::NotLeader { leader: None }),
-        };
-        self.cx.requests.advance(token, Stage::Reading(read.into_query()));
-        if let Some(job) = self.cx.requests.read_ready(token, index) {
-            self.cx.local.push(job);
-        }
-    }
-
     /// Routes a request that needs the leader: a command, a linearizable read or a change.
-    fn route(&mut self, token: Token, operation: Operation) {
+    pub(super) fn route(&mut self, token: Token, operation: Operation) {
         let cx = &mut self.cx;
         match (operation, &mut self.phase) {
             (Operation::Command(proposal), Phase::Member(_)) => self.route_command(token, proposal),
@@ -257,7 +252,16 @@ impl Replica {
     fn check_command(&self, token: Token, proposal: &Proposal) -> Option<Refused> {
         let (raft, cx) = (self.raft()?, &self.cx);
         if !raft.is_leader() {
-            raft.leader().filter(|_| cx.requests.may_forward(token, &cx.local))?;
+            let leader = raft.leader().filter(|_| cx.requests.may_forward(token, &cx.local))?;
+            if cx.requests.is_indexed(token)
+                && let Some(reason) = validation::lacks_application_api(
+                    leader,
+                    "return a command's index",
+                    cx.links(),
+                )
+            {
+                return Some(Refused::UpgradeRequired { reason });
+            }
         } else if !raft.holds_proposals()
             && let Some(full) =
                 validation::check_space(proposal, raft, cx.space(), cx.links(), &cx.local)
@@ -393,7 +397,7 @@ impl Replica {
     pub(super) fn resume_invitations(&mut self) {
         for token in self.cx.requests.find(|stage| matches!(stage, Stage::Inviting(_))) {
             if let Some(change) = changes::answered_invitation(token, self.phase.view(), &self.cx) {
-                self.route(token, Operation::Change(change));
+                self.route(token, Operation::Change(change.into()));
             }
         }
     }

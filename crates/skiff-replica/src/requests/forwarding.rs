@@ -3,11 +3,11 @@
 use std::{collections::VecDeque, mem};
 
 use skiff_core::{Instant, Token};
-use skiff_transport::{Ask, Body, Envelope, MemberChange, Request};
+use skiff_transport::{Ask, Body, Envelope, Request};
 
 use super::{
     Requests,
-    stage::{Operation, Stage},
+    stage::{ChangeRequest, Operation, Stage},
 };
 use crate::{
     error::Refused,
@@ -51,7 +51,11 @@ impl Requests {
             self.forwarded_in_order(token, (link, Envelope::is_bulk_content(command.size())));
             hops = local.settings.hops_max;
         }
-        Ok(self.message(token, command.into(), hops, local.now))
+        let ask = match command {
+            Proposal::Command(command) if self.is_indexed(token) => Ask::IndexedCommand(command),
+            command => command.into(),
+        };
+        Ok(self.message(token, ask, hops, local.now))
     }
 
     /// Returns the message that takes a membership change to the leader on `link`.
@@ -59,11 +63,11 @@ impl Requests {
         &mut self,
         token: Token,
         link: LinkId,
-        change: MemberChange,
+        change: ChangeRequest,
         now: Instant,
     ) -> Body {
         self.advance(token, Stage::ChangeForwarded { link, change: change.clone() });
-        self.message(token, Ask::Change(change), self.hops(token) + 1, now)
+        self.message(token, change.into(), self.hops(token) + 1, now)
     }
 
     fn message(&self, token: Token, ask: Ask, hops: u32, now: Instant) -> Body {

@@ -28,7 +28,7 @@ pub(crate) enum Operation {
     Transfer(Option<String>),
     /// Report whether an entry was committed.
     CommitStatus(EntryPosition),
-    Change(MemberChange),
+    Change(ChangeRequest),
     Snapshot,
     Backup(BackupRead),
     Status,
@@ -44,21 +44,25 @@ impl Operation {
             Call::Read(consistency) => Self::Read(consistency),
             Call::Transfer(to) => Self::Transfer(to),
             Call::Fate(position) => Self::CommitStatus(position),
-            Call::Change(change) => Self::Change(change),
+            Call::Change(change) => Self::Change(change.into()),
             Call::Snapshot => Self::Snapshot,
             Call::Compare => Self::Command(Proposal::Digest),
             Call::Time => Self::Time,
             Call::Backup { position, offset, bytes_max } => {
                 Self::Backup(BackupRead { position, offset, bytes_max })
             }
-            Call::Leave => Self::Change(MemberChange::Remove { name: local.identity.name.clone() }),
+            Call::Leave => {
+                Self::Change(MemberChange::Remove { name: local.identity.name.clone() }.into())
+            }
         }
     }
 
     /// `None` if this node does not support the request.
     pub(crate) fn from_ask(ask: Ask, local: &Local) -> Option<Self> {
         Some(match ask {
-            Ask::Command(command) => Self::Command(Proposal::Command(command)),
+            Ask::Command(command) | Ask::IndexedCommand(command) => {
+                Self::Command(Proposal::Command(command))
+            }
             Ask::Session(ask) => Self::Command(Proposal::Session(ask)),
             Ask::Query { query, consistency } => Self::Query { query, consistency },
             Ask::Transfer { to } => Self::Transfer(to),
@@ -74,7 +78,8 @@ impl Operation {
                 Self::Backup(BackupRead { position, offset, bytes_max })
             }
             Ask::Status => Self::Status,
-            Ask::Change(change) => Self::Change(change),
+            Ask::Demote { name } => Self::Change(ChangeRequest::Demote { name }),
+            Ask::Change(change) => Self::Change(change.into()),
             _ => return None,
         })
     }
@@ -101,6 +106,36 @@ impl Operation {
     pub(crate) fn into_query(self) -> Option<Bytes> {
         let Self::Query { query, .. } = self else { return None };
         Some(query)
+    }
+}
+
+/// A membership change. [`MemberChange`] is exhaustive, so it cannot name a demotion.
+#[derive(Clone, Debug)]
+pub(crate) enum ChangeRequest {
+    Member(MemberChange),
+    Demote { name: String },
+}
+
+impl ChangeRequest {
+    /// The name of the member to remove, if this is a removal.
+    pub(crate) fn removes(&self) -> Option<&str> {
+        let Self::Member(MemberChange::Remove { name }) = self else { return None };
+        Some(name)
+    }
+}
+
+impl From<MemberChange> for ChangeRequest {
+    fn from(change: MemberChange) -> Self {
+        Self::Member(change)
+    }
+}
+
+impl From<ChangeRequest> for Ask {
+    fn from(request: ChangeRequest) -> Self {
+        match request {
+            ChangeRequest::Member(change) => Self::Change(change),
+            ChangeRequest::Demote { name } => Self::Demote { name },
+        }
     }
 }
 
@@ -140,12 +175,12 @@ pub(crate) enum Stage {
     /// A membership change that was sent to the leader.
     ChangeForwarded {
         link: LinkId,
-        change: MemberChange,
+        change: ChangeRequest,
     },
     /// A membership change that waits for a node to answer at its address.
     Inviting(MemberChange),
     /// A membership change in the core.
-    Changing(MemberChange),
+    Changing(ChangeRequest),
     /// A command in the log. A session's command may be there twice, but is applied at most once.
     Appended {
         position: Position,

@@ -10,7 +10,7 @@ use crate::{
     log_io::Space,
     peers::{Links, Peers},
     sessions::Proposal,
-    settings::EXTENDED_ENCODING,
+    settings::{APPLICATION_API, EXTENDED_ENCODING},
     types::is_remote,
     view::View,
 };
@@ -26,6 +26,15 @@ pub(crate) fn check_payload(token: Token, proposal: &Proposal, local: &Local) ->
     }
     let reason = (local.settings.check)(proposal.command()?).err()?;
     Some(Refused::Undecodable { reason, outcome: Outcome::NotApplied })
+}
+
+/// The reason why a connected member cannot do `action`, if its release is too old for that.
+pub(crate) fn lacks_application_api(node: NodeId, action: &str, links: &Links) -> Option<String> {
+    let hello = links.hello_of(node).filter(|hello| hello.feature_level < APPLICATION_API)?;
+    Some(format!(
+        "member `{}` runs a release of Skiff that cannot {action}: upgrade it",
+        hello.name
+    ))
 }
 
 /// Refuses a command that a member is too old to decode or apply. A follower checks before it

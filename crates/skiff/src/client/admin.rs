@@ -45,7 +45,7 @@ impl<M> Client<M> {
     ///
     /// If the change is rejected or does not complete in time.
     pub async fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
-        self.change_within(change, self.timeout).await
+        self.change_within(Ask::Change(change), self.timeout).await
     }
 
     /// Promotes the named learner to a voter, like [`Node::promote`](crate::Node::promote).
@@ -57,9 +57,18 @@ impl<M> Client<M> {
     pub async fn promote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
         let (name, status) = (name.into(), |timeout| self.leader_status(timeout));
         match Status::prepare_promotion(&name, self.timeout, status).await? {
-            Some((change, timeout)) => self.change_within(change, timeout).await,
+            Some((change, timeout)) => self.change_within(Ask::Change(change), timeout).await,
             None => Ok(()),
         }
+    }
+
+    /// Turns the named voter into a learner, like [`Node::demote`](crate::Node::demote).
+    ///
+    /// # Errors
+    ///
+    /// If the change is rejected or does not complete in time.
+    pub async fn demote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
+        self.change_within(Ask::Demote { name: name.into() }, self.timeout).await
     }
 
     /// The leader's status, or a follower's if this client cannot reach the leader directly.
@@ -94,16 +103,12 @@ impl<M> Client<M> {
         Ok(with_leader(&attempt).unwrap_or(status))
     }
 
-    async fn change_within(
-        &self,
-        change: MemberChange,
-        timeout: Duration,
-    ) -> Result<(), ChangeError> {
+    async fn change_within(&self, change: Ask, timeout: Duration) -> Result<(), ChangeError> {
         let deadline = Instant::now() + timeout;
-        let is_removal = matches!(change, MemberChange::Remove { .. });
+        let is_removal = matches!(change, Ask::Change(MemberChange::Remove { .. }));
         let mut begun = false;
         let policy = Policy::Idempotent { maybe_applied: &mut begun };
-        match self.cluster.retry(&Ask::Change(change), Route::LEADER, policy, deadline).await.1 {
+        match self.cluster.retry(&change, Route::LEADER, policy, deadline).await.1 {
             Attempt::Answered(Ok(_)) => Ok(()),
             // An earlier attempt removed the member, and its response was lost.
             Attempt::Answered(Err(Refused::Change { why: Why::UnknownMember, .. }))

@@ -11,11 +11,11 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    InstanceId, Refused,
+    InstanceId, Refused, Why,
     core::NodeId,
     transport::{
-        Ask, Body, Connection, ConnectionError, Envelope, Hello, Inbox, NotSent, Refusal, Request,
-        Signal, Standing, Transport, TransportError,
+        Ask, Body, Connection, ConnectionError, Consistency, Envelope, Hello, Inbox, NotSent,
+        Refusal, Request, Signal, Standing, Transport, TransportError,
     },
 };
 use tokio::{
@@ -31,6 +31,9 @@ pub(super) const FAILURE_POLL: Duration = Duration::from_millis(20);
 /// How long TLS must keep failing before requests do. The next attempts may reach another node behind
 /// a load balancer.
 const TLS_GRACE: Duration = Duration::from_millis(250);
+
+/// The first feature level that knows demotions and reads at an index.
+const APPLICATION_API: u32 = 4;
 
 /// The encoded response to a request, or the reason for its rejection.
 type Answer = Result<Bytes, Refused>;
@@ -61,6 +64,7 @@ struct State {
     instances: Arc<Instances>,
     /// The node's state machine version.
     version: AtomicU32,
+    feature_level: AtomicU32,
     connected: AtomicBool,
     /// When the current series of TLS failures was first noticed.
     tls_fails_since: Mutex<Option<Instant>>,
@@ -106,6 +110,7 @@ impl Link {
             cluster: cluster.to_owned(),
             instances,
             version: AtomicU32::new(0),
+            feature_level: AtomicU32::new(0),
             connected: AtomicBool::new(false),
             tls_fails_since: Mutex::default(),
             node: watch::channel(Node::Unknown).0,
@@ -216,7 +221,27 @@ impl Link {
         }
     }
 
+    /// The error to report if the node's release would drop this request without an answer.
+    fn unsupported(&self, ask: &Ask) -> Option<Refused> {
+        let action = match ask {
+            Ask::Demote { .. } => "demote a voter",
+            Ask::Query { consistency: Consistency::AtLeast(_), .. } => "wait for an index",
+            _ => return None,
+        };
+        let level = self.state.feature_level.load(Ordering::Relaxed);
+        (1..APPLICATION_API).contains(&level).then(|| {
+            let address = &self.state.address;
+            let message = format!(
+                "the node at {address} runs a release of Skiff that cannot {action}: upgrade it"
+            );
+            Refused::Change { why: Why::TooOld, message }
+        })
+    }
+
     pub(super) async fn ask(&self, ask: Ask, deadline: Instant) -> Attempt {
+        if let Some(refused) = self.unsupported(&ask) {
+            return Attempt::Answered(Err(refused));
+        }
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
         let timeout_ms = u64::try_from(left).unwrap_or(u64::MAX);
         let (reply, answer) = oneshot::channel();
@@ -311,6 +336,7 @@ impl State {
             }
             Signal::Received(Envelope { body: Body::Hello(hello), .. }) => {
                 self.version.store(hello.machine_version, Ordering::Relaxed);
+                self.feature_level.store(hello.feature_level, Ordering::Relaxed);
                 self.node.send_replace(self.classify(*hello));
                 self.on_hello.send_replace(());
                 self.send_farewell(connection);

@@ -33,6 +33,7 @@ pub(crate) use self::{
     source::{MachineSlot, MachineSource},
 };
 use super::{
+    applied::AppliedLog,
     callers::{BatchWaiters, remove_waiter},
     mailbox::Mailbox,
     shutdown::CHECKPOINT_TIMEOUT,
@@ -63,11 +64,13 @@ struct Teardown {
     /// Whether the state machine stores its own data. Its files are then released.
     is_durable: bool,
     is_abandoned: Arc<AtomicBool>,
+    applied: Arc<AppliedLog>,
 }
 
 impl Drop for Teardown {
     fn drop(&mut self) {
         self.is_abandoned.store(true, Ordering::Relaxed);
+        self.applied.close();
         if self.is_durable {
             self.slot.close();
         }
@@ -112,15 +115,17 @@ impl MachineLane {
         };
         let (runtime, relay) = application.unzip();
         let (own_thread, thread) = runtime.map(own_thread).unzip();
-        let is_abandoned = Arc::default();
+        let (is_abandoned, applied) = (Arc::default(), Arc::default());
         let spawn = {
             let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(relay));
-            let is_abandoned = Arc::clone(&is_abandoned);
+            let (is_abandoned, applied) = (Arc::clone(&is_abandoned), Arc::clone(&applied));
             let (done, latency) = (metrics.local.done.clone(), metrics.apply.clone());
             let (sessions, (store, snapshots)) = (metrics.session_gauges(), storage.snapshots());
             move |machine| {
                 let task = MachineTask {
                     is_abandoned,
+                    applied,
+                    timer: Ok(None),
                     wakeups,
                     results: Vec::new(),
                     machine,
@@ -150,7 +155,8 @@ impl MachineLane {
                 (tokio::spawn(deferred.open(spawn)), Some(opener))
             }
         };
-        let teardown = Teardown { slot, is_durable: machine_type.is_durable, is_abandoned };
+        let teardown =
+            Teardown { slot, is_durable: machine_type.is_durable, is_abandoned, applied };
         let batches = VecDeque::new();
         Self {
             work,
@@ -167,6 +173,10 @@ impl MachineLane {
 
     pub(crate) fn slot(&self) -> MachineSlot {
         self.teardown.slot.clone()
+    }
+
+    pub(crate) fn applied_log(&self) -> Arc<AppliedLog> {
+        Arc::clone(&self.teardown.applied)
     }
 
     /// Takes the sender that opens a deferred state machine. It carries the store's warnings.
@@ -280,6 +290,7 @@ mod tests {
                 slot: MachineSlot::new(),
                 is_durable: false,
                 is_abandoned: Arc::default(),
+                applied: Arc::default(),
             },
             opener: None,
             batches: VecDeque::from([(Index(3), None), (Index(5), Some(callers))]),

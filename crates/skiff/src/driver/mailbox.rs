@@ -15,8 +15,9 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, CommandError, Input, Outcome, ReadError, Refused,
+    Call, CommandError, Index, Input, LogTime, MachineError, Outcome, ReadError, Refused,
     core::Entry,
+    storage::StoreError,
     transport::{Connection, Consistency, SessionAsk},
 };
 use tokio::sync::oneshot;
@@ -37,12 +38,27 @@ pub(crate) type AdminReply = Reply<Result<Bytes, Refused>>;
 /// Signals that a read may proceed.
 pub(crate) type ReadReply = Reply<Result<(), ReadError>>;
 
+/// The state machine's timer, with its encoded command.
+pub(crate) type Timer = Result<Option<(LogTime, Bytes)>, MachineError>;
+
+/// Returns log entries to a feed.
+pub(crate) type EntriesReply = oneshot::Sender<Result<Vec<Entry>, StoreError>>;
+
+/// How a command is submitted.
+#[derive(Clone, Copy)]
+pub(crate) enum Mode {
+    Plain,
+    /// The command never takes effect before an earlier ordered one.
+    Ordered,
+    /// An encoded response starts with the command's index.
+    Indexed,
+}
+
 /// A request of the application. Requests are handled in order, and a timeout starts then.
 pub(crate) enum Request {
-    /// With `is_ordered`, the command never takes effect before an earlier ordered one.
     Command {
         command: Bytes,
-        is_ordered: bool,
+        mode: Mode,
         timeout: Duration,
         reply: CommandReply,
     },
@@ -62,6 +78,16 @@ pub(crate) enum Request {
         timeout: Duration,
         reply: AdminReply,
     },
+    Demote {
+        name: String,
+        timeout: Duration,
+        reply: AdminReply,
+    },
+    /// Reads applied entries, from the first index of the range on.
+    Entries {
+        range: (Index, Index),
+        reply: EntriesReply,
+    },
     Status(oneshot::Sender<Status>),
     /// An input without a reply, such as a request to stop.
     Input(Box<Input>),
@@ -77,7 +103,12 @@ impl Request {
                 ..
             } => command.len() + Entry::OVERHEAD,
             Self::Session { .. } => Entry::OVERHEAD,
-            Self::Read { .. } | Self::Admin { .. } | Self::Status(_) | Self::Input(_) => 0,
+            Self::Read { .. }
+            | Self::Admin { .. }
+            | Self::Demote { .. }
+            | Self::Entries { .. }
+            | Self::Status(_)
+            | Self::Input(_) => 0,
         }
     }
 }
@@ -88,6 +119,7 @@ pub(crate) enum Message {
     Accepted(Arc<dyn Connection>),
     /// Why the store's files are gone; `None` if they are in place.
     Detached(Option<String>),
+    Timer(Box<Timer>),
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
 }
@@ -284,7 +316,7 @@ mod tests {
     fn command(size: usize) -> Request {
         let (command, timeout) = (vec![0; size].into(), Duration::ZERO);
         let reply = reply::channel::<reply::Response<()>>().0.erase();
-        Request::Command { command, is_ordered: false, timeout, reply }
+        Request::Command { command, mode: Mode::Plain, timeout, reply }
     }
 
     #[test]

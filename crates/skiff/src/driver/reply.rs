@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use skiff_replica::CommandError;
+use skiff_replica::{CommandError, Index};
 
 use super::wakeups::Wakeup;
 
@@ -32,7 +32,8 @@ pub(crate) type CommandReply = Sender<dyn ResponseSlot>;
 
 /// The result of a command.
 pub(crate) enum Response<R> {
-    Local(R),
+    /// The response of the local state machine, and the index of the command.
+    Local(R, Index),
     /// The response of another node. The caller decodes it, because that runs application code.
     Encoded(Bytes),
     Refused(Box<CommandError>),
@@ -153,11 +154,11 @@ impl<R: Send + 'static> Reply<Response<R>> {
 
 impl CommandReply {
     /// Sends the response of the local state machine.
-    pub(crate) fn send_local<R: Send + 'static>(self, response: R) -> Wakeup {
+    pub(crate) fn send_local<R: Send + 'static>(self, response: R, index: Index) -> Wakeup {
         self.finish(|slot| {
             let slot = (slot as &dyn Any).downcast_ref::<Slot<Response<R>>>();
             let slot = slot.expect("a `Node<M>` only waits for responses of `M`");
-            slot.finish(Some(Response::Local(response)))
+            slot.finish(Some(Response::Local(response, index)))
         })
     }
 

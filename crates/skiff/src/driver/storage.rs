@@ -29,7 +29,7 @@ use self::{
     data_size::DataSize, disk_lane::DiskLane, snapshot_task::SnapshotTask, write_times::WriteTimes,
 };
 use super::{
-    mailbox::{Mailbox, Message},
+    mailbox::{EntriesReply, Mailbox, Message},
     shutdown::SNAPSHOT_TIMEOUT,
 };
 use crate::{
@@ -39,6 +39,9 @@ use crate::{
 
 /// Interval between free-space checks.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The most bytes of entries that a feed reads ahead. A larger entry is read alone.
+const FEED_BYTES: usize = 256 << 10;
 
 /// Methods that return `Option<Input>` return the job's result if it completed at once.
 pub(crate) struct Storage {
@@ -181,6 +184,16 @@ impl Storage {
                 load_error(&error)
             });
             mailbox.input(Input::Loaded { load, result });
+        });
+    }
+
+    /// Reads entries for a feed. The task holds the reader, so a feed that is not polled cannot keep
+    /// the store open.
+    pub(super) fn read_entries(&self, range: (Index, Index), reply: EntriesReply) {
+        let (reader, mailbox) = (self.reader(), self.mailbox.clone());
+        tokio::spawn(async move {
+            let entries = loading::load(reader, range, FEED_BYTES, || !mailbox.is_closed()).await;
+            let _gone = reply.send(entries);
         });
     }
 

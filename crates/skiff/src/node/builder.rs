@@ -279,6 +279,23 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// Enables [lease reads](crate::Consistency::Lease). Set it on every voter.
+    ///
+    /// `max_clock_drift` is a fraction from 0 to 1: with 0.1, no member's clock may run more than
+    /// 10% faster than another's. If that bound is broken, a lease read can be stale; nothing else
+    /// depends on it. After a leader's crash, the election waits for `min_election_timeout`.
+    pub const fn lease_reads(mut self, max_clock_drift: f64) -> Self {
+        self.options.lease_reads = Some(max_clock_drift);
+        self
+    }
+
+    /// This node's priority as a leader. A leader transfers leadership to a healthy, up-to-date voter
+    /// whose priority is higher than its own. Any voter can still win an election. Default: 0.
+    pub const fn priority(mut self, priority: u32) -> Self {
+        self.options.priority = priority;
+        self
+    }
+
     /// The timeout for commands and reads. Default: 3 s.
     pub const fn command_timeout(mut self, timeout: Duration) -> Self {
         self.options.command_timeout = timeout;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use skiff_replica::{Call, ChangeError, MemberChange, Snapshots};
 
 use super::Node;
-use crate::status::Status;
+use crate::{driver::mailbox::Request, status::Status};
 
 /// Membership changes. Any node accepts them and forwards them to the leader. Each method returns
 /// once the change is committed, or after the [change timeout](crate::Options::change_timeout). The
@@ -54,6 +54,22 @@ impl<M: Snapshots> Node<M> {
             Some((change, timeout)) => self.call_change(Call::Change(change), timeout).await,
             None => Ok(()),
         }
+    }
+
+    /// Turns the named voter into a learner, which receives the log but does not vote. Succeeds if
+    /// the member is a learner already, and cancels its pending promotion. A leader that is demoted
+    /// transfers leadership. The role is stored in the membership, so it outlasts a restart.
+    ///
+    /// # Errors
+    ///
+    /// If no member has this name, it is the last voter, the change would lose quorum, or that
+    /// member or the leader runs a release without demotion.
+    pub async fn demote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
+        let (name, timeout) = (name.into(), self.options().change_timeout);
+        self.request(|reply| Request::Demote { name, timeout, reply })
+            .await
+            .map(drop)
+            .map_err(Into::into)
     }
 
     /// Removes the named member. It is notified, and stays out of the cluster until it is started

@@ -57,6 +57,9 @@ pub(crate) fn log(event: &Event) {
         Event::MemberPromoted { name, .. } => {
             info!(target: TARGET, member = name, "member promoted to voter")
         }
+        Event::MemberDemoted { name, .. } => {
+            info!(target: TARGET, member = name, "member demoted to learner");
+        }
         Event::MemberMoved { name, address, .. } => {
             info!(target: TARGET, member = name, address, "member address changed");
         }
@@ -152,6 +155,9 @@ pub(crate) fn log(event: &Event) {
              transfers leadership to a voter that is further ahead"
         ),
         Event::MachineResumed => info!(target: TARGET, "the state machine makes progress again"),
+        Event::TimerFailed { reason, .. } => {
+            warn!(target: TARGET, reason, "the state machine's timer failed")
+        }
         Event::Mended => warn!(target: TARGET, "repaired the log"),
         Event::Reverted { .. }
         | Event::NeedsSnapshot { .. }

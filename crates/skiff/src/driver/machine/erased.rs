@@ -13,7 +13,7 @@ use skiff_replica::{
 };
 use tokio::sync::RwLock;
 
-use crate::driver::{reply::CommandReply, wakeups::Wakeup};
+use crate::driver::{mailbox::Timer, reply::CommandReply, wakeups::Wakeup};
 
 /// The state machine, shared by the task that applies entries and by readers.
 pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
@@ -44,6 +44,9 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn apply(&mut self, apply: &Apply) -> Applied;
     fn applied(&self) -> Index;
     fn sessions(&self) -> &Sessions;
+    fn sessions_at(&self) -> Index;
+    fn unexecuted(&self) -> &[Index];
+    fn timer(&self) -> Timer;
     fn capture(&self) -> Result<Bytes, MachineError>;
     fn view(&self, upto: Index) -> Result<SnapshotWriter, MachineError>;
     fn digest(&self, index: Index) -> Result<Option<u64>, MachineError>;
@@ -82,6 +85,18 @@ impl<M: Snapshots> Machine for Applier<M> {
 
     fn sessions(&self) -> &Sessions {
         self.sessions()
+    }
+
+    fn sessions_at(&self) -> Index {
+        self.sessions_at()
+    }
+
+    fn unexecuted(&self) -> &[Index] {
+        self.unexecuted()
+    }
+
+    fn timer(&self) -> Timer {
+        self.timer()
     }
 
     fn capture(&self) -> Result<Bytes, MachineError> {
@@ -142,7 +157,7 @@ pub(crate) trait Responses: Send {
     /// Takes the next response and encodes it for a remote caller.
     fn encode_next(&mut self) -> Result<Bytes, Refused>;
     /// Takes the next response and moves it to a local caller, if one still waits.
-    fn send_next(&mut self, reply: Option<CommandReply>) -> Wakeup;
+    fn send_next(&mut self, reply: Option<CommandReply>, index: Index) -> Wakeup;
 }
 
 struct ResponsesOf<M: Snapshots>(vec::IntoIter<(Token, M::Response)>);
@@ -160,9 +175,9 @@ impl<M: Snapshots> Responses for ResponsesOf<M> {
         })
     }
 
-    fn send_next(&mut self, reply: Option<CommandReply>) -> Wakeup {
+    fn send_next(&mut self, reply: Option<CommandReply>, index: Index) -> Wakeup {
         match (self.0.next(), reply) {
-            (Some((_, response)), Some(reply)) => reply.send_local(response),
+            (Some((_, response)), Some(reply)) => reply.send_local(response, index),
             _ => Wakeup(None),
         }
     }

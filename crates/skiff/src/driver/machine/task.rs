@@ -27,14 +27,15 @@ use tokio::{
 use tracing::Dispatch;
 
 use super::{
-    erased::{Applied, QueryFn, SharedMachine},
+    erased::{Applied, Machine, QueryFn, SharedMachine},
     space_guard::guarded,
 };
 use crate::{
     clock::Hold,
     driver::{
+        applied::AppliedLog,
         callers::{BatchWaiters, Waiter},
-        mailbox::{Mailbox, Message},
+        mailbox::{Mailbox, Message, Timer},
         storage::{BackupStreams, SnapshotWork},
         wakeups::Wakeups,
     },
@@ -83,6 +84,9 @@ pub(crate) struct OwnThread {
 
 pub(crate) struct MachineTask {
     pub(super) machine: SharedMachine,
+    pub(super) applied: Arc<AppliedLog>,
+    /// The timer that the driver has been given.
+    pub(super) timer: Timer,
     /// Set when the node has ended. The remaining jobs are then dropped.
     pub(super) is_abandoned: Arc<AtomicBool>,
     pub(super) wakeups: Wakeups,
@@ -143,6 +147,8 @@ impl MachineTask {
 
     async fn run(mut self, mut work: Queue) -> Result<(), String> {
         self.stop_on_corruption().await;
+        let machine = Arc::clone(&self.machine);
+        self.state_replaced(&*machine.write().await);
         let mut last = Ok(());
         let (mut scrubbing, mut slice) = (None, None);
         while let Some((one, _hold)) = work.recv().await
@@ -208,18 +214,28 @@ impl MachineTask {
         let began = Instant::now();
         let Applied { result, mut responses, answers } = machine.apply(apply);
         self.measure(machine.sessions());
+        if result.is_ok() {
+            self.applied.record_batch(
+                machine.applied(),
+                machine.sessions_at(),
+                machine.unexecuted(),
+            );
+        }
+        let timer = machine.timer();
         drop(machine);
+        self.report_timer(timer);
         self.latency.record(Since(began));
         // Before any response, so that its caller finds the command applied in the node's status.
         if let Ok(index) = result {
             self.emit_applied(apply);
             self.mailbox.input_without_wakeup(Input::Applied { index });
+            self.applied.notify();
         }
         let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));
         let callers = callers.map(|mut all| mem::take(&mut *all)).unwrap_or_default();
         let mut callers = callers.into_iter().peekable();
         let mut answers = answers.into_iter().filter(|one| one.token.is_some()).peekable();
-        for &(_, token) in &apply.tokens {
+        for &(index, token) in &apply.tokens {
             // A caller that timed out is no longer in the list.
             let mut waiter = || {
                 let (_, waiter) = callers.next_if(|(one, _)| *one == token)?;
@@ -229,11 +245,11 @@ impl MachineTask {
             if let Some(responses) = responses.as_mut().filter(|all| all.is_next(token)) {
                 match waiter() {
                     Some(Waiter::Command(reply)) => {
-                        self.wakeups.push(responses.send_next(Some(reply)));
+                        self.wakeups.push(responses.send_next(Some(reply), index));
                     }
                     None if is_remote(token) => self.respond(token, responses.encode_next()).await,
                     // Session entries produce answers, not responses.
-                    Some(Waiter::Session(_)) | None => drop(responses.send_next(None)),
+                    Some(Waiter::Session(_)) | None => drop(responses.send_next(None, index)),
                 }
             } else if let Some(answer) = answers.next_if(|one| one.token == Some(token)) {
                 if is_remote(token) {
@@ -250,6 +266,21 @@ impl MachineTask {
             }
             self.results.push(Message::Input(Input::MachineFailed { index, reason }));
         }
+    }
+
+    /// Passes a changed timer on. The driver must have it before the result of the job.
+    fn report_timer(&mut self, timer: Timer) {
+        if timer != self.timer {
+            self.timer = timer.clone();
+            self.mailbox.put(Message::Timer(Box::new(timer)));
+        }
+    }
+
+    /// Publishes a state that was opened or restored. The state machine is locked for writing.
+    fn state_replaced(&mut self, machine: &dyn Machine) {
+        self.applied.record_state(machine.applied(), machine.sessions_at());
+        self.applied.notify();
+        self.report_timer(machine.timer());
     }
 
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
@@ -275,20 +306,27 @@ impl MachineTask {
         self.mailbox.input(Input::Captured { result });
     }
 
-    async fn restore(&self, content: &Bytes, mark: Mark) {
-        let result = self.machine.write().await.restore(content, mark);
+    async fn restore(&mut self, content: &Bytes, mark: Mark) {
+        let mut machine = Arc::clone(&self.machine).write_owned().await;
+        let result = machine.restore(content, mark);
+        self.state_replaced(&*machine);
+        drop(machine);
         let result = result.map_err(|error| error.to_string());
         self.mailbox.input(Input::Restored { result });
     }
 
     /// Restores from the snapshot store on a blocking thread, because a snapshot may be large.
-    async fn restore_snapshot(&self, position: Position, node: NodeId) {
+    async fn restore_snapshot(&mut self, position: Position, node: NodeId) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let Some(store) = self.store.upgrade() else { return };
-        let restored =
-            tokio::task::spawn_blocking(move || machine.restore_snapshot(&*store, position, node));
+        let restored = tokio::task::spawn_blocking(move || {
+            (machine.restore_snapshot(&*store, position, node), machine)
+        });
         let result = match restored.await {
-            Ok(result) => result.map_err(|error| error.to_string()),
+            Ok((result, machine)) => {
+                self.state_replaced(&*machine);
+                result.map_err(|error| error.to_string())
+            }
             Err(error) => Err(format!("restoring the snapshot panicked: {error}")),
         };
         self.mailbox.input(Input::Restored { result });

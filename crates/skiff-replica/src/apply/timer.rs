@@ -1,0 +1,141 @@
+//! Runs the state machine's [timer](crate::StateMachine::timer) on the leader.
+//!
+//! The timer is derived from the replicated state, so it needs no storage of its own, and its
+//! command is an ordinary entry.
+
+use bytes::Bytes;
+use skiff_core::{Instant, LogTime, Payload, Position, Token};
+
+use super::Member;
+use crate::{
+    context::Context,
+    error::CommandError,
+    event::Event,
+    local::{Local, MILLISECOND},
+    requests::validation,
+    sessions::Proposal,
+};
+
+/// While a timer is set, the leader records the log time at least this often. A node that restarts
+/// knows only the time of its last entry, and may become the leader.
+const RECORD_INTERVAL: u64 = 500 * MILLISECOND;
+
+/// A timer that is still set after firing this often fires only once per heartbeat interval.
+const REPEATS_MAX: u32 = 1_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Timer {
+    wanted: Option<(LogTime, Bytes)>,
+    /// The entry that was last appended for a timer.
+    fired: Option<Position>,
+    /// How often the current timer has fired.
+    repeats: u32,
+    retry_at: Instant,
+    deadline: Option<Instant>,
+    /// The failure that was last reported, so that it is reported once.
+    failure: Option<String>,
+}
+
+impl Timer {
+    pub(crate) fn set(
+        &mut self,
+        timer: Result<Option<(LogTime, Bytes)>, String>,
+        local: &mut Local,
+    ) {
+        let wanted = timer.unwrap_or_else(|reason| {
+            self.report(reason, local);
+            None
+        });
+        if wanted != self.wanted {
+            (self.wanted, self.repeats, self.retry_at) = (wanted, 0, Instant(0));
+        }
+    }
+
+    pub(crate) const fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// Appends the entry that is due, if any. Called after every step.
+    #[inline]
+    pub(crate) fn run(&mut self, member: Option<&mut Member>, cx: &mut Context) {
+        self.deadline = match (member, &self.wanted) {
+            // An earlier leader's entry may have fired the timer, so all of them are applied first.
+            (Some(member), Some((due, _)))
+                if member.raft.is_caught_up_leader() && !member.raft.holds_proposals() =>
+            {
+                Some(self.lead(*due, member, cx))
+            }
+            _ => None,
+        };
+    }
+
+    /// Returns when to run again.
+    fn lead(&mut self, due: LogTime, member: &mut Member, cx: &mut Context) -> Instant {
+        let now = cx.local.now;
+        if now < self.retry_at {
+            return self.retry_at;
+        }
+        let time = member.log_time(now);
+        let is_in_flight = self
+            .fired
+            .is_some_and(|at| at.term == member.raft.term() && at.index > member.applied());
+        let record_at = |member: &Member| member.raft.last_time().0.saturating_add(RECORD_INTERVAL);
+        let is_due = due <= time && !is_in_flight;
+        if (is_due && !self.fire(member, cx))
+            || (record_at(member) <= time.0 && !record(member, cx))
+        {
+            self.retry_at = now.after(cx.local.settings.core.heartbeat_interval);
+            return self.retry_at;
+        }
+        let next = if due > time { record_at(member).min(due.0) } else { record_at(member) };
+        now.after(next.saturating_sub(time.0))
+    }
+
+    /// Appends the timer's command. Returns `false` if the next attempt must wait.
+    fn fire(&mut self, member: &mut Member, cx: &mut Context) -> bool {
+        let Some((_, command)) = self.wanted.clone() else { return true };
+        let proposal = Proposal::Command(command.clone());
+        let raft = &mut member.raft;
+        let refused = validation::check_payload(Token::ZERO, &proposal, &cx.local)
+            .or_else(|| validation::check_space(&proposal, raft, cx.space(), cx.links(), &cx.local))
+            .or_else(|| {
+                validation::check_versions(&command, raft.membership(), &cx.peers, &cx.local)
+            });
+        if let Some(refused) = refused {
+            self.report(CommandError::from(refused).to_string(), &mut cx.local);
+            return false;
+        } else if validation::awaits_feature_level(&proposal, raft, &cx.local) {
+            return false;
+        }
+        let Some(position) = member.append(Token::ZERO, Payload::Command(command), &cx.local)
+        else {
+            return false;
+        };
+        cx.log.appended(proposal.size());
+        (self.fired, self.failure) = (Some(position), None);
+        self.repeats = self.repeats.saturating_add(1);
+        if self.repeats == REPEATS_MAX {
+            let reason = format!(
+                "it is still set after firing {REPEATS_MAX} times, so it is slowed down: make its \
+                 command clear or move it"
+            );
+            self.report(reason, &mut cx.local);
+        }
+        self.repeats < REPEATS_MAX
+    }
+
+    fn report(&mut self, reason: String, local: &mut Local) {
+        // A reason may contain figures that change with every attempt, such as the free space.
+        let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+        if self.failure.replace(words(&reason)) != self.failure {
+            local.emit(Event::TimerFailed { reason });
+        }
+    }
+}
+
+/// Appends an empty entry with the current log time. Returns whether it did.
+fn record(member: &mut Member, cx: &Context) -> bool {
+    let has_space = cx.space().refuses(0).is_none()
+        && validation::full_quorum(&member.raft, cx.links(), &cx.local).is_none();
+    has_space && member.append(Token::ZERO, Payload::Noop, &cx.local).is_some()
+}

@@ -1,0 +1,77 @@
+//! Moves leadership to the voter with the highest priority.
+//!
+//! Priorities play no part in elections, so they cannot delay one. A leader transfers leadership
+//! once a voter with a higher priority has been fit to lead for a while.
+
+use skiff_core::{self as core, Index, Instant, NodeId, PeerState, Raft, Token};
+
+use crate::{apply::Member, context::Context};
+
+/// How long a voter must stay eligible, in multiples of `max_election_timeout`.
+const STABLE_TIMEOUTS: u64 = 3;
+
+/// That time doubles with each failed transfer, at most this often.
+const DOUBLINGS_MAX: u32 = 6;
+
+#[derive(Debug, Default)]
+pub(crate) struct Placement {
+    /// The preferred voter, and since when it has been eligible.
+    candidate: Option<(NodeId, Instant)>,
+    /// The leader's last index at the previous check. A voter without it is lagging.
+    previous_last: Index,
+    /// The target of the latest transfers, and their number, until it is seen to lead.
+    attempts: Option<(NodeId, u32)>,
+}
+
+impl Placement {
+    /// Starts a transfer if one is due. Called with each round of hellos.
+    pub(crate) fn check(&mut self, raft: &mut Raft, cx: &Context) {
+        let now = cx.local.now;
+        self.attempts = self.attempts.filter(|(to, _)| raft.leader() != Some(*to));
+        let best = self.best_voter(raft, cx);
+        self.previous_last = raft.last().index;
+        self.candidate =
+            best.map(|id| self.candidate.filter(|one| one.0 == id).unwrap_or((id, now)));
+        let Some((to, since)) = self.candidate else { return };
+        let failures = self.attempts.filter(|one| one.0 == to).map_or(0, |(_, count)| count);
+        let wait = cx.local.timeouts.election.saturating_mul(STABLE_TIMEOUTS << failures);
+        if now.since(since) >= wait {
+            (self.candidate, self.attempts) = (None, Some((to, DOUBLINGS_MAX.min(failures + 1))));
+            raft.step(now, core::Input::TransferLeadership { token: Token::ZERO, to: Some(to) });
+        }
+    }
+
+    /// On a leader, the up-to-date voter with the highest priority above its own.
+    fn best_voter(&self, raft: &Raft, cx: &Context) -> Option<NodeId> {
+        let members = raft.membership();
+        if !raft.is_leader() || raft.holds_proposals() || members.is_joint() {
+            return None;
+        }
+        let priority = |id| Some((cx.links().profile(cx.links().path(id)?).priority, id));
+        let is_up_to_date = |id| {
+            raft.status().peers.get(&id).is_some_and(|peer| {
+                peer.state == PeerState::Replicate
+                    && peer.matched >= self.previous_last
+                    && peer
+                        .heard
+                        .is_some_and(|at| cx.local.now.since(at) <= cx.local.timeouts.election)
+            })
+        };
+        let voters = members.voters.iter().copied().filter_map(priority);
+        let preferred = voters.filter(|(priority, _)| *priority > cx.local.policy.priority);
+        preferred.filter(|(_, id)| is_up_to_date(*id)).max().map(|(_, id)| id)
+    }
+}
+
+/// Whether this node could serve as the leader: its state machine keeps up, it can write, and it
+/// reaches a quorum.
+pub(crate) fn is_fit(member: &Member, cx: &Context) -> bool {
+    let (now, silence) = (cx.local.now, cx.local.timeouts.peer_silence);
+    let is_reached = |id| {
+        id == cx.local.id()
+            || cx.links().of_node(id).any(|(_, link)| now.since(link.heard_at) < silence)
+    };
+    member.is_current_within(silence, now)
+        && cx.space().refuses(0).is_none()
+        && member.raft.membership().has_quorum(is_reached)
+}

@@ -1,0 +1,109 @@
+//! Publishes the facts that let a handle read or lead without asking the driver.
+//!
+//! The driver updates them before it runs each job. So a lease is withdrawn before the message that
+//! ends it is sent, and a commit index is visible here before any other node learns of it.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::SeqCst},
+};
+
+use skiff_replica::{Index, Instant, Replica, Term, core::Lease};
+use tokio::sync::watch;
+
+use super::applied::AppliedLog;
+use crate::clock::Clock;
+
+/// The permissions for reads that skip the driver.
+#[derive(Debug)]
+pub(crate) struct ReadPermits {
+    clock: Clock,
+    lease_until: AtomicU64,
+    lease_index: AtomicU64,
+    /// See [`Replica::current_at`]; zero for never.
+    current_at: AtomicU64,
+}
+
+impl ReadPermits {
+    /// The index to apply before a lease read, if this node holds a lease now.
+    pub(crate) fn lease(&self) -> Option<Index> {
+        // The index is stored first and loaded last, so it is at least as new as the lease.
+        let is_valid = self.clock.now() < Instant(self.lease_until.load(SeqCst));
+        is_valid.then(|| Index(self.lease_index.load(SeqCst)))
+    }
+
+    /// Whether the state machine holds every command acknowledged at least `nanos` ago.
+    pub(crate) fn is_current_within(&self, nanos: u64) -> bool {
+        let at = Instant(self.current_at.load(SeqCst));
+        at > Instant(0) && self.clock.now().since(at) < nanos
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Facts {
+    lease: Option<Lease>,
+    current_at: Option<Instant>,
+    /// The term, once this leader's state machine has caught up.
+    leads: Option<Term>,
+    first: Index,
+}
+
+pub(crate) struct Publisher {
+    published: Facts,
+    permits: Arc<ReadPermits>,
+    leadership: watch::Sender<Option<Term>>,
+    applied: Arc<AppliedLog>,
+}
+
+impl Publisher {
+    pub(crate) fn new(clock: Clock, applied: Arc<AppliedLog>) -> Self {
+        let [lease_until, lease_index, current_at] = Default::default();
+        let permits = Arc::new(ReadPermits { clock, lease_until, lease_index, current_at });
+        Self { published: Facts::default(), permits, leadership: watch::Sender::new(None), applied }
+    }
+
+    pub(crate) fn permits(&self) -> Arc<ReadPermits> {
+        Arc::clone(&self.permits)
+    }
+
+    pub(crate) fn leadership(&self) -> watch::Receiver<Option<Term>> {
+        self.leadership.subscribe()
+    }
+
+    #[inline]
+    pub(crate) fn publish(&mut self, replica: &Replica) {
+        let raft = replica.raft();
+        let facts = Facts {
+            lease: raft.and_then(|raft| raft.lease()),
+            current_at: replica.current_at(),
+            leads: raft.filter(|raft| raft.is_caught_up_leader()).map(|raft| raft.term()),
+            first: raft.map_or(self.published.first, |raft| raft.base().index.next()),
+        };
+        if facts != self.published {
+            if facts.first != self.published.first {
+                self.applied
+                    .record_log(replica.identity().instance.unwrap_or_default(), facts.first);
+            }
+            self.store(facts);
+        }
+    }
+
+    fn store(&mut self, facts: Facts) {
+        if let Some(lease) = facts.lease {
+            self.permits.lease_index.store(lease.index.0, SeqCst);
+        }
+        self.permits.lease_until.store(facts.lease.map_or(0, |lease| lease.until.0), SeqCst);
+        self.permits.current_at.store(facts.current_at.unwrap_or_default().0, SeqCst);
+        if facts.leads != self.published.leads {
+            self.leadership.send_replace(facts.leads);
+        }
+        self.published = facts;
+    }
+}
+
+/// Withdraws everything, however the driver ends.
+impl Drop for Publisher {
+    fn drop(&mut self) {
+        self.store(Facts::default());
+    }
+}

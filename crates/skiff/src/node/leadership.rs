@@ -1,0 +1,121 @@
+//! A node's role, and tasks that run only on the leader.
+
+use std::fmt;
+
+use skiff_replica::Snapshots;
+
+use super::Node;
+use crate::error::NodeError;
+
+/// A node's part in its cluster, from [`Node::role`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Role {
+    /// Not a running member: the node is starting, joining or repairing its log, or was removed.
+    Idle,
+    /// Receives the log, but does not vote.
+    Learner,
+    /// A voter that follows a leader, or waits for one.
+    Follower,
+    /// A voter that runs an election.
+    Candidate,
+    /// The leader, as far as this node knows.
+    Leader,
+    /// The node has stopped.
+    Stopped,
+}
+
+impl Role {
+    /// The role's name in lower case.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Idle => "idle",
+            Self::Learner => "learner",
+            Self::Follower => "follower",
+            Self::Candidate => "candidate",
+            Self::Leader => "leader",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// One period of leadership, passed to the task of [`Node::while_leader`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leadership {
+    /// The fencing token, which is higher for every later leader. It is the leader's term, so it
+    /// equals the [`At::term`](crate::At::term) of exactly the commands that this leader appends.
+    pub token: u64,
+}
+
+impl<M: Snapshots> Node<M> {
+    /// The node's current role. To act only on the leader, use [`while_leader`](Self::while_leader).
+    #[must_use]
+    pub fn role(&self) -> Role {
+        if self.shared.status.has_changed().is_err() {
+            return Role::Stopped;
+        }
+        let status = self.shared.status.borrow();
+        match status.state.as_str() {
+            "leader" => Role::Leader,
+            "candidate" => Role::Candidate,
+            "follower" if status.voter => Role::Follower,
+            "follower" => Role::Learner,
+            _ => Role::Idle,
+        }
+    }
+
+    /// Runs `task` each time this node becomes the leader, until one run completes, and returns that
+    /// run's result.
+    ///
+    /// A run starts once the state machine has applied every entry of earlier leaders. Its future is
+    /// dropped when leadership ends, for whatever reason.
+    ///
+    /// Runs on two nodes can overlap: a leader that is cut off notices that only after
+    /// `max_election_timeout`, and a paused one only when it resumes. So pass the
+    /// [token](Leadership::token) with each external effect, and have the receiver reject any token
+    /// below the highest that it has seen.
+    ///
+    /// # Errors
+    ///
+    /// If the node stops first: [`NodeError::Stopped`], or the error that stopped it.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = skiff::Node::builder().start().await?;
+    /// node.while_leader(|leadership| async move {
+    ///     println!("leading with token {}", leadership.token);
+    /// })
+    /// .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[doc(alias("singleton", "fencing token", "leader election"))]
+    pub async fn while_leader<F: Future>(
+        &self,
+        mut task: impl FnMut(Leadership) -> F,
+    ) -> Result<F::Output, NodeError> {
+        let mut leadership = self.shared.leadership.clone();
+        loop {
+            let leads = leadership.wait_for(Option::is_some).await.map(|term| *term);
+            let Ok(Some(term)) = leads else { return Err(self.stop_error().await) };
+            let ended = async { leadership.wait_for(|now| *now != Some(term)).await.is_ok() };
+            tokio::select! {
+                // The task is not polled again once leadership has ended.
+                biased;
+                _ = ended => {}
+                output = task(Leadership { token: term.0 }) => return Ok(output),
+            }
+        }
+    }
+}

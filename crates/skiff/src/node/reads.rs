@@ -1,0 +1,133 @@
+//! Reads of the local state machine.
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    time::Duration,
+};
+
+use skiff_replica::{Consistency, Index, MachineError, ReadError, Snapshots};
+use tokio::time::{Instant, timeout_at};
+
+use super::Node;
+use crate::{
+    clock::deadline_after,
+    driver::{mailbox::Request, reply},
+    error::NodeError,
+    startup::RunningNode,
+    status::MILLISECOND,
+};
+
+impl<M: Snapshots> Node<M> {
+    /// Calls `read` with this node's state machine, between two batches of commands. Keep it short:
+    /// no command is applied while it runs. Takes at most the
+    /// [command timeout](crate::Options::command_timeout).
+    ///
+    /// | Consistency | The read sees |
+    /// |---|---|
+    /// | [`Linearizable`](Consistency::Linearizable) | every command acknowledged before the call |
+    /// | [`Lease`](Consistency::Lease) | the same, if the clocks keep their [bound](crate::Builder::lease_reads) |
+    /// | [`BoundedStale`](Consistency::BoundedStale) | every command acknowledged at least that long ago |
+    /// | [`AtLeast`](Consistency::AtLeast) | every command up to that [index](Self::command_indexed) |
+    /// | [`Local`](Consistency::Local) | the commands that this node has applied |
+    ///
+    /// # Errors
+    ///
+    /// If the read needs a quorum, and no leader is known or a majority does not respond.
+    /// [`ReadError::Unsupported`] for a lease read unless those are enabled. After a restart,
+    /// `Local` and `AtLeast` wait for the [replay](Self::replayed), and fail with
+    /// [`ReadError::NotReplayed`] on timeout. A read is always safe to retry.
+    pub async fn read<T>(
+        &self,
+        consistency: Consistency,
+        read: impl FnOnce(&M) -> T,
+    ) -> Result<T, ReadError> {
+        self.read_within(consistency, self.shared.options.command_timeout, read).await
+    }
+
+    /// Like [`read`](Self::read), with a different timeout.
+    ///
+    /// # Errors
+    ///
+    /// As [`read`](Self::read).
+    pub async fn read_within<T>(
+        &self,
+        consistency: Consistency,
+        timeout: Duration,
+        read: impl FnOnce(&M) -> T,
+    ) -> Result<T, ReadError> {
+        // The deadline also limits the wait for a slow state machine.
+        let until = deadline_after(timeout);
+        self.shared.await_consistency(consistency, timeout, until).await?;
+        let Some(machine) = self.shared.machine.get() else {
+            let away = ReadError::NotLeader { leader: None };
+            return Err(if self.shared.mailbox.is_closed() { ReadError::Stopped } else { away });
+        };
+        let machine = timeout_at(until, machine.read()).await;
+        let machine = machine.map_err(|_| ReadError::Timeout)?;
+        let machine = machine.typed::<M>();
+        match machine.failed() {
+            None => match catch_unwind(AssertUnwindSafe(|| read(machine.machine()))) {
+                Ok(value) => Ok(value),
+                // The engine found corruption and is stopping the node.
+                Err(payload) if payload.is::<MachineError>() => Err(ReadError::Stopped),
+                Err(panic) => resume_unwind(panic),
+            },
+            // A failed state machine may hold a partly applied command.
+            Some(_) => Err(ReadError::Stopped),
+        }
+    }
+
+    /// The index of the last entry that this node has applied. Inside a [`read`](Self::read)
+    /// closure, it is the index of the state that the closure sees.
+    #[must_use]
+    pub fn applied(&self) -> Index {
+        self.shared.applied.index()
+    }
+
+    /// Waits until the node is [ready](Self::ready) and its state machine has applied the log that
+    /// the node started with. That needs a leader, so there is no timeout.
+    ///
+    /// # Errors
+    ///
+    /// If the node stops first.
+    pub async fn replayed(&self) -> Result<(), NodeError> {
+        let mut status = self.shared.status.clone();
+        let is_replayed =
+            status.wait_for(|status| status.is_ready() && !status.replaying).await.is_ok();
+        if is_replayed { Ok(()) } else { Err(self.stop_error().await) }
+    }
+}
+
+impl RunningNode {
+    /// Waits until the state machine is new enough for a read.
+    async fn await_consistency(
+        &self,
+        consistency: Consistency,
+        timeout: Duration,
+        until: Instant,
+    ) -> Result<(), ReadError> {
+        let index = match consistency {
+            Consistency::Local => return Ok(self.replayed(until).await?),
+            Consistency::AtLeast(index) => Some(self.replayed(until).await.map(|()| index)?),
+            Consistency::Lease => self.permits.lease(),
+            Consistency::BoundedStale(ms) => self
+                .permits
+                .is_current_within(ms.saturating_mul(MILLISECOND))
+                .then_some(Index::ZERO),
+            _ => None,
+        };
+        match index {
+            Some(index) if self.applied.index() >= index => Ok(()),
+            Some(index) => match timeout_at(until, self.applied.reached(index)).await {
+                Ok(true) => Ok(()),
+                Ok(false) => Err(ReadError::Stopped),
+                Err(_) => Err(ReadError::Timeout),
+            },
+            None => {
+                let (reply, ready) = reply::channel();
+                let _ended = self.mailbox.request(Request::Read { consistency, timeout, reply });
+                ready.await.unwrap_or(Err(ReadError::Stopped))
+            }
+        }
+    }
+}
