@@ -48,6 +48,8 @@ pub(crate) struct Local {
     pub(crate) deferred_compaction: Index,
     /// See [`Raft::set_commit_interval`](crate::Raft::set_commit_interval).
     pub(crate) commit_interval: u64,
+    /// See [`Raft::set_log_time`](crate::Raft::set_log_time).
+    pub(crate) log_time: LogTime,
     /// Present if leases are enabled.
     pub(crate) leasing: Option<Leasing>,
 }

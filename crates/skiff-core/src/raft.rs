@@ -36,7 +36,7 @@ use crate::{
         leader::{Leader, Reader},
         pre_candidate::PreCandidate,
     },
-    types::{HardState, Index, Instant, LoadId, NodeId, Term, Token, WriteId},
+    types::{HardState, Index, Instant, LoadId, LogTime, NodeId, Term, Token, WriteId},
 };
 
 /// One node of a Raft cluster, without I/O.
@@ -83,6 +83,7 @@ impl Raft {
             removed: false,
             deferred_compaction: Index::ZERO,
             commit_interval: 0,
+            log_time: LogTime::ZERO,
             leasing: None,
         };
         let role = Role::Follower(Follower::new(&mut local, None));
@@ -95,6 +96,12 @@ impl Raft {
     /// instead. An isolated commit is not delayed. Default: 0.
     pub const fn set_commit_interval(&mut self, nanos: u64) {
         self.local.commit_interval = nanos;
+    }
+
+    /// Sets the time of the no-ops and memberships that the core appends from now on. Like that of a
+    /// proposal, it is raised to the previous entry's time if it is lower. Default: 0.
+    pub const fn set_log_time(&mut self, time: LogTime) {
+        self.local.log_time = time;
     }
 
     /// Processes one input. A `now` earlier than a previous one is treated as that previous one.

@@ -176,7 +176,7 @@ impl Replica {
         self.continue_shutdown();
         self.timer.run(self.phase.member(), &mut self.cx);
         if let Some(member) = self.phase.member() {
-            member.count_idle_time(&self.cx.local);
+            member.update_log_time(&self.cx.local);
         }
         self.cx.requests.trim();
     }

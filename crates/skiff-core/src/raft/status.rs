@@ -92,10 +92,12 @@ impl Raft {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Whether this node leads and its state machine has applied every entry of earlier terms.
+    /// Whether this node leads, is not about to step down as a non-voter, and has applied every entry
+    /// of earlier terms.
     #[must_use]
     pub fn is_caught_up_leader(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if self.local.apply.applied >= leader.term_start)
+        let Role::Leader(leader) = &self.role else { return false };
+        self.local.apply.applied >= leader.term_start && leader.changes.leaving.is_none()
     }
 
     /// The leader of the current term, if known.

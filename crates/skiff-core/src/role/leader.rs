@@ -72,7 +72,7 @@ impl Leader {
         leader.lease.round_began(leader.round, local);
         leader.sync_peers(local);
         if local.config.options.noop {
-            leader.term_start = local.append_own(Payload::Noop, LogTime::ZERO);
+            leader.term_start = local.append_own(Payload::Noop, local.log_time);
         }
         leader
     }

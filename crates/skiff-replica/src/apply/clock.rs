@@ -1,8 +1,8 @@
 //! The log time, which a leader stamps on its entries.
 //!
-//! It is the time of the last entry at the leader's election, plus the time for which that node has
-//! known a leader since it received the entry, plus the time since the election. So it never goes
-//! back, never runs ahead of real time, and stands still while there is no leader.
+//! A leader's no-op has the time of the previous entry, plus the time for which that node has known a
+//! leader since it received the entry. From there the log time follows the leader's clock. So it
+//! never goes back, never runs ahead of real time, and stands still while there is no leader.
 
 use skiff_core::{self as core, Instant, LogTime, Payload, Position, Term, Token};
 
@@ -17,8 +17,8 @@ pub(super) struct Clock {
     term: Term,
     base: LogTime,
     elected_at: Instant,
-    /// The time of the last entry, and the nanoseconds spent under a leader since it changed.
-    last_time: LogTime,
+    /// The last entry, and the nanoseconds spent under a leader since it arrived.
+    last: Position,
     idle: u64,
     /// The previous step, if a leader was known then.
     led_at: Option<Instant>,
@@ -31,7 +31,7 @@ impl Clock {
             term: Term(0),
             base: LogTime::ZERO,
             elected_at: now,
-            last_time: LogTime::ZERO,
+            last: Position::ZERO,
             idle: 0,
             led_at: None,
         }
@@ -43,17 +43,22 @@ impl Clock {
 }
 
 impl Member {
-    /// Counts the idle time since the last entry. Called after every step.
+    /// Gives the core the log time for its own entries. Called after every step.
     #[inline]
-    pub(crate) fn count_idle_time(&mut self, local: &Local) {
-        let (clock, last_time) = (&mut self.clock, self.raft.last_time());
-        if clock.last_time != last_time {
-            (clock.last_time, clock.idle) = (last_time, 0);
+    pub(crate) fn update_log_time(&mut self, local: &Local) {
+        let (clock, last) = (&mut self.clock, self.raft.last());
+        if clock.last != last {
+            (clock.last, clock.idle) = (last, 0);
         } else if let Some(at) = clock.led_at {
             // After a longer gap this node was paused, and the leader may have been gone.
             clock.idle += local.now.since(at).min(local.timeouts.election);
         }
         clock.led_at = self.raft.leader().map(|_| local.now);
+        let time = match self.raft.is_leader() {
+            true => self.log_time(local.now),
+            false => LogTime(self.raft.last_time().0.saturating_add(self.clock.idle)),
+        };
+        self.raft.set_log_time(time);
     }
 
     /// Starts the clock of a new leader. A request can reach the core before the election's event
@@ -61,9 +66,7 @@ impl Member {
     pub(crate) fn elected(&mut self, now: Instant) {
         if self.clock.term != self.raft.term() {
             // Not the time of the state: unapplied entries may be much later.
-            let (term, last_time) = (self.raft.term(), self.raft.last_time());
-            let idle = if self.clock.last_time == last_time { self.clock.idle } else { 0 };
-            let base = LogTime(last_time.0.saturating_add(idle));
+            let (term, base) = (self.raft.term(), self.raft.last_time());
             self.clock = Clock { term, base, elected_at: now, ..self.clock };
         }
     }

@@ -246,7 +246,7 @@ pub struct Progress {
     #[prost(bool, tag = "2")]
     pub is_reply: bool,
 }
-/// The sender's settings for leases and leader placement. Follows a Hello, from feature level 3 on.
+/// The sender's settings for leases and leader placement. Follows a Hello, from feature level 4 on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Profile {
     /// The nanoseconds after each Append for which the sender supports no election.

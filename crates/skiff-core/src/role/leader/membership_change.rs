@@ -15,7 +15,7 @@ use crate::{
     message::Message,
     progress::{PeerState, Progress},
     quorum,
-    types::{Index, Instant, LogTime, NodeId, Position, Round, Token},
+    types::{Index, Instant, NodeId, Position, Round, Token},
 };
 
 /// How long a change may wait to start, in multiples of `max_election_timeout`.
@@ -103,7 +103,7 @@ impl Leader {
         if !self.has_committed_in_term(local) {
             // With no-ops disabled and no proposals, the term would never get its first commit.
             if local.log.last.term < local.hard.term {
-                local.append_own(Payload::Noop, LogTime::ZERO);
+                local.append_own(Payload::Noop, local.log_time);
             }
             return;
         }
@@ -138,7 +138,7 @@ impl Leader {
     }
 
     fn append_membership(&mut self, local: &mut Local, membership: Membership) {
-        local.append_own(Payload::Membership(membership.into()), LogTime::ZERO);
+        local.append_own(Payload::Membership(membership.into()), local.log_time);
         self.sync_peers(local);
     }
 
