@@ -61,7 +61,7 @@ pub enum StoreError {
         reason: String,
     },
     /// The directory is locked by another process or node.
-    #[error("{} is in use by {holder}; each node needs a directory of its own", path.display())]
+    #[error("{} is in use by {holder}; each node needs a directory of its own{}", path.display(), restart_hint(holder))]
     Locked {
         /// The directory.
         path: PathBuf,
@@ -147,6 +147,14 @@ pub enum StoreError {
 
 fn at_index(index: Option<Index>) -> String {
     index.map(|index| format!(" (log index {index})")).unwrap_or_default()
+}
+
+/// A node whose last handle is dropped closes its files in the background.
+fn restart_hint(holder: &str) -> &'static str {
+    match holder.starts_with("this process") {
+        true => ", and to restart a node, call `stop().await` on it first",
+        false => "",
+    }
 }
 
 impl StoreError {

@@ -17,11 +17,12 @@ mod telemetry;
 mod threads;
 mod view_stream;
 
+pub use bytes::Bytes;
 pub use client::Client;
 pub use error::{NodeError, StartError};
 pub use node::{
-    Builder, Changes, Events, Feed, FeedError, FeedItem, Idle, Leadership, Node, Role, Session,
-    Submitted, Watch,
+    Builder, Changes, Events, Feed, FeedError, FeedItem, Idle, IntoAddress, Leadership, Node, Role,
+    Session, Submitted, Watch,
 };
 pub use options::{IdGenerator, Options, OptionsError};
 pub use skiff_replica::core::TransferFailure;
@@ -57,6 +58,7 @@ mod guides {
     }
 
     guides! {
+        Applications: "applications.md",
         Guarantees: "guarantees.md",
         Options: "options.md",
         Providers: "providers.md",

@@ -1,5 +1,6 @@
 //! The handle to a running node.
 
+mod address;
 mod backup;
 mod builder;
 mod events;
@@ -20,6 +21,7 @@ use skiff_replica::{
 use tokio::sync::{broadcast, oneshot};
 
 pub use self::{
+    address::IntoAddress,
     builder::{Builder, Idle},
     events::{Events, Watch},
     feed::{Changes, Feed, FeedError, FeedItem},

@@ -117,7 +117,10 @@ impl Agreement {
         if !survey.is_closed && survey.has_peers() {
             survey.waits.push(Waiting::OwnList);
         }
-        if !survey.has_peers() && survey.waits.is_empty() {
+        // A complete list that names only this node describes a cluster of one.
+        let is_alone =
+            self.is_closed && !local.settings.learner && links.listed().any(|dial| dial.is_own);
+        if !survey.has_peers() && !is_alone && survey.waits.is_empty() {
             survey.waits.push(Waiting::Peers);
         }
         if survey.waits.is_empty() {

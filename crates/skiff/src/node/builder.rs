@@ -11,7 +11,7 @@ use skiff_replica::{
 use tokio::sync::broadcast;
 
 use super::{
-    Node,
+    IntoAddress, Node,
     events::{BACKLOG, Events},
 };
 use crate::{
@@ -119,7 +119,8 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// The transport to other nodes. Default: an in-process network, on which a node's address is
-    /// its name.
+    /// its name. Give a configured [`TcpTransport`](crate::tcp::TcpTransport) its address with
+    /// [`listen`](Self::listen); set TLS, `insecure` and `advertise` on the transport.
     pub fn transport(mut self, transport: impl Transport + 'static) -> Self {
         self.transport = Some(Arc::new(transport));
         self
@@ -127,15 +128,15 @@ impl<M: Snapshots> Builder<M> {
 
     /// Uses TCP and listens on this address, such as `127.0.0.1:7001`. Port 0 picks a free port.
     /// A non-loopback address requires [`tls`](Self::tls) or [`insecure`](Self::insecure).
-    pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.options.listen = Some(address.into());
+    pub fn listen<Kind>(mut self, address: impl IntoAddress<Kind>) -> Self {
+        self.options.listen = Some(address.into_address());
         self
     }
 
     /// The address at which the other members reach this node, for example behind a proxy or in a
     /// container. Default: the [listen](Self::listen) address.
-    pub fn advertise(mut self, address: impl Into<String>) -> Self {
-        self.options.advertise = Some(address.into());
+    pub fn advertise<Kind>(mut self, address: impl IntoAddress<Kind>) -> Self {
+        self.options.advertise = Some(address.into_address());
         self
     }
 
@@ -175,6 +176,7 @@ impl<M: Snapshots> Builder<M> {
 
     /// The complete list of nodes to bootstrap the cluster with. It may include this node's
     /// address. All of them must be running at the same time once; after that a majority is enough.
+    /// A list of only this node creates a cluster of one.
     pub fn peers<P: Into<String>>(mut self, peers: impl IntoIterator<Item = P>) -> Self {
         self.options.peers = Some(peers.into_iter().map(Into::into).collect());
         self
@@ -264,8 +266,8 @@ impl<M: Snapshots> Builder<M> {
     /// on a slow `apply`, read closure or snapshot. Default: `true`, except on an in-process
     /// transport or if tokio's clock is paused.
     ///
-    /// With `false`, the node runs as tasks on the runtime that starts it, and follows that
-    /// runtime's clock. This saves thread switches if nothing else on the runtime is slow.
+    /// With `false`, the node runs as tasks on the runtime that starts it. This saves thread switches
+    /// if nothing else on the runtime is slow.
     pub const fn isolated(mut self, isolated: bool) -> Self {
         self.options.isolated = Some(isolated);
         self
@@ -284,6 +286,9 @@ impl<M: Snapshots> Builder<M> {
     /// `max_clock_drift` is a fraction from 0 to 1: with 0.1, no member's clock may run more than
     /// 10% faster than another's. If that bound is broken, a lease read can be stale; nothing else
     /// depends on it. After a leader's crash, the election waits for `min_election_timeout`.
+    ///
+    /// Before restarting a node without this option or with a lower `min_election_timeout`, leave it
+    /// stopped for the old timeout.
     pub const fn lease_reads(mut self, max_clock_drift: f64) -> Self {
         self.options.lease_reads = Some(max_clock_drift);
         self
@@ -426,8 +431,12 @@ impl<M: Snapshots> Builder<M> {
     ///
     /// If an option is invalid, or two options conflict.
     pub fn build(mut self) -> Result<Idle<M>, OptionsError> {
-        if self.transport.is_some() && self.options.listen.is_some() {
-            return Err(OptionsError::Both("transport", "listen"));
+        if let (Some(transport), Some(_)) = (&self.transport, &self.options.listen) {
+            if transport.is_in_process() {
+                return Err(OptionsError::Both("transport", "listen"));
+            } else if self.options.advertise.is_some() {
+                return Err(OptionsError::Both("transport", "advertise"));
+            }
         }
         if self.transport.is_some() && self.options.has_tls() {
             return Err(OptionsError::Both("transport", "tls"));
