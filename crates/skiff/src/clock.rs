@@ -1,8 +1,8 @@
 //! A node's monotonic clock, in nanoseconds since its start.
 //!
-//! An isolated node uses a system clock that keeps counting while the machine is suspended, or a
-//! lease could outlast its time. Any other node uses the clock of its runtime, and so follows
-//! `tokio::time::pause` and `advance`.
+//! A node on a real network uses a system clock that keeps counting while the machine is suspended,
+//! or a lease could outlast its time. An in-process node, and one that starts under a paused clock,
+//! uses the clock of its runtime, and so follows `tokio::time::pause` and `advance`.
 
 use std::{sync::mpsc, time::Duration};
 

@@ -185,8 +185,8 @@ impl Startup {
         };
         let payload_max = options.check_envelope_size(transport.envelope_max())?;
         // With a paused clock, the callers' timeouts would not wait for a node in real time.
-        let is_isolated =
-            options.isolated.unwrap_or_else(|| !transport.is_in_process() && !probe.is_paused());
+        let is_real_time = !transport.is_in_process() && !probe.is_paused();
+        let is_isolated = options.isolated.unwrap_or(is_real_time);
         let thread = is_isolated.then(NodeThread::spawn).transpose();
         let thread = thread.map_err(|error| StartError::Thread { reason: error.to_string() })?;
         // The sockets, tasks and clock created from here on belong to the node's runtime.
@@ -210,7 +210,8 @@ impl Startup {
         settings.lone = lone;
         settings.has_peers = options.peers.iter().flatten().chain(&joined).next().is_some();
         configure(&mut settings, &mut policy, &options, payload_max);
-        let clock = if is_isolated { Clock::start_system() } else { Clock::start() };
+        let clock =
+            if is_isolated || is_real_time { Clock::start_system() } else { Clock::start() };
         let mut replica = match Replica::with_policy(clock.now(), settings, policy, start) {
             Ok(replica) => replica,
             Err(error) => {

@@ -312,6 +312,8 @@ fn members(core: &replica::core::Status) -> Vec<MemberStatus> {
     let all = &core.membership;
     let role = |id| match id {
         id if all.wishes.contains_key(&id) => "joining",
+        // A quorum needs a demoted voter until the change is complete.
+        id if all.learners.contains(&id) && all.outgoing.contains(&id) => "voter",
         id if all.learners.contains(&id) => "learner",
         id if all.voters.contains(&id) => "voter",
         _ => "leaving",

@@ -10,8 +10,21 @@ use crate::{apply::Member, context::Context};
 /// How long a voter must stay eligible, in multiples of `max_election_timeout`.
 const STABLE_TIMEOUTS: u64 = 3;
 
-/// That time doubles with each failed transfer, at most this often.
+/// That time doubles with each transfer that did not last, at most this often.
 const DOUBLINGS_MAX: u32 = 6;
+
+/// A transfer has lasted if its target leads after this many times `max_election_timeout`. A target
+/// with a slow disk steps down sooner.
+const LASTING_TIMEOUTS: u64 = 20;
+
+/// This node's recent transfers to one process.
+#[derive(Clone, Copy, Debug)]
+struct Attempts {
+    to: NodeId,
+    boot: u64,
+    count: u32,
+    latest_at: Instant,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
@@ -19,24 +32,28 @@ pub(crate) struct Placement {
     candidate: Option<(NodeId, Instant)>,
     /// The leader's last index at the previous check. A voter without it is lagging.
     previous_last: Index,
-    /// The target of the latest transfers, and their number, until it is seen to lead.
-    attempts: Option<(NodeId, u32)>,
+    attempts: Option<Attempts>,
 }
 
 impl Placement {
     /// Starts a transfer if one is due. Called with each round of hellos.
     pub(crate) fn check(&mut self, raft: &mut Raft, cx: &Context) {
-        let now = cx.local.now;
-        self.attempts = self.attempts.filter(|(to, _)| raft.leader() != Some(*to));
+        let (now, timeout) = (cx.local.now, cx.local.timeouts.election);
+        self.attempts.take_if(|one| {
+            raft.leader() == Some(one.to) && now.since(one.latest_at) / LASTING_TIMEOUTS >= timeout
+        });
         let best = self.best_voter(raft, cx);
         self.previous_last = raft.last().index;
         self.candidate =
             best.map(|id| self.candidate.filter(|one| one.0 == id).unwrap_or((id, now)));
         let Some((to, since)) = self.candidate else { return };
-        let failures = self.attempts.filter(|one| one.0 == to).map_or(0, |(_, count)| count);
-        let wait = cx.local.timeouts.election.saturating_mul(STABLE_TIMEOUTS << failures);
-        if now.since(since) >= wait {
-            (self.candidate, self.attempts) = (None, Some((to, DOUBLINGS_MAX.min(failures + 1))));
+        let boot = cx.links().seen(to).map_or(0, |seen| seen.boot);
+        let failures =
+            self.attempts.filter(|one| (one.to, one.boot) == (to, boot)).map_or(0, |one| one.count);
+        if now.since(since) >= timeout.saturating_mul(STABLE_TIMEOUTS << failures) {
+            let count = DOUBLINGS_MAX.min(failures + 1);
+            (self.candidate, self.attempts) =
+                (None, Some(Attempts { to, boot, count, latest_at: now }));
             raft.step(now, core::Input::TransferLeadership { token: Token::ZERO, to: Some(to) });
         }
     }

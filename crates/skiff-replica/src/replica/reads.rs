@@ -20,7 +20,7 @@ impl Replica {
             (Consistency::Local, _) => self.read_locally(token, read),
             (Consistency::AtLeast(index), _) => self.read_at(token, read, index),
             (Consistency::Lease, _) if !has_leases => {
-                let what = "a lease read on a node that has not enabled lease reads".to_owned();
+                let what = "a lease read on a node without the `lease_reads` option".to_owned();
                 self.cx.refuse(token, Refused::Unsupported { what });
             }
             (Consistency::Lease, Some(member)) => match member.raft.lease() {

@@ -32,8 +32,9 @@ pub enum FeedItem<C> {
         /// The context that it was applied with.
         at: At,
     },
-    /// The commands in this range cannot be delivered, because a snapshot has replaced them. The
-    /// state machine includes them. The feed continues after them.
+    /// The commands in this range cannot be delivered. The state machine includes them, and the feed
+    /// continues after them. A snapshot has replaced them, or they start with a session command from
+    /// before the snapshot or checkpoint that the node started from, which may have been a retry.
     #[non_exhaustive]
     Skipped {
         /// The first index skipped.
@@ -87,8 +88,8 @@ impl FeedError {
 
 impl<M: Snapshots> Node<M> {
     /// Opens a feed of the commands that this node has applied or will apply, from the index `from`
-    /// on. Indexes are the same on all nodes, so a consumer can resume on any of them, at the index
-    /// after its last item. On a restarted node, this waits until the log is open.
+    /// on. Indexes are the same on all nodes of one [instance](Self::instance), so a consumer can
+    /// resume on any of them, after its last item. On a restarted node, this waits until the log is open.
     ///
     /// # Errors
     ///
@@ -206,7 +207,9 @@ impl<M: StateMachine> Feed<M> {
     fn item(&mut self, entry: Entry) -> Option<FeedItem<Bytes>> {
         let history = self.log.history();
         let at = At::new(history.instance, entry.position(), entry.time);
-        let (was_executed, through) = (history.was_executed(entry.index), history.unknown_through);
+        let was_executed = history.was_executed(entry.index);
+        // A snapshot that is being restored is not in the state machine yet.
+        let through = history.unknown_through.min(history.last);
         drop(history);
         match entry.payload {
             Payload::Command(command) => Some(FeedItem::Command { command, at }),

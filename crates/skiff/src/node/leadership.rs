@@ -52,6 +52,8 @@ impl fmt::Display for Role {
 pub struct Leadership {
     /// The fencing token, which is higher for every later leader. It is the leader's term, so it
     /// equals the [`At::term`](crate::At::term) of exactly the commands that this leader appends.
+    ///
+    /// A restore or recovery creates a new [instance](Node::instance), whose tokens may be lower.
     pub token: u64,
 }
 

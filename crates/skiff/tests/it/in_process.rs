@@ -139,13 +139,3 @@ async fn a_node_that_waits_says_for_whom_in_time() {
     let error = soon("an answer", nodes[0].command(1)).await.unwrap_err();
     assert_eq!((error.code(), error.leader()), ("ENOTLEADER", None));
 }
-
-#[tokio::test]
-async fn what_is_not_there_yet_says_so() {
-    let node = Node::builder().state_machine(Counter::default()).start().await.unwrap();
-    soon("ready", node.ready()).await.unwrap();
-    for consistency in [Consistency::Lease, Consistency::BoundedStale(1)] {
-        let error = node.read(consistency, |machine| machine.value).await.unwrap_err();
-        assert!(matches!(error, skiff::ReadError::Unsupported { .. }), "{error}");
-    }
-}

@@ -14,6 +14,7 @@ mod program;
 mod relay;
 
 mod addresses;
+mod application;
 mod backups;
 mod callers;
 mod cancelling;

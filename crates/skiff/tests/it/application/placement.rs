@@ -1,0 +1,82 @@
+//! Leader priority and demotion.
+
+use skiff::{ChangeError, Client, Event, Role, Why};
+use tokio::time::sleep;
+
+use super::{Clockwork, Cluster, NAMES, Op, eventually, ms};
+use crate::common::soon;
+
+#[tokio::test(start_paused = true)]
+async fn the_healthy_voter_with_the_highest_priority_leads() {
+    let mut cluster = Cluster::start(|at, builder| builder.priority([0, 5, 9][at])).await;
+    let leads = async |cluster: &Cluster, at: usize| {
+        eventually("the transfer", || cluster.nodes[at].role() == Role::Leader).await;
+        let term = cluster.nodes[at].term();
+        sleep(ms(10_000)).await;
+        assert_eq!((cluster.nodes[at].role(), cluster.nodes[at].term()), (Role::Leader, term));
+    };
+    leads(&cluster, 2).await;
+    cluster.nodes[2].stop().await.unwrap();
+    leads(&cluster, 1).await;
+    cluster.restart(&[2]).await;
+    leads(&cluster, 2).await;
+    cluster.nodes[0].demote("c").await.unwrap();
+    leads(&cluster, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_demoted_voter_counts_towards_no_quorum_until_it_is_promoted() {
+    let mut cluster = Cluster::start(|_, builder| builder).await;
+    let [leader, demoted, other] = cluster.roles().await;
+    let mut events = cluster.nodes[other].events();
+    for _repeat in 0..2 {
+        cluster.nodes[other].demote(NAMES[demoted]).await.unwrap();
+    }
+    while !matches!(soon("the event", events.next()).await, Some(Event::MemberDemoted { .. })) {}
+    cluster.restart(&[demoted]).await;
+    let [leader, demoted, other] = [leader, demoted, other].map(|at| &cluster.nodes[at]);
+    let (_, index) = demoted.command_indexed(Op::Add(1)).await.unwrap();
+    eventually("replication", || demoted.applied() >= index).await;
+    assert_eq!((demoted.role(), leader.status().await.voters), (Role::Learner, 2));
+    cluster.isolate(other);
+    leader.command(Op::Add(1)).await.unwrap_err();
+    cluster.heal(other);
+    leader.promote(demoted.id()).await.unwrap();
+    cluster.isolate(other);
+    sleep(ms(1_000)).await;
+    demoted.command(Op::Add(1)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_impossible_demotion_is_refused() {
+    let cluster = Cluster::start(|_, builder| builder).await;
+    let [leader, down, up] = cluster.by_role().await;
+    let client = Client::<Clockwork>::over(cluster.network.transport(), "skiff", NAMES).unwrap();
+    let why = async |name: &str| match client.demote(name).await {
+        Err(ChangeError::Refused { why, .. }) => Some(why),
+        other => other.map(|()| None).unwrap(),
+    };
+    assert_eq!(why("nobody").await, Some(Why::UnknownMember));
+    sleep(ms(1_000)).await;
+    down.stop().await.unwrap();
+    sleep(ms(1_000)).await;
+    assert_eq!(why(up.id()).await, Some(Why::Unready));
+    assert_eq!((why(down.id()).await, why(leader.id()).await), (None, None));
+    assert_eq!(why(up.id()).await, Some(Why::LastVoter));
+    assert_eq!((leader.role(), up.role()), (Role::Learner, Role::Leader));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_preferred_voter_that_keeps_stepping_down_is_tried_ever_less_often() {
+    let cluster = Cluster::start(|at, builder| builder.priority([0, 0, 1][at])).await;
+    let (preferred, mut waits) = (&cluster.nodes[2], Vec::new());
+    eventually("the transfer", || preferred.role() == Role::Leader).await;
+    for _ in 0..4 {
+        sleep(ms(700)).await;
+        preferred.transfer_leadership(Some("a")).await.unwrap();
+        let left_at = tokio::time::Instant::now();
+        eventually("the transfer", || preferred.role() == Role::Leader).await;
+        waits.push(left_at.elapsed());
+    }
+    assert!(waits[3] > 4 * waits[0], "{waits:?}");
+}

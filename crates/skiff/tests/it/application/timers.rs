@@ -1,0 +1,153 @@
+//! Timers, and the log time across changes of leader.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use skiff::{At, Consistency, Event, LogTime, Node, StateMachine};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Clockwork, Cluster, Op, ms};
+use crate::common::soon;
+
+/// Waits for the alarm, which must have rung once and not early.
+async fn rung(node: &Node<Clockwork>) {
+    let mut changes = node.changes();
+    loop {
+        soon("a change", changes.next()).await.unwrap();
+        let rings = node.read(Consistency::Local, |state| state.rings.clone()).await.unwrap();
+        match rings[..] {
+            [] => {}
+            [(Some(due), at)] if due <= at => return,
+            _ => panic!("{rings:?}"),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timer_fires_once_on_time_and_then_the_log_is_quiet() {
+    let cluster = Cluster::start(|_, builder| builder.forward_commands(false)).await;
+    let ([leader, ..], set_at) = (cluster.by_role().await, Instant::now());
+    leader.command(Op::Alarm(60_000)).await.unwrap();
+    leader.command(Op::Alarm(1_234)).await.unwrap();
+    for node in &cluster.nodes {
+        rung(node).await;
+    }
+    assert!((ms(1_234)..ms(1_250)).contains(&set_at.elapsed()), "{:?}", set_at.elapsed());
+    let applied = leader.applied();
+    sleep(ms(5_000)).await;
+    assert_eq!(leader.applied(), applied);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timer_survives_a_snapshot_and_a_restart_of_all_nodes() {
+    let mut cluster = Cluster::start(|_, builder| builder.log_keep(0, 0)).await;
+    let ([leader, ..], set_at) = (cluster.by_role().await, Instant::now());
+    leader.command(Op::Alarm(10_000)).await.unwrap();
+    sleep(ms(8_000)).await;
+    for node in &cluster.nodes {
+        node.snapshot().await.unwrap();
+    }
+    let stopped_at = Instant::now();
+    cluster.restart(&[0, 1, 2]).await;
+    let [leader, ..] = cluster.by_role().await;
+    let outage = stopped_at.elapsed();
+    rung(&leader).await;
+    assert!(
+        (ms(10_000)..ms(11_000) + outage).contains(&set_at.elapsed()),
+        "{:?}",
+        set_at.elapsed()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_time_keeps_the_idle_time_across_changes_of_leader() {
+    let cluster = Cluster::start(|_, builder| builder).await;
+    let ([first, ..], began) = (cluster.by_role().await, Instant::now());
+    let (_, before) = first.command(Op::Add(1)).await.unwrap();
+    sleep(ms(4_000)).await;
+    first.transfer_leadership(None).await.unwrap();
+    sleep(ms(4_000)).await;
+    cluster.by_role().await[0].stop().await.unwrap();
+    let (_, after) = cluster.by_role().await[0].command(Op::Add(1)).await.unwrap();
+    let passed = Duration::from_nanos(after - before);
+    assert!((ms(7_900)..=began.elapsed()).contains(&passed), "{passed:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_time_that_one_leader_has_lost_does_not_return_with_the_next() {
+    let mut cluster = Cluster::start(|_, builder| builder).await;
+    let [first, restarted, third] = cluster.roles().await;
+    sleep(ms(60_000)).await;
+    cluster.restart(&[restarted]).await;
+    sleep(ms(1_000)).await;
+    let [first, restarted, third] = [first, restarted, third].map(|at| &cluster.nodes[at]);
+    let (_, response) = tokio::join!(
+        first.transfer_leadership(Some(restarted.id())),
+        restarted.command(Op::Add(1))
+    );
+    let began = Instant::now();
+    restarted.transfer_leadership(Some(third.id())).await.unwrap();
+    let (_, after) = third.command(Op::Add(1)).await.unwrap();
+    assert!(Duration::from_nanos(after - response.unwrap().1) <= began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_time_stands_still_without_a_leader() {
+    let cluster = Cluster::start(|_, builder| builder).await;
+    let (_, before) = cluster.nodes[0].command(Op::Add(1)).await.unwrap();
+    cluster.nodes.iter().for_each(|node| cluster.isolate(node));
+    sleep(ms(30_000)).await;
+    cluster.nodes.iter().for_each(|node| cluster.heal(node));
+    let (_, after) = cluster.by_role().await[0].command(Op::Add(1)).await.unwrap();
+    assert!(Duration::from_nanos(after - before) < ms(1_000));
+}
+
+async fn timer_failure(mut events: skiff::Events) -> String {
+    loop {
+        if let Some(Event::TimerFailed { reason, .. }) = soon("an event", events.next()).await {
+            return reason;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timer_that_is_never_cleared_is_reported_and_slowed_down() {
+    let node = Node::builder().state_machine(Clockwork::default()).start().await.unwrap();
+    let events = node.events();
+    node.command(Op::Jam).await.unwrap();
+    node.command(Op::Alarm(0)).await.unwrap();
+    assert!(timer_failure(events).await.contains("still set"));
+    let before = node.applied();
+    sleep(ms(1_000)).await;
+    assert!((10..=25).contains(&(node.applied().0 - before.0)));
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Faulty(usize);
+
+impl StateMachine for Faulty {
+    type Command = String;
+    type Response = ();
+
+    fn apply(&mut self, command: String, _: At) {
+        self.0 = command.len();
+    }
+
+    fn timer(&self) -> Option<(LogTime, String)> {
+        assert_ne!(self.0, 1, "a bug");
+        (self.0 == 2).then(|| (LogTime::ZERO, "x".repeat(1_000)))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_faulty_timer_is_reported_once_and_the_node_continues() {
+    let builder = Node::builder().state_machine(Faulty::default()).max_command_bytes(100);
+    let node = builder.start().await.unwrap();
+    for (command, reason) in [("1", "a bug"), ("22", "too large")] {
+        let events = node.events();
+        node.command(command).await.unwrap();
+        assert!(timer_failure(events).await.contains(reason));
+        assert!(timeout(ms(5_000), timer_failure(node.events())).await.is_err());
+    }
+    node.command("333").await.unwrap();
+}
