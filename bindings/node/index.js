@@ -5,5 +5,6 @@ const Node = require('./lib/node');
 module.exports = Node;
 module.exports.Node = Node;
 module.exports.ApplyFailure = require('./lib/apply-failure');
+module.exports.Client = require('./lib/client');
 module.exports.recover = require('./lib/offline').recover;
 module.exports.restore = require('./lib/offline').restore;

@@ -12,6 +12,9 @@ const { checkJson, checkV8 } = require('./fidelity');
 
 const KEY = '$skiff.v8';
 const PREFIX = `{"${KEY}":`;
+/** The only key of a command for the lock table, and the first key of a snapshot that includes it. */
+const LOCK_KEY = '$skiff.lock';
+const LOCK_PREFIX = `{"${LOCK_KEY}":`;
 const [VERSION_TAG, FORMAT_VERSION] = v8.serialize(null);
 const MAX_PATH_SHOWN = 16;
 
@@ -93,7 +96,17 @@ const v8Accepts = (value) => {
  * @param {unknown} command
  * @param {Encoding} encoding
  */
-const encodeCommand = (command, encoding) => encode('command', command, encoding, (change) => change === 'converted');
+const encodeCommand = (command, encoding) => {
+  const text = encode('command', command, encoding, (change) => change === 'converted');
+  if (!text.startsWith(LOCK_PREFIX) && !isLockCommand(command)) return text;
+  throw unencodable('command', encoding, unsupported('command', 'a reserved key', [LOCK_KEY]), 'Rename it');
+};
+
+/** @param {object} operation */
+const encodeLockCommand = (operation) => JSON.stringify({ [LOCK_KEY]: operation });
+
+/** @param {any} command */
+const isLockCommand = (command) => command?.[LOCK_KEY] !== undefined && Object.keys(command).join() === LOCK_KEY;
 
 /**
  * Decodes either encoding.
@@ -113,4 +126,4 @@ const decode = (stored) => {
   return v8.deserialize(bytes);
 };
 
-module.exports = { decode, encode, encodeCommand, encodingOf, unencodable, unsupported };
+module.exports = { LOCK_KEY, decode, encode, encodeCommand, encodeLockCommand, encodingOf, isLockCommand, unencodable, unsupported };

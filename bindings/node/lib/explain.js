@@ -9,7 +9,10 @@ const explain = (message) => {
   if (/\bversion 1\b/.test(message) && message.includes('machine')) {
     return `${message} (version 1 is the v8 encoding: restart that node with the option encoding: 'v8')`;
   }
-  return message.replace(/with `?--rejoin`?/g, 'with the option rejoin: true');
+  return message
+    .replace(/with `?--rejoin`?/g, 'with the option rejoin: true')
+    .replace('has not enabled lease reads is not supported', '$&: set the option leaseReads on every voter')
+    .replace('or bootstrap a single-node', 'or set bootstrap: true to bootstrap a single-node');
 };
 
 module.exports = explain;

@@ -31,7 +31,8 @@ module.exports = class Machine {
       const batch = this.batches[0];
       if (batch.at === batch.entries.length) {
         this.batches.shift();
-        this.owner.applied(batch.first + batch.at - 1);
+        if (!batch.saved) this.owner.applied(batch.first + batch.at - 1);
+        this.owner.backend.update();
         continue;
       }
       let now = true;
@@ -44,8 +45,9 @@ module.exports = class Machine {
         waits = false;
         this.pause = PAUSE;
         batch.at++;
+        this.owner.backend.applied(index);
         node.tell('applied log', index);
-        this.owner.settle(batch.tokens.get(index), refusal, result);
+        this.owner.settle(batch.tokens.get(index), refusal, result, index);
         if (!now) this.next();
       });
       now = false;

@@ -5,7 +5,7 @@ const { judged } = require('./failure');
 
 // The persistence of a node that is given none: its log is in the core, and ends with it. What `apply` returns is
 // what a command resolves with; what it throws is what it rejects with, on every node alike.
-module.exports = (apply = () => {}) => ({
+module.exports = (apply) => ({
   loadMeta: (id, done) => done(),
   lastAppliedCommitIndex: (id, done) => done(),
   appendMeta: (id, change, done) => done(),
@@ -16,7 +16,7 @@ module.exports = (apply = () => {}) => ({
     };
     let result;
     try {
-      result = apply(entry.command, index);
+      result = apply(entry, index);
     } catch (refusal) {
       return refused(refusal);
     }

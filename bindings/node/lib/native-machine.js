@@ -1,43 +1,37 @@
 'use strict';
 
 const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises');
-const { inspect } = require('node:util');
 
 const ApplyFailure = require('./apply-failure');
 const digest = require('./digest');
 const { decode, encode, encodingOf } = require('./encoding');
 const { failure } = require('./failure');
+const { encodeRefusal, encodeValue } = require('./results');
 const Snapshots = require('./snapshots');
 const StateLock = require('./state-lock');
 const spent = require('./turn');
 
 /**
  * @typedef {import('./snapshots').SnapshotOptions & {
- *   apply(command: any, index: number): any, digest?(): unknown, commandTimeout: number
+ *   apply?: unknown, digest?(): unknown, commandTimeout: number
  * }} MachineOptions
  */
 
 /**
  * @typedef {object} Host
+ * @property {import('./state-machine')} machine
+ * @property {((query: any) => unknown) | undefined} query
  * @property {(index: number) => void} applied
+ * @property {(index: number) => void} restored
+ * @property {(index: number, thrown: unknown) => void} refused
  * @property {(error: ApplyFailure) => boolean} failed Returns whether to retry the command.
  * @property {(message: string, code: string) => void} warn
  */
 
-/** @typedef {{ commands: unknown[], indices: number[], reparse(): { commands: unknown[] } }} Batch */
+/** @typedef {{ commands: unknown[], indices: number[], terms: number[], times: number[], reparse(): { commands: unknown[] } }} Batch */
 
 /** Milliseconds before a retry. The delay doubles each time. */
 const RETRY_DELAY = { first: 50, max: 1000 };
-
-/** @param {any} thrown */
-const encodeRefusal = (thrown) => {
-  try {
-    const { name = 'Error', message = String(thrown), code } = thrown ?? {};
-    return JSON.stringify({ refusal: { name, message, code } });
-  } catch {
-    return JSON.stringify({ refusal: { name: 'Error', message: inspect(thrown) } });
-  }
-};
 
 /** Runs the user's state machine for the addon, one job at a time. Each job resolves with JSON text. */
 class NativeMachine {
@@ -54,15 +48,11 @@ class NativeMachine {
     this.#options = options;
     this.#host = host;
     this.#snapshots = new Snapshots(options, host.warn);
-    this.lock = new StateLock(options.commandTimeout, (waited) => {
-      const problem = `a read function blocked commands for ${waited} ms and may now see them half applied`;
-      host.warn(`${problem}: move slow work out of it, or raise commandTimeout`, 'ESLOWREAD');
-    });
+    this.lock = StateLock.of(options.commandTimeout, host.warn);
   }
 
   /** @param {Batch} batch */
   async apply(batch) {
-    this.#snapshots.initial = false;
     const answers = [];
     for (let at = 0; at < batch.indices.length; at++) {
       if (at > 0 && spent()) await nextTurn();
@@ -76,29 +66,49 @@ class NativeMachine {
     return `[${answers}]`;
   }
 
-  snapshot() {
-    return this.#snapshots.take();
+  async snapshot() {
+    const { machine } = this.#host;
+    this.#snapshots.initial &&= !machine.hasApplied;
+    return machine.wrapSnapshot(await this.#snapshots.take());
   }
 
-  /** @param {{ state: unknown }} job */
-  async restore({ state }) {
+  /** @param {{ state: unknown, index: number }} job */
+  async restore({ state, index }) {
     await this.lock.beginWrite();
     // After a failure the lock stays taken: the state may be half restored.
-    await this.#snapshots.restore(state);
+    const own = this.#host.machine.unwrapSnapshot(state);
+    if (own !== undefined) await this.#snapshots.restore(own);
+    this.#host.restored(index);
     this.lock.endWrite();
     return 'null';
+  }
+
+  async timer() {
+    return JSON.stringify(this.#closed ? null : this.#host.machine.timer());
+  }
+
+  /** @param {{ query: unknown }} job */
+  async query({ query }) {
+    try {
+      if (this.#closed) throw failure('the node has stopped', 'ESTOPPED');
+      return encodeValue(await this.#host.query?.call(this.#options, decode(query)), encodingOf(this.#options));
+    } catch (error) {
+      return encodeRefusal(error);
+    }
   }
 
   async digest() {
     const options = this.#options;
     const subject = typeof options.digest === 'function' ? 'digest' : 'snapshot';
-    const value = await options[subject]?.();
+    const value = options[subject] ? await options[subject]() : null;
     if (value === undefined) {
       throw failure(`options.${subject} returned undefined: return a value that represents the state`, 'EDIGEST');
     }
     // Hashing the decoded form makes a restored state equal to a replayed one.
     const text = encode(subject, value, subject === 'digest' ? 'v8' : encodingOf(options), (change) => change !== 'lost');
-    return String(digest(decode(JSON.parse(text))));
+    const state = decode(JSON.parse(text));
+    const locks = this.#host.machine.locks?.save() ?? [];
+    return String(digest(locks.length > 0 ? [state, locks] : state));
   }
 
   /** Ends all use of the state, which its owner may now release. */
@@ -117,20 +127,20 @@ class NativeMachine {
     const index = batch.indices[at];
     if (this.#closed) throw failure('the node was stopped', 'ESTOPPED');
     /** @param {unknown} value */
-    const returned = (value) => {
-      const isJson = encodingOf(this.#options) === 'json' || value === undefined;
-      return isJson ? JSON.stringify({ value }) : encode('result', { value }, 'v8');
-    };
+    const returned = (value) => encodeValue(value, encodingOf(this.#options), index);
     /** @param {unknown} error */
     const threw = (error) => {
-      if (!(error instanceof ApplyFailure)) return encodeRefusal(error);
+      if (!(error instanceof ApplyFailure)) {
+        this.#host.refused(index, error);
+        return encodeRefusal(error, index);
+      }
       error.index = index;
       if (!this.#host.failed(error)) throw error;
       batch.commands = batch.reparse().commands;
       return sleep(delay).then(() => this.#attempt(batch, at, Math.min(2 * delay, RETRY_DELAY.max)));
     };
     try {
-      const result = this.#options.apply(decode(batch.commands[at]), index);
+      const result = this.#host.machine.apply(decode(batch.commands[at]), index, { term: batch.terms[at], time: batch.times[at] });
       return typeof result?.then === 'function' ? Promise.resolve(result).then(returned).catch(threw) : returned(result);
     } catch (error) {
       return threw(error);

@@ -1,19 +1,22 @@
 'use strict';
 
 const { Native: Core } = require('./addon');
-const { decode } = require('./encoding');
 const explain = require('./explain');
 const { failure, notLeader } = require('./failure');
+const { addonOptions } = require('./feature-options');
 const initialId = require('./initial-id');
 const Jobs = require('./jobs');
 const { membershipOptions } = require('./membership-options');
+const NativeBackend = require('./native-backend');
 const NativeMachine = require('./native-machine');
 const NativePeers = require('./native-peers');
+const toError = require('./refusal');
+const Waiting = require('./waiting');
 
 // A node with Skiff's own transport and log. It runs on threads of its own and says what there is to do here: each
 // job has its method.
 class Native {
-  constructor(node, tls) {
+  constructor(node, features, tls) {
     const { options } = node;
     this.node = node;
     this.tls = tls;
@@ -24,8 +27,14 @@ class Native {
     const freshId = node.id;
     node.id = initialId(options, freshId);
     this.peers = new NativePeers(node);
+    this.backend = new NativeBackend(this, features);
+    this.obstacles = new Waiting(node);
     this.machine = new NativeMachine(options, {
-      applied: (index) => this.emit('applied log', index),
+      machine: this.backend.machine,
+      query: features.query,
+      applied: (index) => this.applied({ from: index, to: index }),
+      restored: (index) => this.backend.progress.advance(index),
+      refused: (index, thrown) => this.backend.responses.remember(index, thrown),
       failed: (error) => {
         if (!node.halted) node.report(error);
         return !node.halted;
@@ -36,13 +45,11 @@ class Native {
       // The addon takes no `null`.
       ...Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null)),
       ...membershipOptions(options),
+      ...addonOptions(features, options),
       freshId,
       insecure: Boolean(options.insecure),
       bootstrap: Boolean(options.bootstrap),
       forbidBootstrap: Boolean(options.forbidBootstrap),
-      forwardCommands: Boolean(options.forwardCommands),
-      applies: Boolean(options.apply),
-      keeps: Boolean(options.snapshot),
       digests: typeof options.digest === 'function',
       structured: options.encoding === 'v8',
     });
@@ -82,8 +89,8 @@ class Native {
   }
 
   request(done, ask) {
-    if (this.node.halted || this.over) {
-      done(failure('the node has stopped', 'ESTOPPED', { outcome: 'not applied' }));
+    if (this.node.halted || this.over || this.broken) {
+      done(this.backend.lifetime.error('not applied'));
       return () => {};
     }
     this.machine.lock.releaseCurrentRead();
@@ -94,42 +101,36 @@ class Native {
   }
 
   command(text, timeout, done) {
-    if (!this.node.loaded && !this.stopped) {
+    if (!this.node.loaded && !this.stopped && !this.broken) {
       done(notLeader());
       return () => {};
     }
-    const answered = (error, stored) => {
-      if (error) return done(error);
-      let answer;
-      try {
-        answer = decode(stored);
-      } catch (cause) {
-        return done(failure(`the result cannot be read: ${cause.message}`, 'EUNDECODABLE', { cause, outcome: 'applied' }));
-      }
-      done(answer?.refusal && revive(answer.refusal), answer?.value);
+    const answered = (error, stored) => (error ? done(error) : this.backend.responses.deliver(stored, (...answer) => done(...answer)));
+    const cancel = this.request(answered, (token) => this.core.command(token, text, timeout));
+    return () => {
+      done = () => {};
+      cancel();
     };
-    return this.request(answered, (token) => this.core.command(token, text, timeout));
   }
 
-  read(done) {
-    this.request(done, (token) => this.core.read(token));
+  call(request, done) {
+    return this.request(done, (token) => this.core.call(token, JSON.stringify(request)));
   }
 
   status(done) {
-    const answered = (error, status) => done(error, status && { ...status, waiting_for: status.waiting_for.map(explain) });
-    this.request(answered, (token) => this.core.status(token));
+    this.call({ do: 'status' }, (error, status) => done(error, status && { ...status, waiting_for: status.waiting_for.map(explain) }));
   }
 
   compare(done) {
-    this.request(done, (token) => this.core.compare(token));
+    this.call({ do: 'compare' }, done);
   }
 
   backup(file, done) {
-    this.request(done, (token) => this.core.backup(token, file));
+    this.call({ do: 'backup', file }, done);
   }
 
   leave(done) {
-    this.request(done, (token) => this.core.leave(token));
+    this.call({ do: 'leave' }, done);
   }
 
   stop(done) {
@@ -165,13 +166,8 @@ class Native {
     const done = this.requests.get(token);
     this.requests.delete(token);
     if (!done) return;
-    if (!error) return done(null, result);
-    const { code, message, outcome, leader, leaderAddress } = error;
-    const more = { outcome: outcome ?? undefined, leaderAddress: leaderAddress || undefined };
-    const refusal = failure(explain(message), code, more);
-    // To the original's users there is one word for both.
-    const one = code === 'ENOTLEADER' || code === 'ELEADERSHIPLOST';
-    done(one ? Object.assign(notLeader(leader), more, { cause: refusal }) : refusal);
+    if (error) done(toError(error));
+    else done(null, result ?? undefined);
   }
 
   // One after the other, also if they take their time.
@@ -180,7 +176,10 @@ class Native {
   }
 
   applied({ from, to }) {
-    for (let index = from; index <= to; index++) this.emit('applied log', index);
+    for (let index = from; index <= to; index++) {
+      this.backend.progress.advance(index);
+      this.emit('applied log', index);
+    }
   }
 
   emit(...event) {
@@ -197,6 +196,18 @@ class Native {
 
   digest() {
     this.answer(this.machine.digest());
+  }
+
+  query(job) {
+    this.answer(this.machine.query(job));
+  }
+
+  timer() {
+    this.answer(this.machine.timer());
+  }
+
+  lead({ token }) {
+    this.backend.lead(token ?? undefined);
   }
 
   // An answer that is no JSON tells the machine that it failed, and why.
@@ -217,11 +228,13 @@ class Native {
     if (state !== 'candidate' && term > 1) this.advance({ term });
     const { leader } = this;
     if (state === 'idle' || (state !== 'leader' && leader === node.id)) this.leader = undefined;
+    if (state !== 'leader') this.backend.roleChanged(state);
     this.emit('state', state, node);
     if (node.halted) return;
     if (state === 'leader') this.leader = node.id;
     node.state = { name: state };
     this.advance({ term });
+    this.backend.roleChanged(state);
     this.emit(state, node);
     if (state === 'idle' && leader && !this.removal) this.emit('new leader', undefined);
     if (this.timedOut) this.electionTimeout();
@@ -244,8 +257,9 @@ class Native {
     this.term = Math.max(this.term, term);
   }
 
-  members({ members }) {
+  members({ members, isLearner }) {
     if (!this.removal) this.peers.update(members);
+    this.backend.isLearner = isLearner;
   }
 
   removed() {
@@ -278,11 +292,16 @@ class Native {
   }
 
   tell({ event, values }) {
-    if (event === 'waiting') values = values.map(explain);
     this.emit(event, ...values);
-    // Whoever listens to nothing must not wonder why nothing happens.
-    const unheard = event === 'waiting' && !this.stopped && this.node.listenerCount(event) === 0;
-    if (unheard && values.length > 0) this.node.warn(`waiting: ${values.join('; ')}`, 'EWAITING');
+  }
+
+  notify({ event, details }) {
+    this.emit(event, details);
+  }
+
+  waiting({ reasons, routine }) {
+    this.obstacles.update(reasons.map(explain), routine);
+    this.emit('waiting', ...this.obstacles.reasons);
   }
 
   failed({ code, message, cause }) {
@@ -296,16 +315,15 @@ class Native {
     this.over = true;
     this.machine.close();
     clearTimeout(this.patience);
+    this.obstacles.clear();
+    this.node.end();
     for (const [token, done] of this.requests) {
       this.requests.delete(token);
-      done(failure('the node has stopped', 'ESTOPPED', { outcome: 'unknown' }));
+      done(this.backend.lifetime.error(this.node.loaded ? 'unknown' : 'not applied'));
     }
     this.core.close();
     this.stopping?.();
   }
 }
-
-// An error that `apply` threw on the node that leads.
-const revive = ({ name, message, code }) => failure(message, code, { name, outcome: 'applied' });
 
 module.exports = Native;

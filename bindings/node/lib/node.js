@@ -4,8 +4,11 @@ const { EventEmitter } = require('node:events');
 const { inherits, inspect } = require('node:util');
 
 const { addressOptions, peerAddress } = require('./addresses');
+const installApplicationApi = require('./application');
+const checkArgument = require('./arguments');
 const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
+const { featureOptions } = require('./feature-options');
 const { ignoredMembershipOptions } = require('./membership-options');
 const readOptions = require('./options');
 const { MILLISECONDS, check } = readOptions;
@@ -13,6 +16,7 @@ const Native = require('./native');
 const Original = require('./original');
 const { tell } = require('./provider');
 const { Tls, hasTls, tlsOf } = require('./tls');
+const { asyncDispose, wait } = require('./wait');
 const watch = require('./watch');
 
 // One node of a cluster, with and without `new`.
@@ -26,6 +30,7 @@ function Node(options) {
   if (native && hasTls(this.options) && !this.options.listen) {
     throw Object.assign(new TypeError('options.tls needs options.listen'), { code: 'EOPTIONS' });
   }
+  const { features, warnings } = featureOptions(this.options, readOptions.NAMES);
   const tls = native && hasTls(this.options) ? new Tls(this.options) : undefined;
   const uuid = () => check('the result of options.uuid', 'string', this.options.uuid());
   this.id = this.options.id ?? uuid();
@@ -34,10 +39,11 @@ function Node(options) {
   this.peers = [];
   this.loaded = false;
   this.state = { name: 'idle' };
-  const ended = new Promise((resolve) => Object.defineProperty(this, 'end', { value: resolve }));
-  Object.defineProperty(this, 'ended', { value: ended });
-  const engine = native ? new Native(this, tls) : new Original(this);
+  const end = () => this.engine.backend.lifetime.end(this.engine.broken);
+  Object.defineProperty(this, 'end', { value: end });
+  const engine = native ? new Native(this, features, tls) : new Original(this, features);
   Object.defineProperty(this, 'engine', { value: engine });
+  Object.defineProperty(this, 'ended', { value: new Promise((resolve) => engine.backend.lifetime.subscribe(resolve)) });
   if (!native) for (const peer of this.options.peers ?? []) if (peer !== this.id) this.join(peer);
   if (!native && this.options.minElectionTimeout <= this.options.heartbeatInterval) {
     this.warn('minElectionTimeout is not above heartbeatInterval, so leadership will be unstable: raise it', 'EOPTIONS');
@@ -51,10 +57,11 @@ function Node(options) {
     this.warn(`options.digest is ${inspect(digest)} and is ignored: use a function`, 'EOPTIONS');
   }
   if (!native && hasTls(this.options)) this.warn('options.tls is ignored: it needs listen', 'EOPTIONS');
-  for (const message of ignoredMembershipOptions(this.options, native)) this.warn(message, 'EOPTIONS');
+  for (const message of [...ignoredMembershipOptions(this.options, native), ...warnings]) this.warn(message, 'EOPTIONS');
 }
 
 inherits(Node, EventEmitter);
+installApplicationApi(Node.prototype);
 
 Object.defineProperty(Node.prototype, 'leader', {
   get() {
@@ -94,6 +101,7 @@ Node.prototype.command = function command(value, options, done) {
   try {
     text = encodeCommand(value, encodingOf(this.options));
     limit = check('timeout', MILLISECONDS, timeout ?? this.options.commandTimeout);
+    if (signal) checkArgument.signal(signal);
     if (signal?.aborted) throw givenUp(signal);
     signal?.addEventListener('abort', aborted, { once: true });
   } catch (error) {
@@ -117,11 +125,6 @@ const ask = (node, method, ...args) =>
     if (!node.engine[method]) throw failure(`${method} needs the option listen or dataDir`, 'EUNSUPPORTED');
     node.engine[method](...args, (error, result) => (error ? reject(error) : resolve(result)));
   });
-
-// Resolves once this node has applied all that was acknowledged before, with what `look` returns then, if given.
-Node.prototype.read = function read(look) {
-  return ask(this, 'read').then(() => (look == null ? undefined : this.engine.machine.lock.read(look)));
-};
 
 // Compares the states of all members. A member that differs from the majority stops.
 Node.prototype.compare = function compare() {
@@ -163,22 +166,24 @@ Node.prototype.onceLoaded = function onceLoaded(done) {
 };
 
 // Resolves once this node knows who leads.
-Node.prototype.ready = function ready() {
-  return new Promise((resolve, reject) => {
+Node.prototype.ready = async function ready(limits) {
+  const explain = () => this.engine.obstacles?.reasons.join('; ') || 'no leader is known yet';
+  const start = (done) => {
     const look = () => {
-      if (this.engine.broken) done(reject, this.engine.broken);
-      else if (this.engine.stopped) done(reject, failure('the node has stopped', 'ESTOPPED'));
-      else if (this.engine.removal) done(reject, this.engine.removal);
-      else if (this.leader) done(resolve);
-    };
-    const done = (tell, error) => {
-      this.off('new leader', look);
-      tell(error);
+      if (this.engine.broken) done(this.engine.broken);
+      else if (this.engine.stopped) done(failure('the node has stopped', 'ESTOPPED'));
+      else if (this.engine.removal) done(this.engine.removal);
+      else if (this.leader) done();
     };
     this.on('new leader', look);
-    this.ended.then(look);
+    const unsubscribe = this.engine.backend.lifetime.subscribe(look);
     look();
-  });
+    return () => {
+      this.off('new leader', look);
+      unsubscribe();
+    };
+  };
+  return wait(start, { ...checkArgument.limits(limits), explain });
 };
 
 // The events of this node, for `for await`.
@@ -202,17 +207,16 @@ Node.prototype.enterStopped = function enterStopped(announce) {
   if (this.halted) return;
   const { leader } = this;
   Object.defineProperty(this, 'halted', { value: true });
+  this.engine.backend.leadership.set(undefined);
   if (announce) this.tell('state', 'stopped', this);
   this.state = { name: 'stopped' };
   if (announce) this.tell('stopped', this);
   if (announce && leader) this.tell('new leader', undefined);
 };
 
-if (Symbol.asyncDispose) {
-  Node.prototype[Symbol.asyncDispose] = function () {
-    return this.stop();
-  };
-}
+Node.prototype[asyncDispose] = function () {
+  return this.stop();
+};
 
 // As `emit`, but no listener can keep the node from going on.
 Node.prototype.tell = function (...event) {

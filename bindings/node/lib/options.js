@@ -54,15 +54,18 @@ const KINDS = {
   snapshotAfter: 'whole number above zero',
 };
 
+const invalid = (message, code = 'EOPTIONS') => Object.assign(new TypeError(message), { code });
+
 const check = (name, kind, value) => {
   const article = kind === 'object' ? 'an' : 'a';
-  if (!is[kind](value)) throw new TypeError(`${name} must be ${article} ${kind}, not ${inspect(value, { depth: 0 })}`);
+  const code = name.includes('options') ? 'EOPTIONS' : 'EINVAL';
+  if (!is[kind](value)) throw invalid(`${name} must be ${article} ${kind}, not ${inspect(value, { depth: 0 })}`, code);
   return kind === MILLISECONDS ? Math.min(value, LONGEST) : value;
 };
 
 // The options with their defaults. What is `null` or `undefined` counts as left out.
 module.exports = (given = {}) => {
-  if (given !== null && typeof given !== 'object') throw new TypeError('options must be an object');
+  if (given !== null && typeof given !== 'object') throw invalid('options must be an object');
   const options = { ...given };
   for (const [name, value] of Object.entries(DEFAULTS)) options[name] ??= value;
   for (const [name, kind] of Object.entries(KINDS)) {
@@ -70,23 +73,24 @@ module.exports = (given = {}) => {
   }
   for (const own of ['listen', 'dataDir']) {
     for (const other of ['transport', 'persistence']) {
-      if (options[own] && options[other]) throw new TypeError(`options.${own} and options.${other} cannot be used together`);
+      if (options[own] && options[other]) throw invalid(`options.${own} and options.${other} cannot be used together`);
     }
   }
   if (Boolean(options.snapshot) !== Boolean(options.restore)) {
-    throw new TypeError('options.snapshot and options.restore must be set together');
+    throw invalid('options.snapshot and options.restore must be set together');
   }
   if (options.forbidBootstrap && !options.listen && !options.dataDir) {
-    throw new TypeError('options.forbidBootstrap needs options.listen or options.dataDir');
+    throw invalid('options.forbidBootstrap needs options.listen or options.dataDir');
   }
   if (options.snapshotAfter && !options.snapshot) {
-    throw new TypeError('options.snapshotAfter needs options.snapshot');
+    throw invalid('options.snapshotAfter needs options.snapshot');
   }
   if (options.persistence && options.apply) {
-    throw new TypeError('options.apply cannot be used with options.persistence: apply commands in persistence.applyLog');
+    throw invalid('options.apply cannot be used with options.persistence: apply commands in persistence.applyLog');
   }
   return options;
 };
 
+module.exports.NAMES = Object.keys(KINDS);
 module.exports.check = check;
 module.exports.MILLISECONDS = MILLISECONDS;

@@ -1,12 +1,15 @@
 'use strict';
 
 const { Original: Core } = require('./addon');
+const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, notLeader } = require('./failure');
 const Jobs = require('./jobs');
 const Machine = require('./machine');
 const memory = require('./memory');
 const Peer = require('./peer');
 const { call, check, watched } = require('./provider');
+const ProviderBackend = require('./provider-backend');
+const { savedBatches, savedNumber, watchCallbacks } = require('./saved-state');
 const spent = require('./turn');
 
 // So many entries of a saved log are read at once.
@@ -17,15 +20,17 @@ const LATE = 10;
 // A node that speaks the original's protocol, through the transport and the persistence of its user. What is to be
 // done is decided by the core in the addon, which returns it as a list of jobs; each has its method here.
 class Original {
-  constructor(node) {
+  constructor(node, features) {
     const { options } = node;
     if (options.persistence) {
       const save = options.persistence.appendMeta ? 'appendMeta' : 'saveMeta';
       check('persistence', options.persistence, [save, 'loadMeta', 'applyLog', 'lastAppliedCommitIndex']);
     }
     this.node = node;
-    this.persistence = options.persistence || memory(options.apply);
-    this.core = new Core({ ...pick(options), id: node.id, seed: Math.random() });
+    this.backend = new ProviderBackend(this, features);
+    this.persistence = options.persistence ? watchCallbacks(node) : memory((entry, index) => this.backend.apply(entry, index));
+    if (options.transport && options.noopCommand != null) this.noop = encodeCommand(options.noopCommand, encodingOf(options));
+    this.core = new Core({ ...pick(options), id: node.id, seed: Math.random(), keepsHistory: this.backend.isStandalone });
     this.jobs = new Jobs(this, () => this.wait());
     this.machine = new Machine(this);
     // What `saveMeta` is given: one object, which grows in place.
@@ -67,7 +72,12 @@ class Original {
         this.core.recover(JSON.stringify(piece));
         if (!this.persistence.appendMeta) piece.forEach((entry) => append(this.meta.log, entry));
       }
-      this.jobs.add(this.core.start(currentTerm, votedFor, applied || 0));
+      const index = savedNumber('the result of lastAppliedCommitIndex', applied);
+      // Without a transport no other log can prevail, so the whole saved log is committed.
+      const committed = this.node.options.transport ? index : Math.max(index, log.length ?? 0);
+      this.jobs.add(this.core.start(savedNumber('currentTerm from loadMeta', currentTerm), votedFor, committed));
+      for (const batch of savedBatches(log, index, committed)) this.jobs.waiting.push(batch);
+      this.backend.loaded(index, committed);
     } catch (error) {
       return this.breakOff(failure(`cannot load the saved state: ${error.message}`, 'ELOAD', { cause: error }));
     }
@@ -80,6 +90,7 @@ class Original {
     this.term = this.core.term();
     for (const peer of node.peers) this.jobs.add(this.core.joined(peer.id));
     this.jobs.after(() => node.tell('loaded'));
+    if (!this.machine.busy) this.backend.update();
     for (const { peer, type, args, reply } of this.held.splice(0)) this.called(peer, type, args, reply);
   }
 
@@ -113,8 +124,9 @@ class Original {
   }
 
   command(text, timeout, done) {
+    this.backend.releaseCurrentRead();
     if (this.stopped || this.node.state.name !== 'leader') {
-      done(this.stopped ? failure('the node has stopped', 'ESTOPPED', { outcome: 'not applied' }) : notLeader(this.leader));
+      done(this.stopped ? this.backend.lifetime.error('not applied') : notLeader(this.leader));
       return () => {};
     }
     const token = ++this.numbers;
@@ -215,9 +227,9 @@ class Original {
   }
 
   // Whoever waits for a command is told once.
-  settle(token, error, result) {
+  settle(token, error, result, index) {
     const command = this.forget(token);
-    if (command) command.done(error, result);
+    if (command) command.done(error, result, index);
   }
 
   forget(token) {
@@ -283,6 +295,8 @@ class Original {
     node.state = { name: state };
     this.term = term;
     if (state === 'follower') this.timerReset();
+    if (state === 'leader' && this.noop && this.core.hasUncommitted()) this.command(this.noop, node.options.commandTimeout, () => {});
+    if (state === 'leader') this.backend.update();
     node.tell(state, node);
   }
 

@@ -3,7 +3,7 @@
 const { decode, encode, encodingOf, unencodable, unsupported } = require('./encoding');
 
 /** @import { Encoding } from './fidelity' */
-/** @typedef {{ encoding?: Encoding, snapshot(): any, restore(state: any): unknown }} SnapshotOptions */
+/** @typedef {{ encoding?: Encoding, snapshot?(): any, restore?(state: any): unknown }} SnapshotOptions */
 
 /**
  * Calls the user's `snapshot` and `restore`, and refuses a state that would lose content.
@@ -30,11 +30,11 @@ class Snapshots {
   /** @returns {Promise<string>} JSON text, or an empty string if there is no state yet. */
   async take() {
     const encoding = encodingOf(this.#options);
-    let state = this.#options.snapshot();
+    let state = this.#options.snapshot?.();
     // A needless `await` would let other code change the state before it is encoded.
     if (typeof state?.then === 'function') state = await state;
     if (state === undefined) {
-      if (this.initial) return '';
+      if (this.initial || !this.#options.snapshot) return '';
       const cause = new TypeError('options.snapshot returned undefined');
       throw unencodable('snapshot', encoding, cause, 'Return the state, or null if there is none');
     }
@@ -54,7 +54,7 @@ class Snapshots {
   /** @param {unknown} stored Parsed JSON. */
   async restore(stored) {
     this.initial = false;
-    await this.#options.restore(decode(stored));
+    await this.#options.restore?.(decode(stored));
   }
 }
 

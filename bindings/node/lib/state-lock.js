@@ -28,6 +28,18 @@ class StateLock {
     this.#onSlowRead = onSlowRead;
   }
 
+  /**
+   * A lock that warns of slow reads.
+   * @param {number} timeout
+   * @param {(message: string, code: string) => void} warn
+   */
+  static of(timeout, warn) {
+    return new StateLock(timeout, (waited) => {
+      const problem = `a read function blocked commands for ${waited} ms and may now see them half applied`;
+      warn(`${problem}: move slow work out of it, or raise commandTimeout`, 'ESLOWREAD');
+    });
+  }
+
   /** @returns {Promise<void> | undefined} A promise if reads have to finish first. */
   beginWrite() {
     this.#writing = true;

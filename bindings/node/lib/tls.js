@@ -108,8 +108,9 @@ class Tls {
   /**
    * Loads `options.tls`. In `options`, hides the key and sets the certificate's defaults.
    * @param {Options} options
+   * @param {{ isClient?: boolean }} [use] A client may have a certificate with any role.
    */
-  constructor(options) {
+  constructor(options, { isClient } = {}) {
     const { tls } = options;
     this.#options = options;
     const isDirectory = typeof tls === 'string' || tls instanceof URL;
@@ -123,7 +124,7 @@ class Tls {
       options.tls = new HiddenCredentials(texts);
     }
     const { name, cluster, role } = this.credentials.holder();
-    if (role !== 'peer') {
+    if (role !== 'peer' && !isClient) {
       throw failure(`the certificate of ${name} has the role ${role}: a node needs one with the role peer`, 'ETLS');
     }
     for (const [option, value] of /** @type {const} */ ([['id', name], ['cluster', cluster]])) {

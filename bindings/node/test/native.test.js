@@ -242,7 +242,7 @@ test('a node that cannot start says why', async (t) => {
   const [error] = await heard(node, 'error');
   assert.strictEqual(error.code, 'ETRANSPORT');
   await assert.rejects(node.ready(), error);
-  await assert.rejects(node.command('x'), { code: 'ENOTLEADER' });
+  await assert.rejects(node.command('x'), { code: 'ESTOPPED', outcome: 'not applied', cause: error });
   await node.stop();
   const homeless = start(t, { dataDir: path.join(__filename, 'data'), bootstrap: true });
   const [{ code, cause }] = await heard(homeless, 'error');

@@ -1,14 +1,19 @@
 //! A node with Skiff's own transport and log. It runs on threads of its own, and JavaScript hears of it only what
 //! it has to do: apply, answer, tell.
 
+mod client;
+mod events;
+mod handles;
 mod job;
 mod link;
 mod machine;
 mod mirror;
 mod offline;
 mod recovery;
+mod refusal;
 mod request;
 mod tls;
+mod values;
 
 use std::{
     error::Error as StdError,
@@ -19,8 +24,7 @@ use std::{
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use skiff::{
-    Admission, Builder, ChangeError, CommandError, Event, Events, Idle, Leader, Node, Options,
-    Outcome, ReadError, StartError, State, Tls,
+    Admission, Builder, Event, Events, Idle, Node, OnLostData, Options, StartError, State, Tls,
 };
 use tokio::{
     runtime::{Builder as RuntimeBuilder, Runtime},
@@ -28,12 +32,13 @@ use tokio::{
 };
 
 use self::{
-    job::{Job, Refusal},
+    job::Job,
     link::{Link, Wake},
     machine::{JSON, Json, Machine, V8},
     mirror::Mirror,
     request::{Request, Requests, serve},
     tls::Credentials,
+    values::{from_json, settle},
 };
 
 /// All nodes of the process share their threads.
@@ -102,6 +107,26 @@ pub struct NativeOptions {
     pub snapshot_after: Option<i64>,
     /// How long `apply` may make no progress before the node counts as stalled; 0 for no limit.
     pub stall_timeout: Option<f64>,
+    /// Whether the state machine can have a timer.
+    pub has_timer: bool,
+    /// Whether `options.query` is set.
+    pub answers_queries: bool,
+    /// Whether the node joins as a learner.
+    pub learner: Option<bool>,
+    /// The node's priority for leadership.
+    pub priority: Option<u32>,
+    /// The clock drift that leases allow for. Enables lease reads.
+    pub max_clock_drift: Option<f64>,
+    /// Whether a node that has lost data refuses to start.
+    pub refuses_lost_data: bool,
+    /// The largest command, in bytes.
+    pub max_command_bytes: Option<i64>,
+    /// The bytes of commands that may be queued.
+    pub max_queue_bytes: Option<i64>,
+    /// The idle time after which a session expires.
+    pub session_timeout: Option<f64>,
+    /// The timeout for membership changes and snapshots.
+    pub change_timeout: Option<f64>,
 }
 
 /// A node with Skiff's own transport and log. It queues jobs for JavaScript and calls `wake` when
@@ -154,34 +179,13 @@ impl Native {
         self.send(Some(token), Request::Command(Json(command.into()), span(timeout)));
     }
 
-    /// Waits until this node has applied every command acknowledged before the call.
+    /// Starts a request that is given as JSON.
     #[napi]
-    pub fn read(&self, token: u32) {
-        self.send(Some(token), Request::Read);
-    }
-
-    /// Requests the node's status.
-    #[napi]
-    pub fn status(&self, token: u32) {
-        self.send(Some(token), Request::Status);
-    }
-
-    /// Compares the states of all members.
-    #[napi]
-    pub fn compare(&self, token: u32) {
-        self.send(Some(token), Request::Compare);
-    }
-
-    /// Writes a backup to a new file.
-    #[napi]
-    pub fn backup(&self, token: u32, file: String) {
-        self.send(Some(token), Request::Backup(file.into()));
-    }
-
-    /// Removes this node from the cluster.
-    #[napi]
-    pub fn leave(&self, token: u32) {
-        self.send(Some(token), Request::Leave);
+    pub fn call(&self, token: u32, call: String) {
+        match from_json(&call) {
+            Ok(call) => self.send(Some(token), Request::Call(call)),
+            Err(refusal) => settle(&self.link, token, Err(refusal)),
+        }
     }
 
     /// Shuts the node down gracefully. The last job is `Ended`.
@@ -226,9 +230,8 @@ fn start<const V: u32>(
 }
 
 fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Machine<V>> {
-    let NativeOptions { applies, keeps, fresh_id, .. } = options;
-    let digests = options.digests || keeps;
-    let machine = Machine { link: Arc::clone(link), applies, keeps, digests, has_applied: false };
+    let machine = Machine::new(Arc::clone(link), &options);
+    let NativeOptions { keeps, fresh_id, .. } = options;
     let mut builder = Node::builder()
         .state_machine(machine)
         // The runtime already belongs to Skiff, and the state machine has its own thread.
@@ -282,6 +285,33 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
         let admission = if by_invitation { Admission::Invitation } else { Admission::Open };
         builder = builder.admission(admission);
     }
+    if options.answers_queries {
+        builder = builder.answer_queries();
+    }
+    if options.learner == Some(true) {
+        builder = builder.learner();
+    }
+    if let Some(priority) = options.priority {
+        builder = builder.priority(priority);
+    }
+    if let Some(drift) = options.max_clock_drift {
+        builder = builder.lease_reads(drift);
+    }
+    if options.refuses_lost_data {
+        builder = builder.on_lost_data(OnLostData::Refuse);
+    }
+    if let Some(bytes) = options.max_command_bytes {
+        builder = builder.max_command_bytes(bytes.try_into().unwrap_or(usize::MAX));
+    }
+    if let Some(bytes) = options.max_queue_bytes {
+        builder = builder.max_queue_bytes(bytes.try_into().unwrap_or(usize::MAX));
+    }
+    if let Some(timeout) = options.session_timeout {
+        builder = builder.session_timeout(span(timeout));
+    }
+    if let Some(timeout) = options.change_timeout {
+        builder = builder.change_timeout(span(timeout));
+    }
     if options.bootstrap { builder.bootstrap() } else { builder }
 }
 
@@ -320,13 +350,11 @@ async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Re
             link.put(Job::Enter { state: state.unwrap_or_default().as_str(), term });
             link.put(Job::Follow { leader, term });
         }
-        if let Some(job) = told(event, node.term()) {
-            // Listeners must see the membership that the event refers to.
-            if let Some(status) = node.watch().next().await {
-                mirror.update_members(&link, &status);
-            }
-            link.put(job);
+        // Listeners must see the membership that the event refers to.
+        if let Some(status) = node.watch().next().await {
+            mirror.update_members(&link, &status);
         }
+        events::jobs(event, &node, &mirror).for_each(|job| link.put(job));
     }
     if let Err(error) = node.stopped().await {
         link.put(failed("ESTOPPED", &error));
@@ -361,77 +389,6 @@ const fn code(error: &StartError) -> &'static str {
 }
 
 const STATES: [State; 4] = [State::Idle, State::Follower, State::Candidate, State::Leader];
-
-/// What JavaScript hears of an event, if anything.
-fn told(event: Event, term: u64) -> Option<Job> {
-    let tell = |event, values| Some(Job::Tell { event, values });
-    match event {
-        Event::State(state) => Some(Job::Enter { state: state.as_str(), term }),
-        Event::Detached { reason, .. } => Some(Job::Alert { code: "ESTORE", message: reason }),
-        Event::InstanceConflict { description, .. } => {
-            Some(Job::Alert { code: "ECONFLICT", message: description })
-        }
-        Event::MachineStalled { applied, .. } => Some(Job::Warn {
-            code: "ESTALLED",
-            message: format!(
-                "the state machine made no progress after index {applied} for options.stallTimeout: \
-                 the event loop was blocked, or a promise from options.apply has not settled"
-            ),
-        }),
-        Event::Error(_) => Some(Job::Halted),
-        Event::ReplicasDiffer(comparison) => Some(Job::Diverged { comparison }),
-        Event::ElectionTimeout => Some(Job::ElectionTimeout),
-        Event::LeaderChanged { leader, term } => {
-            Some(Job::Follow { leader: leader.map(|leader| leader.name), term: term.0 })
-        }
-        Event::Waiting(waiting) => {
-            tell("waiting", waiting.iter().map(ToString::to_string).collect())
-        }
-        Event::PeerConnected(peer) => tell("connected", vec![peer.name?]),
-        Event::PeerDisconnected { peer, reason } => tell("disconnected", vec![peer.name?, reason]),
-        Event::PeerRefused { address, reason } => {
-            tell("refused", vec![address, reason.to_string()])
-        }
-        Event::MemberJoined { name, address, .. } => tell("joined", vec![name, address]),
-        Event::MemberLeft { name, .. } => tell("left", vec![name]),
-        _ => None,
-    }
-}
-
-impl Refusal {
-    fn new(error: &impl StdError, code: &str, leader: Option<Leader>) -> Self {
-        Self {
-            code: code.to_owned(),
-            message: error.to_string(),
-            outcome: None,
-            leader: leader.as_ref().map(|leader| leader.name.clone()),
-            leader_address: leader.map(|leader| leader.address),
-        }
-    }
-}
-
-impl From<CommandError> for Refusal {
-    fn from(error: CommandError) -> Self {
-        let outcome = match error.outcome() {
-            Outcome::NotApplied => "not applied",
-            Outcome::Unknown => "unknown",
-            Outcome::AppliedResponseLost => "applied",
-        };
-        Self { outcome: Some(outcome), ..Self::new(&error, error.code(), error.leader()) }
-    }
-}
-
-impl From<ReadError> for Refusal {
-    fn from(error: ReadError) -> Self {
-        Self::new(&error, error.code(), error.leader())
-    }
-}
-
-impl From<ChangeError> for Refusal {
-    fn from(error: ChangeError) -> Self {
-        Self::new(&error, error.code(), error.leader())
-    }
-}
 
 fn span(milliseconds: f64) -> Duration {
     Duration::try_from_secs_f64(milliseconds / 1000.0).unwrap_or(Duration::MAX)

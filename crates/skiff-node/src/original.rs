@@ -2,6 +2,7 @@
 //! and is given back what is to be done, as JSON text: that crosses the border ten times faster than
 //! objects do.
 
+mod history;
 mod job;
 
 use std::time::Instant as Clock;
@@ -10,6 +11,8 @@ use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use skiff_core::Instant;
 use skiff_original::{Answer, Entry, Input, Log, Node, Question, Saved, Settings};
+
+use self::history::History;
 
 /// The options of an [`Original`] node. Durations are in milliseconds.
 #[napi(object)]
@@ -27,6 +30,8 @@ pub struct OriginalOptions {
     pub calls_at_once: u32,
     /// The seed for randomised timeouts.
     pub seed: f64,
+    /// Whether to keep committed commands for feeds, with their log times.
+    pub keeps_history: bool,
 }
 
 /// A node that uses the 2014 protocol. Each input method returns the resulting jobs as JSON, or
@@ -39,6 +44,7 @@ pub struct Original {
     /// As it was saved, until the node begins with it.
     log: Log,
     origin: Clock,
+    history: Option<History>,
 }
 
 #[napi]
@@ -55,7 +61,8 @@ impl Original {
             calls_at_once: options.calls_at_once.try_into().unwrap_or(usize::MAX),
             seed: options.seed.to_bits(),
         };
-        Self { node: None, settings, log: Log::default(), origin: Clock::now() }
+        let history = options.keeps_history.then(History::default);
+        Self { node: None, settings, log: Log::default(), origin: Clock::now(), history }
     }
 
     /// Loads the next chunk of the saved log from a JSON array.
@@ -191,6 +198,34 @@ impl Original {
         self.node.as_ref()?.leader().map(ToOwned::to_owned)
     }
 
+    /// Returns whether the log ends with entries that are not known to be committed.
+    #[napi]
+    #[must_use]
+    pub fn has_uncommitted(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| node.raft().committed() < node.raft().last().index)
+    }
+
+    /// Returns the current log time of a node that keeps its history, in whole milliseconds.
+    #[napi]
+    #[must_use]
+    pub fn time(&self) -> i64 {
+        self.origin.elapsed().as_millis().try_into().unwrap_or(i64::MAX)
+    }
+
+    /// Returns the log time of a committed entry, if the node keeps its history.
+    #[napi]
+    #[must_use]
+    pub fn time_at(&self, index: f64) -> Option<i64> {
+        self.history.as_ref()?.time_at(whole(index))
+    }
+
+    /// Returns committed entries from `from` to at most `through` as a JSON array.
+    #[napi]
+    #[must_use]
+    pub fn history(&self, from: f64, through: f64) -> Option<String> {
+        Some(self.history.as_ref()?.read(whole(from), whole(through)))
+    }
+
     fn now(&self) -> Instant {
         Instant(u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
@@ -202,8 +237,13 @@ impl Original {
     }
 
     fn jobs(&mut self) -> Option<String> {
+        let time = self.time();
         let node = self.node.as_mut()?;
-        job::write(std::iter::from_fn(|| node.poll()))
+        job::write(std::iter::from_fn(|| node.poll()).inspect(|output| {
+            if let Some(history) = &mut self.history {
+                history.record(output, time);
+            }
+        }))
     }
 }
 

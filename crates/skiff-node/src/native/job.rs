@@ -1,8 +1,10 @@
 //! What is to be done in JavaScript, as it reads it.
 
 use serde::Serialize;
-use serde_json::value::RawValue;
+use serde_json::{Value, value::RawValue};
 use skiff::{Comparison, MemberStatus};
+
+use super::refusal::Refusal;
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "do", rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -16,6 +18,8 @@ pub(crate) enum Job {
     /// The membership changed.
     Members {
         members: Vec<MemberStatus>,
+        /// Whether this node is a member without a vote.
+        is_learner: bool,
     },
     /// This node was removed from the cluster.
     Removed,
@@ -57,6 +61,9 @@ pub(crate) enum Job {
     Apply {
         commands: Vec<Box<RawValue>>,
         indices: Vec<u64>,
+        terms: Vec<u64>,
+        /// The log times in milliseconds.
+        times: Vec<u64>,
     },
     /// All up to here was applied, where JavaScript has no part in it.
     Applied {
@@ -67,9 +74,31 @@ pub(crate) enum Job {
     Snapshot,
     /// Return a hash of the state, as a JSON number.
     Digest,
-    /// Take this state.
+    /// Take this state, which includes the entries up to `index`.
     Restore {
         state: Box<RawValue>,
+        index: u64,
+    },
+    /// Answer a client's query.
+    Query {
+        query: Box<RawValue>,
+    },
+    /// Return the state machine's timer as `[time, command]`, or `null`.
+    Timer,
+    /// The node leads with this fencing token and its state machine is current, or that has ended.
+    Lead {
+        token: Option<u64>,
+    },
+    /// The conditions that the node waits for changed.
+    Waiting {
+        reasons: Vec<String>,
+        /// Whether a healthy start passes through all of them.
+        routine: bool,
+    },
+    /// Emit an event with one argument.
+    Notify {
+        event: &'static str,
+        details: Value,
     },
     /// The node enters this state.
     Enter {
@@ -87,15 +116,4 @@ pub(crate) enum Job {
         event: &'static str,
         values: Vec<String>,
     },
-}
-
-/// Why a request got no result.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Refusal {
-    pub(crate) code: String,
-    pub(crate) message: String,
-    pub(crate) outcome: Option<&'static str>,
-    pub(crate) leader: Option<String>,
-    pub(crate) leader_address: Option<String>,
 }

@@ -11,11 +11,16 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use skiff::{
-    At, Batch, Encoded, Index, MachineError, Malformed, Mark, SnapshotWriter, Snapshots,
-    StateMachine,
+    At, Batch, Encoded, Index, LogTime, MachineError, Malformed, Mark, Queries, SnapshotWriter,
+    Snapshots, StateMachine,
 };
 
-use super::{job::Job, link::Link};
+use super::{
+    NativeOptions,
+    job::Job,
+    link::Link,
+    values::{log_time, milliseconds},
+};
 
 /// JavaScript is asked to apply so many bytes at once: it reads them before it can do anything else.
 const PIECE_BYTES: usize = 256 << 10;
@@ -52,18 +57,45 @@ pub(crate) fn raw(text: &Bytes) -> serde_json::Result<Box<RawValue>> {
 
 #[derive(Debug)]
 pub(crate) struct Machine<const V: u32> {
-    pub(crate) link: Arc<Link>,
+    link: Arc<Link>,
     /// Whether there is a function that applies commands.
-    pub(crate) applies: bool,
+    applies: bool,
     /// Whether there are functions that give and take the state.
-    pub(crate) keeps: bool,
+    keeps: bool,
     /// Whether JavaScript can hash the state.
-    pub(crate) digests: bool,
+    digests: bool,
     /// Whether any command was applied.
-    pub(crate) has_applied: bool,
+    has_applied: bool,
+    /// Whether JavaScript can have a timer.
+    has_timer: bool,
+    /// Whether the state may have changed since JavaScript was asked for its timer.
+    is_timer_stale: bool,
+    timer: Option<(LogTime, Json)>,
 }
 
 impl<const V: u32> Machine<V> {
+    pub(crate) const fn new(link: Arc<Link>, options: &NativeOptions) -> Self {
+        Self {
+            link,
+            applies: options.applies,
+            keeps: options.keeps,
+            digests: options.digests || options.keeps,
+            has_applied: false,
+            has_timer: options.has_timer,
+            is_timer_stale: true,
+            timer: None,
+        }
+    }
+
+    fn refresh_timer(&mut self) -> Result<(), MachineError> {
+        if self.has_timer && self.is_timer_stale {
+            let timer: Option<(u64, String)> = read(&self.link.ask(Job::Timer)?)?;
+            self.timer = timer.map(|(time, command)| (log_time(time), Json(command.into())));
+            self.is_timer_stale = false;
+        }
+        Ok(())
+    }
+
     fn ask(&self, commands: Vec<(Json, At)>) -> Result<Vec<(Index, Json)>, MachineError> {
         let indices: Vec<Index> = commands.iter().map(|(_, at)| at.index).collect();
         let numbers: Vec<u64> = indices.iter().map(|index| index.0).collect();
@@ -71,12 +103,15 @@ impl<const V: u32> Machine<V> {
             for index in numbers {
                 self.link.put(Job::Applied { from: index, to: index });
             }
-            return Ok(indices.into_iter().map(|index| (index, Json::default())).collect());
+            let response = |index: Index| Json(format!(r#"{{"index":{index}}}"#).into());
+            return Ok(indices.into_iter().map(|index| (index, response(index))).collect());
         }
+        let terms = commands.iter().map(|(_, at)| at.term.0).collect();
+        let times = commands.iter().map(|(_, at)| milliseconds(at.time)).collect();
         let commands: Result<Vec<_>, _> =
             commands.iter().map(|(command, _)| raw(&command.0)).collect();
         let commands = commands.map_err(MachineError::new)?;
-        let text = self.link.ask(Job::Apply { commands, indices: numbers })?;
+        let text = self.link.ask(Job::Apply { commands, indices: numbers, terms, times })?;
         let answers: Vec<Box<RawValue>> = read(&text)?;
         if answers.len() != indices.len() {
             return Err(MachineError::new(
@@ -134,6 +169,25 @@ impl<const V: u32> StateMachine for Machine<V> {
         let answers = self.ask(vec![(command, at)]).unwrap_or_default();
         answers.into_iter().next().map(|(_, answer)| answer).unwrap_or_default()
     }
+
+    fn timer(&self) -> Option<(LogTime, Json)> {
+        self.timer.clone()
+    }
+}
+
+impl<const V: u32> Queries for Machine<V> {
+    type Query = Json;
+    type Answer = Json;
+
+    fn query(&self, query: Json) -> Json {
+        let query = raw(&query.0).map_err(MachineError::new);
+        let answer = query.and_then(|query| self.link.ask(Job::Query { query })).and_then(|text| {
+            read::<&RawValue>(&text)?;
+            Ok(Json(text.into()))
+        });
+        // Unwinding fails only this query.
+        answer.unwrap_or_else(|error| resume_unwind(Box::new(error.reason)))
+    }
 }
 
 impl<const V: u32> Snapshots for Machine<V> {
@@ -144,9 +198,9 @@ impl<const V: u32> Snapshots for Machine<V> {
         loop {
             let mut commands = batch.next_commands()?.into_iter().peekable();
             if commands.peek().is_none() {
-                return Ok(());
+                return self.refresh_timer();
             }
-            self.has_applied = true;
+            (self.has_applied, self.is_timer_stale) = (true, true);
             while commands.peek().is_some() {
                 for (index, answer) in self.ask(piece(&mut commands))? {
                     batch.respond_to(index, answer);
@@ -167,7 +221,7 @@ impl<const V: u32> Snapshots for Machine<V> {
         Ok(Box::new(move |to: &mut dyn Write| to.write_all(text.as_bytes())))
     }
 
-    fn restore(&mut self, from: &mut dyn Read, _: u32, _: Mark) -> Result<(), MachineError> {
+    fn restore(&mut self, from: &mut dyn Read, _: u32, mark: Mark) -> Result<(), MachineError> {
         let mut text = String::new();
         from.read_to_string(&mut text)?;
         if text.is_empty() {
@@ -179,7 +233,9 @@ impl<const V: u32> Snapshots for Machine<V> {
             ));
         }
         let state = serde_json::from_str(&text).map_err(MachineError::new)?;
-        let text = self.link.ask(Job::Restore { state })?;
-        read::<&RawValue>(&text).map(drop)
+        let text = self.link.ask(Job::Restore { state, index: mark.position.index.0 })?;
+        read::<&RawValue>(&text)?;
+        self.is_timer_stale = true;
+        self.refresh_timer()
     }
 }

@@ -1,9 +1,9 @@
 //! Keeps JavaScript's copy of the term and the membership current. Both can change without an
 //! event.
 
-use skiff::{MemberStatus, Status};
+use skiff::{MemberStatus, Status, core::NodeId};
 
-use super::{job::Job, link::Link};
+use super::{job::Job, link::Link, values::hex};
 
 /// What was last sent to JavaScript.
 #[derive(Default)]
@@ -17,12 +17,21 @@ impl Mirror {
     pub(crate) fn update_members(&mut self, link: &Link, status: &Status) {
         if status.members != self.members {
             self.members.clone_from(&status.members);
-            link.put(Job::Members { members: status.members.clone() });
+            let own = status.members.iter().find(|member| member.node == status.node);
+            let is_learner = own.is_some_and(|own| matches!(&*own.role, "learner" | "joining"));
+            link.put(Job::Members { members: status.members.clone(), is_learner });
         }
         if status.standing == "removed" && !self.removed {
             self.removed = true;
             link.put(Job::Removed);
         }
+    }
+
+    /// The member's name, or its node ID if it is not in the known membership.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        let id = hex(node.0);
+        let member = self.members.iter().find(|member| member.node == id);
+        member.map_or(id, |member| member.name.clone())
     }
 
     /// Call only when no event is queued: a candidate's new term must follow its `state` event.

@@ -9,12 +9,12 @@ use serde_json::json;
 use skiff::backup::{Restore, RestoreError, restore};
 
 use super::{
-    job::Refusal,
     link::{Link, Wake},
     machine::{Machine, V8},
     recovery::{RecoverOptions, recover},
-    request::{settle, to_json},
+    refusal::Refusal,
     runtime,
+    values::{settle, to_json},
 };
 
 /// The only member of a new cluster instance.

@@ -3,27 +3,49 @@
 use std::{future::poll_fn, path::PathBuf, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
-use serde::Serialize;
-use serde_json::json;
-use skiff::{Consistency, Node};
+use serde::Deserialize;
+use skiff::Node;
 use tokio::sync::mpsc;
 
 use super::{
-    job::{Job, Refusal},
+    handles::{Handles, Open, Step},
     link::Link,
-    machine::{Json, Machine, raw},
+    machine::{Json, Machine},
+    refusal::Refusal,
+    span,
+    values::{self, Position, ReadConsistency, done, settle, to_json},
 };
 
 #[derive(Debug)]
 pub(crate) enum Request {
     Join(String),
     Command(Json, Duration),
-    Read,
-    Status,
-    Compare,
-    Backup(PathBuf),
-    Leave,
+    Call(Box<Call>),
     Stop,
+}
+
+/// A request that JavaScript sends as JSON. Durations are in milliseconds.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "do", rename_all = "camelCase")]
+pub(crate) enum Call {
+    Read { consistency: ReadConsistency, timeout: f64 },
+    Replayed,
+    Status,
+    Outcome { position: Position },
+    Compare,
+    Snapshot,
+    Backup { file: PathBuf },
+    Transfer { to: Option<String> },
+    AddLearner { address: String },
+    AddVoter { address: String },
+    Promote { name: String },
+    Demote { name: String },
+    Remove { name: String },
+    Replace { name: String, address: String },
+    Leave,
+    Open { handle: u64, what: Open },
+    Step { handle: u64, step: Step },
+    Close { handle: u64 },
 }
 
 /// Each request comes with the token of its reply, if JavaScript waits for one.
@@ -35,8 +57,28 @@ pub(crate) async fn serve<const V: u32>(
     link: Arc<Link>,
     mut requests: Requests,
 ) {
+    let mut handles = Handles::default();
     while let Some((token, request)) = requests.recv().await {
         let (node, link) = (node.clone(), Arc::clone(&link));
+        let request = match (token, request) {
+            (Some(token), Request::Call(call)) => match *call {
+                Call::Open { handle, what } => {
+                    handles.open(handle, what, node, link, token);
+                    continue;
+                }
+                Call::Step { handle, step } => {
+                    handles.step(handle, step, &link, token);
+                    continue;
+                }
+                Call::Close { handle } => {
+                    handles.close(handle);
+                    settle(&link, token, Ok(Bytes::new()));
+                    continue;
+                }
+                _ => Request::Call(call),
+            },
+            (_, request) => request,
+        };
         let mut running = Box::pin(async move {
             let result = execute(&node, request).await;
             if let Some(token) = token {
@@ -58,33 +100,38 @@ async fn execute<const V: u32>(
         Request::Command(command, timeout) => {
             return Ok(node.command_within(command, timeout).await?.0);
         }
-        Request::Status => return Ok(to_json(&node.status().await)),
-        Request::Compare => return Ok(to_json(&node.compare().await?)),
-        Request::Backup(file) => {
-            // Boxed to keep the future of every command small.
-            let backup = Box::pin(node.backup(&file)).await;
-            let backup = backup.map_err(|error| Refusal::new(&error, "EBACKUP", None))?;
-            let (index, term) = (backup.index.0, backup.term.0);
-            return Ok(to_json(&json!({ "index": index, "term": term, "size": backup.size })));
-        }
+        // Boxed to keep the future of every command small.
+        Request::Call(call) => return Box::pin(execute_call(node, *call)).await,
         Request::Join(peer) => node.join(peer),
-        Request::Read => node.read(Consistency::Linearizable, |_| ()).await?,
-        Request::Leave => node.leave().await?,
         // A failure is reported when the node ends.
         Request::Stop => drop(node.stop().await),
     }
     Ok(Bytes::new())
 }
 
-pub(crate) fn to_json(value: &impl Serialize) -> Bytes {
-    serde_json::to_vec(value).expect("results are plain data").into()
-}
-
-pub(crate) fn settle(link: &Link, token: u32, result: Result<Bytes, Refusal>) {
-    let (result, error) = match result {
-        Ok(text) if text.is_empty() => (None, None),
-        Ok(text) => (raw(&text).ok(), None),
-        Err(error) => (None, Some(error)),
-    };
-    link.put(Job::Settle { token: token.into(), result, error });
+async fn execute_call<const V: u32>(node: &Node<Machine<V>>, call: Call) -> Result<Bytes, Refusal> {
+    match call {
+        Call::Read { consistency, timeout } => {
+            let applied = node.read_within(consistency.into(), span(timeout), |_| node.applied());
+            Ok(to_json(&applied.await?.0))
+        }
+        Call::Replayed => done(node.replayed().await),
+        Call::Status => Ok(to_json(&node.status().await)),
+        Call::Outcome { position } => {
+            Ok(to_json(&node.outcome(position.try_into()?).await?.as_str()))
+        }
+        Call::Compare => Ok(to_json(&node.compare().await?)),
+        Call::Snapshot => Ok(values::snapshot(node.snapshot().await?)),
+        Call::Backup { file } => Ok(values::backup(&node.backup(&file).await?)),
+        Call::Transfer { to } => done(node.transfer_leadership(to.as_deref()).await),
+        Call::AddLearner { address } => done(node.add_learner(address).await),
+        Call::AddVoter { address } => done(node.add_voter(address).await),
+        Call::Promote { name } => done(node.promote(name).await),
+        Call::Demote { name } => done(node.demote(name).await),
+        Call::Remove { name } => done(node.remove(name).await),
+        Call::Replace { name, address } => done(node.replace(name, address).await),
+        Call::Leave => done(node.leave().await),
+        // `serve` has passed these to the handles.
+        Call::Open { .. } | Call::Step { .. } | Call::Close { .. } => Ok(Bytes::new()),
+    }
 }

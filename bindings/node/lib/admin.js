@@ -1,0 +1,39 @@
+'use strict';
+
+const check = require('./arguments');
+
+/**
+ * The administrative methods that nodes and clients have in common.
+ * @template Self
+ * @param {(self: Self, method: string, request: object) => Promise<any>} call
+ * @returns {Record<string, (this: Self, ...args: any[]) => Promise<any>>}
+ */
+const adminMethods = (call) => ({
+  async addLearner(address) {
+    return call(this, 'addLearner', { do: 'addLearner', address: check.address('address', address) });
+  },
+  async addVoter(address) {
+    return call(this, 'addVoter', { do: 'addVoter', address: check.address('address', address) });
+  },
+  async promote(id) {
+    return call(this, 'promote', { do: 'promote', name: check.text('id', id) });
+  },
+  async demote(id) {
+    return call(this, 'demote', { do: 'demote', name: check.text('id', id) });
+  },
+  async remove(id) {
+    return call(this, 'remove', { do: 'remove', name: check.text('id', id) });
+  },
+  async replace(id, address) {
+    return call(this, 'replace', { do: 'replace', name: check.text('id', id), address: check.address('address', address) });
+  },
+  async transferLeadership(id) {
+    const to = id === undefined || id === null ? null : check.text('id', id);
+    return call(this, 'transferLeadership', { do: 'transfer', to });
+  },
+  async outcome(position) {
+    return call(this, 'outcome', { do: 'outcome', position: check.position(position) });
+  },
+});
+
+module.exports = adminMethods;

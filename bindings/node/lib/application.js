@@ -1,0 +1,154 @@
+'use strict';
+
+// The methods of a node that applications build on. They validate their arguments and then use the
+// node's backend, which hides the differences between built-in mode and the 2014 protocol.
+
+const adminMethods = require('./admin');
+const check = require('./arguments');
+const { encodeCommand, encodingOf } = require('./encoding');
+const { failure, judged } = require('./failure');
+const { changes, feed } = require('./feed');
+const { whileLeader } = require('./leadership');
+const acquire = require('./lock');
+const { indexed } = require('./results');
+const Session = require('./session');
+const submit = require('./submit');
+const { promised, wait } = require('./wait');
+
+/** @import { Lifetime, Progress } from './wait' */
+
+/** @typedef {{ type: 'command', command: any, index: number, term: number, time: number } | { type: 'skipped' }} FeedItem */
+
+/**
+ * @typedef {object} FeedSource
+ * @property {import('./wait').Start<FeedItem[] | undefined>} next Yields no batch once the node has stopped.
+ * @property {() => void} close
+ */
+
+/**
+ * @typedef {object} SessionChannel
+ * @property {(text: string) => Promise<unknown>} command
+ * @property {() => Promise<unknown>} retry Resolves the latest command's unknown outcome.
+ * @property {() => Promise<void>} end
+ */
+
+/**
+ * A method that cannot work in the node's mode throws `EUNSUPPORTED`.
+ * @typedef {object} Backend
+ * @property {any} node
+ * @property {Lifetime} lifetime
+ * @property {Progress} progress
+ * @property {import('./leadership').Leadership} leadership
+ * @property {import('./state-machine')} machine
+ * @property {() => string} role
+ * @property {() => void} watchLeadership Keeps `leadership` current from now on.
+ * @property {(token: number) => Promise<boolean>} leads Whether the node still leads in this term.
+ * @property {(consistency: check.Consistency, timeout: number) => import('./wait').Start<void>} barrier
+ * @property {(look: () => unknown) => Promise<unknown>} look Runs a function between two commands.
+ * @property {() => Promise<void>} replayed
+ * @property {(from: number) => FeedSource} openFeed
+ * @property {() => Promise<SessionChannel>} openSession
+ * @property {(method: string, request: object) => Promise<any>} admin
+ */
+
+/** @typedef {{ engine: import('./submit').Engine & { backend: Backend, removal?: Error }, options: { commandTimeout: number, encoding?: unknown } }} Self */
+
+const TTL = { default: 10_000, min: 100, max: 86_400_000 };
+const MAX_LOCK_NAME = 1024;
+
+/** @type {Record<string, (this: Self, ...args: any[]) => unknown>} */
+const methods = {
+  ...adminMethods((/** @type {Self} */ node, method, request) => node.engine.backend.admin(method, request)),
+
+  async snapshot() {
+    return this.engine.backend.admin('snapshot', { do: 'snapshot' });
+  },
+
+  async commandIndexed(command, options) {
+    let limits, text;
+    try {
+      limits = check.limits(options);
+      text = encodeCommand(command, encodingOf(this.options));
+    } catch (error) {
+      throw judged(error, 'not applied');
+    }
+    const { signal, timeout = this.options.commandTimeout } = limits;
+    return indexed(await submit(this.engine, text, timeout, signal));
+  },
+
+  async read(look, options) {
+    const { backend } = this.engine;
+    const hasLook = look !== undefined && look !== null;
+    if (hasLook) check.callable('the first argument of read', look);
+    const { consistency, signal, timeout } = check.options(options, ['consistency', 'signal', 'timeout']);
+    await wait(backend.barrier(check.consistency(consistency), timeout ?? this.options.commandTimeout), { signal });
+    return hasLook ? backend.look(look) : undefined;
+  },
+
+  async replayed(options) {
+    const { backend } = this.engine;
+    const explain = () => 'the log is not replayed yet, which needs a leader';
+    const limits = { ...check.limits(options), lifetime: backend.lifetime, explain };
+    await wait(promised(() => backend.replayed()), limits);
+  },
+
+  async whileLeader(task, options) {
+    return whileLeader(this.engine.backend, check.callable('task', task), check.options(options, ['signal']).signal);
+  },
+
+  feed(from, options) {
+    const { backend } = this.engine;
+    const { signal } = check.options(options, ['signal']);
+    return feed(backend, backend.openFeed(check.integer('from', from, 0)), signal);
+  },
+
+  changes(options) {
+    return changes(this.engine.backend, check.options(options, ['signal']).signal);
+  },
+
+  async session() {
+    return new Session(await this.engine.backend.openSession(), encodingOf(this.options));
+  },
+
+  async lock(name, options) {
+    const { backend } = this.engine;
+    if (check.text('name', name).length > MAX_LOCK_NAME) throw check.invalid('name', `at most ${MAX_LOCK_NAME} characters long`, name);
+    const { ttl = TTL.default, signal, timeout } = check.options(options, ['ttl', 'signal', 'timeout']);
+    check.integer('ttl', ttl, TTL.min, TTL.max);
+    const table = backend.machine.locks;
+    if (!table) throw failure('lock needs the option locks: true on every member, and no custom providers', 'EUNSUPPORTED');
+    /** @type {import('./lock').Host['submit']} */
+    const send = async (text, limit) => {
+      if (this.engine.removal) throw this.engine.removal;
+      return (await submit(this.engine, text, limit)).result;
+    };
+    return acquire({ submit: send, table, lifetime: backend.lifetime, commandTimeout: this.options.commandTimeout }, name, { ttl, signal, timeout });
+  },
+};
+
+/** @type {Record<string, (backend: Backend) => unknown>} */
+const getters = {
+  role: (backend) => (backend.lifetime.ended ? 'stopped' : backend.role()),
+  applied: (backend) => backend.progress.index,
+};
+
+/**
+ * Adds the methods and getters to the prototype of nodes.
+ * @param {object} prototype
+ */
+const install = (prototype) => {
+  Object.assign(prototype, methods);
+  for (const [name, get] of Object.entries(getters)) {
+    Object.defineProperty(prototype, name, {
+      get() {
+        return this.engine && get(this.engine.backend);
+      },
+      // Existing programs may keep a property of this name on their nodes.
+      set(value) {
+        Object.defineProperty(this, name, { value, configurable: true, enumerable: true, writable: true });
+      },
+    });
+  }
+};
+
+module.exports = install;

@@ -1,0 +1,120 @@
+'use strict';
+
+// Validates the arguments of methods. Every error is a TypeError with the code `EINVAL`.
+
+const { inspect } = require('node:util');
+
+const addon = require('./addon');
+
+/** @typedef {'linearizable' | 'lease' | 'local' | { maxStaleness: number } | { atLeast: number }} Consistency */
+
+/**
+ * @param {string} name
+ * @param {string} expected
+ * @param {unknown} value
+ */
+const invalid = (name, expected, value) => {
+  const shown = inspect(value, { depth: 1, maxStringLength: 80, maxArrayLength: 5, breakLength: Infinity });
+  return Object.assign(new TypeError(`${name} must be ${expected}, not ${shown}`), { code: 'EINVAL' });
+};
+
+/**
+ * @param {string} name
+ * @param {any} value
+ * @param {number} min
+ * @param {number} [max]
+ * @returns {number}
+ */
+const integer = (name, value, min, max) => {
+  if (Number.isSafeInteger(value) && value >= min && value <= (max ?? value)) return value;
+  throw invalid(name, max ? `a whole number from ${min} to ${max}` : `a whole number of at least ${min}`, value);
+};
+
+/**
+ * @param {string} name
+ * @param {unknown} value
+ */
+const text = (name, value) => {
+  if (typeof value === 'string' && value !== '') return value;
+  throw invalid(name, 'a non-empty string', value);
+};
+
+/**
+ * @param {string} name
+ * @param {unknown} value
+ * @returns {string}
+ */
+const address = (name, value) => {
+  try {
+    return addon.parseDialAddress(value);
+  } catch {
+    throw invalid(name, 'an address of the form HOST:PORT', value);
+  }
+};
+
+/**
+ * @template T
+ * @param {string} name
+ * @param {T} value
+ */
+const callable = (name, value) => {
+  if (typeof value === 'function') return value;
+  throw invalid(name, 'a function', value);
+};
+
+/**
+ * @param {any} value
+ * @returns {AbortSignal | undefined}
+ */
+const signal = (value) => {
+  if (value === undefined || value === null) return undefined;
+  if (typeof value.addEventListener === 'function' && typeof value.removeEventListener === 'function') return value;
+  throw invalid('signal', 'an AbortSignal', value);
+};
+
+/**
+ * Checks an options argument that may have these keys. The result omits `null` values.
+ * @param {any} given
+ * @param {string[]} keys
+ * @returns {{ signal?: AbortSignal, timeout?: number, [key: string]: any }}
+ */
+const options = (given, keys) => {
+  const expected = `an object with the keys ${keys.join(', ')}`;
+  if (typeof (given ?? {}) !== 'object' || given instanceof AbortSignal) throw invalid('the options', expected, given);
+  const entries = Object.entries(given ?? {}).filter(([, value]) => value !== null && value !== undefined);
+  const unknown = entries.find(([key]) => !keys.includes(key));
+  if (unknown) throw invalid('an option', `one of ${keys.join(', ')}`, unknown[0]);
+  const checked = Object.fromEntries(entries);
+  const { timeout } = checked;
+  if (timeout !== undefined && !(Number.isFinite(timeout) && timeout > 0)) {
+    throw invalid('timeout', 'a number of milliseconds above zero', timeout);
+  }
+  signal(checked.signal);
+  return checked;
+};
+
+/** @param {unknown} given */
+const limits = (given) => options(given, ['signal', 'timeout']);
+
+/**
+ * @param {any} given
+ * @returns {Consistency}
+ */
+const consistency = (given = 'linearizable') => {
+  if (['linearizable', 'lease', 'local'].includes(given)) return given;
+  const keys = typeof given === 'object' ? Object.keys(given).join() : '';
+  if (keys === 'maxStaleness') return { maxStaleness: integer('maxStaleness', given.maxStaleness, 0) };
+  if (keys === 'atLeast') return { atLeast: integer('atLeast', given.atLeast, 0) };
+  throw invalid('consistency', "'linearizable', 'lease', 'local', { maxStaleness } or { atLeast }", given);
+};
+
+/** @param {any} given */
+const position = (given) => {
+  const instance = given?.instance;
+  if (typeof instance !== 'string' || !/^[0-9a-f]{32}$/.test(instance)) {
+    throw invalid('position', 'the `position` of an error', given);
+  }
+  return { instance, term: integer('position.term', given.term, 1), index: integer('position.index', given.index, 1) };
+};
+
+module.exports = { address, callable, consistency, integer, invalid, limits, options, position, signal, text };

@@ -1,0 +1,178 @@
+'use strict';
+
+const addon = require('./addon');
+const adminMethods = require('./admin');
+const check = require('./arguments');
+const { encode, encodeCommand, encodingOf } = require('./encoding');
+const explain = require('./explain');
+const { failure, judged } = require('./failure');
+const toError = require('./refusal');
+const { decodeResponse, indexed } = require('./results');
+const { Tls, hasTls } = require('./tls');
+const { asyncDispose, wait } = require('./wait');
+
+const OPTIONS = ['peers', 'cluster', 'tls', 'encoding', 'exactlyOnce', 'commandTimeout', 'changeTimeout'];
+const DEFAULTS = { commandTimeout: 3000, changeTimeout: 30_000 };
+/** The milliseconds that `close` spends on ending sessions. */
+const CLOSE_TIMEOUT = 1000;
+
+/** @param {unknown} given */
+const readOptions = (given) => {
+  try {
+    /** @type {Record<string, any>} */
+    const options = { ...DEFAULTS, ...check.options(given, OPTIONS) };
+    const { peers, cluster = 'skiff', encoding = 'json', exactlyOnce = false } = options;
+    if (!Array.isArray(peers) || peers.length === 0) throw check.invalid('options.peers', 'a list of addresses', peers);
+    options.peers = Array.from(peers, (peer) => check.address('each of options.peers', peer));
+    check.text('options.cluster', cluster);
+    if (encoding !== encodingOf(options)) throw check.invalid('options.encoding', "'json' or 'v8'", encoding);
+    if (typeof exactlyOnce !== 'boolean') throw check.invalid('options.exactlyOnce', 'true or false', exactlyOnce);
+    for (const name of Object.keys(DEFAULTS)) check.integer(`options.${name}`, options[name], 1);
+    return options;
+  } catch (error) {
+    throw Object.assign(/** @type {Error} */ (error), { code: 'EOPTIONS' });
+  }
+};
+
+/**
+ * @param {unknown} stored
+ * @param {string} [outcome]
+ */
+const unwrap = (stored, outcome) => {
+  const { value, error, index } = decodeResponse(stored, outcome);
+  if (error) throw error;
+  return { result: value, index };
+};
+
+/** A client of a cluster in built-in mode. It finds the leader, and retries when that is safe. */
+class Client {
+  #core;
+  #options;
+  /** @type {Map<number, (error?: unknown, result?: any) => void>} */
+  #requests = new Map();
+  #tokens = 0;
+  /** @type {Promise<void> | undefined} */
+  #closing;
+
+  static {
+    const call = (/** @type {Client} */ client, /** @type {string} */ method, /** @type {object} */ request) =>
+      client.#call(request, { timeout: method === 'outcome' ? undefined : client.#options.changeTimeout });
+    Object.assign(Client.prototype, adminMethods(call));
+  }
+
+  /** @param {unknown} given */
+  constructor(given) {
+    const options = readOptions(given);
+    const tls = hasTls(options) ? new Tls(options, { isClient: true }) : undefined;
+    const { peers, cluster = 'skiff', exactlyOnce = false } = options;
+    this.#options = options;
+    try {
+      this.#core = new addon.NativeClient({ peers, cluster, exactlyOnce }, () => this.#take(), tls?.credentials);
+    } catch (cause) {
+      throw Object.assign(new TypeError(/** @type {Error} */ (cause).message, { cause }), { code: 'EOPTIONS' });
+    }
+  }
+
+  /**
+   * @param {unknown} command
+   * @param {unknown} [options]
+   */
+  async command(command, options) {
+    return unwrap(await this.#command(command, options), 'applied').result;
+  }
+
+  /**
+   * @param {unknown} command
+   * @param {unknown} [options]
+   */
+  async commandIndexed(command, options) {
+    return indexed(unwrap(await this.#command(command, options), 'applied'));
+  }
+
+  /**
+   * @param {unknown} query
+   * @param {unknown} [options]
+   */
+  async query(query, options) {
+    const { consistency, address, ...limits } = check.options(options, ['consistency', 'address', 'signal', 'timeout']);
+    const request = {
+      do: 'query',
+      query: encode('query', query ?? null, encodingOf(this.#options), (change) => change === 'converted'),
+      consistency: check.consistency(consistency),
+      address: address === undefined ? null : check.address('address', address),
+    };
+    return unwrap(await this.#call(request, limits)).result;
+  }
+
+  /** @param {unknown} address */
+  async status(address) {
+    const status = await this.#call({ do: 'status', address: check.address('address', address) });
+    return { ...status, waiting_for: status.waiting_for.map(explain) };
+  }
+
+  /** @param {unknown} address */
+  async snapshot(address) {
+    return this.#call({ do: 'snapshot', address: check.address('address', address) }, { timeout: this.#options.changeTimeout });
+  }
+
+  async compare() {
+    return this.#call({ do: 'compare' });
+  }
+
+  /** @param {unknown} file */
+  async backup(file) {
+    return this.#call({ do: 'backup', file: check.text('the backup file', file) }, { timeout: this.#options.changeTimeout });
+  }
+
+  /** Fails the requests in flight, and releases the event loop. */
+  close() {
+    if (this.#closing) return this.#closing;
+    for (const done of this.#requests.values()) done(failure('the client was closed', 'ESTOPPED', { outcome: 'unknown' }));
+    const ending = this.#call({ do: 'endSessions' }, { timeout: CLOSE_TIMEOUT });
+    return (this.#closing = ending.catch(() => {}).then(() => this.#core.close()));
+  }
+
+  [asyncDispose]() {
+    return this.close();
+  }
+
+  /**
+   * @param {unknown} command
+   * @param {unknown} options
+   */
+  #command(command, options) {
+    try {
+      const request = { do: 'command', command: encodeCommand(command, encodingOf(this.#options)) };
+      return this.#call(request, { ...check.limits(options), outcome: 'unknown' });
+    } catch (error) {
+      throw judged(error, 'not applied');
+    }
+  }
+
+  /**
+   * @param {object} request
+   * @param {import('./wait').Limits} [limits]
+   * @returns {Promise<any>}
+   */
+  #call(request, { timeout = this.#options.commandTimeout, ...limits } = {}) {
+    return wait((done) => {
+      if (this.#closing) return done(failure('the client is closed', 'ESTOPPED', { outcome: 'not applied' }));
+      const token = (this.#tokens = (this.#tokens + 1) >>> 0);
+      this.#core.call(token, JSON.stringify(request), timeout);
+      this.#requests.set(token, done);
+      return () => void this.#requests.delete(token);
+    }, limits);
+  }
+
+  #take() {
+    for (let jobs; (jobs = this.#core.take()); ) {
+      for (const { token, result, error } of JSON.parse(jobs)) {
+        const causes = ['ETIMEOUT', 'EDISCONNECTED'].includes(error?.code) ? this.#core.connectionErrors() : [];
+        if (causes.length > 0) error.message += ` (${causes.join('; ')})`;
+        this.#requests.get(token)?.(error && toError(error), result ?? undefined);
+      }
+    }
+  }
+}
+
+module.exports = Client;

@@ -1,0 +1,137 @@
+'use strict';
+
+// The options that were added after the first release, and unknown ones. A bad one causes a warning
+// and is ignored, because existing programs may use its name for an option of their own.
+
+const { inspect } = require('node:util');
+
+/**
+ * @typedef {object} Features
+ * @property {() => any} [timer]
+ * @property {(query: any) => unknown} [query]
+ * @property {boolean} [locks]
+ * @property {{ maxDrift: number }} [leaseReads]
+ * @property {boolean} [learner]
+ * @property {number} [priority]
+ * @property {'repair' | 'refuse'} [onLostData]
+ * @property {number} [maxCommandBytes]
+ * @property {number} [maxQueueBytes]
+ * @property {number} [sessionTimeout]
+ * @property {number} [changeTimeout]
+ */
+
+/** @typedef {[expected: string, accepts: (value: any) => boolean]} Kind */
+
+/** @type {Kind} */
+const FUNCTION = ['a function', (value) => typeof value === 'function'];
+/** @type {Kind} */
+const BOOLEAN = ['true or false', (value) => typeof value === 'boolean'];
+/** @type {Kind} */
+const BYTES = ['a whole number above zero', (value) => Number.isSafeInteger(value) && value > 0];
+/** @type {Kind} */
+const DURATION = ['a number of milliseconds from 1 to 86400000', (value) => typeof value === 'number' && value >= 1 && value <= 864e5];
+
+/** @type {Record<keyof Features, Kind>} */
+const KINDS = {
+  timer: FUNCTION,
+  query: FUNCTION,
+  locks: BOOLEAN,
+  leaseReads: ['{ maxDrift }, with a number from 0 to 1', ({ maxDrift }) => typeof maxDrift === 'number' && maxDrift >= 0 && maxDrift <= 1],
+  learner: BOOLEAN,
+  priority: ['a whole number from 0 to 4294967295', (value) => Number.isInteger(value) && value >= 0 && value < 2 ** 32],
+  onLostData: ["'repair' or 'refuse'", (value) => value === 'repair' || value === 'refuse'],
+  maxCommandBytes: BYTES,
+  maxQueueBytes: BYTES,
+  sessionTimeout: DURATION,
+  changeTimeout: DURATION,
+};
+
+/** The features that also work on an in-memory node without peers. */
+const STANDALONE = ['timer', 'locks', 'leaseReads'];
+
+const OTHERS = ['encoding', 'digest', 'tls', 'rejoin', 'admission', 'noopCommand'];
+
+/**
+ * The number of characters to insert, delete or replace to turn one name into the other.
+ * @param {string} one
+ * @param {string} other
+ */
+const distance = (one, other) => {
+  let row = Array.from({ length: other.length + 1 }, (_, at) => at);
+  for (const letter of one) {
+    const next = [row[0] + 1];
+    for (let at = 0; at < other.length; at++) {
+      next.push(Math.min(next[at] + 1, row[at + 1] + 1, row[at] + Number(letter !== other[at])));
+    }
+    row = next;
+  }
+  return row[other.length];
+};
+
+/**
+ * @param {string} name
+ * @param {string[]} known
+ */
+const nearest = (name, known) => {
+  const distances = known.map((option) => distance(name.slice(0, 64).toLowerCase(), option.toLowerCase()));
+  return known[distances.indexOf(Math.min(...distances))];
+};
+
+/**
+ * Returns the features that take effect, and a warning for each option that does not.
+ * @param {Record<string, any>} options
+ * @param {string[]} released The names of the options that are checked strictly.
+ */
+const featureOptions = (options, released) => {
+  const isNative = Boolean(options.listen || options.dataDir);
+  const hasProviders = Boolean(options.transport || options.persistence);
+  const known = [...released, ...OTHERS, ...Object.keys(KINDS)];
+  /** @type {Record<string, any>} */
+  const features = {};
+  const warnings = [];
+  for (const [name, value] of Object.entries(options)) {
+    if (value === null || value === undefined) continue;
+    if (!known.includes(name)) {
+      warnings.push(`the option ${inspect(name)} is unknown and is ignored: the nearest known one is ${nearest(name, known)}`);
+    }
+    if (!Object.hasOwn(KINDS, name)) continue;
+    const [expected, accepts] = KINDS[/** @type {keyof Features} */ (name)];
+    if (!accepts(value)) warnings.push(`options.${name} is ${inspect(value, { depth: 0 })} and is ignored: use ${expected}`);
+    else if (isNative || (STANDALONE.includes(name) && !hasProviders)) features[name] = value;
+    else if (value !== false) warnings.push(`options.${name} is ignored: it needs listen or dataDir`);
+  }
+  if (options.transport && options.forwardCommands) {
+    warnings.push('options.forwardCommands is ignored: it needs listen instead of transport');
+  }
+  if (!options.transport && (options.noopCommand ?? null) !== null) {
+    warnings.push('options.noopCommand is ignored: only a node with a transport needs it');
+  }
+  if (features.locks && options.forwardCommands === false) {
+    const message = 'options.locks needs followers to forward commands: remove forwardCommands: false';
+    throw Object.assign(new TypeError(message), { code: 'EOPTIONS' });
+  }
+  return { features: /** @type {Features} */ (features), warnings };
+};
+
+/**
+ * The options that depend on the features, as the addon takes them.
+ * @param {Features} features
+ * @param {{ apply?: unknown, snapshot?: unknown, forwardCommands?: boolean }} options
+ */
+const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
+  applies: Boolean(apply || features.locks),
+  keeps: Boolean(snapshot || (features.locks && !apply)),
+  forwardCommands: Boolean(forwardCommands || features.locks),
+  hasTimer: Boolean(features.timer || features.locks),
+  answersQueries: Boolean(features.query),
+  learner: features.learner,
+  priority: features.priority,
+  maxClockDrift: features.leaseReads?.maxDrift,
+  refusesLostData: features.onLostData === 'refuse',
+  maxCommandBytes: features.maxCommandBytes,
+  maxQueueBytes: features.maxQueueBytes,
+  sessionTimeout: features.sessionTimeout,
+  changeTimeout: features.changeTimeout,
+});
+
+module.exports = { addonOptions, featureOptions, nearest };

@@ -1,0 +1,85 @@
+'use strict';
+
+const { failure } = require('./failure');
+const { Notifier, aborted } = require('./wait');
+
+/** @import { Backend } from './application' */
+/** @typedef {(leadership: { token: number, signal: AbortSignal }) => unknown} Task */
+
+/** Tracks whether this node leads with a state machine that has caught up. */
+class Leadership extends Notifier {
+  /** @type {{ token: number } | undefined} A new object for each period of leadership. */
+  current;
+
+  /** @param {number | undefined} token */
+  set(token) {
+    if (token === this.current?.token) return;
+    this.current = token === undefined ? undefined : { token };
+    this.notify();
+  }
+}
+
+/**
+ * Whether a task failed only because its leadership ended.
+ * @param {any} error
+ * @param {AbortSignal} signal
+ */
+const isInterruption = (error, signal) =>
+  error === signal.reason || error?.name === 'AbortError' || ['ENOTLEADER', 'ESTOPPED', 'ETIMEOUT', 'EDISCONNECTED'].includes(error?.code);
+
+/**
+ * Runs the task for the current period of leadership, until the task settles.
+ * @param {Backend} backend
+ * @param {Task} task
+ * @param {{ token: number }} period
+ * @param {AbortSignal | undefined} signal
+ * @returns {Promise<{ result: unknown } | undefined>} Undefined if the run was interrupted.
+ */
+const run = async (backend, task, period, signal) => {
+  const { leadership, lifetime, node } = backend;
+  const controller = new AbortController();
+  const lose = () => controller.abort(failure(`leadership of term ${period.token} has ended`, 'ENOTLEADER'));
+  const cancel = () => controller.abort(signal?.reason);
+  const subscriptions = [leadership.subscribe(lose), lifetime.subscribe(lose)];
+  signal?.addEventListener('abort', cancel);
+  try {
+    const result = await task({ token: period.token, signal: controller.signal });
+    return controller.signal.aborted ? undefined : { result };
+  } catch (error) {
+    // A command can fail for the loss of leadership before the news of it arrives.
+    if (!controller.signal.aborted && !(await backend.leads(period.token))) lose();
+    if (!controller.signal.aborted) throw error;
+    if (!isInterruption(error, controller.signal)) node.report(error);
+    return undefined;
+  } finally {
+    for (const unsubscribe of subscriptions) unsubscribe();
+    signal?.removeEventListener('abort', cancel);
+    // Ends any work that the task left running.
+    controller.abort();
+  }
+};
+
+/**
+ * @param {Backend} backend
+ * @param {Task} task
+ * @param {AbortSignal | undefined} signal
+ */
+const whileLeader = async (backend, task, signal) => {
+  const { leadership, lifetime } = backend;
+  backend.watchLeadership();
+  /** @type {Leadership['current']} */
+  let previous;
+  for (;;) {
+    try {
+      await leadership.until(() => leadership.current && leadership.current !== previous, { signal, lifetime });
+    } catch (error) {
+      return lifetime.ignoreStop(error);
+    }
+    if (signal?.aborted) throw aborted(signal);
+    previous = leadership.current;
+    const completed = previous && !lifetime.ended && (await run(backend, task, previous, signal));
+    if (completed) return completed.result;
+  }
+};
+
+module.exports = { Leadership, whileLeader };

@@ -1,0 +1,137 @@
+'use strict';
+
+// The replicated state of the distributed locks. It depends only on the commands and their log
+// times. Every command can be repeated safely, because its owner is unique to one `lock` call.
+
+const { Notifier } = require('./wait');
+
+/**
+ * @typedef {{ op: 'acquire' | 'renew' | 'release' | 'expire', name: string, owner: string, ttl: number, token: number }} LockCommand
+ * @typedef {{ token: number } | { queuedAt: number } | null} LockResult
+ */
+
+/**
+ * @typedef {object} Entry
+ * @property {string} owner
+ * @property {number} token The index of the entry that granted the lock.
+ * @property {number} expires The log time at which the owner loses it.
+ * @property {Map<string, number>} queue The waiting owners in order of arrival, with their expiry times.
+ */
+
+/** @typedef {[name: string, owner: string, token: number, expires: number, queue: [string, number][]][]} SavedLocks */
+
+/** Notifies when a lock changes hands. */
+class LockTable extends Notifier {
+  /** @type {Map<string, Entry>} */
+  #locks = new Map();
+  /** A lower bound of the expiry times. Renewals leave it too low, which only costs an idle `expire`. */
+  #earliest = Infinity;
+
+  /**
+   * @param {LockCommand} command
+   * @param {number} index
+   * @param {number} time
+   * @returns {LockResult}
+   */
+  apply(command, index, time) {
+    if (command?.op === 'expire') return this.#expireAll(index, time);
+    if (typeof command?.name !== 'string' || typeof command.owner !== 'string') return null;
+    const { op, name, owner, ttl, token } = command;
+    let lock = this.#current(name, index, time);
+    if (op === 'release') {
+      if (lock?.owner === owner) this.#passOn(name, lock, index, time);
+      else lock?.queue.delete(owner);
+      return null;
+    }
+    if (!Number.isSafeInteger(ttl) || ttl <= 0) return null;
+    const expires = time + ttl;
+    if (op === 'acquire' && !lock) this.#locks.set(name, (lock = { owner, token: index, expires, queue: new Map() }));
+    if (op === 'acquire' && lock && lock.owner !== owner) {
+      lock.queue.set(owner, expires);
+      return { queuedAt: index };
+    }
+    if (lock?.owner !== owner || (op !== 'acquire' && lock.token !== token)) return null;
+    lock.expires = expires;
+    this.#earliest = Math.min(this.#earliest, expires);
+    return { token: lock.token };
+  }
+
+  /**
+   * Whether `owner` was granted the lock after the entry at `index`.
+   * @param {string} name
+   * @param {string} owner
+   * @param {number} index
+   */
+  isGranted(name, owner, index) {
+    const lock = this.#locks.get(name);
+    return lock?.owner === owner && lock.token > index;
+  }
+
+  /** The log time at which `expire` is next due; `Infinity` if no lock is held. */
+  get nextExpiry() {
+    return this.#locks.size > 0 ? this.#earliest : Infinity;
+  }
+
+  /** @returns {SavedLocks} */
+  save() {
+    return [...this.#locks].map(([name, { owner, token, expires, queue }]) => [name, owner, token, expires, [...queue]]);
+  }
+
+  /** @param {SavedLocks} saved */
+  restore(saved) {
+    this.#locks = new Map(saved.map(([name, owner, token, expires, queue]) => [name, { owner, token, expires, queue: new Map(queue) }]));
+    this.#findEarliest();
+    this.notify();
+  }
+
+  /**
+   * The lock as of `time`. The timer may be late, so each command checks for expiry itself.
+   * @param {string} name
+   * @param {number} index
+   * @param {number} time
+   */
+  #current(name, index, time) {
+    const lock = this.#locks.get(name);
+    if (lock && lock.expires <= time) this.#passOn(name, lock, index, time);
+    return this.#locks.get(name);
+  }
+
+  /**
+   * Grants the lock to the first waiter that has not expired, or frees it.
+   * @param {string} name
+   * @param {Entry} lock
+   * @param {number} index
+   * @param {number} time
+   */
+  #passOn(name, lock, index, time) {
+    for (const [owner, expires] of lock.queue) {
+      lock.queue.delete(owner);
+      if (expires <= time) continue;
+      Object.assign(lock, { owner, token: index, expires });
+      this.#earliest = Math.min(this.#earliest, expires);
+      return this.notify();
+    }
+    this.#locks.delete(name);
+    if (this.#locks.size === 0) this.#earliest = Infinity;
+  }
+
+  /**
+   * @param {number} index
+   * @param {number} time
+   */
+  #expireAll(index, time) {
+    for (const [name, { queue }] of this.#locks) {
+      for (const [owner, expires] of queue) if (expires <= time) queue.delete(owner);
+      this.#current(name, index, time);
+    }
+    this.#findEarliest();
+    return null;
+  }
+
+  #findEarliest() {
+    this.#earliest = Infinity;
+    for (const { expires } of this.#locks.values()) this.#earliest = Math.min(this.#earliest, expires);
+  }
+}
+
+module.exports = LockTable;

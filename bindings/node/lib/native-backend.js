@@ -1,0 +1,165 @@
+'use strict';
+
+const { Leadership } = require('./leadership');
+const { Responses } = require('./results');
+const StateMachine = require('./state-machine');
+const { Lifetime, Progress, wait } = require('./wait');
+
+/** @import { Backend } from './application' */
+/** @import { Start } from './wait' */
+
+/** Closes the addon's side of a session or feed that was dropped without being ended. */
+const forgotten = new FinalizationRegistry((/** @type {() => void} */ close) => close());
+
+/**
+ * The backend of a node in built-in mode.
+ * @implements {Backend}
+ */
+class NativeBackend {
+  lifetime = new Lifetime();
+  progress = new Progress();
+  leadership = new Leadership();
+  isLearner = false;
+  #engine;
+  #handles = 0;
+  #watchesLeadership = false;
+  /** @type {number | undefined} The addon's view, which can be ahead of the node's events. */
+  #token;
+  /** @type {Promise<void> | undefined} */
+  #replayed;
+
+  /**
+   * @param {any} engine
+   * @param {import('./feature-options').Features} features
+   */
+  constructor(engine, features) {
+    this.#engine = engine;
+    this.node = engine.node;
+    this.machine = new StateMachine(this.node.options, features, (error) => this.node.report(error));
+    this.responses = new Responses(this.progress, this.lifetime, () => engine.requests.size > 0);
+  }
+
+  role() {
+    const { name } = this.node.state;
+    return name === 'follower' && this.isLearner ? 'learner' : name;
+  }
+
+  watchLeadership() {
+    if (this.#watchesLeadership) return;
+    this.#watchesLeadership = true;
+    this.#call({ do: 'open', handle: ++this.#handles, what: 'leadership' })(() => {});
+  }
+
+  /** @param {number | undefined} token */
+  lead(token) {
+    this.#token = token;
+    this.roleChanged(this.node.state.name);
+  }
+
+  /** @param {string} state */
+  roleChanged(state) {
+    const isCurrent = state === 'leader' && (this.#token ?? -1) >= this.#engine.term;
+    this.leadership.set(isCurrent ? this.#token : undefined);
+  }
+
+  /** @param {number} token */
+  async leads(token) {
+    const status = await wait(this.#call({ do: 'status' })).catch(() => undefined);
+    return status?.state === 'leader' && status.term === token;
+  }
+
+  /** @type {Backend['barrier']} */
+  barrier(consistency, timeout) {
+    return (done) =>
+      this.#call({ do: 'read', consistency, timeout })((error, applied) => {
+        // The log also has entries without a command, which JavaScript does not see.
+        if (!error) this.progress.advance(applied);
+        done(error);
+      });
+  }
+
+  /** @param {() => unknown} look */
+  look(look) {
+    return this.#engine.machine.lock.read(look);
+  }
+
+  replayed() {
+    return (this.#replayed ??= wait(this.#call({ do: 'replayed' })));
+  }
+
+  /** @type {Backend['openFeed']} */
+  openFeed(from) {
+    const handle = ++this.#handles;
+    let isOpen = false;
+    /** @type {import('./application').FeedSource} */
+    const source = {
+      next: (done) => {
+        const request = isOpen ? { do: 'step', handle, step: 'next' } : { do: 'open', handle, what: { feed: from } };
+        isOpen = true;
+        return this.#call(request)(done);
+      },
+      close: () => {
+        forgotten.unregister(source);
+        this.#close(handle);
+      },
+    };
+    this.#closeWith(source, handle);
+    return source;
+  }
+
+  async openSession() {
+    const handle = ++this.#handles;
+    try {
+      await wait(this.#call({ do: 'open', handle, what: 'session' }));
+    } catch (error) {
+      this.#close(handle);
+      throw error;
+    }
+    /** @param {unknown} step */
+    const send = (step) => this.#call({ do: 'step', handle, step });
+    /** @param {unknown} step */
+    const run = (step) => wait((done) => send(step)((error, stored) => (error ? done(error) : this.responses.deliver(stored, done))));
+    /** @type {import('./application').SessionChannel} */
+    const channel = {
+      // `finally` keeps the channel, and so the handle, alive while a command is in flight.
+      command: (command) => run({ command }).finally(() => channel),
+      retry: () => run('retry').finally(() => channel),
+      end: () =>
+        wait(send('end')).finally(() => {
+          forgotten.unregister(channel);
+          this.#close(handle);
+        }),
+    };
+    this.#closeWith(channel, handle);
+    return channel;
+  }
+
+  /** @type {Backend['admin']} */
+  admin(method, request) {
+    return wait(this.#call(request));
+  }
+
+  /**
+   * @param {object} request
+   * @returns {Start<any>}
+   */
+  #call(request) {
+    return (done) => this.#engine.call(request, done);
+  }
+
+  /**
+   * A separate method, so that the callback shares no scope with the references to `owner`.
+   * @param {object} owner
+   * @param {number} handle
+   */
+  #closeWith(owner, handle) {
+    forgotten.register(owner, this.#close.bind(this, handle), owner);
+  }
+
+  /** @param {number} handle */
+  #close(handle) {
+    this.#call({ do: 'close', handle })(() => {});
+  }
+}
+
+module.exports = NativeBackend;

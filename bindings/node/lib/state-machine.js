@@ -1,0 +1,104 @@
+'use strict';
+
+const ApplyFailure = require('./apply-failure');
+const { invalid } = require('./arguments');
+const { LOCK_KEY, encodeCommand, encodeLockCommand, encodingOf, isLockCommand } = require('./encoding');
+const { failure } = require('./failure');
+const LockTable = require('./lock-table');
+
+/** @import { Features } from './feature-options' */
+/** @typedef {{ term: number, time: number }} Context */
+/** @typedef {{ apply?(command: any, index: number, context: Context): any, encoding?: unknown }} Options */
+
+const NEEDS_LOCKS = 'the cluster uses locks: restart this node with the option locks: true';
+
+/** The user's state machine together with the lock table. */
+class StateMachine {
+  /** Whether any of the user's commands was applied. */
+  hasApplied = false;
+  #options;
+  #timer;
+  #report;
+  /** Whether a snapshot must include the lock table, so that it also clears a stale one. */
+  #usesLocks = false;
+  #timerFailed = false;
+
+  /**
+   * @param {Options} options
+   * @param {Features} features
+   * @param {(error: Error) => void} report
+   */
+  constructor(options, { timer, locks }, report) {
+    this.#options = options;
+    this.#timer = timer;
+    this.#report = report;
+    this.locks = locks ? new LockTable() : undefined;
+  }
+
+  /**
+   * @param {any} command
+   * @param {number} index
+   * @param {Context} context
+   */
+  apply(command, index, context) {
+    if (!isLockCommand(command)) {
+      this.hasApplied = true;
+      return this.#options.apply?.(command, index, context);
+    }
+    // Skipping the command would make this node's table differ from the others'.
+    if (!this.locks) throw new ApplyFailure(NEEDS_LOCKS);
+    this.#usesLocks = true;
+    return this.locks.apply(command[LOCK_KEY], index, context.time);
+  }
+
+  /** @returns {[time: number, command: string] | null} The earlier of the user's and the locks' timer. */
+  timer() {
+    const own = this.#userTimer();
+    const expiry = this.locks?.nextExpiry ?? Infinity;
+    return expiry < (own?.[0] ?? Infinity) ? [expiry, encodeLockCommand({ op: 'expire' })] : own;
+  }
+
+  /**
+   * Adds the lock table to a snapshot. A state that resembles the wrapper is wrapped as well.
+   * @param {string} state JSON text, or an empty string if there is no state yet.
+   */
+  wrapSnapshot(state) {
+    const prefix = `{"${LOCK_KEY}":`;
+    if (!this.#usesLocks && !state.startsWith(prefix)) return state;
+    return `${prefix}${JSON.stringify(this.locks?.save() ?? [])}${state && `,"state":${state}`}}`;
+  }
+
+  /**
+   * Restores the lock table from a snapshot.
+   * @param {any} stored Parsed JSON.
+   * @returns {unknown} The user's part, if there is one.
+   */
+  unwrapSnapshot(stored) {
+    const isWrapped = Array.isArray(stored?.[LOCK_KEY]) && Object.keys(stored)[0] === LOCK_KEY;
+    const saved = isWrapped ? stored[LOCK_KEY] : [];
+    if (saved.length > 0 && !this.locks) throw failure(NEEDS_LOCKS, 'EOPTIONS');
+    this.#usesLocks = isWrapped;
+    this.locks?.restore(saved);
+    return isWrapped ? stored.state : stored;
+  }
+
+  /** @returns {[time: number, command: string] | null} */
+  #userTimer() {
+    try {
+      const timer = this.#timer?.call(this.#options) ?? null;
+      if (timer !== null && !Number.isFinite(timer.time)) throw invalid('its result', '{ time, command } with a finite time', timer);
+      const time = timer && Math.min(Math.max(Math.ceil(timer.time), 0), Number.MAX_SAFE_INTEGER);
+      const text = timer && encodeCommand(timer.command, encodingOf(this.#options));
+      this.#timerFailed = false;
+      return timer && [time, text];
+    } catch (cause) {
+      // The function runs after every batch, so a lasting failure is reported once.
+      const message = `options.timer failed, so no timer is set: ${/** @type {any} */ (cause)?.message ?? 'see the cause'}`;
+      if (!this.#timerFailed) this.#report(failure(message, 'ETIMER', { cause }));
+      this.#timerFailed = true;
+      return null;
+    }
+  }
+}
+
+module.exports = StateMachine;

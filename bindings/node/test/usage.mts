@@ -1,0 +1,36 @@
+// Compiled by readme.test.js as an ES module, never run.
+
+import Default, { Client, Node, type Failure, type Lock, type Role } from 'skiff-raft';
+
+type Command = { add: number } | { tick: true };
+
+const node: Node<Command, number> = new Node({
+  apply: (command: Command, index, { time }) => ('add' in command ? command.add + index : time),
+  timer: () => ({ time: 5, command: { tick: true } }),
+});
+export const same: Default<Command, number> = node;
+export const role: Role = node.role;
+
+node.on('error', (error) => error.code.length);
+node.on('snapshot taken', ({ index, size }) => index + size);
+// @ts-expect-error: this event has no such field
+node.on('slow machine', ({ size }) => size);
+// @ts-expect-error: the status has no such field
+(await node.status()).comitted;
+// @ts-expect-error: an unknown consistency
+await node.read(() => 1, { consistency: 'eventual' });
+
+const { result, index } = await node.commandIndexed({ add: 1 });
+export const seen: number = await node.read(() => result, { consistency: { atLeast: index } });
+export const token: number | undefined = await node.whileLeader(({ token }) => token);
+for await (const item of node.feed(index)) {
+  // @ts-expect-error: a skipped item has no command
+  item.command;
+  if (item.type === 'command' && 'add' in item.command) item.command.add.toFixed();
+}
+await using lock: Lock = await node.lock('name', { ttl: 1000 });
+
+const client: Client<Command, number> = new Client({ peers: ['127.0.0.1:7001'] });
+await client.command({ add: lock.token }).catch(({ position }: Failure) => position && client.outcome(position));
+// @ts-expect-error: a command of another type
+await client.command('add');

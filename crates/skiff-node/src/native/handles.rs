@@ -1,0 +1,199 @@
+//! Objects that outlive a request: sessions, feeds and the leadership watch. Each is a task that
+//! JavaScript names by a number.
+
+use std::{
+    collections::HashMap,
+    future::{pending, poll_fn},
+    mem,
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use skiff::{CommandError, FeedItem, Index, Node, Outcome};
+use tokio::{sync::mpsc, task::JoinHandle};
+
+use super::{
+    job::Job,
+    link::Link,
+    machine::{Json, Machine, raw},
+    refusal::Refusal,
+    values::{done, milliseconds, settle, to_json},
+};
+
+/// A feed answers each request with at most this many items, and stops adding items at this size.
+const FEED_BATCH_ITEMS: usize = 512;
+const FEED_BATCH_BYTES: usize = 256 << 10;
+
+/// What to open.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Open {
+    Session,
+    /// A feed from this index. The request that opens it gets the first items.
+    Feed(u64),
+    Leadership,
+}
+
+/// A request to an open handle.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Step {
+    Command(String),
+    Retry,
+    End,
+    /// The next items of a feed.
+    Next,
+}
+
+type Steps = mpsc::UnboundedReceiver<(u32, Step)>;
+
+/// The open handles of one node.
+#[derive(Default)]
+pub(crate) struct Handles(HashMap<u64, Handle>);
+
+struct Handle {
+    steps: mpsc::UnboundedSender<(u32, Step)>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Handles {
+    pub(crate) fn open<const V: u32>(
+        &mut self,
+        handle: u64,
+        what: Open,
+        node: Node<Machine<V>>,
+        link: Arc<Link>,
+        token: u32,
+    ) {
+        let (steps, received) = mpsc::unbounded_channel();
+        let task = match what {
+            Open::Session => tokio::spawn(session(node, link, token, received)),
+            Open::Feed(from) => tokio::spawn(feed(node, Index(from), link, token, received)),
+            Open::Leadership => tokio::spawn(leadership(node, link, token)),
+        };
+        self.0.insert(handle, Handle { steps, task });
+    }
+
+    pub(crate) fn step(&self, handle: u64, step: Step, link: &Link, token: u32) {
+        if self.0.get(&handle).is_none_or(|open| open.steps.send((token, step)).is_err()) {
+            let closed = CommandError::Stopped { outcome: Outcome::NotApplied, position: None };
+            settle(link, token, Err(closed.into()));
+        }
+    }
+
+    /// Ends the handle's task. Its pending requests get no answer.
+    pub(crate) fn close(&mut self, handle: u64) {
+        self.0.remove(&handle);
+    }
+}
+
+async fn session<const V: u32>(
+    node: Node<Machine<V>>,
+    link: Arc<Link>,
+    token: u32,
+    mut steps: Steps,
+) {
+    let mut session = match node.session().await {
+        Ok(session) => session,
+        Err(error) => return settle(&link, token, Err(error.into())),
+    };
+    settle(&link, token, Ok(Bytes::new()));
+    while let Some((token, step)) = steps.recv().await {
+        let result = match step {
+            Step::Command(command) => session.command(Json(command.into())).await,
+            Step::Retry => session.retry().await,
+            Step::End | Step::Next => return settle(&link, token, done(session.end().await)),
+        };
+        settle(&link, token, result.map(|response| response.0).map_err(Into::into));
+    }
+}
+
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "camelCase")]
+enum Item {
+    Command { command: Box<RawValue>, index: u64, term: u64, time: u64 },
+    Skipped { from: u64, through: u64 },
+}
+
+/// Reads only while JavaScript waits for items, so a slow consumer costs one batch of memory.
+async fn feed<const V: u32>(
+    node: Node<Machine<V>>,
+    from: Index,
+    link: Arc<Link>,
+    mut token: u32,
+    mut steps: Steps,
+) {
+    let mut feed = match node.feed(from).await {
+        Ok(feed) => feed,
+        Err(error) => return settle(&link, token, Err(error.into())),
+    };
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    loop {
+        let mut next = pin!(feed.next());
+        let mut polled = Poll::Pending;
+        if items.len() < FEED_BATCH_ITEMS && bytes < FEED_BATCH_BYTES {
+            polled = poll_fn(|context| Poll::Ready(next.as_mut().poll(context))).await;
+        }
+        if !items.is_empty() && !matches!(polled, Poll::Ready(Ok(Some(_)))) {
+            settle(&link, token, Ok(to_json(&mem::take(&mut items))));
+            let Some((next_token, _)) = steps.recv().await else { return };
+            (token, bytes) = (next_token, 0);
+        }
+        let item = match polled {
+            Poll::Ready(item) => item,
+            Poll::Pending => next.await,
+        };
+        match item {
+            Ok(Some(FeedItem::Command { command, at, .. })) => {
+                bytes += command.0.len();
+                let (index, term, time) = (at.index.0, at.term.0, milliseconds(at.time));
+                match raw(&command.0) {
+                    Ok(command) => items.push(Item::Command { command, index, term, time }),
+                    Err(error) => {
+                        let refusal = Refusal::new(&error, "EUNDECODABLE", None);
+                        return settle(&link, token, Err(refusal));
+                    }
+                }
+            }
+            Ok(Some(FeedItem::Skipped { from, through, .. })) => {
+                items.push(Item::Skipped { from: from.0, through: through.0 });
+            }
+            Ok(Some(_)) => {}
+            Ok(None) => return settle(&link, token, Ok(Bytes::new())),
+            Err(error) => return settle(&link, token, Err(error.into())),
+        }
+    }
+}
+
+/// Reports when this node starts to lead with a current state machine, and when that ends.
+async fn leadership<const V: u32>(node: Node<Machine<V>>, link: Arc<Link>, token: u32) {
+    struct Leading(Arc<Link>);
+
+    impl Drop for Leading {
+        fn drop(&mut self) {
+            self.0.put(Job::Lead { token: None });
+        }
+    }
+
+    settle(&link, token, Ok(Bytes::new()));
+    let lead = |leadership: skiff::Leadership| {
+        link.put(Job::Lead { token: Some(leadership.token) });
+        let leading = Leading(Arc::clone(&link));
+        async move {
+            let _leading = leading;
+            pending::<()>().await;
+        }
+    };
+    // A failure is reported when the node ends.
+    let _stopped = node.while_leader(lead).await;
+}
