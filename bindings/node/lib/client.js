@@ -39,8 +39,12 @@ const readOptions = (given) => {
  * @param {string} [outcome]
  */
 const unwrap = (stored, outcome) => {
-  const { value, error, index } = decodeResponse(stored, outcome);
+  const { value, error, index, inexact } = decodeResponse(stored, outcome);
   if (error) throw error;
+  if (inexact) {
+    const remedy = "return plain data from apply, or set encoding: 'v8' on every member";
+    throw failure(`${inexact}, which JSON cannot carry: ${remedy}`, 'EUNDECODABLE', { outcome });
+  }
   return { result: value, index };
 };
 

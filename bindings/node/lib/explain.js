@@ -11,7 +11,9 @@ const explain = (message) => {
   }
   return message
     .replace(/with `?--rejoin`?/g, 'with the option rejoin: true')
-    .replace('has not enabled lease reads is not supported', '$&: set the option leaseReads on every voter')
+    .replace('lease_reads', 'leaseReads')
+    .replace('max_command_bytes', 'maxCommandBytes')
+    .replace('max_queue_bytes', 'maxQueueBytes')
     .replace('or bootstrap a single-node', 'or set bootstrap: true to bootstrap a single-node');
 };
 

@@ -29,7 +29,9 @@ const ignoredMembershipOptions = (options, isNative) =>
  * The membership options as the addon takes them.
  * @param {Record<string, unknown>} options
  */
-const membershipOptions = ({ rejoin, admission, bootstrap }) => ({
+const membershipOptions = ({ rejoin, admission, bootstrap, peers, listen, advertise }) => ({
+  // As in the first release, a node that lists only itself waits. The Rust library would create a cluster.
+  ...(Array.isArray(peers) && peers.every((peer) => peer === listen || peer === advertise) && { peers: [] }),
   rejoin: rejoin === true && !bootstrap,
   byInvitation: CHOICES.admission.includes(admission) ? admission === 'invitation' : undefined,
 });

@@ -19,7 +19,7 @@ class NativeBackend {
   lifetime = new Lifetime();
   progress = new Progress();
   leadership = new Leadership();
-  isLearner = false;
+  isLearner = true;
   #engine;
   #handles = 0;
   #watchesLeadership = false;
@@ -36,7 +36,7 @@ class NativeBackend {
     this.#engine = engine;
     this.node = engine.node;
     this.machine = new StateMachine(this.node.options, features, (error) => this.node.report(error));
-    this.responses = new Responses(this.progress, this.lifetime, () => engine.requests.size > 0);
+    this.responses = new Responses(this.progress, this.lifetime, (message, code) => this.node.warn(message, code));
   }
 
   role() {
@@ -118,7 +118,7 @@ class NativeBackend {
     /** @param {unknown} step */
     const send = (step) => this.#call({ do: 'step', handle, step });
     /** @param {unknown} step */
-    const run = (step) => wait((done) => send(step)((error, stored) => (error ? done(error) : this.responses.deliver(stored, done))));
+    const run = (step) => wait((done) => this.responses.request(send(step), done));
     /** @type {import('./application').SessionChannel} */
     const channel = {
       // `finally` keeps the channel, and so the handle, alive while a command is in flight.

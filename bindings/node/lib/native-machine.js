@@ -6,7 +6,7 @@ const ApplyFailure = require('./apply-failure');
 const digest = require('./digest');
 const { decode, encode, encodingOf } = require('./encoding');
 const { failure } = require('./failure');
-const { encodeRefusal, encodeValue } = require('./results');
+const { encodeAnswer, encodeRefusal, encodeResult } = require('./results');
 const Snapshots = require('./snapshots');
 const StateLock = require('./state-lock');
 const spent = require('./turn');
@@ -23,7 +23,7 @@ const spent = require('./turn');
  * @property {((query: any) => unknown) | undefined} query
  * @property {(index: number) => void} applied
  * @property {(index: number) => void} restored
- * @property {(index: number, thrown: unknown) => void} refused
+ * @property {(index: number, original: { value: unknown } | { error: Error }) => void} keep
  * @property {(error: ApplyFailure) => boolean} failed Returns whether to retry the command.
  * @property {(message: string, code: string) => void} warn
  */
@@ -91,7 +91,7 @@ class NativeMachine {
   async query({ query }) {
     try {
       if (this.#closed) throw failure('the node has stopped', 'ESTOPPED');
-      return encodeValue(await this.#host.query?.call(this.#options, decode(query)), encodingOf(this.#options));
+      return encodeAnswer(await this.#host.query?.call(this.#options, decode(query)), encodingOf(this.#options));
     } catch (error) {
       return encodeRefusal(error);
     }
@@ -127,11 +127,12 @@ class NativeMachine {
     const index = batch.indices[at];
     if (this.#closed) throw failure('the node was stopped', 'ESTOPPED');
     /** @param {unknown} value */
-    const returned = (value) => encodeValue(value, encodingOf(this.#options), index);
+    const returned = (value) => encodeResult(value, encodingOf(this.#options), index, (original) => this.#host.keep(index, original));
     /** @param {unknown} error */
     const threw = (error) => {
       if (!(error instanceof ApplyFailure)) {
-        this.#host.refused(index, error);
+        // Any other value reaches the caller as an Error that describes it.
+        if (error instanceof Error) this.#host.keep(index, { error });
         return encodeRefusal(error, index);
       }
       error.index = index;

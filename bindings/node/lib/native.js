@@ -34,7 +34,7 @@ class Native {
       query: features.query,
       applied: (index) => this.applied({ from: index, to: index }),
       restored: (index) => this.backend.progress.advance(index),
-      refused: (index, thrown) => this.backend.responses.remember(index, thrown),
+      keep: (index, original) => this.backend.responses.keep(index, original),
       failed: (error) => {
         if (!node.halted) node.report(error);
         return !node.halted;
@@ -60,7 +60,7 @@ class Native {
       return new Core(options, () => this.take(), this.tls?.credentials);
     } catch (error) {
       // Options that contradict each other.
-      throw Object.assign(new TypeError(error.message, { cause: error }), { code: 'EOPTIONS' });
+      throw Object.assign(new TypeError(explain(error.message), { cause: error }), { code: 'EOPTIONS' });
     }
   }
 
@@ -105,12 +105,8 @@ class Native {
       done(notLeader());
       return () => {};
     }
-    const answered = (error, stored) => (error ? done(error) : this.backend.responses.deliver(stored, (...answer) => done(...answer)));
-    const cancel = this.request(answered, (token) => this.core.command(token, text, timeout));
-    return () => {
-      done = () => {};
-      cancel();
-    };
+    const send = (answered) => this.request(answered, (token) => this.core.command(token, text, timeout));
+    return this.backend.responses.request(send, done);
   }
 
   call(request, done) {

@@ -1,58 +1,82 @@
 'use strict';
 
 // The response to a command or query in built-in mode, as JSON: `{ value }` or `{ refusal }`, with the
-// `index` of a command. `exact` and `fields` carry what JSON cannot; the first release ignores them.
+// `index` of a command.
+//
+// Every node applies every command, so a node can give its own caller the original of a result or
+// error that JSON cannot carry. Encoding it instead could be expensive: `(c) => map.set(c.key, c)`
+// returns the whole state.
 
 const { inspect } = require('node:util');
 
-const { decode, encode } = require('./encoding');
+const { decode, encode, unsupported } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { checkJson } = require('./fidelity');
 
 /** @import { Encoding } from './fidelity' */
-/** @import { Lifetime, Progress } from './wait' */
+/** @import { Lifetime, Progress, Start } from './wait' */
 
-/** The most errors to keep for callers, and the milliseconds that a follower waits for its own. */
-const MAX_THROWN = 10_000;
+/**
+ * @typedef {object} Response
+ * @property {any} [value]
+ * @property {Error} [error]
+ * @property {number} [index]
+ * @property {string} [inexact] Names the part of the result that `value` does not reproduce.
+ */
+
+/** The milliseconds that a follower waits to apply a command that the leader has answered. */
 const LOCAL_APPLY_WAIT = 1000;
 
 /**
- * @param {unknown} value
- * @returns {string | undefined} JSON text, unless the `v8` encoding refuses the value.
- */
-const tryV8 = (value) => {
-  try {
-    return encode('result', value, 'v8');
-  } catch {
-    return undefined;
-  }
-};
-
-/**
- * Whether JSON would drop content or expand a Buffer. Programs rely on other `toJSON` conversions.
+ * Finds content that JSON would drop, or a Buffer. Programs rely on other `toJSON` conversions.
  * @param {unknown} value
  */
-const needsV8 = (value) => {
-  if (value === undefined || typeof value === 'string' || Number.isFinite(value)) return false;
-  let needs = false;
-  checkJson(value, (change, what) => void (needs ||= change !== 'converted' || what === 'an instance of Buffer'));
-  return needs;
+const inexactPart = (value) => {
+  if (value === undefined || typeof value === 'string' || Number.isFinite(value)) return undefined;
+  /** @type {string | undefined} */
+  let found;
+  checkJson(value, (change, what, path) => {
+    if (change !== 'converted' || what === 'an instance of Buffer') found ??= unsupported('result', what, path).message;
+  });
+  return found;
 };
 
 /**
  * @param {unknown} value
  * @param {Encoding} encoding
- * @param {number} [index]
+ * @param {number} index
+ * @param {(original: { value: unknown }) => void} keep Called if the response is inexact.
  */
-const encodeValue = (value, encoding, index) => {
-  if (encoding === 'v8' && value !== undefined) return encode('result', { value, ...(index && { index }) }, 'v8');
-  const exact = needsV8(value) && tryV8(value);
-  if (!exact) return JSON.stringify({ value, index });
+const encodeResult = (value, encoding, index, keep) => {
+  if (encoding === 'v8' && value !== undefined) return encode('result', { value, index }, 'v8');
+  const inexact = inexactPart(value);
+  if (!inexact) return JSON.stringify({ value, index });
+  keep({ value });
   try {
-    return JSON.stringify({ value, exact: JSON.parse(exact), index });
+    return JSON.stringify({ value, index, inexact });
   } catch {
     // A BigInt or a cycle.
-    return JSON.stringify({ exact: JSON.parse(exact), index });
+    return JSON.stringify({ index, inexact });
+  }
+};
+
+/**
+ * Only clients get answers, and each of them reads both encodings.
+ * @param {unknown} value
+ * @param {Encoding} encoding
+ */
+const encodeAnswer = (value, encoding) =>
+  value !== undefined && (encoding === 'v8' || inexactPart(value)) ? encode('answer', { value }, 'v8') : JSON.stringify({ value });
+
+/**
+ * @param {[string, unknown]} field
+ * @returns {[string, string][]} The encoded field, unless the `v8` encoding refuses it.
+ */
+const encodeField = ([key, value]) => {
+  try {
+    return [[key, encode('field', value, 'v8')]];
+  } catch {
+    return [];
   }
 };
 
@@ -63,8 +87,7 @@ const encodeValue = (value, encoding, index) => {
 const encodeRefusal = (thrown, index) => {
   try {
     const { name = 'Error', message = String(thrown), code } = thrown ?? {};
-    const own = typeof thrown === 'object' ? Object.entries(thrown ?? {}) : [];
-    const fields = own.map(([key, value]) => [key, tryV8(value)]).filter(([, text]) => text);
+    const fields = typeof thrown === 'object' ? Object.entries(thrown ?? {}).flatMap(encodeField) : [];
     return JSON.stringify({ refusal: { name, message, code, fields }, index });
   } catch {
     return JSON.stringify({ refusal: { name: 'Error', message: inspect(thrown) }, index });
@@ -74,13 +97,13 @@ const encodeRefusal = (thrown, index) => {
 /**
  * @param {any} stored Parsed JSON.
  * @param {string} [outcome] Set for the response to a command.
- * @returns {{ value?: any, error?: Error, index?: number }}
+ * @returns {Response}
  */
 const decodeResponse = (stored, outcome) => {
   const more = outcome && { outcome };
   try {
-    const { refusal, exact, value, index } = decode(stored) ?? {};
-    if (!refusal) return { value: exact === undefined ? value : decode(exact), index };
+    const { refusal, value, index, inexact } = decode(stored) ?? {};
+    if (!refusal) return { value, index, inexact };
     const { name, message, code, fields = [] } = refusal;
     const error = failure(message, code, { name });
     for (const [key, text] of fields) {
@@ -101,62 +124,88 @@ const indexed = ({ result, index }) => {
   throw failure('the command was applied, but the leader does not report its index: upgrade it', 'EUPGRADE', { outcome: 'applied' });
 };
 
-/** Gives a local caller the error that this node's `apply` threw, with its class and stack. */
+/** Delivers responses to a node's own callers, with the originals of inexact results and of errors. */
 class Responses {
-  /** @type {Map<number, unknown>} */
-  #thrown = new Map();
-  #waiting = 0;
+  /** @type {Map<number, { value: unknown } | { error: Error }>} In index order. */
+  #originals = new Map();
+  /** @type {Set<{ after: number }>} The commands in flight, oldest first, with the index applied before each. */
+  #pending = new Set();
   #progress;
   #lifetime;
-  #hasRequests;
+  #warn;
 
   /**
    * @param {Progress} progress
    * @param {Lifetime} lifetime
-   * @param {() => boolean} hasRequests Whether a local request is in flight.
+   * @param {(message: string, code: string) => void} warn
    */
-  constructor(progress, lifetime, hasRequests) {
+  constructor(progress, lifetime, warn) {
     this.#progress = progress;
     this.#lifetime = lifetime;
-    this.#hasRequests = hasRequests;
+    this.#warn = warn;
   }
 
   /**
    * @param {number} index
-   * @param {unknown} thrown
+   * @param {{ value: unknown } | { error: Error }} original
    */
-  remember(index, thrown) {
-    // Any other value reaches the caller as an Error that describes it.
-    if (!(thrown instanceof Error)) return;
-    this.#thrown.set(index, thrown);
-    if (this.#thrown.size > MAX_THROWN) this.#thrown.delete(this.#thrown.keys().next().value ?? 0);
-    this.#forgetIfIdle();
+  keep(index, original) {
+    if (this.#pending.size > 0) this.#originals.set(index, original);
   }
 
   /**
-   * @param {unknown} stored The response to a command, as parsed JSON.
+   * @param {Start<unknown>} send Sends a command, and yields its response as parsed JSON.
    * @param {(error?: unknown, value?: any, index?: number) => void} done
+   * @returns {() => void} Stops waiting.
    */
-  deliver(stored, done) {
-    const { value, error, index } = decodeResponse(stored, 'applied');
-    if (!error || index === undefined) return done(error, value, index);
-    const finish = () => {
-      const original = this.#thrown.has(index) && judged(this.#thrown.get(index), 'applied');
-      this.#thrown.delete(index);
-      this.#waiting--;
-      this.#forgetIfIdle();
-      done(original || error);
+  request(send, done) {
+    const pending = { after: this.#progress.index };
+    this.#pending.add(pending);
+    /** @param {Response} response */
+    const finish = ({ error, value, index }) => void (this.#release(pending) && done(error, value, index));
+    const cancel = send((error, stored) => {
+      if (error) return finish({ error: /** @type {Error} */ (error) });
+      const response = decodeResponse(stored, 'applied');
+      const { index } = response;
+      if (index === undefined || !(response.error || response.inexact)) return finish(response);
+      const deliver = () => finish(this.#withOriginal(response, index));
+      if (this.#progress.index >= index) return deliver();
+      const limits = { timeout: LOCAL_APPLY_WAIT, lifetime: this.#lifetime };
+      this.#progress.until(() => this.#progress.index >= index, limits).then(deliver, deliver);
+    });
+    return () => {
+      this.#release(pending);
+      cancel?.();
     };
-    this.#waiting++;
-    if (this.#progress.index >= index) return finish();
-    // A follower can get the leader's response before it applies the command itself.
-    const limits = { timeout: LOCAL_APPLY_WAIT, lifetime: this.#lifetime };
-    this.#progress.until(() => this.#progress.index >= index, limits).then(finish, finish);
   }
 
-  #forgetIfIdle() {
-    if (this.#waiting === 0 && !this.#hasRequests()) this.#thrown.clear();
+  /**
+   * @param {Response} response
+   * @param {number} index
+   * @returns {Response}
+   */
+  #withOriginal(response, index) {
+    const original = this.#originals.get(index);
+    this.#originals.delete(index);
+    if (original) return 'error' in original ? { error: judged(original.error, 'applied') } : { ...original, index };
+    // Not an error, because the first release always delivered the JSON form.
+    if (response.inexact) this.#warn("this node is behind, so a caller got a result in its JSON form: set encoding: 'v8'", 'ECONVERTED');
+    return response;
+  }
+
+  /**
+   * Also drops the originals that are older than every command in flight.
+   * @param {{ after: number }} pending
+   * @returns {boolean} Whether the command was still awaited.
+   */
+  #release(pending) {
+    if (!this.#pending.delete(pending)) return false;
+    for (const index of this.#originals.keys()) {
+      if (index > (this.#pending.values().next().value?.after ?? Infinity)) break;
+      this.#originals.delete(index);
+    }
+    return true;
   }
 }
 
-module.exports = { Responses, decodeResponse, encodeRefusal, encodeValue, indexed };
+module.exports = { Responses, decodeResponse, encodeAnswer, encodeRefusal, encodeResult, indexed };

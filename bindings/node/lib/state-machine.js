@@ -64,8 +64,10 @@ class StateMachine {
    */
   wrapSnapshot(state) {
     const prefix = `{"${LOCK_KEY}":`;
-    if (!this.#usesLocks && !state.startsWith(prefix)) return state;
-    return `${prefix}${JSON.stringify(this.locks?.save() ?? [])}${state && `,"state":${state}`}}`;
+    const isPartial = this.hasApplied && !this.#options.apply && !state;
+    if (!this.#usesLocks && !isPartial && !state.startsWith(prefix)) return state;
+    const rest = isPartial ? ',"partial":true' : state && `,"state":${state}`;
+    return `${prefix}${JSON.stringify(this.locks?.save() ?? [])}${rest}}`;
   }
 
   /**
@@ -77,6 +79,10 @@ class StateMachine {
     const isWrapped = Array.isArray(stored?.[LOCK_KEY]) && Object.keys(stored)[0] === LOCK_KEY;
     const saved = isWrapped ? stored[LOCK_KEY] : [];
     if (saved.length > 0 && !this.locks) throw failure(NEEDS_LOCKS, 'EOPTIONS');
+    if (isWrapped && stored.partial && this.#options.apply) {
+      throw failure('the snapshot is from a member that has locks but no apply: give all members the same state machine', 'EOPTIONS');
+    }
+    this.hasApplied ||= !isWrapped || 'state' in stored || 'partial' in stored;
     this.#usesLocks = isWrapped;
     this.locks?.restore(saved);
     return isWrapped ? stored.state : stored;

@@ -33,9 +33,9 @@ const counter = () => {
   return {
     apply: (by) => {
       if (by < 0) throw new Refused('negative');
-      return (sum += by);
+      return by === 0 ? new Set([sum]) : (sum += by);
     },
-    query: (times) => (times === null ? Promise.reject(new RangeError('no factor')) : sum * times),
+    query: (times) => (times === null ? Promise.reject(new RangeError('no factor')) : BigInt(sum * times)),
     snapshot: () => sum,
     restore: (state) => (sum = state),
   };
@@ -51,11 +51,13 @@ test('a client and a follower send commands, queries and administrative requests
   assert.strictEqual(await client.command(2), 2);
   const { result, index } = await client.commandIndexed(3);
   assert.strictEqual(result, 5);
-  assert.strictEqual(await client.query(10, { consistency: { atLeast: index }, address: follower.address }), 50);
+  assert.strictEqual(await client.query(10, { consistency: { atLeast: index }, address: follower.address }), 50n);
   await assert.rejects(client.query(), { name: 'RangeError', message: 'no factor' });
   await assert.rejects(client.query(1, { consistency: 'lease' }), { code: 'EUNSUPPORTED', message: /leaseReads/ });
   await assert.rejects(client.command(-1), { message: 'negative', holder: new Set(['b']), outcome: 'applied' });
   await assert.rejects(follower.command(-1), (error) => error instanceof Refused && error.secret === 'kept');
+  assert.deepStrictEqual(await follower.command(0), new Set([5]));
+  await assert.rejects(client.command(0), { code: 'EUNDECODABLE', outcome: 'applied', message: /result is an instance of Set/ });
   assert.strictEqual(await (await follower.session()).command(1), 6);
   assert.strictEqual((await client.status(follower.address)).id, follower.id);
   assert.deepStrictEqual((await client.compare()).different, []);

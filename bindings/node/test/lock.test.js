@@ -7,6 +7,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 
 const LockTable = require('../lib/lock-table');
 const { directory, eventually, machine, modes, single, trio } = require('./support/native');
+const { start } = require('./support/nodes');
 
 const pause = (milliseconds) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds);
 const saved = (node) => node.engine.backend.machine.locks.save();
@@ -118,11 +119,20 @@ test('a member without the option refuses to apply lock commands', async (t) => 
   const first = await single(t, { dataDir, locks: true });
   await first.lock('a');
   await first.stop();
-  const node = require('..')({ dataDir, apply: assert.fail, commandTimeout: 100 });
-  t.after(() => node.stop());
+  const node = start(t, { dataDir, apply: assert.fail, commandTimeout: 100 });
   const [error] = await once(node, 'error');
   node.on('error', () => {});
   assert.match(error.message, /locks: true/);
+});
+
+test('a snapshot that has only the locks is not mistaken for the whole state', async (t) => {
+  const dataDir = directory();
+  const first = await single(t, { dataDir, locks: true });
+  await first.command(1);
+  await first.snapshot();
+  await first.stop();
+  const node = start(t, { dataDir, locks: true, ...machine(0, (sum, by) => sum + by) }).on('error', () => {});
+  await assert.rejects(node.replayed(), { code: 'ESTOPPED', message: /same state machine/ });
 });
 
 test('a holder renews from a follower, and is told before its lock expires when the quorum is lost', async (t) => {

@@ -177,3 +177,17 @@ test('with custom providers, tls is left to the program', async (t) => {
   assert.match(warnings().join(), /options\.tls is ignored/);
   assertNoKey(warnings());
 });
+
+test("a client uses its certificate's cluster, and is limited to its role", async (t) => {
+  const node = await single(t, { tls: a, apply: (by) => by + 1 });
+  const connect = (tls) => {
+    const client = new Node.Client({ peers: [node.address], tls, commandTimeout: 60_000 });
+    t.after(() => client.close());
+    return client;
+  };
+  const client = connect(first.issue('app', 'write'));
+  assertNoKey(connect(b));
+  assert.strictEqual(await client.command(1), 2);
+  await assert.rejects(client.remove('a'), { code: 'EDENIED' });
+  await assert.rejects(connect(second.issue('app', 'write')).command(1), { code: 'ETLS' });
+});

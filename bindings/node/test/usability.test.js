@@ -77,6 +77,12 @@ for (const [mode, create] of modes) {
   });
 }
 
+test('a result that JSON cannot carry is not encoded, because it may be the whole state', options, async (t) => {
+  const store = new Map();
+  const node = await single(t, { apply: (key) => store.set(key, true) });
+  assert.strictEqual(await node.command('key'), store);
+});
+
 test('a node without peers names the option bootstrap', options, async (t) => {
   const warnings = warningsOf(t, 'EWAITING');
   start(t, { dataDir: directory(), ...FAST });

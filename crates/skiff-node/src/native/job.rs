@@ -18,7 +18,7 @@ pub(crate) enum Job {
     /// The membership changed.
     Members {
         members: Vec<MemberStatus>,
-        /// Whether this node is a member without a vote.
+        /// Whether this node has no vote.
         is_learner: bool,
     },
     /// This node was removed from the cluster.

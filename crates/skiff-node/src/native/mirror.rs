@@ -18,7 +18,7 @@ impl Mirror {
         if status.members != self.members {
             self.members.clone_from(&status.members);
             let own = status.members.iter().find(|member| member.node == status.node);
-            let is_learner = own.is_some_and(|own| matches!(&*own.role, "learner" | "joining"));
+            let is_learner = own.is_none_or(|own| matches!(&*own.role, "learner" | "joining"));
             link.put(Job::Members { members: status.members.clone(), is_learner });
         }
         if status.standing == "removed" && !self.removed {
