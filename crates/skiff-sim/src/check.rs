@@ -42,6 +42,8 @@ use crate::{
 /// - nondeterminism, such as iterating a hash map or reading a clock;
 /// - a snapshot that omits part of the state;
 /// - a snapshot that shares mutable state with the state machine, as a shallow clone does;
+/// - a [timer](skiff_replica::StateMachine::timer) that differs between instances or after a
+///   restore, or that its command never clears;
 /// - a panic or an error;
 /// - any failure that appears only in a cluster, under crashes, restarts and partitions.
 ///

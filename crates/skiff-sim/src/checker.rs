@@ -11,8 +11,10 @@ mod election_safety;
 pub(crate) mod fates;
 mod leader_append_only;
 mod leader_completeness;
+pub(crate) mod leases;
 pub(crate) mod ledger;
 mod log_matching;
+mod log_time;
 mod members;
 mod monotonic;
 pub(crate) mod no_storm;
@@ -24,6 +26,7 @@ mod snapshots;
 pub(crate) mod stalls;
 mod state_machine_safety;
 pub(crate) mod submission_order;
+pub(crate) mod timers;
 pub(crate) mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +45,7 @@ use self::{
     leader_append_only::LeaderAppendOnly,
     ledger::{Ledger, Left, entry_hash},
     log_matching::LogMatching,
+    log_time::LogTimes,
     members::Members,
     monotonic::Monotonic,
     no_storm::NoStorm,
@@ -49,6 +53,7 @@ use self::{
     one_vote::OneVote,
     snapshots::Snapshots,
     state_machine_safety::StateMachineSafety,
+    timers::Timers,
 };
 use crate::{
     failure::{Failure, must},
@@ -66,6 +71,7 @@ struct Seen {
     committed: Index,
     /// Where its log ended when it was elected.
     elected: Index,
+    last: Position,
 }
 
 /// All judges, and what they share.
@@ -82,6 +88,10 @@ pub(crate) struct Judges {
     seen: Vec<Seen>,
     /// The newest entry that was committed in each term.
     committed_in: BTreeMap<Term, Position>,
+    /// When the newest committed entry changed, and its index.
+    commit_times: Vec<(u64, Index)>,
+    /// The latest term in which a leader was elected.
+    pub(crate) elected: Term,
     election_safety: ElectionSafety,
     leader_append_only: LeaderAppendOnly,
     log_matching: LogMatching,
@@ -96,6 +106,8 @@ pub(crate) struct Judges {
     pub(crate) on_the_way: bounds::OnTheWay,
     pub(crate) kept: bounds::Kept,
     pub(crate) sessions: sessions::Sessions,
+    pub(crate) log_times: LogTimes,
+    pub(crate) timers: Timers,
 }
 
 /// What has changed for the better, for the count of states reached.
@@ -117,6 +129,8 @@ impl Judges {
             lenient: false,
             seen: vec![Seen::default(); nodes],
             committed_in: BTreeMap::new(),
+            commit_times: Vec::new(),
+            elected: Term::ZERO,
             election_safety: ElectionSafety::default(),
             leader_append_only: LeaderAppendOnly::new(nodes),
             log_matching: LogMatching::default(),
@@ -131,6 +145,8 @@ impl Judges {
             on_the_way: bounds::OnTheWay::default(),
             kept: bounds::Kept::default(),
             sessions: sessions::Sessions::default(),
+            log_times: LogTimes::default(),
+            timers: Timers::default(),
         }
     }
 
@@ -157,6 +173,12 @@ impl Judges {
     /// The newest entry known to be committed.
     pub(crate) const fn newest(&self) -> Position {
         self.state_machine_safety.newest()
+    }
+
+    /// The newest index that was committed before this time.
+    pub(crate) fn committed_before(&self, time: u64) -> Index {
+        let earlier = &self.commit_times[..self.commit_times.partition_point(|(at, _)| *at < time)];
+        earlier.last().map_or(Index::ZERO, |(_, index)| *index)
     }
 
     /// The committed entries in a node's log.
@@ -260,7 +282,7 @@ impl Judges {
         let (term, leads, committed) = (raft.term(), raft.is_leader(), raft.committed());
         let begins = leads && !(seen.leads && seen.term == term);
         let elected = if begins { began_with(raft) } else { seen.elected };
-        let now = Seen { term, leads, committed, elected };
+        let now = Seen { term, leads, committed, elected, last: raft.last() };
         self.seen[node] = now;
         let mut changed = Changed {
             elected: now.leads && !(seen.leads && seen.term == now.term),
@@ -272,7 +294,13 @@ impl Judges {
         self.if_honest("monotonic", found)?;
         let found = self.leader_append_only.look(node, raft);
         self.if_honest("leader_append_only", found)?;
+        // A new leader resumes from this time. `log_time` limits what it may add.
+        if now.last != seen.last || changed.elected {
+            let found = self.log_matching.goes_on(now.last, raft.last_time());
+            self.if_honest("log_matching", found)?;
+        }
         if changed.elected {
+            self.elected = self.elected.max(term);
             let found = self.election_safety.leads(raft.id(), now.term);
             self.if_honest("election_safety", found)?;
             self.if_honest("one_vote", self.one_vote.elected(raft))?;
@@ -280,9 +308,6 @@ impl Judges {
                 "leader_completeness",
                 leader_completeness::elected(raft, self.newest_before(now.term)),
             )?;
-            let last = raft.term_at(elected).map(|term| Position { term, index: elected });
-            let found = self.log_matching.goes_on(last.unwrap_or_default(), raft.last_time());
-            self.if_honest("log_matching", found)?;
             let found = self.sessions.elected(now.term, raft.last_time());
             self.if_honest("sessions", found)?;
             let found = self.one_instance.serves(instance);
@@ -315,6 +340,7 @@ impl Judges {
         if new > 0 {
             let at = self.newest();
             self.committed_in.insert(raft.term(), at);
+            self.commit_times.push((self.now, at.index));
             let found = durable_before_told::committed(&self.ledgers, &self.wiped, raft, at);
             self.if_honest("durable_before_told", found)?;
         }
@@ -367,11 +393,24 @@ impl Judges {
         if let Payload::Membership(members) = &entry.payload {
             self.members.applied(at.index, members);
         }
-        if first && let Payload::Command(bytes) = &entry.payload {
-            let found = self.answers.committed(hash::of(bytes), at.index);
-            self.if_honest("answers", found)?;
+        let found = self.log_times.applied(entry);
+        self.if_honest("log_time", found)?;
+        match &entry.payload {
+            Payload::Command(bytes) if first => self.command_committed(hash::of(bytes), entry),
+            _ => Ok(()),
         }
-        Ok(())
+    }
+
+    /// A timer or a client must account for each committed command.
+    fn command_committed(&mut self, command: u64, entry: &Entry) -> Judged {
+        let by_timer = self.timers.committed(command, entry);
+        if by_timer == Some(Ok(())) {
+            self.answers.asked(command);
+        }
+        match (self.answers.committed(command, entry.index), by_timer) {
+            (Err(_), Some(Err(text))) => self.if_honest("timers", Err(text)),
+            (found, _) => self.if_honest("answers", found),
+        }
     }
 
     /// A node has applied an entry of a session.
@@ -471,6 +510,11 @@ impl Judges {
     /// A snapshot that ends here holds these members, or is followed with these.
     pub(crate) fn snapshot_members(&self, end: Index, members: &Membership) -> Judged {
         self.if_honest("members", self.members.snapshot(end, members))
+    }
+
+    /// The demotion of a node with one of these IDs succeeded between these commit indexes.
+    pub(crate) fn demoted(&self, ids: [NodeId; 2], between: (Index, Index)) -> Judged {
+        self.if_honest("members", self.members.demoted(ids, between))
     }
 
     /// Whether no state after this entry was seen yet.

@@ -37,6 +37,28 @@ pub struct Coverage {
     pub stalls_of_all: u64,
     /// Commit indexes that a leader delayed in a fault-free period.
     pub commits_delayed: u64,
+    /// Lease reads that a leader of several voters served without a round trip.
+    pub lease_reads: u64,
+    /// Bounded-staleness reads that a follower served without a round trip.
+    pub stale_reads: u64,
+    /// Reads that waited for a given index.
+    pub reads_at_least: u64,
+    /// Commands that returned their index.
+    pub indexed_commands: u64,
+    /// Commands that returned their index on a node that did not lead.
+    pub indexed_forwarded: u64,
+    /// Commands of state machine timers that were committed.
+    pub timers_fired: u64,
+    /// Timers that fired on time after a restart of all nodes.
+    pub timer_trials: u64,
+    /// Voters that were demoted.
+    pub demotions: u64,
+    /// Leaders that were demoted.
+    pub leader_demotions: u64,
+    /// Demotions of one of two voters.
+    pub demotions_of_two: u64,
+    /// Runs with priorities in which the highest one led after the fault phase.
+    pub leaders_placed: u64,
 }
 
 impl Coverage {
@@ -56,5 +78,16 @@ impl Coverage {
         self.stall_transfers += other.stall_transfers;
         self.stalls_of_all += other.stalls_of_all;
         self.commits_delayed += other.commits_delayed;
+        self.lease_reads += other.lease_reads;
+        self.stale_reads += other.stale_reads;
+        self.reads_at_least += other.reads_at_least;
+        self.indexed_commands += other.indexed_commands;
+        self.indexed_forwarded += other.indexed_forwarded;
+        self.timers_fired += other.timers_fired;
+        self.timer_trials += other.timer_trials;
+        self.demotions += other.demotions;
+        self.leader_demotions += other.leader_demotions;
+        self.demotions_of_two += other.demotions_of_two;
+        self.leaders_placed += other.leaders_placed;
     }
 }

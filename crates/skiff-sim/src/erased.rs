@@ -13,6 +13,7 @@ use skiff_replica::{
 };
 
 use crate::{
+    checker::timers::Timer,
     kept::{Kept, Store},
     workload::{Operation, Workload},
 };
@@ -69,6 +70,7 @@ pub(crate) trait AnyApplier: Any {
     fn apply(&mut self, apply: &Apply, responses: &mut Responses) -> Result<Index, ApplyError>;
     fn take_answers(&mut self) -> Vec<Answer>;
     fn applied(&self) -> Index;
+    fn timer(&self) -> Result<Timer, MachineError>;
     fn sessions(&self) -> &Sessions;
     fn capture(&self) -> Result<Bytes, MachineError>;
     fn view(&self, upto: Index) -> Result<SnapshotWriter, MachineError>;
@@ -102,6 +104,10 @@ impl<M: Snapshots> AnyApplier for Applier<Kept<M>> {
 
     fn applied(&self) -> Index {
         self.applied()
+    }
+
+    fn timer(&self) -> Result<Timer, MachineError> {
+        self.timer()
     }
 
     fn sessions(&self) -> &Sessions {

@@ -11,7 +11,8 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    At, Batch, Index, MachineError, Mark, Opened, Position, SnapshotWriter, Snapshots, StateMachine,
+    At, Batch, Index, LogTime, MachineError, Mark, Opened, Position, SnapshotWriter, Snapshots,
+    StateMachine,
 };
 
 /// What outlives a machine's process.
@@ -114,6 +115,10 @@ impl<M: Snapshots> StateMachine for Kept<M> {
 
     fn apply(&mut self, command: M::Command, at: At) -> M::Response {
         self.machine.apply(command, at)
+    }
+
+    fn timer(&self) -> Option<(LogTime, M::Command)> {
+        self.machine.timer()
     }
 
     fn digest(&self) -> Option<u64> {

@@ -20,6 +20,7 @@ pub use skiff_replica::core::mutants::Mutant;
 pub use self::mutant::Mutant;
 #[cfg(feature = "mutants")]
 pub use self::run::{Hunt, Quarry, Seen, planted};
+use crate::plan::Scenario;
 
 /// The description of one mutant in [`TABLE`].
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +41,15 @@ pub struct Row {
     pub ground: Ground,
 }
 
+impl Row {
+    /// The scenario that searches for the mutant, if one does.
+    #[must_use]
+    pub fn scenario(&self) -> Option<Scenario> {
+        let Ground::Script(name) = self.ground else { return None };
+        Scenario::named(name)
+    }
+}
+
 /// The kind of test that searches for a mutant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ground {
@@ -48,7 +58,7 @@ pub enum Ground {
     /// Scenarios and crash-point scripts that drive the log alone. Cluster runs rarely fill a disk
     /// in the middle of a write, or corrupt only the last batch before a restart.
     Log,
-    /// The named crash-point script, for situations that no seed produces.
+    /// The named crash-point script or [`Scenario`], for situations that few seeds produce.
     Script(&'static str),
 }
 
@@ -86,6 +96,16 @@ const fn script(
 ) -> Row {
     let ground = Ground::Script(script);
     Row { mutant, name, breaks, judge: "liveness", pitfall, ground }
+}
+
+const fn scenario(
+    mutant: Mutant,
+    name: &'static str,
+    breaks: &'static str,
+    judge: &'static str,
+    scenario: &'static str,
+) -> Row {
+    Row { mutant, name, breaks, judge, pitfall: "", ground: Ground::Script(scenario) }
 }
 
 /// All mutants. Each [`Mutant`] documents the change to the code; this table gives its consequence.
@@ -547,4 +567,57 @@ pub const TABLE: &[Row] = &[
     row(Mutant::OutsiderBelieved, "outsider-believed",
         "A non-member has a member's data directory marked as stale.",
         "outsiders", ""),
+
+    // Leases.
+    scenario(Mutant::PromiseEndsWithConnection, "promise-ends-with-connection",
+        "A new leader is elected during the lease of one that is cut off.",
+        "leases", "closed-connections"),
+    scenario(Mutant::CampaignsDespitePromise, "campaigns-despite-promise",
+        "A follower elects itself during a lease that rests on its promise.",
+        "leases", "closed-connections-some-leases"),
+    scenario(Mutant::RestartForgetsPromise, "restart-forgets-promise",
+        "A restarted follower votes during a lease that rests on its promise.",
+        "leases", "restarted-voter"),
+    scenario(Mutant::TermEndsPromise, "term-ends-promise",
+        "A follower that learns of a higher term votes during a lease.",
+        "leases", "raised-term"),
+    scenario(Mutant::LeaseOutlivesTransfer, "lease-outlives-transfer",
+        "A leader serves lease reads after its successor is elected.",
+        "leases", "unseen-successor"),
+    scenario(Mutant::LeaseFromReply, "lease-from-reply",
+        "A delayed reply gives a deposed leader a lease.",
+        "leases", "late-replies"),
+    scenario(Mutant::DriftIgnored, "drift-ignored",
+        "A lease outlasts the promises of followers with fast clocks.",
+        "leases", "fast-followers"),
+    scenario(Mutant::UnpromisedPeerCounts, "unpromised-peer-counts",
+        "Followers without leases elect a leader during a lease.",
+        "leases", "closed-connections-some-leases"),
+    scenario(Mutant::OwnTimeoutAssumed, "own-timeout-assumed",
+        "A lease outlasts the promises of followers with shorter timeouts.",
+        "leases", "uneven-timeouts"),
+    scenario(Mutant::LeaseBeforeNoop, "lease-before-noop",
+        "A lease read at a new leader misses acknowledged writes.",
+        "leases", "busy-failover"),
+    scenario(Mutant::LeaseReadUnapplied, "lease-read-unapplied",
+        "A lease read misses committed writes.",
+        "reads", "busy-failover"),
+
+    // Bounded staleness.
+    scenario(Mutant::CurrentBeforeConfirmed, "current-before-confirmed",
+        "An isolated node serves reads beyond their staleness bound.",
+        "reads", "isolated-reader"),
+
+    // Timers.
+    scenario(Mutant::TimerFiresEarly, "timer-fires-early",
+        "A timer's command has a log time before its deadline.",
+        "timers", "timers"),
+    scenario(Mutant::IdleTimeUnrecorded, "idle-time-unrecorded",
+        "After a restart, a timer is late by the time that the cluster was idle.",
+        "timers", "timers"),
+
+    // Demotion.
+    scenario(Mutant::DemotedNeverCampaigns, "demoted-never-campaigns",
+        "Two voters elect no leader if only the demoted one has the last entry.",
+        "liveness", "interrupted-demotion"),
 ];

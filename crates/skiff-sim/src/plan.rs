@@ -6,14 +6,22 @@
 mod ailment;
 mod extensions;
 mod faults;
+mod features;
 mod knobs;
 mod make;
+mod scenarios;
 
 pub use self::{
     ailment::Ailment,
     faults::{Cut, Damage, Fault, Lie, Point, Reading, Successor, Who},
+    features::Feature,
     knobs::{ClockKnobs, Forming, Knobs, MarkKnobs, SnapshotKnobs},
     make::Limits,
+    scenarios::Scenario,
+};
+pub(crate) use self::{
+    extensions::{DEMOTION, Request},
+    features::NodeSettings,
 };
 use serde::{Deserialize, Serialize};
 
@@ -76,8 +84,9 @@ pub struct PlannedCall {
     pub seed: u64,
     /// `true` for a read, `false` for a command.
     pub read: bool,
-    /// The request's timeout, in nanoseconds. If it is odd, a command is
-    /// [ordered](skiff_replica::Replica::submit).
+    /// The request's timeout, in nanoseconds. Its last digit selects a variant. A command is
+    /// [ordered](skiff_replica::Replica::submit) if it is odd, and returns its index if it is 2. A
+    /// read is a lease read with 2, has bounded staleness with 4, and waits for an index with 6.
     #[doc(alias = "timeout")]
     pub patience: u64,
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
-use skiff_replica::{At, Raw, StateMachine};
+use skiff_replica::{At, LogTime, Raw, StateMachine};
 
 use crate::{
     linearizability::{self, Act, Observed, Register, Told, Verdict},
+    plan::MS,
     random::stream,
     workload::{Operation, Workload},
 };
@@ -24,12 +25,52 @@ pub(crate) const fn bulk_seed(seed: u64) -> u64 {
     BULK << 32 | seed >> 32
 }
 
-/// The state machine of [`Registers`]: a map from keys to numbers.
+/// The top three bytes of the seed of a command that also sets the timer.
+const TIMER: u64 = 0x71_3e12;
+/// The start of the timer's command, which is followed by the timer's time.
+const FIRE: &[u8; 4] = b"fire";
+
+/// Turns a seed into that of a command that sets the timer. It fires `times` times (at most 15),
+/// each after `delay` (at most 4 s).
+pub(crate) const fn timer_seed(seed: u64, delay: u64, times: u64) -> u64 {
+    TIMER << 40 | times << 36 | (delay / MS) << 24 | seed >> 40
+}
+
+pub(crate) const fn is_timer_seed(seed: u64) -> bool {
+    seed >> 40 == TIMER
+}
+
+/// The state machine of [`Registers`]: a map from keys to numbers, and a timer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Cells {
     cells: BTreeMap<u64, u64>,
     /// How many commands were applied: what a lost or doubled one changes for good.
     count: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    alarm: Option<Alarm>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Alarm {
+    due: u64,
+    delay: u64,
+    /// How often it is still to fire.
+    times: u64,
+}
+
+impl Alarm {
+    fn new(now: LogTime, delay: u64, times: u64) -> Option<Self> {
+        (times > 0).then_some(Self { due: now.0 + delay, delay, times })
+    }
+
+    /// Includes `times`, so that the commands of a timer without a delay differ.
+    fn command(self) -> Raw {
+        Raw([&FIRE[..], &self.due.to_le_bytes(), &self.times.to_le_bytes()].concat().into())
+    }
+}
+
+fn is_fire(command: &Bytes) -> bool {
+    command.len() == FIRE.len() + 16 && command.starts_with(FIRE)
 }
 
 /// A workload of register writes, additions, compare-and-sets and reads, whose history is checked
@@ -82,14 +123,29 @@ impl StateMachine for Cells {
     /// The response includes the fields of `at`, which must be the same on every node.
     fn apply(&mut self, command: Raw, at: At) -> Raw {
         self.count += 1;
+        if is_fire(&command.0) {
+            // A command that was in flight may have moved the timer.
+            if let Some(alarm) = self.alarm.filter(|alarm| alarm.command().0 == command.0) {
+                self.alarm = Alarm::new(at.time, alarm.delay, alarm.times - 1);
+            }
+            return Raw::from("fired");
+        }
         let Some(seed) = command.0.first_chunk::<8>() else { return Raw::from("not a command") };
-        let (key, act) = command_of(u64::from_le_bytes(*seed));
+        let seed = u64::from_le_bytes(*seed);
+        if is_timer_seed(seed) {
+            self.alarm = Alarm::new(at.time, (seed >> 24 & 0xfff) * MS, seed >> 36 & 0xf);
+        }
+        let (key, act) = command_of(seed);
         let mut response = BytesMut::with_capacity(56);
         put(&mut response, self.act(key, act));
         for number in [self.count, at.index.0, at.term.0, at.time.0, at.random] {
             response.put_u64_le(number);
         }
         Raw(response.freeze())
+    }
+
+    fn timer(&self) -> Option<(LogTime, Raw)> {
+        self.alarm.map(|alarm| (LogTime(alarm.due), alarm.command()))
     }
 
     fn digest(&self) -> Option<u64> {

@@ -116,7 +116,8 @@ fn thin(
 /// Makes one group of settings plain.
 type Plainer = fn(&mut Knobs, &Knobs);
 
-const PLAINER: [Plainer; 10] = [
+const PLAINER: [Plainer; 11] = [
+    |knobs, plain| knobs.latency_min = plain.latency_min,
     |knobs, plain| knobs.clocks.clone_from(&plain.clocks),
     |knobs, plain| (knobs.loss, knobs.duplicate) = (plain.loss, plain.duplicate),
     |knobs, plain| (knobs.late, knobs.late_max) = (plain.late, plain.late_max),

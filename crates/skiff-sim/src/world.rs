@@ -10,6 +10,7 @@ mod faults;
 mod handing;
 mod healing;
 mod jobs;
+mod leases;
 mod lost;
 mod machines;
 mod network;
@@ -17,6 +18,7 @@ mod news;
 mod node;
 mod orders;
 mod outsiders;
+mod placement;
 mod process;
 mod queue;
 mod reads;
@@ -30,10 +32,12 @@ mod stalls;
 mod steady;
 mod supply;
 mod synced;
+mod timers;
 mod watch;
 
 use skiff_replica::{
     Input, InstanceId, Policy, SessionId,
+    core::Raft,
     transport::{Body, Signal, wire},
 };
 
@@ -50,6 +54,7 @@ use self::{
     network::Network,
     node::Node,
     orders::Doubt,
+    placement::Demotion,
     queue::{Event, Item, Queue},
     reference::Reference,
     sessions::SessionClient,
@@ -60,7 +65,7 @@ use crate::{
     erased::AnyWorkload,
     failure::Failure,
     hash,
-    plan::Plan,
+    plan::{NodeSettings, Plan},
     random::Streams,
     reached::Reached,
     workload::Operation,
@@ -71,7 +76,13 @@ pub(crate) type Tracer<'t> = &'t mut dyn FnMut(&str);
 
 pub(crate) struct World<'w, 't> {
     plan: &'w Plan,
+    /// The part of the policy that all nodes share.
     policy: Policy,
+    settings: Vec<NodeSettings>,
+    /// The rates of the slowest and the fastest clock, in millionths.
+    clock_rates: (u64, u64),
+    /// The sum of all clock jumps.
+    leaped: u64,
     workload: &'w dyn AnyWorkload,
     tracer: Option<Tracer<'t>>,
     now: u64,
@@ -87,6 +98,8 @@ pub(crate) struct World<'w, 't> {
     attempts: Vec<Attempt>,
     /// Commands whose outcome was unknown, with where they stand.
     doubts: Vec<Doubt>,
+    /// Demotions that succeeded.
+    demotions: Vec<Demotion>,
     /// Backups that somebody makes.
     copies: Vec<Copying>,
     /// What everything that was committed comes to.
@@ -123,6 +136,9 @@ impl<'w, 't> World<'w, 't> {
         Self {
             plan,
             policy: plan.policy(),
+            settings: (0..nodes.len()).map(|node| plan.node_settings(node)).collect(),
+            clock_rates: plan.clock_rates(),
+            leaped: 0,
             workload,
             tracer,
             now: 0,
@@ -137,6 +153,7 @@ impl<'w, 't> World<'w, 't> {
             events: 0,
             attempts: Vec::new(),
             doubts: Vec::new(),
+            demotions: Vec::new(),
             copies: Vec::new(),
             reference: Reference::default(),
             history: Vec::new(),
@@ -176,7 +193,8 @@ impl<'w, 't> World<'w, 't> {
 
     pub(crate) fn coverage(&self) -> Coverage {
         let relaxed_seeds = u64::from(self.judges.lenient);
-        Coverage { strict_seeds: 1 - relaxed_seeds, relaxed_seeds, ..self.coverage }
+        let timers_fired = self.judges.timers.fired;
+        Coverage { strict_seeds: 1 - relaxed_seeds, relaxed_seeds, timers_fired, ..self.coverage }
     }
 
     pub(crate) fn failure(&self, judge: &str, text: String) -> Failure {
@@ -231,14 +249,23 @@ impl<'w, 't> World<'w, 't> {
                 if matches!(event, Event::Turn) {
                     return self.turn(item.node);
                 }
-                if let Some(waiting) = self.inbox(item.node) {
-                    waiting.push(event);
-                    return Ok(());
-                }
-                self.take(item.node, event)?;
-                self.drain(item.node)
+                self.deliver(item.node, event)
             }
         }
+    }
+
+    /// Hands an event to a process, now or when it is no longer paused or busy.
+    fn deliver(&mut self, node: usize, event: Event) -> Step {
+        if let Some(waiting) = self.inbox(node) {
+            waiting.push(event);
+            return Ok(());
+        }
+        self.take(node, event)?;
+        self.drain(node)
+    }
+
+    fn raft_of(&self, node: usize) -> Option<&Raft> {
+        self.nodes[node].process.as_ref()?.replica.raft()
     }
 
     /// Something happens to a process: what it means for its replica is stepped.
@@ -253,6 +280,12 @@ impl<'w, 't> World<'w, 't> {
                 let now = self.nodes[node].clock.shows(self.now);
                 if let Some(process) = &mut self.nodes[node].process {
                     process.replica.submit(now, token, command, deadline);
+                }
+            }
+            Event::Requested { token, ask, deadline } => {
+                let now = self.nodes[node].clock.shows(self.now);
+                if let Some(process) = &mut self.nodes[node].process {
+                    process.replica.ask(now, token, *ask, deadline);
                 }
             }
             Event::Dial(link) => self.dial(node, link),
@@ -395,7 +428,15 @@ impl<'w, 't> World<'w, 't> {
         if raft.is_leader() && self.times_commits() {
             self.healing.commit_delay.look(raft, self.now);
         }
+        if raft.is_leader() && raft.last().term == raft.term() {
+            // No clock has advanced further than this one, over any interval.
+            let fastest = Clock::new(self.leaped, self.clock_rates.1.cast_signed() - 1_000_000);
+            self.judges.log_times.leads(raft.last(), || fastest.shows(self.now).0);
+        }
         let changed = self.judges.look(node, instance, raft)?;
+        if raft.is_leader() || changed.newly_committed > 0 {
+            self.look_at_leases()?;
+        }
         self.nodes[node].applied =
             (raft.id(), self.applied_before(node).max(process.applier.applied()));
         self.reached.commits += changed.newly_committed;

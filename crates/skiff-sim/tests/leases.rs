@@ -1,7 +1,6 @@
-//! Schedules in which a lease outlived its reason elsewhere, and a deposed leader served old data. Here
-//! nobody keeps a lease: a read that wants one is refused, and a linearizable one waits for a round of the
-//! others' answers, which a deposed leader never gets. So the schedules are run with reads of every kind, at
-//! every node, each millisecond; when there are leases, these tests stand as they are.
+//! Schedules in which other implementations kept a lease too long, so that a deposed leader served
+//! stale data. Every node receives a read each millisecond. Each schedule runs without leases, where
+//! a lease read must be refused, and with leases.
 //!
 //! With the mutant overlay, each is first run with reads that wait for no round, and must fail.
 
@@ -9,8 +8,9 @@ mod common;
 
 use common::{met, quiet};
 use skiff_sim::{
-    Plan,
-    plan::{ClockKnobs, Cut, Fault, Knobs, MS, Reading, SECOND, Successor, Who},
+    Plan, Registers,
+    plan::{ClockKnobs, Cut, Fault, Feature, Knobs, MS, Reading, SECOND, Successor, Who},
+    run,
 };
 
 /// What goes wrong begins here.
@@ -39,10 +39,21 @@ const fn cut(at: u64, cut: Cut) -> (u64, Fault) {
 /// The leader alone, and nobody is told.
 const ALONE: Cut = Cut::Isolate(Who::Leader);
 
-/// No seed fails, and it came to what the schedule is about.
+fn with_leases(plan: Plan) -> Plan {
+    Plan { knobs: plan.knobs.with(Feature::Leases).with(Feature::Staleness), ..plan }
+}
+
+/// No seed fails, with leases or without.
 fn nothing_old_is_read(schedule: fn(u64) -> Plan) {
     #[cfg(feature = "overlay")]
     let _one = planted::is_seen(schedule);
+    passes_without_leases(schedule);
+    let (runs, met) = met(16, |seed| with_leases(schedule(seed)));
+    assert!(met.leases_refused == 0 && met.reads_served > 1_000 * runs, "{met:?}");
+}
+
+/// No seed fails, and it came to what the schedule is about.
+fn passes_without_leases(schedule: fn(u64) -> Plan) {
     let (runs, met) = met(24, schedule);
     assert!(met.reads_at_deposed > 20 * runs, "a leader was asked that is none: {met:?}");
     assert!(met.leases_refused > 1_000 * runs && met.reads_local > 500 * runs, "{met:?}");
@@ -118,13 +129,20 @@ fn leases_five_ways_clock_read_too_early() {
     });
 }
 
-/// A machine was suspended, and its clock with it: to the leader no time has passed, to the others a second.
+/// A machine was suspended, and its clock with it: to the leader no time has passed, to the others a
+/// second. That breaks the drift bound, so only reads without a lease are safe. This is why a real
+/// node's clock counts suspensions, as in `lease_clock_is_real_time`.
 #[test]
 fn leases_five_ways_suspend() {
-    nothing_old_is_read(|seed| {
+    let schedule = |seed| {
         let leap = |place| (THEN, Fault::Leap { who: Who::Follower(place), nanos: SECOND });
         asked_while(seed, &[cut(THEN, ALONE), leap(0), leap(1)])
-    });
+    };
+    #[cfg(feature = "overlay")]
+    let _one = planted::is_seen(schedule);
+    passes_without_leases(schedule);
+    let failure = (0..8).find_map(|seed| run(&with_leases(schedule(seed)), &Registers).failure);
+    assert_eq!(failure.map(|failure| failure.judge).as_deref(), Some("leases"));
 }
 
 #[cfg(feature = "overlay")]

@@ -80,6 +80,29 @@ pub enum Finding {
         /// The last command before it was written.
         written: u64,
     },
+    /// Two instances have different [timers](skiff_replica::StateMachine::timer) after the same
+    /// sequence of commands.
+    #[error(
+        "the timer is not deterministic: two instances have different timers after command \
+         {number}; derive `timer` from the replicated state, without a clock or a hash map's order"
+    )]
+    #[non_exhaustive]
+    TimersDiffer {
+        /// The number of the last command applied, starting at 1.
+        number: u64,
+    },
+    /// An instance restored from a snapshot has a different timer from the original.
+    #[error(
+        "the snapshot is incomplete: an instance restored after command {restored} has a different \
+         timer after command {number}; look for a field that `timer` reads and the snapshot omits"
+    )]
+    #[non_exhaustive]
+    SnapshotForgetsTimer {
+        /// The number of the last command in the snapshot, starting at 1.
+        restored: u64,
+        /// The number of the last command applied.
+        number: u64,
+    },
 }
 
 /// The likely cause of nondeterminism.

@@ -11,7 +11,7 @@ use skiff_replica::{
 };
 
 use super::finding::{Cause, Finding};
-use crate::{random::mix, world::is_same_content};
+use crate::{checker::timers, random::mix, world::is_same_content};
 
 /// So many commands are tried.
 const COMMANDS: u64 = 300;
@@ -46,6 +46,10 @@ pub(super) fn examine<M: Snapshots>(
             let (first, second) = (words(&first), words(&third));
             return Err(Finding::SnapshotForgets { restored, number, first, second });
         }
+        let timer = one.timer(number)?;
+        if twin.timer(number)? != timer {
+            return Err(Finding::TimersDiffer { number });
+        }
         if number % EVERY == 0 {
             let (first, second) = (one.capture(number)?, twin.capture(number)?);
             if !is_same_content(&first, &second) {
@@ -56,6 +60,12 @@ pub(super) fn examine<M: Snapshots>(
             heir = Subject::new(machine());
             heir.restore(number, &first)?;
             restored = number;
+        }
+        if heir.timer(number)? != timer {
+            return Err(match restored {
+                0 => Finding::TimersDiffer { number },
+                _ => Finding::SnapshotForgetsTimer { restored, number },
+            });
         }
     }
     Ok(())
@@ -116,6 +126,12 @@ impl<M: Snapshots> Subject<M> {
         let answer = answers.pop().map(|(_, answer)| answer.encode());
         let answer = answer.transpose().map_err(|error| fails(error.reason))?;
         Ok(answer.unwrap_or_default())
+    }
+
+    /// The fingerprint of the timer.
+    fn timer(&self, number: u64) -> Result<u64, Finding> {
+        let timer = self.0.timer().map_err(|error| Finding::Fails { number, reason: error.reason });
+        Ok(timers::fingerprint(&timer?))
     }
 
     fn capture(&self, number: u64) -> Result<Bytes, Finding> {

@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skiff_replica::{Index, core::Membership};
+use skiff_replica::{
+    Index,
+    core::{Membership, NodeId},
+};
 
 use super::ledger::Ledger;
 use crate::failure::{Verdict, must};
@@ -18,6 +21,17 @@ impl Members {
     /// An entry was applied that holds these.
     pub(crate) fn applied(&mut self, index: Index, members: &Membership) {
         self.agreed.entry(index).or_insert_with(|| members.clone());
+    }
+
+    /// A membership that was in force between these indexes has one of `ids` as a learner only.
+    pub(crate) fn demoted(&self, ids: [NodeId; 2], (from, to): (Index, Index)) -> Verdict {
+        let first = self.agreed.range(..=from).next_back().map_or(from, |(index, _)| *index);
+        let is_demoted = |members: &Membership| {
+            ids.iter().any(|id| members.learners.contains(id) && !members.is_voter(*id))
+        };
+        must(self.agreed.range(first..=to).any(|(_, members)| is_demoted(members)), || {
+            format!("{} was reported as demoted, but is no learner from {from} to {to}", ids[0])
+        })
     }
 
     /// A snapshot that ends here holds these.

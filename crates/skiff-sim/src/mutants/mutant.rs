@@ -329,4 +329,42 @@ mutants! {
     NameUnchecked,
     /// `OldCopy` is believed from a node that is not in the membership.
     OutsiderBelieved,
+
+    // Leases.
+    /// A follower drops its promise when its connection to the leader closes.
+    PromiseEndsWithConnection,
+    /// A follower whose connection to the leader closes campaigns before its promise ends.
+    CampaignsDespitePromise,
+    /// A node starts without a promise.
+    RestartForgetsPromise,
+    /// A node drops its promise when it adopts a higher term.
+    TermEndsPromise,
+    /// A leader keeps its lease after sending `TimeoutNow`.
+    LeaseOutlivesTransfer,
+    /// A lease runs from the arrival of a reply instead of the start of its round.
+    LeaseFromReply,
+    /// A lease is not shortened by the drift bound.
+    DriftIgnored,
+    /// A peer without leases counts towards a lease.
+    UnpromisedPeerCounts,
+    /// A leader takes its own election timeout for the length of a peer's promise.
+    OwnTimeoutAssumed,
+    /// A leader holds a lease before it has committed an entry in its term.
+    LeaseBeforeNoop,
+    /// A lease read does not wait for the lease's index to be applied.
+    LeaseReadUnapplied,
+
+    // Bounded staleness.
+    /// A node counts as current as soon as it starts the read that confirms this.
+    CurrentBeforeConfirmed,
+
+    // Timers.
+    /// A timer fires up to 10 ms before its time.
+    TimerFiresEarly,
+    /// An idle leader does not record the log time while a timer is set.
+    IdleTimeUnrecorded,
+
+    // Demotion.
+    /// A node does not campaign while its demotion is uncommitted.
+    DemotedNeverCampaigns,
 }

@@ -52,7 +52,7 @@ pub struct Quarry {
 /// Where and how a mutant was detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Seen {
-    /// The seed, if a cluster run detected it.
+    /// The seed, if a random plan detected it.
     pub seed: Option<u64>,
     /// A description of the seed, scenario or crash point.
     pub place: String,
@@ -113,6 +113,7 @@ impl Hunt {
         planted(row.mutant, || ());
         match row.ground {
             Ground::Clusters => self.in_clusters(row, &go_on),
+            Ground::Script(_) if row.scenario().is_some() => self.in_clusters(row, &go_on),
             Ground::Log => self.in_the_log(row, &go_on),
             Ground::Script(script) => self.in_scripts(row, &[script], &go_on),
         }
@@ -120,9 +121,12 @@ impl Hunt {
 
     fn in_clusters(&self, row: &Row, go_on: &(impl Fn() -> bool + Sync)) -> Quarry {
         let mut quarry = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
+        let scenario = row.scenario();
+        let plan = |seed| scenario.map_or_else(|| Self::plan(seed), |it| it.plan(seed));
         while quarry.tried < self.seeds_max {
             let first = quarry.tried;
-            let (seed, failure) = match planted(row.mutant, || self.first_failing(first, go_on)) {
+            let search = || self.first_failing(first, &plan, go_on);
+            let (seed, failure) = match planted(row.mutant, search) {
                 Ok(found) => found,
                 Err(tried) => {
                     quarry.tried = tried;
@@ -130,8 +134,11 @@ impl Hunt {
                 }
             };
             quarry.tried = seed + 1;
-            if run(&Self::plan(seed), &Registers).failure.is_none() {
-                let (seed, place) = (Some(seed), format!("seed {seed}"));
+            if run(&plan(seed), &Registers).failure.is_none() {
+                let (seed, place) = match scenario {
+                    Some(scenario) => (None, format!("{}/{seed}", scenario.name())),
+                    None => (Some(seed), format!("seed {seed}")),
+                };
                 quarry.seen = Some(Seen { seed, place, failure });
                 break;
             }
@@ -144,6 +151,7 @@ impl Hunt {
     fn first_failing(
         &self,
         first: u64,
+        plan: &(impl Fn(u64) -> Plan + Sync),
         go_on: &(impl Fn() -> bool + Sync),
     ) -> Result<(u64, Failure), u64> {
         let next = AtomicU64::new(first);
@@ -155,7 +163,7 @@ impl Hunt {
                 if seed >= self.seeds_max {
                     return;
                 }
-                let Some(failure) = run(&Self::plan(seed), &Registers).failure else { continue };
+                let Some(failure) = run(&plan(seed), &Registers).failure else { continue };
                 stop.store(true, Ordering::Relaxed);
                 let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
                 // Whoever runs a lower seed ends it first.

@@ -104,11 +104,12 @@ pub enum Fault {
         asked: Who,
         /// The member to remove.
         who: Who,
-        /// How long that member keeps running after the request.
+        /// How long that member keeps running after the request. With zero, it is demoted to a
+        /// learner instead of being removed.
         stays: u64,
     },
-    /// A node is added by its address. The generator never produces this fault; it is for plans in
-    /// which new nodes [wait for an invitation](super::Knobs::invited).
+    /// A node is added by its address. This promotes a learner, or admits a new node that
+    /// [waits for an invitation](super::Knobs::invited).
     Invite {
         /// The node that receives the request.
         asked: Who,
@@ -248,10 +249,10 @@ pub enum Reading {
     Linearizable,
     /// Sees the node's local state, which may be stale.
     Local,
-    /// Linearizable by lease, without a quorum round. Leases are not implemented, so the node must
-    /// reject it.
+    /// Linearizable by lease, without a quorum round. A node without
+    /// [leases](super::Feature::Leases) must reject it.
     Lease,
-    /// At most this many milliseconds stale. Rejected like `Lease`.
+    /// At most this many milliseconds stale.
     BoundedStale(u64),
 }
 

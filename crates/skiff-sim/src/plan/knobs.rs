@@ -121,7 +121,8 @@ pub struct Knobs {
     /// Whether a removed node rejoins without a peer list and waits for an invitation.
     #[serde(default)]
     pub invited: bool,
-    /// The minimum message latency.
+    /// The minimum message latency. If it is odd, its last digits select
+    /// [features](super::Feature).
     pub latency_min: u64,
     /// The maximum latency of an ordinary message.
     pub latency_max: u64,

@@ -1,6 +1,6 @@
 //! Members come and go.
 
-use skiff_replica::{Call, Index, Input, MemberChange, Standing, Token};
+use skiff_replica::{Call, Index, Input, Instant, MemberChange, Standing, Token};
 
 use super::{Step, World, clients::Answer};
 use crate::plan::MS;
@@ -36,29 +36,32 @@ impl World<'_, '_> {
     }
 
     fn ask_to_change(&mut self, asked: usize, change: MemberChange) -> Step {
-        let now = self.nodes[asked].clock.shows(self.now);
-        let Some(process) = &mut self.nodes[asked].process else { return Ok(()) };
-        process.calls.push(CHANGE);
-        let token = Token(process.calls.len() as u64);
-        if matches!(change, MemberChange::Replace { .. }) {
+        let Some((token, deadline)) = self.open_change(asked) else { return Ok(()) };
+        if let (MemberChange::Replace { .. }, Some(process)) =
+            (&change, &mut self.nodes[asked].process)
+        {
             process.replaces.push(token);
         }
-        let words = format!("receives request {token}: {change:?}");
-        let call = Call::Change(change);
+        self.trace(asked, |_| format!("receives request {token}: {change:?}"));
+        let input = Input::Call { token, call: Call::Change(change), deadline };
+        self.deliver(asked, super::queue::Event::Asked(Box::new(input)))
+    }
+
+    /// Returns the token and the deadline of a new change request, if the node runs.
+    pub(super) fn open_change(&mut self, asked: usize) -> Option<(Token, Instant)> {
+        let now = self.nodes[asked].clock.shows(self.now);
+        let process = self.nodes[asked].process.as_mut()?;
+        process.calls.push(CHANGE);
         self.judges.called(asked);
-        self.trace(asked, |_| words);
-        let input = Input::Call { token, call, deadline: now.after(PATIENCE) };
-        if let Some(waiting) = self.inbox(asked) {
-            waiting.push(super::queue::Event::Asked(Box::new(input)));
-            return Ok(());
-        }
-        self.step(asked, input);
-        self.drain(asked)
+        Some((Token(process.calls.len() as u64), now.after(PATIENCE)))
     }
 
     /// Whoever asked for a change is told what became of it.
     pub(super) fn change_answered(&mut self, node: usize, token: Token, answer: &Answer) {
         self.trace(node, |_| format!("responds to {token}: {answer:?}"));
+        if matches!(answer, Answer::Response(_)) && self.demotion_succeeded(node, token) {
+            return;
+        }
         let process = self.nodes[node].process.as_ref();
         let replaces = process.is_some_and(|process| process.replaces.contains(&token));
         match answer {
@@ -189,7 +192,7 @@ impl World<'_, '_> {
         let raft = self.nodes[leader].process.as_ref().and_then(|process| process.replica.raft());
         raft.is_some_and(|raft| {
             let members = raft.membership();
-            let leads = members.contains(raft.id());
+            let leads = members.is_voter(raft.id());
             !leads || members.is_joint() || raft.committed_membership().1 != *members
         })
     }

@@ -1,11 +1,15 @@
 //! The clients: they ask, wait, are told, and ask again where it is safe.
 
 use bytes::Bytes;
-use skiff_replica::{Call, CommandError, Consistency, Index, Input, Outcome, Refused, Token};
+use skiff_replica::{
+    Call, CommandError, Consistency, Index, Input, Outcome, Refused, Token, core::Payload,
+    transport::Ask,
+};
 
 use super::{Step, World, churn::CHANGE, orders::Order, queue::Event, sessions::InSession};
 use crate::{
-    plan::{MS, PlannedCall, SECOND},
+    failure::{Failure, must},
+    plan::{MS, PlannedCall, Request, SECOND},
     random::mix,
     workload::Operation,
 };
@@ -26,8 +30,10 @@ pub(crate) struct Attempt {
     pub(super) node: usize,
     pub(super) invoked: u64,
     pub(super) deadline: u64,
-    /// The newest entry known to be committed when it was asked.
+    /// The index that a read must see; otherwise the commit index when it was asked.
     pub(crate) floor: Index,
+    /// The consistency of a read.
+    pub(super) consistency: Consistency,
     pub(super) command: Bytes,
     /// Which command of which client with a session it is, if it is one.
     pub(super) session: Option<InSession>,
@@ -56,6 +62,7 @@ impl Attempt {
             invoked: now,
             deadline: now + patience,
             floor: Index::ZERO,
+            consistency: Consistency::Linearizable,
             command: Bytes::new(),
             session: Some(of),
             read_at: None,
@@ -130,8 +137,10 @@ impl World<'_, '_> {
         call: PlannedCall,
         number: Option<usize>,
         tries: u32,
-    ) -> Result<Option<usize>, crate::Failure> {
+    ) -> Result<Option<usize>, Failure> {
         let attempt = self.attempts.len();
+        let consistency = self.consistency_of(call);
+        let floor = self.floor_of(node, consistency);
         let now = self.nodes[node].clock.shows(self.now);
         let Some(process) = &mut self.nodes[node].process else {
             self.believed_leader = (node + 1) % self.nodes.len();
@@ -154,7 +163,8 @@ impl World<'_, '_> {
             node,
             invoked: self.now,
             deadline: self.now + call.patience,
-            floor: self.judges.newest().index,
+            floor,
+            consistency,
             command: command.clone(),
             session: None,
             read_at: None,
@@ -165,8 +175,9 @@ impl World<'_, '_> {
             is_unknown: false,
         });
         let (deadline, is_ordered) = (now.after(call.patience), call.is_ordered());
+        let is_indexed = call.request() == Request::IndexedCommand;
         let call = if call.read {
-            Call::Read(Consistency::Linearizable)
+            Call::Read(consistency)
         } else {
             self.judges.asked(&command);
             Call::Command(command)
@@ -180,14 +191,12 @@ impl World<'_, '_> {
         });
         let event = match call {
             Call::Command(command) if is_ordered => Event::Submitted { token, command, deadline },
+            Call::Command(command) if is_indexed => {
+                Event::Requested { token, ask: Box::new(Ask::IndexedCommand(command)), deadline }
+            }
             call => Event::Asked(Box::new(Input::Call { token, call, deadline })),
         };
-        if let Some(waiting) = self.inbox(node) {
-            waiting.push(event);
-            return Ok(Some(attempt));
-        }
-        self.take(node, event)?;
-        self.drain(node)?;
+        self.deliver(node, event)?;
         Ok(Some(attempt))
     }
 
@@ -240,12 +249,16 @@ impl World<'_, '_> {
                 if is_response { Progress::Answered } else { Progress::Refused };
             return self.session_answered(of, node, answer);
         }
+        if attempt.consistency == Consistency::Lease {
+            self.lease_read_answered(node, &answer)?;
+        }
         if let Some(order) = attempt.order {
             return self.ordered(number, order, answer);
         }
         match answer {
             Answer::Response(response) => {
                 self.attempts[number].state = Progress::Answered;
+                let response = self.without_index(&attempt, response)?;
                 if !attempt.read {
                     self.judges.answered(&attempt.command)?;
                     self.reached.commands_answered += 1;
@@ -261,6 +274,45 @@ impl World<'_, '_> {
                 self.refused(number, &attempt, refused)
             }
         }
+    }
+
+    fn is_indexed(&self, attempt: &Attempt) -> bool {
+        attempt.call.is_some_and(|call| self.plan.calls[call].request() == Request::IndexedCommand)
+    }
+
+    /// Gives an indexed command that completes locally the form of a forwarded one.
+    pub(super) fn with_index(
+        &self,
+        node: usize,
+        token: Token,
+        index: Index,
+        response: Bytes,
+    ) -> Bytes {
+        if self.attempt_of(node, token).is_some_and(|attempt| self.is_indexed(attempt)) {
+            [&index.0.to_le_bytes(), &response[..]].concat().into()
+        } else {
+            response
+        }
+    }
+
+    /// Checks and removes the index that precedes the response to an indexed command.
+    fn without_index(&mut self, attempt: &Attempt, response: Bytes) -> Result<Bytes, Failure> {
+        if !self.is_indexed(attempt) {
+            return Ok(response);
+        }
+        let Some(index) = response.first_chunk().map(|it| Index(u64::from_le_bytes(*it))) else {
+            return Err(self.failure("answers", "a response lacks its index".to_owned()));
+        };
+        let is_there = self.reference.entry(index).is_some_and(
+            |entry| matches!(&entry.payload, Payload::Command(it) if *it == attempt.command),
+        );
+        let found =
+            must(is_there, || format!("a command returned index {index}, but is not there"));
+        self.judges.if_honest("answers", found)?;
+        self.coverage.indexed_commands += 1;
+        self.coverage.indexed_forwarded +=
+            u64::from(self.raft_of(attempt.node).is_some_and(|raft| !raft.is_leader()));
+        Ok(response.slice(size_of::<u64>()..))
     }
 
     /// A command has succeeded. If it is ordered, it must be in its place in the log.
@@ -324,7 +376,9 @@ impl World<'_, '_> {
 
     /// What a client knows in the end.
     fn remember(&mut self, attempt: &Attempt, answer: Option<Bytes>) {
-        if attempt.read && answer.is_none() {
+        let is_linearizable =
+            matches!(attempt.consistency, Consistency::Linearizable | Consistency::Lease);
+        if attempt.read && (answer.is_none() || !is_linearizable) {
             return;
         }
         self.history.push(Operation {

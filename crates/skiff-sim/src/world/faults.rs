@@ -3,7 +3,7 @@
 use skiff_wal::disk::{Disk, sim::SimDisk};
 
 use super::{Step, World, queue::Event};
-use crate::plan::{Cut, Damage, Fault, Lie, Mode, Point, Who};
+use crate::plan::{Cut, DEMOTION, Damage, Fault, Lie, Mode, Point, Who};
 
 impl World<'_, '_> {
     /// Whom this strikes now.
@@ -64,6 +64,7 @@ impl World<'_, '_> {
             Fault::Leap { who, nanos } => {
                 let node = self.find(who);
                 self.reached.leaps += 1;
+                self.leaped = self.leaped.saturating_add(nanos);
                 self.nodes[node].clock.leap(nanos);
                 self.trace(node, |_| format!("clock jumps forward by {nanos} ns"));
                 if let Some(waiting) = self.inbox(node) {
@@ -111,6 +112,9 @@ impl World<'_, '_> {
             Fault::SlowDisks { each, nanos } => {
                 let until = until(nanos);
                 self.nodes.iter_mut().for_each(|node| node.slow = (each, until));
+            }
+            Fault::Remove { asked, who, stays: DEMOTION } => {
+                return self.ask_to_demote(self.find(asked), self.find(who));
             }
             Fault::Remove { asked, who, stays } => {
                 let (asked, node) = (self.find(asked), self.find(who));

@@ -40,7 +40,7 @@ impl World<'_, '_> {
     }
 
     /// Whether a node is a voter, as its leader knows.
-    fn has_a_vote(&self, leader: usize, node: usize) -> bool {
+    pub(super) fn has_a_vote(&self, leader: usize, node: usize) -> bool {
         let process = self.nodes[leader].process.as_ref();
         let raft = process.and_then(|process| process.replica.raft());
         let id = self.judges.ledgers[node].node;

@@ -1,14 +1,14 @@
 //! Faults end; a majority is left alone, and must make progress in a few election timeouts.
 
-use skiff_replica::Call;
+use skiff_replica::{Call, Index};
 
 use super::{
     Step, World, clients::Progress, handing::Handing, millis, orders::Order, queue::Event,
-    stalls::Trial, steady::Steady,
+    stalls::Trial, steady::Steady, timers::TimerTrial,
 };
 use crate::{
     checker::commit_delay::CommitDelay,
-    plan::{Ailment, MS, Mode, PlannedCall, SECOND},
+    plan::{Ailment, Feature, MS, Mode, PlannedCall, SECOND},
 };
 
 /// An election timeout, the longest.
@@ -52,6 +52,13 @@ pub(super) struct Healing {
     pub(super) commit_delay: CommitDelay,
     /// The test of stalled state machines, once it has started.
     pub(super) trial: Option<Trial>,
+    pub(super) timer_trial: TimerTrial,
+    /// Since when the leader's timer is due, and how many timers had fired by then.
+    pub(super) overdue: Option<(u64, u64)>,
+    /// When the cluster was first healthy under a leader with too low a priority.
+    outranked_since: Option<u64>,
+    /// The index that all must apply, if a timer keeps appending entries.
+    target: Option<Index>,
     /// In the end leadership is handed over.
     pub(super) handing: Option<Handing>,
     /// Calls that were made since a leader was found.
@@ -66,6 +73,7 @@ impl Healing {
     pub(super) fn begin_again(&mut self, now: u64) {
         (self.command, self.read, self.steady) = (None, None, None);
         (self.commit_delay, self.trial) = (CommitDelay::default(), None);
+        (self.overdue, self.outranked_since, self.target) = (None, None, None);
         self.asked.clear();
         (self.sends, self.wakes) = (0, 0);
         self.until = now.max(self.late) + TIMEOUTS * TIMEOUT;
@@ -190,6 +198,10 @@ impl World<'_, '_> {
         if let Some(steady) = self.healing.steady {
             return self.is_steady(steady);
         }
+        if self.continue_timer_trial()? {
+            self.queue.push(self.now + EVERY, 0, 0, Event::Probe);
+            return Ok(());
+        }
         if let Some(missing) = self.missing()? {
             if self.now > self.healing.until {
                 let waited = millis(self.now - self.healing.since);
@@ -201,8 +213,29 @@ impl World<'_, '_> {
             return Ok(());
         }
         let leader = self.leader().unwrap_or_default();
-        self.settle(leader);
+        if self.is_outranked(leader) {
+            self.await_placement()?;
+        } else if !self.begin_timer_trial(leader)? {
+            self.coverage.leaders_placed += u64::from(self.plan.knobs.has(Feature::Priorities));
+            self.settle(leader);
+        }
         self.queue.push(self.now + EVERY, 0, 0, Event::Probe);
+        Ok(())
+    }
+
+    /// The cluster is healthy, but leadership has yet to move to a higher priority.
+    fn await_placement(&mut self) -> Step {
+        let since = *self.healing.outranked_since.get_or_insert(self.now);
+        if self.now > since + self.placement_patience() {
+            let text = format!(
+                "a voter has had a higher priority than the leader for {} ms: {}",
+                millis(self.now - since),
+                self.describe()
+            );
+            return Err(self.failure("liveness", text));
+        }
+        // The transfer interrupts progress once more.
+        self.healing.until = self.healing.until.max(self.now + TIMEOUTS * TIMEOUT);
         Ok(())
     }
 
@@ -256,7 +289,9 @@ impl World<'_, '_> {
             return Ok(Some("a removed node has not learned of its removal"));
         }
         let last = self.last(leader);
-        if !self.healing.left.iter().all(|node| self.applied(*node) == last) {
+        self.healing.target = self.timer_of(leader).and(self.healing.target.or(last));
+        let applied = self.healing.target.or(last)..=last;
+        if !self.healing.left.iter().all(|node| applied.contains(&self.applied(*node))) {
             self.give_a_command_if_waited_for(leader);
             return Ok(Some("some nodes have not applied all entries"));
         }
@@ -293,13 +328,16 @@ impl World<'_, '_> {
             return Ok(attempt);
         }
         let seed = crate::random::mix(self.plan.seed ^ self.now);
-        let each = match self.healing.ailment {
-            Ailment::SlowDisks(each) => each,
-            _ => 0,
-        };
-        let patience = PATIENCE + WRITES * each;
-        let call = PlannedCall { at: self.now, seed, read, patience };
+        let call = PlannedCall { at: self.now, seed, read, patience: self.probe_patience() };
         self.ask(node, call, None, 0)
+    }
+
+    /// How long a command may take after the fault phase.
+    pub(super) const fn probe_patience(&self) -> u64 {
+        match self.healing.ailment {
+            Ailment::SlowDisks(each) => PATIENCE + WRITES * each,
+            _ => PATIENCE,
+        }
     }
 
     fn is_answered(&self, attempt: Option<usize>) -> bool {
@@ -315,11 +353,11 @@ impl World<'_, '_> {
         }
     }
 
-    fn last(&self, node: usize) -> Option<skiff_replica::Index> {
+    fn last(&self, node: usize) -> Option<Index> {
         Some(self.nodes[node].process.as_ref()?.replica.raft()?.last().index)
     }
 
-    fn applied(&self, node: usize) -> Option<skiff_replica::Index> {
+    fn applied(&self, node: usize) -> Option<Index> {
         Some(self.nodes[node].process.as_ref()?.applier.applied())
     }
 
@@ -353,6 +391,7 @@ impl World<'_, '_> {
         self.place_sessions();
         if self.healing.steady.is_some() {
             self.check_equal()?;
+            self.check_demotions()?;
         }
         let judged = if self.judges.lenient { Ok(()) } else { self.workload.judge(&self.history) };
         judged.map_err(|text| self.failure("linearizable", text))

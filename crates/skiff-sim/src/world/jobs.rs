@@ -477,6 +477,7 @@ impl World<'_, '_> {
                 let restored = process.applier.restore(&content, *mark);
                 let result = restored.map_err(|error| error.to_string());
                 self.judges.restored(node, index);
+                self.report_timer(node, result.is_ok())?;
                 self.step(node, Input::Restored { result });
             }
             Job::RestoreSnapshot { position, node: id } => self.restore(node, position, id)?,
@@ -546,6 +547,7 @@ impl World<'_, '_> {
                     let response = response
                         .map_err(|error| self.failure("state_machine", error.to_string()))?;
                     self.judges.applied(node, entry, Some(&response))?;
+                    let response = self.with_index(node, token, entry.index, response);
                     self.tell(node, token, Ok(response))?;
                 }
                 Payload::Session(bytes) => {
@@ -558,6 +560,7 @@ impl World<'_, '_> {
                 _ => self.judges.applied(node, entry, None)?,
             }
         }
+        self.report_timer(node, true)?;
         self.step(node, Input::Applied { index });
         Ok(())
     }

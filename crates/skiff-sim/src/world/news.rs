@@ -74,6 +74,7 @@ impl World<'_, '_> {
             Told::MachineStalled { .. } | Told::MachineResumed => {
                 self.stall_reported(node, event)?
             }
+            Told::TimerFailed { reason, .. } => self.timer_failed(node, reason)?,
             Told::SlowDisk { .. } => self.reached.slow_disks += 1,
             Told::TransferStarted { .. } => self.reached.transfers += 1,
             Told::TransferDone { .. } => self.reached.transfers_done += 1,

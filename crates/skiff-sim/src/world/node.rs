@@ -10,11 +10,11 @@ use skiff_replica::{
 use skiff_wal::{Log, Lost, Options, Reader, disk::sim::SimDisk};
 
 use super::{
-    clock::Clock, corruption::TailEvidence, orders::Leave, queue::Event, snapshots::SnapshotJob,
-    supply::ReceivedOffer,
+    clock::Clock, corruption::TailEvidence, orders::Leave, placement::Demotion, queue::Event,
+    snapshots::SnapshotJob, supply::ReceivedOffer,
 };
 use crate::{
-    checker::{stalls::Stalls, submission_order::SubmissionOrder},
+    checker::{stalls::Stalls, submission_order::SubmissionOrder, timers::Timer},
     erased::AnyApplier,
     kept::Store,
     plan::Point,
@@ -100,6 +100,10 @@ pub(crate) struct Process {
     pub(crate) calls: Vec<usize>,
     /// Those of them that want a member replaced.
     pub(crate) replaces: Vec<Token>,
+    /// Those that want a member demoted.
+    pub(crate) demotions: Vec<(Token, Demotion)>,
+    /// The timer that the replica was last given.
+    pub(crate) timer: Timer,
     pub(crate) order: SubmissionOrder,
     /// The attempt of the latest ordered command.
     pub(crate) last_ordered: Option<usize>,
@@ -200,6 +204,8 @@ impl Process {
             wrong_at_exit: None,
             calls: Vec::new(),
             replaces: Vec::new(),
+            demotions: Vec::new(),
+            timer: None,
             order: SubmissionOrder::default(),
             last_ordered: None,
             stalls: Stalls::default(),

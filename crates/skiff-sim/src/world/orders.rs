@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, EntryPosition, Fate, Index, Input, Refused, Term, Token, TransferError,
+    Call, Consistency, EntryPosition, Fate, Index, Input, Refused, Term, Token, TransferError,
     core::{NodeId, Raft, TransferFailure},
 };
 
@@ -16,7 +16,7 @@ use super::{
 use crate::{
     checker::transfers::SLACK,
     failure::Failure,
-    plan::{Mode, Reading, SECOND, Successor},
+    plan::{Mode, SECOND, Successor},
 };
 
 /// A node that was told to stop must have done so after so many election timeouts.
@@ -35,8 +35,8 @@ pub(crate) enum Order {
     Snapshot { floor: Index },
     /// Something of the backup of this number.
     Copy(usize),
-    /// That it reads in this way.
-    Read(Reading),
+    /// A read that is not part of the history.
+    Read,
     /// That all machines are compared.
     Compare,
 }
@@ -100,6 +100,8 @@ impl World<'_, '_> {
         patience: u64,
     ) -> Result<Option<usize>, Failure> {
         let attempt = self.attempts.len();
+        let consistency = if let Call::Read(it) = call { it } else { Consistency::Linearizable };
+        let floor = self.floor_of(node, consistency);
         let deadline = self.nodes[node].clock.shows(self.now).after(patience);
         let Some(process) = &mut self.nodes[node].process else { return Ok(None) };
         process.calls.push(attempt);
@@ -113,7 +115,8 @@ impl World<'_, '_> {
             node,
             invoked: self.now,
             deadline: self.now + patience,
-            floor: self.judges.newest().index,
+            floor,
+            consistency,
             command: Bytes::new(),
             session: None,
             read_at: None,
@@ -141,7 +144,8 @@ impl World<'_, '_> {
         match (order, answer) {
             (Order::Snapshot { floor }, answer) => self.snapshot_answered(node, floor, answer),
             (Order::Copy(number), answer) => self.copy_answered(number, answer),
-            (Order::Read(how), answer) => self.read_answered(node, how, &answer),
+            // It was checked when it was served.
+            (Order::Read, _) => Ok(()),
             // A machine that is wrong ends its node, whatever is told.
             (Order::Compare, _) => Ok(()),
             (Order::Transfer { to, term }, Answer::Response(_)) => {

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     checker::ledger::Left,
     failure::Failure,
-    plan::{Damage, Fault, Forming, MS, Mode, Point},
+    plan::{Damage, Fault, Forming, MS, Mode, NodeSettings, Point},
     random::mix,
 };
 
@@ -84,6 +84,7 @@ impl World<'_, '_> {
     /// A process begins to do what its replica wants.
     pub(super) fn begin(&mut self, node: usize) -> Step {
         self.nodes[node].is_hurt = false;
+        self.report_timer(node, true)?;
         self.schedule_record(node);
         self.tell_peers(node);
         if self.plan.knobs.reserve_bytes.is_some() {
@@ -136,7 +137,9 @@ impl World<'_, '_> {
         let (state, start) = (&self.nodes[node], start.or_lost(OnLostData::Mend));
         let draw = mix(self.plan.seed ^ mix((node as u64) << 32 ^ state.starts));
         let instance = u128::from(mix(draw)) << 64 | u128::from(draw);
-        let config = self.plan.knobs.config(draw);
+        let NodeSettings { policy, min_election_timeout } = self.settings[node];
+        let mut config = self.plan.knobs.config(draw);
+        config.min_election_timeout = min_election_timeout.unwrap_or(config.min_election_timeout);
         let mut settings = self.workload.settings(config, mix(draw ^ 7), instance);
         settings.address = self.address(node);
         settings.named = true;
@@ -154,7 +157,7 @@ impl World<'_, '_> {
         }
         settings.reserve_bytes = self.plan.knobs.reserve_bytes.unwrap_or_default();
         let now = state.clock.shows(self.now);
-        Replica::with_policy(now, settings, self.policy, start).map_err(|error| error.to_string())
+        Replica::with_policy(now, settings, policy, start).map_err(|error| error.to_string())
     }
 
     fn tell_peers(&mut self, node: usize) {

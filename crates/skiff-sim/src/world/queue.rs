@@ -1,9 +1,9 @@
 //! What is still to happen, in order of time.
 
-use std::{cmp::Ordering, collections::BinaryHeap};
+use std::{cmp::Reverse, collections::BinaryHeap};
 
 use bytes::Bytes;
-use skiff_replica::{Input, Instant, LinkId, Token, core::LoadId};
+use skiff_replica::{Input, Instant, LinkId, Token, core::LoadId, transport::Ask};
 
 /// Something that happens to the world, or to one node.
 #[derive(Clone, Debug)]
@@ -56,6 +56,8 @@ pub(crate) enum Event {
     Asked(Box<Input>),
     /// An ordered command reaches the node.
     Submitted { token: Token, command: Bytes, deadline: Instant },
+    /// A request for `Replica::ask` reaches the node.
+    Requested { token: Token, ask: Box<Ask>, deadline: Instant },
     /// Somebody wants to know what became of a command whose outcome was unknown.
     AskAfterwards(usize),
     /// Somebody who makes a backup asks for the next piece.
@@ -74,7 +76,6 @@ pub(crate) enum Event {
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
     pub(crate) at: u64,
-    sequence: u64,
     pub(crate) node: usize,
     /// An event for another run of the node is of the past. Zero: for any.
     pub(crate) run: u32,
@@ -83,42 +84,31 @@ pub(crate) struct Item {
 
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    heap: BinaryHeap<Item>,
+    /// The time, sequence number and slot of each item. Items are large, so they do not move.
+    heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    slots: Vec<Option<Item>>,
+    free: Vec<usize>,
     sequence: u64,
 }
 
 impl Queue {
     pub(crate) fn push(&mut self, at: u64, node: usize, run: u32, event: Event) {
         self.sequence += 1;
-        self.heap.push(Item { at, sequence: self.sequence, node, run, event });
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.slots[slot] = Some(Item { at, node, run, event });
+        self.heap.push(Reverse((at, self.sequence, slot)));
     }
 
     pub(crate) fn pop(&mut self) -> Option<Item> {
-        self.heap.pop()
+        let Reverse((_, _, slot)) = self.heap.pop()?;
+        self.free.push(slot);
+        self.slots[slot].take()
     }
 
     pub(crate) fn len(&self) -> usize {
         self.heap.len()
-    }
-}
-
-impl PartialEq for Item {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl Eq for Item {}
-
-impl PartialOrd for Item {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Item {
-    /// The earliest is the greatest: the heap gives that first.
-    fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.sequence).cmp(&(self.at, self.sequence))
     }
 }

@@ -1,9 +1,16 @@
 //! Reads, of each kind there is, and at whoever may believe to lead.
 
-use skiff_replica::{Call, Consistency, Index, Refused, Token, core::Raft};
+use skiff_replica::{Call, Consistency, Index, Instant, Refused, Token, core::Raft};
 
 use super::{Step, World, clients::Answer, orders::Order};
-use crate::plan::{Reading, SECOND};
+use crate::{
+    failure::must,
+    plan::{Feature, MS, PlannedCall, Reading, Request, SECOND},
+    random::mix,
+};
+
+/// The bounds of planned bounded-staleness reads, in milliseconds.
+const MAX_AGES: [u64; 6] = [0, 10, 50, 200, 500, 2_000];
 
 impl From<Reading> for Consistency {
     fn from(how: Reading) -> Self {
@@ -23,7 +30,36 @@ impl World<'_, '_> {
         let leads = process.and_then(|it| it.replica.raft()).is_some_and(Raft::is_leader);
         let is_deposed = leads && self.leader() != Some(node);
         self.reached.reads_at_deposed += u64::from(is_deposed);
-        self.order(node, Order::Read(how), Call::Read(how.into()), SECOND).map(drop)
+        self.order(node, Order::Read, Call::Read(how.into()), SECOND).map(drop)
+    }
+
+    /// The consistency of a planned read. Its seed selects the bound.
+    pub(super) fn consistency_of(&self, call: PlannedCall) -> Consistency {
+        let choice = |count: usize| usize::try_from(mix(call.seed) % count as u64).unwrap_or(0);
+        match call.request() {
+            Request::LeaseRead => Consistency::Lease,
+            Request::StaleRead => Consistency::BoundedStale(MAX_AGES[choice(MAX_AGES.len())]),
+            // An old index, the newest, or one that is not committed yet.
+            Request::ReadAtLeast => {
+                let newest = self.judges.newest().index.0;
+                Consistency::AtLeast(Index([newest / 2, newest, newest, newest + 2][choice(4)]))
+            }
+            Request::Command | Request::IndexedCommand | Request::Read => Consistency::Linearizable,
+        }
+    }
+
+    /// The index that a read must see if it begins now.
+    pub(super) fn floor_of(&self, node: usize, consistency: Consistency) -> Index {
+        match consistency {
+            Consistency::Local => Index::ZERO,
+            Consistency::AtLeast(index) => index,
+            Consistency::BoundedStale(ms) => {
+                let clock = self.nodes[node].clock;
+                let shown = clock.shows(self.now).0.saturating_sub(ms.saturating_mul(MS));
+                self.judges.committed_before(clock.when(Instant(shown)))
+            }
+            _ => self.judges.newest().index,
+        }
     }
 
     /// The highest index that the node has applied under its current ID.
@@ -42,8 +78,10 @@ impl World<'_, '_> {
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
         let Some(attempt) = self.attempt_of(node, token) else { return Ok(()) };
         let (seed, applied) = (attempt.seed, process.applier.applied());
-        let is_local = attempt.order == Some(Order::Read(Reading::Local));
-        let floor = if is_local { Index::ZERO } else { attempt.floor };
+        let (floor, consistency) = (attempt.floor, attempt.consistency);
+        // A round trip takes time.
+        let is_immediate = attempt.invoked == self.now
+            && process.replica.raft().is_some_and(|raft| raft.membership().voters.len() > 1);
         // A restart hides nothing that the node had applied, unless its disk lost it.
         let before = self.applied_before(node);
         if applied < before && !self.nodes[node].is_damaged {
@@ -59,35 +97,56 @@ impl World<'_, '_> {
         if let Some(attempt) = self.attempt_mut(node, token) {
             attempt.read_at = Some(applied);
         }
-        self.reached.reads_served += u64::from(!is_local);
-        self.reached.reads_by_followers += u64::from(!leads && !is_local);
-        self.reached.reads_local += u64::from(is_local);
+        match consistency {
+            Consistency::Local => self.reached.reads_local += 1,
+            Consistency::AtLeast(_) => self.coverage.reads_at_least += 1,
+            Consistency::BoundedStale(_) => {
+                self.coverage.stale_reads += u64::from(is_immediate && !leads);
+            }
+            _ => {
+                self.reached.reads_served += 1;
+                self.reached.reads_by_followers += u64::from(!leads);
+                self.coverage.lease_reads +=
+                    u64::from(is_immediate && consistency == Consistency::Lease);
+            }
+        }
         self.answered(node, token, Answer::Response(answer))
     }
 
-    /// Whoever asked a node to read in a certain way is told.
-    pub(super) fn read_answered(&mut self, node: usize, how: Reading, answer: &Answer) -> Step {
-        let is_lease = matches!(how, Reading::Lease | Reading::BoundedStale(_));
-        let refused = match answer {
-            Answer::Response(_) if is_lease => {
-                let text = format!("n{node} served a lease read without a lease");
-                return Err(self.failure("reads", text));
-            }
-            Answer::Response(_) => return Ok(()),
-            Answer::Refused(refused) => refused,
-        };
-        // What it is refused for first: the node stops or leads no more, or the time was up while it stood still.
-        let otherwise = matches!(
-            refused,
-            Refused::Stopped { .. } | Refused::Timeout { .. } | Refused::NotLeader { .. }
-        );
-        let unsupported = matches!(refused, Refused::Unsupported { .. });
-        if is_lease && !otherwise && !unsupported {
-            let text =
-                format!("n{node} rejected a lease read with an unexpected error: {refused:?}");
-            return Err(self.failure("reads", text));
+    /// Under a steady leader, each node that tracks its staleness keeps confirming its state.
+    pub(super) fn check_freshness(&self) -> Step {
+        if !self.plan.knobs.has(Feature::Staleness) {
+            return Ok(());
         }
-        self.reached.leases_refused += u64::from(unsupported);
-        Ok(())
+        self.healing.left.iter().try_for_each(|node| {
+            let state = &self.nodes[*node];
+            let current_at = state.process.as_ref().and_then(|it| it.replica.current_at());
+            let age = state.clock.shows(self.now).since(current_at.unwrap_or_default());
+            let found = must(age <= self.probe_patience(), || {
+                format!("without any fault, n{node} has not confirmed its state for {age} ns")
+            });
+            self.judges.if_honest("reads", found)
+        })
+    }
+
+    /// A node must refuse a lease read as unsupported if and only if it has no leases.
+    pub(super) fn lease_read_answered(&mut self, node: usize, answer: &Answer) -> Step {
+        let has_leases = self.settings[node].policy.lease_drift_ppm.is_some();
+        let is_expected = match answer {
+            Answer::Refused(Refused::Unsupported { .. }) => {
+                self.reached.leases_refused += 1;
+                !has_leases
+            }
+            // The node stops, or the deadline passed during a pause.
+            Answer::Refused(
+                Refused::Stopped { .. } | Refused::Timeout { .. } | Refused::NotLeader { .. },
+            ) => true,
+            Answer::Response(_) | Answer::Refused(_) => has_leases,
+        };
+        let found = must(is_expected, || {
+            let setting = if has_leases { "enabled" } else { "disabled" };
+            format!("n{node} has leases {setting}, but answered a lease read with {answer:?}")
+        });
+        self.judges.named("reads", found)
     }
 }

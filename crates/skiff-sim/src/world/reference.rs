@@ -30,6 +30,11 @@ impl Reference {
         Index(GENESIS.index.0 + self.entries.len() as u64)
     }
 
+    /// The entry that was applied at `index`.
+    pub(super) fn entry(&self, index: Index) -> Option<&Entry> {
+        self.entries.get(usize::try_from(index.0.checked_sub(GENESIS.index.next().0)?).ok()?)
+    }
+
     /// Some node has applied these.
     pub(super) fn note(&mut self, instance: InstanceId, entries: &[Entry]) {
         self.instance = instance;

@@ -42,6 +42,7 @@ fn body(body: &Body) -> String {
         }
         Body::Answer(answer) => format!("Answer {}, ok: {}", answer.id, answer.result.is_ok()),
         Body::Progress { applied, is_reply } => format!("Progress {applied}, reply: {is_reply}"),
+        Body::Profile(profile) => format!("{profile:?}"),
         _ => "other message".to_owned(),
     }
 }

@@ -210,6 +210,7 @@ impl World<'_, '_> {
             if !may_fail {
                 return Err(self.failure("snapshots", words.clone()));
             }
+            self.report_timer(node, false)?;
             self.step(node, Input::Restored { result });
             return Ok(());
         }
@@ -227,6 +228,7 @@ impl World<'_, '_> {
         } else {
             self.judges.restored(node, position.index);
         }
+        self.report_timer(node, true)?;
         self.step(node, Input::Restored { result });
         Ok(())
     }

@@ -38,10 +38,6 @@ enum Stage {
 }
 
 impl World<'_, '_> {
-    fn raft_of(&self, node: usize) -> Option<&Raft> {
-        self.nodes[node].process.as_ref()?.replica.raft()
-    }
-
     /// A node's state machine finishes no job until then, or until the fault phase ends.
     pub(super) fn stick_machine(&mut self, node: usize, until: u64) {
         self.trace(node, |_| "state machine is stuck".to_owned());

@@ -17,6 +17,8 @@ const ROOMY: usize = 2_000;
 const SENDS_MAX: u64 = 200;
 /// So often its clock may wake it. It is about five times what was ever seen.
 const WAKES_MAX: u64 = 50;
+/// Each node may send so many more messages, and wake so often more, for each timer that fires.
+const PER_TIMER: u64 = 4;
 /// A disk that stands still does so for this long.
 const STUCK: u64 = 3600 * SECOND;
 
@@ -27,6 +29,8 @@ pub(super) struct Steady {
     /// The highest term of all when it was found.
     term: Term,
     until: u64,
+    /// How many timers had fired when it was found.
+    fired: u64,
     next_call: u64,
 }
 
@@ -86,7 +90,8 @@ impl World<'_, '_> {
         }
         let term = self.highest_term();
         let until = self.now + TIMEOUTS * TIMEOUT;
-        self.healing.steady = Some(Steady { leader, term, until, next_call: self.now });
+        let fired = self.judges.timers.fired;
+        self.healing.steady = Some(Steady { leader, term, until, fired, next_call: self.now });
     }
 
     /// Whether there is a commit interval, and nothing else that could delay a commit index.
@@ -138,10 +143,12 @@ impl World<'_, '_> {
     }
 
     /// Whether no more was said, and nobody more often awake, than there was reason for.
-    fn is_quiet(&self) -> Step {
+    fn is_quiet(&self, steady: Steady) -> Step {
+        let fired = self.judges.timers.fired - steady.fired;
         let times = self.nodes.len() as u64 * TIMEOUTS;
         let (sends, wakes) = (self.healing.sends, self.healing.wakes);
-        if sends > SENDS_MAX * times || wakes > WAKES_MAX * times {
+        let by_timers = PER_TIMER * fired * self.nodes.len() as u64;
+        if sends > SENDS_MAX * times + by_timers || wakes > WAKES_MAX * times + by_timers {
             let text = format!(
                 "without any fault, the nodes sent {sends} messages and woke {wakes} times"
             );
@@ -172,12 +179,14 @@ impl World<'_, '_> {
             );
             return Err(self.failure("liveness", text));
         }
+        self.look_at_overdue_timer(leader.unwrap_or(steady.leader))?;
         if self.now >= steady.until {
             let changed = leader != Some(steady.leader) || term != steady.term;
             if !changed {
                 self.is_served()?;
+                self.check_freshness()?;
             }
-            self.is_quiet()?;
+            self.is_quiet(steady)?;
             self.resolve_doubts()?;
             return self.begin_to_hand_over(steady.leader);
         }

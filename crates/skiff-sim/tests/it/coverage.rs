@@ -74,7 +74,7 @@ fn pages_are_destroyed_and_the_last_batch_is_corrupted() {
 
 /// `SKIFF_FIRST` and `SKIFF_SEEDS` select other seeds.
 #[test]
-fn ordered_commands_stalls_and_delayed_commits_are_reached() {
+fn every_extension_is_reached() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let (first, count) = (number("SKIFF_FIRST", 0), Some(number("SKIFF_SEEDS", 60)));
     let all = Campaign { first, count, mode: None, nodes: None, nanos: 10 * SECOND, canary: false };
@@ -90,6 +90,16 @@ fn ordered_commands_stalls_and_delayed_commits_are_reached() {
         coverage.stall_transfers,
         coverage.stalls_of_all,
         coverage.commits_delayed,
+        coverage.lease_reads,
+        coverage.stale_reads,
+        coverage.reads_at_least,
+        coverage.indexed_commands,
+        coverage.indexed_forwarded,
+        coverage.timers_fired,
+        coverage.timer_trials,
+        coverage.demotions,
+        coverage.leader_demotions,
+        coverage.leaders_placed,
     ];
     assert!(!counts.contains(&0), "{coverage:?}");
 }

@@ -17,5 +17,6 @@ mod invitations;
 mod linearizability;
 mod mutants;
 mod pitfalls;
+mod scenarios;
 mod slips;
 mod users;

@@ -5,11 +5,11 @@ use std::{
     collections::{BTreeMap, HashMap, HashSet},
     process::Command,
     sync::{Arc, Mutex},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use serde::{Deserialize, Serialize};
-use skiff_replica::{At, StateMachine};
+use skiff_replica::{At, LogTime, StateMachine};
 use skiff_sim::{Cause, Check, Dice, Finding};
 
 use crate::program;
@@ -61,6 +61,67 @@ impl StateMachine for Drawn {
 #[test]
 fn the_time_and_the_random_number_of_the_log_are_sound() {
     assert!(Check::new(Drawn::default, number).seeds(20).run().is_ok());
+}
+
+/// Ticks every 5 ms after its first command. `FLAW` selects a bug in its timer.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Ticker<const FLAW: u8> {
+    last: Option<u64>,
+    #[serde(skip)]
+    delay: u64,
+}
+
+const SOUND: u8 = 0;
+const READS_A_SKIPPED_FIELD: u8 = 1;
+const READS_ITS_ADDRESS: u8 = 2;
+const NEVER_MOVES: u8 = 3;
+
+impl<const FLAW: u8> StateMachine for Ticker<FLAW> {
+    /// Zero is the tick, which clients also send.
+    type Command = u64;
+    type Response = ();
+
+    fn apply(&mut self, command: u64, at: At) {
+        if self.last.is_none() || (command == 0 && FLAW != NEVER_MOVES) {
+            self.last = Some(at.time.0);
+        }
+        self.delay += 1;
+    }
+
+    fn timer(&self) -> Option<(LogTime, u64)> {
+        let extra = match FLAW {
+            READS_A_SKIPPED_FIELD => self.delay,
+            READS_ITS_ADDRESS => std::ptr::from_ref(self).addr() as u64,
+            _ => 0,
+        };
+        Some((LogTime(self.last? + extra) + Duration::from_millis(5), 0))
+    }
+}
+
+#[test]
+fn a_periodic_timer_runs_and_passes() {
+    let seeds = std::env::var("SKIFF_SEEDS").map_or(6, |it| it.parse().unwrap());
+    let passed = Check::new(Ticker::<SOUND>::default, number).seeds(seeds).run().unwrap();
+    let reached = passed.reached;
+    assert!(reached.commits > reached.commands_answered + 300 * seeds, "{reached:?}");
+}
+
+#[test]
+fn a_timer_that_differs_between_instances_is_found() {
+    let found = Check::new(Ticker::<READS_ITS_ADDRESS>::default, number).run().unwrap_err();
+    assert!(matches!(found, Finding::TimersDiffer { number: 1, .. }), "{found}");
+}
+
+#[test]
+fn a_timer_that_a_restore_changes_is_found() {
+    let found = Check::new(Ticker::<READS_A_SKIPPED_FIELD>::default, number).run().unwrap_err();
+    assert!(matches!(found, Finding::SnapshotForgetsTimer { restored: 25, .. }), "{found}");
+}
+
+#[test]
+fn a_timer_that_its_command_never_moves_is_found() {
+    let found = Check::new(Ticker::<NEVER_MOVES>::default, number).run().unwrap_err();
+    assert!(found.to_string().contains("still set after firing"), "{found}");
 }
 
 /// Keeps a hash map, and never looks at its order.

@@ -80,6 +80,16 @@ fn states(totals: &Totals, coverage: Coverage) -> impl Iterator<Item = (&'static
         ("transfers by a stalled leader", coverage.stall_transfers),
         ("stalls of all state machines", coverage.stalls_of_all),
         ("delayed commit indexes", coverage.commits_delayed),
+        ("reads served from a lease", coverage.lease_reads),
+        ("bounded-staleness reads served locally", coverage.stale_reads),
+        ("reads of at least a given index", coverage.reads_at_least),
+        ("indexed commands", coverage.indexed_commands),
+        ("forwarded indexed commands", coverage.indexed_forwarded),
+        ("timers fired", coverage.timers_fired),
+        ("timers that survived a restart of all nodes", coverage.timer_trials),
+        ("voters demoted", coverage.demotions),
+        ("leaders demoted", coverage.leader_demotions),
+        ("leaders placed by priority", coverage.leaders_placed),
     ])
 }
 

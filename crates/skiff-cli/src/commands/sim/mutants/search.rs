@@ -13,7 +13,7 @@ use crate::{
 
 /// A mutant counts as a survivor if this many seeds do not detect it.
 const MAX_SEEDS: u64 = 3_000;
-/// `--smoke` runs one mutant in this many.
+/// `--smoke` runs one mutant in this many, and all that have a scenario, because those are quick.
 const SMOKE_EVERY: usize = 8;
 
 /// One line of `--json` output. The field names are a stable interface.
@@ -38,8 +38,9 @@ struct Summary {
 pub(in crate::commands::sim) fn run(args: &Sim) -> Result<(), Failure> {
     let every = if args.smoke { SMOKE_EVERY } else { 1 };
     let name = args.only.as_deref().unwrap_or_default();
-    let rows: Vec<&Row> =
-        TABLE.iter().filter(|row| row.name.contains(name)).step_by(every).collect();
+    let rows = TABLE.iter().filter(|row| row.name.contains(name)).enumerate();
+    let rows = rows.filter(|(number, row)| number % every == 0 || row.scenario().is_some());
+    let rows: Vec<&Row> = rows.map(|(_, row)| row).collect();
     if rows.is_empty() {
         let all: Vec<&str> = TABLE.iter().map(|row| row.name).collect();
         return Err(Failure::usage(format!(

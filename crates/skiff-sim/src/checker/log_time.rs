@@ -1,0 +1,59 @@
+//! Between any two committed entries, the log time advances no further than the fastest clock.
+
+use std::collections::BTreeMap;
+
+use skiff_replica::{
+    Index, Position, Term,
+    core::{Entry, Payload},
+};
+
+use crate::failure::{Verdict, must};
+
+/// Clock readings are rounded to nanoseconds, and each leader may add one.
+const ROUNDING: i128 = 1_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct LogTimes {
+    /// For each term, the leader's last index whenever it grew, and the fastest clock then.
+    appended: BTreeMap<Term, Vec<(Index, u64)>>,
+    /// The lowest lead of the log time over the fastest clock so far, and its entry.
+    lowest: (i128, Index),
+    checked: Index,
+}
+
+impl LogTimes {
+    /// A leader's log ends at `last` while the fastest clock shows `fastest`.
+    pub(crate) fn leads(&mut self, last: Position, fastest: impl FnOnce() -> u64) {
+        let appended = self.appended.entry(last.term).or_default();
+        if appended.last().is_none_or(|(index, _)| *index < last.index) {
+            appended.push((last.index, fastest()));
+        }
+    }
+
+    /// An entry is applied.
+    pub(crate) fn applied(&mut self, entry: &Entry) -> Verdict {
+        if entry.index <= self.checked {
+            return Ok(());
+        }
+        self.checked = entry.index;
+        // There is no record if the leader crashed in the step that appended the entry.
+        let Some(fastest) = self.appended_at(entry.position()) else { return Ok(()) };
+        let (lead, (lowest, since)) = (i128::from(entry.time.0) - i128::from(fastest), self.lowest);
+        // Other entries may carry an earlier time than that of their append.
+        if lead < lowest && matches!(entry.payload, Payload::Command(_) | Payload::Session(_)) {
+            self.lowest = (lead, entry.index);
+        }
+        must(lead <= lowest + ROUNDING, || {
+            format!(
+                "from entry {since} to entry {}, the log time advanced {} ns more than any clock",
+                entry.index,
+                lead - lowest
+            )
+        })
+    }
+
+    fn appended_at(&self, at: Position) -> Option<u64> {
+        let appended = self.appended.get(&at.term)?;
+        Some(appended.get(appended.partition_point(|(index, _)| *index < at.index))?.1)
+    }
+}

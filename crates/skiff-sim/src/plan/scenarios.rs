@@ -1,0 +1,214 @@
+//! Directed plans for situations that random plans reach too rarely.
+//!
+//! Each passes with correct code, and exposes the [mutants](crate::mutants) that name it. The seed
+//! varies the timing.
+
+use fastrand::Rng;
+
+use super::{
+    Ailment, ClockKnobs, Cut, Fault, Feature, Knobs, MS, Mode, Plan, PlannedCall, SECOND,
+    Successor, Who,
+    extensions::{DEMOTION, Request},
+};
+use crate::{random::stream, registers::timer_seed};
+
+/// The faults begin at this time. Node 0 is the leader then.
+const START: u64 = 1_500 * MS;
+/// The duration of a partition: long enough for an election.
+const LONG: u64 = 900 * MS;
+const LEADER: Who = Who::Node(0);
+
+/// A family of directed plans.
+#[derive(Clone, Copy, Debug)]
+pub struct Scenario {
+    name: &'static str,
+    make: fn(Draft) -> Draft,
+}
+
+impl Scenario {
+    /// All scenarios.
+    pub const ALL: &[Self] = &[
+        Self { name: "closed-connections", make: closed_connections },
+        Self { name: "closed-connections-some-leases", make: closed_connections_some_leases },
+        Self { name: "uneven-timeouts", make: uneven_timeouts },
+        Self { name: "restarted-voter", make: restarted_voter },
+        Self { name: "raised-term", make: raised_term },
+        Self { name: "unseen-successor", make: unseen_successor },
+        Self { name: "late-replies", make: late_replies },
+        Self { name: "fast-followers", make: fast_followers },
+        Self { name: "busy-failover", make: busy_failover },
+        Self { name: "isolated-reader", make: isolated_reader },
+        Self { name: "timers", make: timers },
+        Self { name: "interrupted-demotion", make: interrupted_demotion },
+    ];
+
+    /// Looks up a scenario by name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|scenario| scenario.name == name)
+    }
+
+    /// The scenario's name.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Generates the plan for `seed`.
+    #[must_use]
+    pub fn plan(&self, seed: u64) -> Plan {
+        let mut plan = (self.make)(Draft::new(seed)).plan;
+        plan.faults.sort_by_key(|(at, _)| *at);
+        plan.calls.sort_by_key(|call| call.at);
+        plan
+    }
+}
+
+/// The followers see their connections to the leader close, but the leader keeps running.
+fn closed_connections(draft: Draft) -> Draft {
+    draft.with(Feature::Leases).close_connections()
+}
+
+/// The same, but a follower without leases votes at once.
+fn closed_connections_some_leases(draft: Draft) -> Draft {
+    draft.with(Feature::SomeLeases).close_connections()
+}
+
+/// The followers' promises may be shorter than the leader's own election timeout.
+fn uneven_timeouts(draft: Draft) -> Draft {
+    closed_connections(draft.with(Feature::UnevenTimeouts))
+}
+
+/// The lease rests on node 1 alone, which restarts while node 2 is campaigning.
+fn restarted_voter(mut draft: Draft) -> Draft {
+    let at = START + draft.random.u64(300 * MS..600 * MS);
+    draft
+        .with(Feature::Leases)
+        .cut(START, Cut::Pair { one: 0, other: 2 }, 2 * LONG)
+        .cut(at, Cut::Isolate(LEADER), LONG)
+        .fault(at, Fault::Crash { who: Who::Node(1), power: false, down: MS })
+}
+
+/// Node 2 wins a pre-vote while node 1 hears no leader, but is slow to store its term. Node 1 has
+/// renewed its promise when it receives that term, in a reply that overtakes the vote request.
+fn raised_term(mut draft: Draft) -> Draft {
+    let (nanos, each) =
+        (draft.random.u64(300 * MS..450 * MS), draft.random.u64(250 * MS..400 * MS));
+    (draft.plan.knobs.check_quorum, draft.plan.knobs.reorder) = (false, true);
+    draft
+        .with(Feature::Leases)
+        .cut(START - 100 * MS, Cut::Pair { one: 0, other: 2 }, 2 * LONG)
+        .fault(START, Fault::Clog { from: 0, to: 1, nanos })
+        .fault(START, Fault::SlowDisk { who: Who::Node(2), each, nanos })
+}
+
+/// The leader sends `TimeoutNow`, and does not hear of the election.
+fn unseen_successor(draft: Draft) -> Draft {
+    let transfer = Fault::Transfer { ask: LEADER, to: Successor::Node(Who::Node(1)) };
+    draft.with(Feature::Leases).fault(START, transfer).cut(START, Cut::Inbound(LEADER), LONG)
+}
+
+/// The replies to the last heartbeat arrive when another leader may have been elected.
+fn late_replies(mut draft: Draft) -> Draft {
+    let nanos = draft.random.u64(150 * MS..450 * MS);
+    draft
+        .with(Feature::Leases)
+        .fault(START, Fault::Clog { from: 1, to: 0, nanos })
+        .fault(START, Fault::Clog { from: 2, to: 0, nanos })
+        .cut(START + 60 * MS, Cut::Outbound(LEADER), LONG)
+}
+
+/// The followers' promises end early by the leader's clock.
+fn fast_followers(mut draft: Draft) -> Draft {
+    draft.plan.knobs.clocks[1..].fill(ClockKnobs { offset: SECOND, drift: 600_000 });
+    closed_connections(draft)
+}
+
+/// The leader changes under commands and lease reads, while the state machines lag.
+fn busy_failover(mut draft: Draft) -> Draft {
+    (draft.plan.knobs.machine_max, draft.plan.knobs.disk_max) = (10 * MS, 5 * MS);
+    draft.with(Feature::Leases).calls(Request::LeaseRead).cut(START, Cut::Isolate(LEADER), LONG)
+}
+
+/// A follower serves bounded-staleness reads while the others commit without it.
+fn isolated_reader(draft: Draft) -> Draft {
+    let isolate = Cut::Isolate(Who::Node(1));
+    draft.with(Feature::Staleness).calls(Request::StaleRead).cut(START, isolate, LONG)
+}
+
+/// Timers fire among other commands, and then in an idle cluster that restarts.
+fn timers(mut draft: Draft) -> Draft {
+    let seed = timer_seed(draft.random.u64(..), 100 * MS, 5);
+    draft.plan.calls.push(PlannedCall {
+        at: START - 100 * MS,
+        seed,
+        read: false,
+        patience: SECOND,
+    });
+    draft.calls(Request::IndexedCommand)
+}
+
+/// The leader of two voters is demoted, and loses its connection during the change.
+fn interrupted_demotion(mut draft: Draft) -> Draft {
+    draft.plan.nodes = 2;
+    let at = START + draft.random.u64(0..5 * MS);
+    draft.fault(START, Fault::Remove { asked: LEADER, who: LEADER, stays: DEMOTION }).cut(
+        at,
+        Cut::Isolate(LEADER),
+        LONG,
+    )
+}
+
+/// A plan under construction.
+struct Draft {
+    plan: Plan,
+    random: Rng,
+}
+
+impl Draft {
+    /// Three idle nodes.
+    fn new(seed: u64) -> Self {
+        let transfer = Fault::Transfer { ask: Who::Leader, to: Successor::Node(LEADER) };
+        let plan = Plan {
+            seed,
+            mode: Mode::Crash,
+            nodes: 3,
+            nanos: 3 * SECOND,
+            knobs: Knobs { forward: true, ..Knobs::plain(3) },
+            faults: vec![(START - 300 * MS, transfer)],
+            calls: Vec::new(),
+            sessions: Vec::new(),
+            ailment: Ailment::None,
+            canary: false,
+        };
+        Self { plan, random: stream(seed, 50) }
+    }
+
+    fn with(mut self, feature: Feature) -> Self {
+        self.plan.knobs = self.plan.knobs.with(feature);
+        self
+    }
+
+    fn fault(mut self, at: u64, fault: Fault) -> Self {
+        self.plan.faults.push((at, fault));
+        self
+    }
+
+    fn cut(self, at: u64, cut: Cut, nanos: u64) -> Self {
+        self.fault(at, Fault::Cut { cut, reset: false, nanos })
+    }
+
+    fn close_connections(self) -> Self {
+        self.fault(START, Fault::Cut { cut: Cut::Isolate(LEADER), reset: true, nanos: LONG })
+    }
+
+    /// Alternates commands and this request, from shortly before the faults.
+    fn calls(mut self, request: Request) -> Self {
+        for number in 0..300 {
+            let (at, seed) = (START - 100 * MS + number * 3 * MS, self.random.u64(..));
+            let call = PlannedCall { at, seed, read: false, patience: SECOND };
+            self.plan.calls.push(if number % 2 == 0 { call } else { call.with(request) });
+        }
+        self
+    }
+}
