@@ -51,7 +51,11 @@ const { promised, wait } = require('./wait');
  * @property {(method: string, request: object) => Promise<any>} admin
  */
 
-/** @typedef {{ engine: import('./submit').Engine & { backend: Backend, removal?: Error }, options: { commandTimeout: number, encoding?: unknown } }} Self */
+/**
+ * @typedef {object} Self
+ * @property {import('./submit').Engine & { backend: Backend, removal?: Error }} engine
+ * @property {{ commandTimeout: number, encoding?: unknown }} options
+ */
 
 const TTL = { default: 10_000, min: 100, max: 86_400_000 };
 const MAX_LOCK_NAME = 1024;
@@ -112,7 +116,9 @@ const methods = {
 
   async lock(name, options) {
     const { backend } = this.engine;
-    if (check.text('name', name).length > MAX_LOCK_NAME) throw check.invalid('name', `at most ${MAX_LOCK_NAME} characters long`, name);
+    if (check.text('name', name).length > MAX_LOCK_NAME) {
+      throw check.invalid('name', `at most ${MAX_LOCK_NAME} characters long`, name);
+    }
     const { ttl = TTL.default, signal, timeout } = check.options(options, ['ttl', 'signal', 'timeout']);
     check.integer('ttl', ttl, TTL.min, TTL.max);
     const table = backend.machine.locks;
@@ -122,7 +128,8 @@ const methods = {
       if (this.engine.removal) throw this.engine.removal;
       return (await submit(this.engine, text, limit)).result;
     };
-    return acquire({ submit: send, table, lifetime: backend.lifetime, commandTimeout: this.options.commandTimeout }, name, { ttl, signal, timeout });
+    const host = { submit: send, table, lifetime: backend.lifetime, commandTimeout: this.options.commandTimeout };
+    return acquire(host, name, { ttl, signal, timeout });
   },
 };
 

@@ -116,7 +116,8 @@ class Client {
 
   /** @param {unknown} address */
   async snapshot(address) {
-    return this.#call({ do: 'snapshot', address: check.address('address', address) }, { timeout: this.#options.changeTimeout });
+    const request = { do: 'snapshot', address: check.address('address', address) };
+    return this.#call(request, { timeout: this.#options.changeTimeout });
   }
 
   async compare() {

@@ -126,4 +126,14 @@ const decode = (stored) => {
   return v8.deserialize(bytes);
 };
 
-module.exports = { LOCK_KEY, decode, encode, encodeCommand, encodeLockCommand, encodingOf, isLockCommand, unencodable, unsupported };
+module.exports = {
+  LOCK_KEY,
+  decode,
+  encode,
+  encodeCommand,
+  encodeLockCommand,
+  encodingOf,
+  isLockCommand,
+  unencodable,
+  unsupported,
+};

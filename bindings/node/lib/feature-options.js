@@ -22,6 +22,9 @@ const { inspect } = require('node:util');
 
 /** @typedef {[expected: string, accepts: (value: any) => boolean]} Kind */
 
+/** @type {(value: unknown, min: number, max: number) => boolean} */
+const isBetween = (value, min, max) => typeof value === 'number' && value >= min && value <= max;
+
 /** @type {Kind} */
 const FUNCTION = ['a function', (value) => typeof value === 'function'];
 /** @type {Kind} */
@@ -29,14 +32,14 @@ const BOOLEAN = ['true or false', (value) => typeof value === 'boolean'];
 /** @type {Kind} */
 const BYTES = ['a whole number above zero', (value) => Number.isSafeInteger(value) && value > 0];
 /** @type {Kind} */
-const DURATION = ['a number of milliseconds from 1 to 86400000', (value) => typeof value === 'number' && value >= 1 && value <= 864e5];
+const DURATION = ['a number of milliseconds from 1 to 86400000', (value) => isBetween(value, 1, 86_400_000)];
 
 /** @type {Record<keyof Features, Kind>} */
 const KINDS = {
   timer: FUNCTION,
   query: FUNCTION,
   locks: BOOLEAN,
-  leaseReads: ['{ maxDrift }, with a number from 0 to 1', ({ maxDrift }) => typeof maxDrift === 'number' && maxDrift >= 0 && maxDrift <= 1],
+  leaseReads: ['{ maxDrift }, with a number from 0 to 1', ({ maxDrift }) => isBetween(maxDrift, 0, 1)],
   learner: BOOLEAN,
   priority: ['a whole number from 0 to 4294967295', (value) => Number.isInteger(value) && value >= 0 && value < 2 ** 32],
   onLostData: ["'repair' or 'refuse'", (value) => value === 'repair' || value === 'refuse'],
@@ -134,4 +137,4 @@ const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   changeTimeout: features.changeTimeout,
 });
 
-module.exports = { addonOptions, featureOptions, nearest };
+module.exports = { addonOptions, featureOptions };

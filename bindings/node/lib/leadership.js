@@ -6,6 +6,8 @@ const { Notifier, aborted } = require('./wait');
 /** @import { Backend } from './application' */
 /** @typedef {(leadership: { token: number, signal: AbortSignal }) => unknown} Task */
 
+const INTERRUPTIONS = ['ENOTLEADER', 'ESTOPPED', 'ETIMEOUT', 'EDISCONNECTED'];
+
 /** Tracks whether this node leads with a state machine that has caught up. */
 class Leadership extends Notifier {
   /** @type {{ token: number } | undefined} A new object for each period of leadership. */
@@ -25,7 +27,7 @@ class Leadership extends Notifier {
  * @param {AbortSignal} signal
  */
 const isInterruption = (error, signal) =>
-  error === signal.reason || error?.name === 'AbortError' || ['ENOTLEADER', 'ESTOPPED', 'ETIMEOUT', 'EDISCONNECTED'].includes(error?.code);
+  error === signal.reason || error?.name === 'AbortError' || INTERRUPTIONS.includes(error?.code);
 
 /**
  * Runs the task for the current period of leadership, until the task settles.

@@ -6,7 +6,8 @@
 const { Notifier } = require('./wait');
 
 /**
- * @typedef {{ op: 'acquire' | 'renew' | 'release' | 'expire', name: string, owner: string, ttl: number, token: number }} LockCommand
+ * @typedef {'acquire' | 'renew' | 'release' | 'expire'} Operation
+ * @typedef {{ op: Operation, name: string, owner: string, ttl: number, token: number }} LockCommand
  * @typedef {{ token: number } | { queuedAt: number } | null} LockResult
  */
 
@@ -79,7 +80,10 @@ class LockTable extends Notifier {
 
   /** @param {SavedLocks} saved */
   restore(saved) {
-    this.#locks = new Map(saved.map(([name, owner, token, expires, queue]) => [name, { owner, token, expires, queue: new Map(queue) }]));
+    this.#locks.clear();
+    for (const [name, owner, token, expires, queue] of saved) {
+      this.#locks.set(name, { owner, token, expires, queue: new Map(queue) });
+    }
     this.#findEarliest();
     this.notify();
   }

@@ -187,7 +187,8 @@ const queue = async (claim, limits, track) => {
     try {
       const result = await wait(promised(attempt), limits);
       if (result?.queuedAt) {
-        await host.table.until(() => host.table.isGranted(name, owner, result.queuedAt), { ...limits, timeout: ttl / RENEWALS_PER_TTL });
+        const isGranted = () => host.table.isGranted(name, owner, result.queuedAt);
+        await host.table.until(isGranted, { ...limits, timeout: ttl / RENEWALS_PER_TTL });
       } else if (!result?.token) {
         throw failure('the leader has no locks: set the option locks: true on every member', 'EUNSUPPORTED');
       } else if (age() < ttl / 2) {

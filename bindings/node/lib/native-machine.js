@@ -28,7 +28,14 @@ const spent = require('./turn');
  * @property {(message: string, code: string) => void} warn
  */
 
-/** @typedef {{ commands: unknown[], indices: number[], terms: number[], times: number[], reparse(): { commands: unknown[] } }} Batch */
+/**
+ * @typedef {object} Batch
+ * @property {unknown[]} commands
+ * @property {number[]} indices
+ * @property {number[]} terms
+ * @property {number[]} times
+ * @property {() => { commands: unknown[] }} reparse
+ */
 
 /** Milliseconds before a retry. The delay doubles each time. */
 const RETRY_DELAY = { first: 50, max: 1000 };
@@ -127,7 +134,8 @@ class NativeMachine {
     const index = batch.indices[at];
     if (this.#closed) throw failure('the node was stopped', 'ESTOPPED');
     /** @param {unknown} value */
-    const returned = (value) => encodeResult(value, encodingOf(this.#options), index, (original) => this.#host.keep(index, original));
+    const returned = (value) =>
+      encodeResult(value, encodingOf(this.#options), index, (original) => this.#host.keep(index, original));
     /** @param {unknown} error */
     const threw = (error) => {
       if (!(error instanceof ApplyFailure)) {
@@ -141,7 +149,8 @@ class NativeMachine {
       return sleep(delay).then(() => this.#attempt(batch, at, Math.min(2 * delay, RETRY_DELAY.max)));
     };
     try {
-      const result = this.#host.machine.apply(decode(batch.commands[at]), index, { term: batch.terms[at], time: batch.times[at] });
+      const context = { term: batch.terms[at], time: batch.times[at] };
+      const result = this.#host.machine.apply(decode(batch.commands[at]), index, context);
       return typeof result?.then === 'function' ? Promise.resolve(result).then(returned).catch(threw) : returned(result);
     } catch (error) {
       return threw(error);

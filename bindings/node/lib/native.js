@@ -114,7 +114,8 @@ class Native {
   }
 
   status(done) {
-    this.call({ do: 'status' }, (error, status) => done(error, status && { ...status, waiting_for: status.waiting_for.map(explain) }));
+    const answered = (error, status) => done(error, status && { ...status, waiting_for: status.waiting_for.map(explain) });
+    this.call({ do: 'status' }, answered);
   }
 
   compare(done) {

@@ -295,7 +295,9 @@ class Original {
     node.state = { name: state };
     this.term = term;
     if (state === 'follower') this.timerReset();
-    if (state === 'leader' && this.noop && this.core.hasUncommitted()) this.command(this.noop, node.options.commandTimeout, () => {});
+    if (state === 'leader' && this.noop && this.core.hasUncommitted()) {
+      this.command(this.noop, node.options.commandTimeout, () => {});
+    }
     if (state === 'leader') this.backend.update();
     node.tell(state, node);
   }

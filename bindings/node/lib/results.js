@@ -65,8 +65,10 @@ const encodeResult = (value, encoding, index, keep) => {
  * @param {unknown} value
  * @param {Encoding} encoding
  */
-const encodeAnswer = (value, encoding) =>
-  value !== undefined && (encoding === 'v8' || inexactPart(value)) ? encode('answer', { value }, 'v8') : JSON.stringify({ value });
+const encodeAnswer = (value, encoding) => {
+  const needsV8 = value !== undefined && (encoding === 'v8' || inexactPart(value));
+  return needsV8 ? encode('answer', { value }, 'v8') : JSON.stringify({ value });
+};
 
 /**
  * @param {[string, unknown]} field
@@ -107,11 +109,13 @@ const decodeResponse = (stored, outcome) => {
     const { name, message, code, fields = [] } = refusal;
     const error = failure(message, code, { name });
     for (const [key, text] of fields) {
-      Object.defineProperty(error, key, { value: decode(JSON.parse(text)), configurable: true, enumerable: true, writable: true });
+      const field = decode(JSON.parse(text));
+      Object.defineProperty(error, key, { value: field, configurable: true, enumerable: true, writable: true });
     }
     return { error: Object.assign(error, more), index };
   } catch (cause) {
-    return { error: failure(`the result cannot be read: ${/** @type {Error} */ (cause).message}`, 'EUNDECODABLE', { cause, ...more }) };
+    const message = `the result cannot be read: ${/** @type {Error} */ (cause).message}`;
+    return { error: failure(message, 'EUNDECODABLE', { cause, ...more }) };
   }
 };
 
@@ -121,7 +125,8 @@ const decodeResponse = (stored, outcome) => {
  */
 const indexed = ({ result, index }) => {
   if (index !== undefined) return { result, index };
-  throw failure('the command was applied, but the leader does not report its index: upgrade it', 'EUPGRADE', { outcome: 'applied' });
+  const message = 'the command was applied, but the leader does not report its index: upgrade it';
+  throw failure(message, 'EUPGRADE', { outcome: 'applied' });
 };
 
 /** Delivers responses to a node's own callers, with the originals of inexact results and of errors. */
@@ -189,7 +194,9 @@ class Responses {
     this.#originals.delete(index);
     if (original) return 'error' in original ? { error: judged(original.error, 'applied') } : { ...original, index };
     // Not an error, because the first release always delivered the JSON form.
-    if (response.inexact) this.#warn("this node is behind, so a caller got a result in its JSON form: set encoding: 'v8'", 'ECONVERTED');
+    if (response.inexact) {
+      this.#warn("this node is behind, so a caller got a result in its JSON form: set encoding: 'v8'", 'ECONVERTED');
+    }
     return response;
   }
 

@@ -20,7 +20,8 @@ const CALLBACK_GRACE = 1000;
  * @returns {number}
  */
 const savedNumber = (name, value) => {
-  const isDigits = (typeof value === 'string' || typeof value === 'bigint' || Buffer.isBuffer(value)) && /^\d+$/.test(String(value));
+  const isPrintable = typeof value === 'string' || typeof value === 'bigint' || Buffer.isBuffer(value);
+  const isDigits = isPrintable && /^\d+$/.test(String(value));
   const number = isDigits ? Number(String(value)) : value || 0;
   // The first release truncated any other number.
   if (typeof number === 'number') return number;
@@ -66,7 +67,8 @@ const watchCallbacks = (node) => {
       callback(...results);
     });
     const warn = () => {
-      if (!hasAnswered) node.warn(`persistence.${method} resolved a promise, but has not called its callback: call it`, 'EPROVIDER');
+      const message = `persistence.${method} resolved a promise, but has not called its callback: call it`;
+      if (!hasAnswered) node.warn(message, 'EPROVIDER');
     };
     const resolved = () => {
       if (persistence[method].length <= args.length) warn();

@@ -80,7 +80,8 @@ class StateMachine {
     const saved = isWrapped ? stored[LOCK_KEY] : [];
     if (saved.length > 0 && !this.locks) throw failure(NEEDS_LOCKS, 'EOPTIONS');
     if (isWrapped && stored.partial && this.#options.apply) {
-      throw failure('the snapshot is from a member that has locks but no apply: give all members the same state machine', 'EOPTIONS');
+      const problem = 'the snapshot is from a member that has locks but no apply';
+      throw failure(`${problem}: give all members the same state machine`, 'EOPTIONS');
     }
     this.hasApplied ||= !isWrapped || 'state' in stored || 'partial' in stored;
     this.#usesLocks = isWrapped;
@@ -92,7 +93,9 @@ class StateMachine {
   #userTimer() {
     try {
       const timer = this.#timer?.call(this.#options) ?? null;
-      if (timer !== null && !Number.isFinite(timer.time)) throw invalid('its result', '{ time, command } with a finite time', timer);
+      if (timer !== null && !Number.isFinite(timer.time)) {
+        throw invalid('its result', '{ time, command } with a finite time', timer);
+      }
       const time = timer && Math.min(Math.max(Math.ceil(timer.time), 0), Number.MAX_SAFE_INTEGER);
       const text = timer && encodeCommand(timer.command, encodingOf(this.#options));
       this.#timerFailed = false;

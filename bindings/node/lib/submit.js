@@ -3,8 +3,8 @@
 const { MAX_DELAY, wait } = require('./wait');
 
 /**
- * @typedef {object} Engine
- * @property {(text: string, timeout: number, done: (error: unknown, result: any, index?: number) => void) => () => void} command
+ * @typedef {(error: unknown, result: any, index?: number) => void} Done
+ * @typedef {{ command(text: string, timeout: number, done: Done): () => void }} Engine
  */
 
 /**
@@ -16,9 +16,9 @@ const { MAX_DELAY, wait } = require('./wait');
  * @returns {Promise<{ result: any, index?: number }>}
  */
 const submit = (engine, text, timeout, signal) =>
-  wait((done) => engine.command(text, Math.min(timeout, MAX_DELAY), (error, result, index) => done(error, { result, index })), {
-    signal,
-    outcome: 'unknown',
-  });
+  wait(
+    (done) => engine.command(text, Math.min(timeout, MAX_DELAY), (error, result, index) => done(error, { result, index })),
+    { signal, outcome: 'unknown' },
+  );
 
 module.exports = submit;

@@ -10,7 +10,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 
 const { Client } = require('..');
 const { directory, eventually, ready, single, trio } = require('./support/native');
-const { start } = require('./support/nodes');
+const { start, until } = require('./support/nodes');
 const addresses = require('./support/ports');
 
 const connect = (t, options) => {
@@ -46,7 +46,7 @@ const retrying = (request) => eventually(() => request().then(() => true, () => 
 
 test('a client and a follower send commands, queries and administrative requests', async (t) => {
   const nodes = await trio(t, counter);
-  const follower = nodes.find((node) => node.role === 'follower');
+  const follower = nodes.find((node) => node.role !== 'leader');
   const client = connect(t, { peers: [follower.address], exactlyOnce: true });
   assert.strictEqual(await client.command(2), 2);
   const { result, index } = await client.commandIndexed(3);
@@ -71,7 +71,8 @@ test('a client and a follower send commands, queries and administrative requests
 
 test('a task follows leadership with increasing tokens, and its runs never overlap', async (t) => {
   const nodes = await trio(t, counter);
-  const first = nodes.find((node) => node.role === 'leader');
+  const first = await until(() => nodes.find((node) => node.role === 'leader'));
+  const client = connect(t, { peers: [first.address] });
   const second = nodes.find((node) => node !== first);
   const [log, tokens] = [[], []];
   let release;
@@ -87,9 +88,9 @@ test('a task follows leadership with increasing tokens, and its runs never overl
     signal.throwIfAborted();
   });
   await eventually(() => log.length === 1);
-  await retrying(() => first.transferLeadership(second.id));
+  await retrying(() => (first.role === 'leader' ? first : client).transferLeadership(second.id));
   const between = await second.whileLeader(({ token }) => token);
-  await retrying(() => second.transferLeadership(first.id));
+  await retrying(() => client.transferLeadership(first.id));
   await first.whileLeader(() => sleep(20));
   release();
   assert.strictEqual(await running, 'done');

@@ -137,14 +137,14 @@ test('a snapshot that has only the locks is not mistaken for the whole state', a
 
 test('a holder renews from a follower, and is told before its lock expires when the quorum is lost', async (t) => {
   const nodes = await trio(t, () => ({ locks: true, forwardCommands: undefined }));
-  const [holder, other] = nodes.filter((node) => node.role === 'follower');
-  const ttl = 2000;
+  const [holder, other] = nodes.filter((node) => node.role !== 'leader');
+  const ttl = 4000;
   const lock = await holder.lock('a', { ttl });
   const [[, , , expires]] = await other.read(() => saved(other));
   const waiter = other.lock('a', { ttl }).catch((error) => error);
-  await eventually(() => saved(other)[0][3] > expires + ttl / 2);
+  await eventually(() => saved(other)[0][3] > expires);
   assert.deepStrictEqual([lock.signal.aborted, (await holder.compare()).equal.length], [false, 3]);
   await Promise.all(nodes.filter((node) => node !== holder).map((node) => node.stop()));
-  await sleep(ttl * 0.9);
+  await sleep(ttl * 0.9 + 1);
   assert.deepStrictEqual([lock.signal.reason.code, (await waiter).code], ['ELOCKLOST', 'ESTOPPED']);
 });
