@@ -24,6 +24,8 @@ mod engines;
 mod guides;
 mod house;
 mod keys;
+#[cfg(unix)]
+mod lock_service;
 mod log;
 #[cfg(target_os = "linux")]
 mod log_tools;
