@@ -2,6 +2,7 @@
 
 mod args;
 mod closed_loop;
+mod consistency;
 mod durable;
 mod floor;
 mod memory;
@@ -40,9 +41,12 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
         if args.reads {
             durable::measure_reads(args, |row| report(args, &mut rows, row)).await?;
         }
+        if args.consistency {
+            consistency::measure(args).await?;
+        }
         Ok(())
     }))?;
-    if !args.json {
+    if !args.json && !rows.is_empty() {
         output::line(row::table(&rows).trim_fmt());
     }
     Ok(())

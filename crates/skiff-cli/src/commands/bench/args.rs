@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args};
 use crate::parse::{duration, size};
 
 #[derive(Args, Debug)]
-#[command(group = ArgGroup::new("mode").required(true).multiple(true).args(["memory", "durable", "tls", "reads", "snapshot"]))]
+#[command(group = ArgGroup::new("mode").required(true).multiple(true).args(["memory", "durable", "tls", "reads", "consistency", "snapshot"]))]
 pub(crate) struct Bench {
     /// Measure writes to three in-memory nodes in this process
     #[arg(long)]
@@ -21,6 +21,10 @@ pub(crate) struct Bench {
     /// Measure linearizable reads through the followers of three durable nodes
     #[arg(long)]
     pub(crate) reads: bool,
+    /// Compare local, lease, bounded-stale and linearizable reads, one at a time, on the leader of
+    /// three TCP nodes in this process
+    #[arg(long)]
+    pub(crate) consistency: bool,
     /// Measure writes with and without a concurrent snapshot transfer of this size, as in 1GiB
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
     pub(crate) snapshot: Option<u64>,

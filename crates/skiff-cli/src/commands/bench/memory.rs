@@ -10,13 +10,13 @@ use super::{args::Bench, closed_loop, floor, row::Row};
 use crate::error::Failure;
 
 const COMMAND_BYTES: usize = 64;
-const NAMES: [&str; 3] = ["n1", "n2", "n3"];
-const START_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Counts commands.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Counter {
-    count: u64,
+pub(super) struct Counter {
+    pub(super) count: u64,
 }
 
 impl StateMachine for Counter {
@@ -70,7 +70,7 @@ async fn start() -> Result<Vec<Node<Counter>>, Failure> {
     Ok(nodes)
 }
 
-async fn leader(nodes: &[Node<Counter>]) -> Result<Node<Counter>, Failure> {
+pub(super) async fn leader(nodes: &[Node<Counter>]) -> Result<Node<Counter>, Failure> {
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
         if let Some(leader) = nodes.iter().find(|node| node.state() == "leader") {
