@@ -79,6 +79,8 @@ Exit code 3 if the key does not exist. On a terminal, control characters and bin
 Example:
   skiff get greeting
   skiff get picture --raw > picture.png
+  skiff get greeting --lease
+  skiff get greeting --max-stale 500ms --nodes 127.0.0.1:7002
   skiff get greeting --local --nodes 127.0.0.1:7002")]
     Get(keys::Get),
 
@@ -111,7 +113,8 @@ Example:
     /// Transfer leadership to another node
     #[command(after_help = "\
 Without --to, the most up-to-date voter becomes leader. Writes wait during the transfer, and none is
-lost. Exit code 1 if the transfer fails; the current leader then continues.
+lost. Exit code 1 if the transfer fails; the current leader then continues. Leadership moves on if
+another voter has a higher `skiff serve --priority`.
 
 Example:
   skiff transfer --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
@@ -145,6 +148,7 @@ Example:
     #[command(after_help = "\
 Example:
   skiff bench --memory
+  skiff bench --consistency
   skiff bench --durable --clients 1,64 --seconds 5 --json")]
     Bench(bench::Bench),
 

@@ -1,15 +1,21 @@
 //! `skiff transfer`, `skiff compare` and `skiff outcome`: administrative requests.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::json;
 use skiff::{Client, EntryPosition, Fate, Index, InstanceId, Term, TransferError, core::Position};
 use skiff_kv::Kv;
 
+use super::{doctor::survey, status::preferred_over};
 use crate::{
     connect::Nodes,
     error::{Exit, Failure},
     output,
 };
+
+/// How long to wait for the statuses, which are only needed for a note.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Args, Debug)]
 pub(crate) struct Compare {
@@ -52,14 +58,27 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
     let result = client.transfer_leadership(args.to.as_deref()).await;
     result.map_err(|error| transfer_error(&args, &error))?;
     let leader = leader(&client, &args.nodes).await.or_else(|| args.to.clone());
-    if args.json {
-        return output::json(&json!({ "leader": leader }));
-    }
-    match leader {
-        Some(leader) => output::line(format_args!("`{}` leads", output::escaped(&leader))),
+    match &leader {
+        _ if args.json => output::json(&json!({ "leader": leader }))?,
+        Some(leader) => output::line(format_args!("`{}` leads", output::escaped(leader))),
         None => output::line("leadership was transferred"),
     }
+    if let Some(leader) = args.to.as_ref().or(leader.as_ref()) {
+        note_priority(client, &args.nodes, leader).await;
+    }
     Ok(())
+}
+
+/// Warns if the new leader will pass leadership on to a voter with a higher priority.
+async fn note_priority(client: Client<Kv>, nodes: &Nodes, leader: &str) {
+    let survey = survey(&client.with_timeout(STATUS_TIMEOUT), &nodes.nodes).await;
+    let Some(leader) = survey.statuses().find(|status| status.id == leader) else { return };
+    let Some(preferred) = preferred_over(&survey, leader) else { return };
+    output::note(output::escaped(&format!(
+        "note: leadership will move to `{}`, whose priority is higher ({} > {}); to prevent that, \
+         stop or demote that node, or restart it with a lower --priority",
+        preferred.id, preferred.priority, leader.priority
+    )));
 }
 
 /// The current leader, according to the first node that knows one.

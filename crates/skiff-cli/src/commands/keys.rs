@@ -1,15 +1,17 @@
 //! `skiff put`, `get`, `delete`, `cas` and `list`: the key-value client.
 
 mod cas;
+mod read;
 mod value;
 
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Map, Value};
-use skiff::{Client, CommandError, Consistency, Outcome, ReadError};
+use skiff::{Client, CommandError, Outcome};
 use skiff_kv::{Answer, Command, Kv, MAX_PAGE, Query, Response};
 
 pub(crate) use self::cas::{Cas, cas};
+use self::read::ReadMode;
 use crate::{
     connect::{Nodes, causes},
     error::{Exit, Failure},
@@ -37,9 +39,8 @@ pub(crate) struct Put {
 pub(crate) struct Get {
     /// Key to read
     key: String,
-    /// Read the first node's local state, which may be stale. Default: a linearizable read
-    #[arg(long)]
-    local: bool,
+    #[command(flatten)]
+    mode: ReadMode,
     #[command(flatten)]
     nodes: Nodes,
     /// Print a JSON object
@@ -72,9 +73,8 @@ pub(crate) struct List {
     /// Maximum number of keys
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
-    /// Read the first node's local state, which may be stale
-    #[arg(long)]
-    local: bool,
+    #[command(flatten)]
+    mode: ReadMode,
     #[command(flatten)]
     nodes: Nodes,
     /// Print one JSON object per line
@@ -106,7 +106,7 @@ pub(crate) async fn delete(args: Delete) -> Result<(), Failure> {
 
 pub(crate) async fn get(args: Get) -> Result<(), Failure> {
     let query = Query::Get { key: args.key.clone() };
-    let answer = read(&args.nodes.client()?, &args.nodes, args.local, query).await?;
+    let answer = args.mode.query(&args.nodes.client()?, &args.nodes, query).await?;
     let Answer::Value(value) = answer else { return Err(unexpected()) };
     if args.json {
         output::json(&object(&args.key, "value", value.as_ref()))?;
@@ -126,7 +126,7 @@ pub(crate) async fn list(args: List) -> Result<(), Failure> {
     while remaining > 0 {
         let (prefix, limit) = (args.prefix.clone(), remaining.min(MAX_PAGE));
         let query = Query::List { prefix, after, limit };
-        let answer = read(&client, &args.nodes, args.local, query).await?;
+        let answer = args.mode.query(&client, &args.nodes, query).await?;
         let Answer::Page { pairs, more } = answer else { return Err(unexpected()) };
         for (key, value) in &pairs {
             match args.json {
@@ -188,35 +188,6 @@ fn write_error(nodes: &Nodes, client: &Client<Kv>, error: &CommandError) -> Fail
             format!("the write was applied, but its response is unavailable: {error}"),
         ),
     }
-}
-
-/// Runs a linearizable query or, if `local`, queries the first node's applied state.
-async fn read(
-    client: &Client<Kv>,
-    nodes: &Nodes,
-    local: bool,
-    query: Query,
-) -> Result<Answer, Failure> {
-    let (at, consistency) = match local {
-        true => (nodes.nodes.first().map(String::as_str), Consistency::Local),
-        false => (None, Consistency::Linearizable),
-    };
-    let answer = client.query_at(at, consistency, query).await;
-    answer.map_err(|error| match (&error, local) {
-        (ReadError::Timeout | ReadError::NotLeader { .. }, false) => Failure::failed(format!(
-            "no leader with a quorum responded within {:?}. Check `skiff status {flags}`, \
-             or use --local for a possibly stale read{}",
-            nodes.timeout,
-            causes(client),
-            flags = nodes.flags()
-        )),
-        (ReadError::Timeout, true) => Failure::failed(format!(
-            "no response from {}; is the node running?{}",
-            at.unwrap_or_default(),
-            causes(client)
-        )),
-        _ => Failure::failed(error),
-    })
 }
 
 fn not_found(key: &str) -> Failure {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use comfy_table::{Table, presets};
-use skiff::{Address, ChangeError, Client, MemberChange, ReadError, Status};
+use serde_json::json;
+use skiff::{Address, ChangeError, Client, MemberChange, ReadError, Status, Why};
 use skiff_kv::Kv;
 
 use crate::output::{escaped, quoted};
@@ -38,11 +39,19 @@ Example:
     /// Promote a learner to a voter, once it has caught up
     #[command(after_help = "\
 Succeeds if the member is a voter already. If the timeout expires first (exit code 4), the leader
-still completes the promotion; `skiff member add ADDRESS --learner` cancels it.
+still completes the promotion; `skiff member demote NAME` cancels it.
 
 Example:
   skiff member promote n4 --timeout 1m")]
-    Promote(MemberPromote),
+    Promote(MemberRole),
+    /// Demote a voter to a learner, which replicates the log but does not vote
+    #[command(after_help = "\
+Succeeds if the member is a learner already, and cancels its pending promotion. A leader that is
+demoted transfers leadership. The last voter cannot be demoted.
+
+Example:
+  skiff member demote n4")]
+    Demote(MemberRole),
     /// Remove a member; it keeps its data and does not rejoin by itself
     #[command(after_help = "\
 Example:
@@ -76,11 +85,14 @@ struct MemberAdd {
 }
 
 #[derive(Args, Debug)]
-struct MemberPromote {
-    /// Name of the learner to promote
+struct MemberRole {
+    /// Name of the member
     name: String,
     #[command(flatten)]
     nodes: Nodes,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
 }
 
 #[derive(Args, Debug)]
@@ -106,6 +118,7 @@ pub(crate) async fn run(member: Member) -> Result<(), Failure> {
         MemberCommand::List(args) => list(&args.nodes, args.json).await,
         MemberCommand::Add(args) => add(args).await,
         MemberCommand::Promote(args) => promote(args).await,
+        MemberCommand::Demote(args) => demote(args).await,
         MemberCommand::Remove(args) => remove(args).await,
         MemberCommand::Replace(args) => replace(args).await,
     }
@@ -123,9 +136,21 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
     Ok(())
 }
 
-async fn promote(MemberPromote { name, nodes }: MemberPromote) -> Result<(), Failure> {
+async fn promote(MemberRole { name, nodes, json }: MemberRole) -> Result<(), Failure> {
     nodes.client()?.promote(&name).await.map_err(|error| change_error(&nodes, &error))?;
-    output::line(format_args!("`{}` is now a voter", escaped(&name)));
+    print_role(&name, "voter", json)
+}
+
+async fn demote(MemberRole { name, nodes, json }: MemberRole) -> Result<(), Failure> {
+    nodes.client()?.demote(&name).await.map_err(|error| change_error(&nodes, &error))?;
+    print_role(&name, "learner", json)
+}
+
+fn print_role(name: &str, role: &str, json: bool) -> Result<(), Failure> {
+    if json {
+        return output::json(&json!({ "name": name, "role": role }));
+    }
+    output::line(format_args!("`{}` is now a {role}", escaped(name)));
     Ok(())
 }
 
@@ -186,6 +211,10 @@ fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
         ChangeError::NotLeader { .. } | ChangeError::Timeout { .. } => Failure::failed(format!(
             "no leader was found within {:?}; nothing was changed. Check `skiff status {flags}`",
             nodes.timeout
+        )),
+        ChangeError::Refused { why: Why::AlreadyVoter, message } => Failure::failed(format!(
+            "{}; to make it a learner, use `skiff member demote NAME {flags}`",
+            escaped(message)
         )),
         _ => Failure::failed(escaped(&error.to_string())),
     }

@@ -1,5 +1,6 @@
 //! `skiff status`: the statuses of all members, found from any one.
 
+mod priorities;
 mod remarks;
 mod table;
 mod tls;
@@ -7,6 +8,7 @@ mod tls;
 use clap::Args;
 use serde_json::json;
 
+pub(crate) use self::priorities::preferred_over;
 use super::doctor::{Survey, SurveyedNode, survey};
 use crate::output::escaped;
 use crate::{

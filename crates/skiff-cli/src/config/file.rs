@@ -92,6 +92,7 @@ impl ConfigFile {
                 Kind::Path | Kind::Text => "a string in quotation marks",
                 Kind::List => "a string or an array of strings",
                 Kind::Size | Kind::Amount | Kind::Parsed => "a string or a whole number",
+                Kind::Fraction => "a number such as 0.1, or a string such as \"10%\"",
             };
             format!("must be {expected}, but its type is {}", found.type_str())
         };
@@ -99,7 +100,11 @@ impl ConfigFile {
             (Kind::Switch, DeValue::Boolean(is_on)) => Ok(is_on.to_string()),
             (Kind::Switch, _) => Err(wrong_type(value)),
             (_, DeValue::String(text)) => Ok(text.to_string()),
-            (Kind::Size | Kind::Amount | Kind::Parsed, DeValue::Integer(number)) => {
+            (Kind::Fraction, DeValue::Float(number)) => Ok(number.as_str().to_owned()),
+            (
+                Kind::Size | Kind::Amount | Kind::Fraction | Kind::Parsed,
+                DeValue::Integer(number),
+            ) => {
                 let parsed = u64::from_str_radix(number.as_str(), number.radix());
                 let range = |_| format!("must be from 0 to {}, but is {number}", u64::MAX);
                 parsed.map(|number| number.to_string()).map_err(range)

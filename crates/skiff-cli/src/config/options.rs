@@ -32,6 +32,8 @@ pub(super) enum Kind {
     Size,
     /// An entry count, a size or both.
     Amount,
+    /// A number from 0 to 1, or a percentage.
+    Fraction,
     /// Any other value that has a parser.
     Parsed,
 }
@@ -44,6 +46,7 @@ impl Kind {
             _ if arg.get_value_delimiter().is_some() => Self::List,
             _ if parsed == TypeId::of::<PathBuf>() => Self::Path,
             _ if parsed == TypeId::of::<String>() => Self::Text,
+            _ if parsed == TypeId::of::<f64>() => Self::Fraction,
             Some("SIZE") => Self::Size,
             Some("AMOUNT") => Self::Amount,
             _ => Self::Parsed,

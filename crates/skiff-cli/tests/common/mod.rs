@@ -219,9 +219,26 @@ impl Cluster {
     }
 
     pub fn start(&mut self, node: usize) {
+        self.start_with(node, &[]);
+    }
+
+    pub fn start_with(&mut self, node: usize, options: &[&str]) {
         let (dir, id, nodes) = (self.dir(node), format!("n{node}"), self.nodes());
         let args = ["--listen", &self.addresses[node], "--data-dir", path(&dir), "--peers", &nodes];
-        self.servers[node] = Some(Server::start(&[&args[..], &["--id", &id]].concat()));
+        self.servers[node] = Some(Server::start(&[&args[..], &["--id", &id], options].concat()));
+    }
+
+    /// Repeats a client command until its output contains `wanted`, and returns that output.
+    pub fn run_until(&self, args: &[&str], wanted: &str) -> String {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let text = said(&self.run(args));
+            if text.contains(wanted) {
+                return text;
+            }
+            assert!(Instant::now() < end, "`{wanted}` is missing in: {text}");
+            thread::park_timeout(Duration::from_millis(50));
+        }
     }
 
     pub fn kill(&mut self, node: usize) {

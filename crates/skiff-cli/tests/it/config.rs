@@ -86,6 +86,22 @@ fn a_flag_overrides_a_variable_which_overrides_the_file() {
 }
 
 #[test]
+fn a_drift_bound_is_a_fraction_or_a_percentage() {
+    for value in ["0.1", "1e-1", "0.000_1", "0", "'0.1'", "'10%'"] {
+        succeeded(&Setup::new(format!("dev = true\nlease-reads = {value}")).check(&[], &[]));
+    }
+    for value in ["10", "1.5", "-0.1", "nan", "true", "'ten'"] {
+        let output = Setup::new(format!("dev = true\nlease-reads = {value}")).check(&[], &[]);
+        assert_refused(&output, &[":2: ", "`lease-reads`", "such as 0.1"]);
+    }
+    let setup = Setup::new("dev = true\npriority = 7");
+    let output = setup.check(&[("SKIFF_LEASE_READS", "10%")], &[]);
+    assert_contains(&succeeded(&output), &["lease-reads = \"10%\"", "priority = \"7\""]);
+    assert_refused(&setup.check(&[], &["--lease-reads", "-1"]), &["from 0 to 1"]);
+    assert_refused(&setup.check(&[], &["--priority", "-1"]), &["--priority", "0..=4294967295"]);
+}
+
+#[test]
 fn a_node_runs_from_a_file_and_keeps_its_data_beside_it() {
     let listen = free_address();
     let setup = Setup::new(format!("data_dir = 'data'\nlisten = '{listen}'\nbootstrap = true"));

@@ -35,6 +35,8 @@ mod outages;
 mod page;
 mod pitfalls;
 mod pitfalls_doc;
+mod priorities;
+mod reads;
 mod refusals;
 mod sim;
 #[cfg(target_os = "linux")]

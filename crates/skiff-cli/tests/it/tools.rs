@@ -65,6 +65,22 @@ fn prints_one_object_a_line(mode: &[&str]) {
 }
 
 #[test]
+fn the_read_benchmark_compares_each_consistency_with_a_local_read() {
+    let output = skiff(&["bench", "--consistency", "--seconds", "200ms", "--json"]);
+    assert!(output.status.success(), "{}", said(&output));
+    let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    let lines: Vec<serde_json::Value> = lines.map(Result::unwrap).collect();
+    let levels: Vec<_> = lines.iter().map(|line| &line["consistency"]).collect();
+    assert_eq!(levels, ["local", "lease", "bounded-stale", "linearizable"]);
+    for line in &lines {
+        let [cost, local, ratio] =
+            [&line["ns_per_read"], &lines[0]["ns_per_read"], &line["ratio_to_local"]]
+                .map(|number| number.as_f64().unwrap());
+        assert!((cost / local / ratio - 1.0).abs() < 0.1, "{lines:?}");
+    }
+}
+
+#[test]
 fn every_command_teaches_by_an_example() {
     let commands = [
         "serve",
@@ -83,6 +99,8 @@ fn every_command_teaches_by_an_example() {
         "outcome",
         "member list",
         "member add",
+        "member promote",
+        "member demote",
         "member remove",
         "member replace",
         "sim",

@@ -9,7 +9,7 @@ use super::engine::Engine;
 use crate::{
     logging::Format,
     parse::{
-        duration,
+        duration, fraction,
         size::{self, Amount},
     },
 };
@@ -80,7 +80,8 @@ pub(crate) struct Serve {
     /// Wait to be added to a cluster by `skiff member add`
     #[arg(long, conflicts_with_all = ["peers", "bootstrap", "dev"])]
     pub(crate) wait: bool,
-    /// Join an existing cluster as a learner, which replicates the log but does not vote
+    /// Join an existing cluster as a learner, which replicates the log but does not vote. A member
+    /// keeps its role; see `skiff member demote`
     #[arg(long)]
     pub(crate) learner: bool,
     /// If this node was removed from its cluster, quarantine its data and rejoin as a new node
@@ -151,6 +152,13 @@ pub(crate) struct Serve {
     /// another voter's does; 0 disables this
     #[arg(long, default_value_t = 5000, value_parser = parse_millis, value_name = "MS")]
     pub(crate) stall_timeout_ms: u64,
+    /// Priority as a leader: leadership moves to the healthy, up-to-date voter with the highest
+    #[arg(long, default_value_t = 0, allow_negative_numbers = true, value_name = "NUMBER")]
+    pub(crate) priority: u32,
+    /// Enable lease reads, given the most that one node's clock runs faster than another's, as in
+    /// 0.1 or 10%. Set it on every node. Failover after a crash becomes slower
+    #[arg(long, value_parser = fraction, allow_negative_numbers = true, value_name = "DRIFT")]
+    pub(crate) lease_reads: Option<f64>,
     /// Stop when stdin closes, so that the node does not outlive its parent process
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,

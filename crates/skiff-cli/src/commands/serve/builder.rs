@@ -35,6 +35,7 @@ pub(super) fn builder<M: Store>(
         )
         .max_client_queue_bytes(args.max_client_queue.try_into().unwrap_or(usize::MAX))
         .compare_after(args.compare_after.entries)
+        .priority(args.priority)
         .heartbeat_interval(millis(args.heartbeat_ms))
         .min_election_timeout(millis(args.min_election_timeout_ms))
         .max_election_timeout(millis(args.max_election_timeout_ms));
@@ -47,6 +48,9 @@ pub(super) fn builder<M: Store>(
     }
     if let Some(rate) = args.snapshot_rate {
         builder = builder.snapshot_rate(rate);
+    }
+    if let Some(drift) = args.lease_reads {
+        builder = builder.lease_reads(drift);
     }
     if let Some(id) = &args.id {
         builder = builder.id(id);

@@ -2,6 +2,7 @@
 
 use skiff::Status;
 
+use super::priorities;
 use crate::commands::doctor::{
     Survey, SurveyedNode, is_in_contact,
     text::{HumanDuration, count, names},
@@ -9,6 +10,11 @@ use crate::commands::doctor::{
 
 pub(super) fn remarks(survey: &Survey) -> Vec<String> {
     let mut remarks = Vec::from_iter(leadership(survey));
+    remarks.extend(survey.leader().and_then(|leader| {
+        let left = HumanDuration(leader.lease_ms?);
+        Some(format!("`{}` holds a read lease for another {left}", leader.id))
+    }));
+    remarks.extend(priorities::remark(survey));
     let equal = survey.statuses().find_map(|status| Some((status.equal?, status.equal_ms?)));
     if let Some((index, ms)) = equal {
         let ago = HumanDuration(ms);

@@ -56,6 +56,41 @@ fn a_promoted_learner_stays_a_voter_after_a_restart_with_its_old_flags() {
 }
 
 #[test]
+fn a_demoted_leader_stays_a_learner_until_it_is_promoted() {
+    let mut nodes = Nodes::formed();
+    let demoted = nodes.leader();
+    let name = nodes.names[demoted].clone();
+    let (all, other) = (nodes.addresses.join(","), &nodes.addresses[(demoted + 1) % 3]);
+    let add = skiff(&["member", "add", other, "--learner", "--nodes", &all, "--timeout", "25s"]);
+    assert!(said(&add).contains("use `skiff member demote NAME"), "{}", said(&add));
+    assert_eq!(nodes.run(&["member", "demote", &name]), format!("`{name}` is now a learner\n"));
+    let again = nodes.run(&["member", "demote", &name, "--json"]);
+    assert_eq!(again, format!("{{\"name\":\"{name}\",\"role\":\"learner\"}}\n"));
+
+    nodes.kill(demoted);
+    nodes.start_with_peers(demoted);
+    nodes.server(demoted).hear("follows");
+    nodes.run(&["put", "k", "w"]);
+    assert!(nodes.members().contains(&format!("{name} learner")), "{:?}", nodes.members());
+
+    let promoted = nodes.run(&["member", "promote", &name, "--json"]);
+    assert_eq!(promoted, format!("{{\"name\":\"{name}\",\"role\":\"voter\"}}\n"));
+    nodes.until(&["n0 voter", "n1 voter", "n2 voter"]);
+}
+
+#[test]
+fn the_last_voter_and_an_unknown_name_cannot_be_demoted() {
+    let nodes = Nodes::lone();
+    for (name, reason) in [("n0", "voter"), ("n7", "no member is named `n7`")] {
+        let output =
+            skiff(&["member", "demote", name, "--nodes", &nodes.addresses[0], "--timeout", "25s"]);
+        assert_eq!(output.status.code(), Some(1), "{}", said(&output));
+        assert!(said(&output).contains(reason), "{}", said(&output));
+    }
+    assert_eq!(nodes.members(), ["n0 voter"]);
+}
+
+#[test]
 fn an_unusable_address_is_a_usage_error() {
     let nobody = free_address();
     for (address, reason) in [

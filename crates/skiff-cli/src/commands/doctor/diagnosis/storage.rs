@@ -95,6 +95,9 @@ fn speed(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
             format!("{remedy}. To move to a faster disk, restore a backup there"),
             cluster.command("backup FILE"),
         )
+    } else if cluster.leads(name) && status.priority > 0 {
+        let remedy = format!("{remedy}. Meanwhile, restart the node with a lower priority");
+        (remedy, "skiff serve --data-dir DATA_DIR --priority 0".to_owned())
     } else if cluster.leads(name) {
         (format!("{remedy}. Meanwhile, let another voter lead"), cluster.command("transfer"))
     } else {

@@ -134,6 +134,19 @@ fn each_condition_has_its_code() {
 }
 
 #[test]
+fn no_transfer_is_suggested_that_a_priority_would_undo() {
+    let command = |priority: u32| {
+        let found = findings(|all| {
+            (all[0]["pending_write"], all[0]["priority"]) =
+                (json!({ "ms": 9_000 }), json!(priority));
+        });
+        found[0].command.clone()
+    };
+    assert!(command(0).starts_with("skiff transfer"));
+    assert!(command(5).ends_with("--priority 0"));
+}
+
+#[test]
 fn a_silent_sender_is_a_one_way_partition() {
     let found = findings(|all| all[1]["peers"][1]["last_contact_ms"] = json!(1_500));
     assert!(matches!(&found[..], [one] if one.problem.contains("from `c` do not reach `b`")));

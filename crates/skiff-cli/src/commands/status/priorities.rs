@@ -1,0 +1,28 @@
+//! Leader priorities, and their effect on the current leader.
+
+use std::cmp::Reverse;
+
+use skiff::Status;
+
+use crate::commands::doctor::Survey;
+
+/// The responding voter with the highest priority, if that is above the priority of `leader`.
+pub(crate) fn preferred_over<'a>(survey: &'a Survey, leader: &Status) -> Option<&'a Status> {
+    let voters = survey.statuses().filter(|status| status.voter);
+    let preferred = voters.filter(|status| status.instance == leader.instance);
+    let preferred = preferred.filter(|status| status.priority > leader.priority);
+    // The leader breaks a tie by the node ID too.
+    preferred.max_by_key(|status| (status.priority, &status.node))
+}
+
+/// Lists the priorities, highest first, unless all have the default.
+pub(super) fn remark(survey: &Survey) -> Option<String> {
+    survey.statuses().find(|status| status.priority > 0)?;
+    let mut statuses: Vec<&Status> = survey.statuses().collect();
+    statuses.sort_by_key(|status| (Reverse(status.priority), &status.id));
+    let describe = |Status { id, priority, voter, .. }: &Status| {
+        format!("`{id}` {priority}{}", if *voter { "" } else { " (not a voter)" })
+    };
+    let all: Vec<String> = statuses.into_iter().map(describe).collect();
+    Some(format!("leader priorities: {}", all.join(", ")))
+}
