@@ -126,8 +126,8 @@ pub enum Body {
         /// `false` from the leader, and `true` from a member that could take over.
         is_reply: bool,
     },
-    /// The sender's settings for leases and leader placement. Follows each hello to a member,
-    /// unless the sender uses neither.
+    /// The sender's settings for leases and leader placement. Sent after the handshake and then
+    /// periodically, unless the sender uses neither.
     Profile(Profile),
 }
 

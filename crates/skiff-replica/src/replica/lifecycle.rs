@@ -239,6 +239,8 @@ impl Replica {
             self.phase.member().map(|member| member.check_digests(&mut self.cx))
         {
             self.exit(Exit::Diverged(error));
+            // The node stops after a whole interval, so that its peers receive its digest.
+            self.cx.peers.start_hello_round(&self.cx.local);
             self.refuse_all();
             self.cx.local.persist_standing(Standing::Differs);
         }

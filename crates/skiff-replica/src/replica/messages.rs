@@ -378,11 +378,17 @@ impl Replica {
             }
         }
         self.check_digests();
-        self.broadcast_hello();
+        for link in self.cx.peers.start_hello_round(&self.cx.local) {
+            self.send_hello(link);
+            if self.shutdown.is_none() {
+                self.send_profile(link);
+            }
+        }
     }
 
+    /// Sends an extra round of hellos. It must not postpone the periodic work.
     pub(super) fn broadcast_hello(&mut self) {
-        for link in self.cx.peers.start_hello_round(&self.cx.local) {
+        for link in self.cx.links().open().collect::<Vec<_>>() {
             self.send_hello(link);
         }
     }
@@ -391,7 +397,10 @@ impl Replica {
         let is_leaving = self.shutdown.is_some_and(Shutdown::is_announced);
         let hello = report::hello(link, is_leaving, &self.phase, &self.bootstrap, &self.cx);
         self.cx.send(link, Body::Hello(Box::new(hello)));
-        self.send_profile(link);
+        // A node that shuts down withdraws its priority at once.
+        if self.shutdown.is_some() {
+            self.send_profile(link);
+        }
     }
 
     fn send_profile(&mut self, link: LinkId) {
