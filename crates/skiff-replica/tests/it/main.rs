@@ -17,6 +17,7 @@ mod membership;
 mod mending;
 mod mistakes;
 mod moving;
+mod older_members;
 mod ordering;
 mod peer_list;
 mod peers;

@@ -323,3 +323,27 @@ async fn a_last_mark_that_fails_is_told_and_loses_nothing() {
     assert_eq!(value(&node).await, 10);
     node.stop().await.unwrap();
 }
+
+/// The state machine has stored more than its checkpoint, and those entries are replayed only into
+/// the sessions.
+#[tokio::test]
+async fn a_feed_delivers_the_entries_that_a_crashed_state_machine_had_stored() {
+    let (disk, medium) = (SimDisk::new(), Medium::default());
+    let node = start(&disk, &medium, u64::MAX).await.unwrap();
+    let mut session = node.session().await.unwrap();
+    session.command(1).await.unwrap();
+    node.command(2).await.unwrap();
+    session.command(3).await.unwrap();
+    let (log, kept) = (copy(&disk), medium.kept().clone());
+    node.stop().await.unwrap();
+    let node = start(&log, &Medium::of(kept), u64::MAX).await.unwrap();
+    let mut feed = node.feed(Index(0)).await.unwrap();
+    node.command(4).await.unwrap();
+    for expected in 1..=4 {
+        let item = soon("an item", feed.next()).await.unwrap();
+        assert!(
+            matches!(item, Some(skiff::FeedItem::Command { command, .. }) if command == expected)
+        );
+    }
+    node.stop().await.unwrap();
+}

@@ -19,7 +19,7 @@ use crate::{
     common::{leader, soon, start, three},
 };
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn submitted_commands_run_in_order_even_if_their_results_are_dropped() {
     let nodes = three(&MemoryNetwork::new()).await;
     let leader = leader(&nodes).await;

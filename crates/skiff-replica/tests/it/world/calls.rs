@@ -23,6 +23,14 @@ impl World {
         id
     }
 
+    pub(crate) fn ask(&mut self, name: &str, ask: skiff_transport::Ask) -> CallId {
+        // Its response is not decoded, like that of any request other than a command.
+        let id = self.number_call(name, &Call::Time);
+        let (token, deadline) = (id.2, self.now.after(PATIENCE));
+        self.happen(name, 0, Happening::Ask { token, ask, deadline });
+        id
+    }
+
     pub(crate) fn read(&mut self, name: &str, consistency: Consistency) -> CallId {
         self.call(name, Call::Read(consistency), PATIENCE)
     }

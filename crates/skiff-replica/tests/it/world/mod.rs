@@ -58,6 +58,12 @@ pub(crate) enum Happening {
         command: Bytes,
         deadline: Instant,
     },
+    /// A request that has no `Call`.
+    Ask {
+        token: Token,
+        ask: skiff_transport::Ask,
+        deadline: Instant,
+    },
     /// Look at the clock.
     Wake,
     /// Try a dialled connection.
@@ -344,6 +350,13 @@ impl World {
         }
         let input = match happening {
             Happening::Input(input) => Some(input),
+            Happening::Ask { token, ask, deadline } => {
+                let now = self.now;
+                let running = self.node_mut(&name).running.as_mut().expect("it was just there");
+                running.replica.ask(now, token, ask, deadline);
+                self.drain(&name);
+                None
+            }
             Happening::Submit { token, command, deadline } => {
                 let now = self.now;
                 let running = self.node_mut(&name).running.as_mut().expect("it was just there");

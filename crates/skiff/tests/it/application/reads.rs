@@ -120,6 +120,7 @@ async fn a_command_returns_its_index_and_any_node_waits_for_it() {
         assert_eq!(total(reader, Consistency::AtLeast(index)).await, Ok(count as u64));
     }
     let [leader, follower, _] = cluster.by_role().await;
+    sleep(ms(100)).await;
     cluster.isolate(&follower);
     let (_, index) = leader.command_indexed(Op::Add(1)).await.unwrap();
     assert_eq!(total(&follower, Consistency::AtLeast(index)).await, Err(ReadError::Timeout));
