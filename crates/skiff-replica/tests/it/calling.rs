@@ -283,18 +283,13 @@ fn reads_see_what_was_acknowledged_before_on_every_node() {
 }
 
 #[test]
-fn reads_that_come_later_say_that_they_are_not_there_yet() {
+fn a_lease_read_needs_leases_and_a_bounded_staleness_read_does_not() {
     let mut world = World::of_three();
     let leader = world.elect();
-    for consistency in [Consistency::Lease, Consistency::BoundedStale(5)] {
-        let read = world.read(&leader, consistency);
-        match world.wait(&read) {
-            Answer::Refused(Refused::Unsupported { what }) => {
-                assert!(what.contains(&format!("{consistency:?}")), "{what}");
-            }
-            other => panic!("{other:?}"),
-        }
-    }
+    let read = world.read(&leader, Consistency::Lease);
+    assert!(matches!(world.wait(&read), Answer::Refused(Refused::Unsupported { .. })));
+    let read = world.read(&leader, Consistency::BoundedStale(5));
+    assert!(matches!(world.wait(&read), Answer::Read(0, _)));
 }
 
 /// One node's machine fails at an entry: it stops there and says so, the others go on.
