@@ -141,7 +141,11 @@ fn leases_five_ways_suspend() {
     #[cfg(feature = "overlay")]
     let _one = planted::is_seen(schedule);
     passes_without_leases(schedule);
-    let failure = (0..8).find_map(|seed| run(&with_leases(schedule(seed)), &Registers).failure);
+    // Equal jumps would split the vote. Here one follower campaigns, and the other is free to vote.
+    let leap = |place, nanos| (THEN, Fault::Leap { who: Who::Follower(place), nanos });
+    let faults = vec![cut(THEN, ALONE), leap(1, 150 * MS), leap(0, SECOND)];
+    let plan = |seed| with_leases(Plan { faults: faults.clone(), ..quiet(seed, 3) });
+    let failure = (0..8).find_map(|seed| run(&plan(seed), &Registers).failure);
     assert_eq!(failure.map(|failure| failure.judge).as_deref(), Some("leases"));
 }
 
