@@ -289,7 +289,8 @@ impl World<'_, '_> {
             return Ok(Some("a removed node has not learned of its removal"));
         }
         let last = self.last(leader);
-        self.healing.target = self.timer_of(leader).and(self.healing.target.or(last));
+        self.healing.target =
+            self.healing.target.or(last).filter(|_| self.timer_of(leader).is_some());
         let applied = self.healing.target.or(last)..=last;
         if !self.healing.left.iter().all(|node| applied.contains(&self.applied(*node))) {
             self.give_a_command_if_waited_for(leader);
