@@ -14,7 +14,7 @@
 use std::{collections::BTreeMap, error::Error, time::Duration};
 
 use axum::extract::{Json, Path, State};
-use axum::{Router, body::Body, http::StatusCode, response::Result, routing::get};
+use axum::{Router, body::Body, http::StatusCode, routing::get};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use skiff::{At, Consistency, FeedError, FeedItem, Index, Leadership, LogTime, Node, StateMachine};
@@ -77,10 +77,11 @@ impl StateMachine for Locks {
 }
 
 type App = State<Node<Locks>>;
-type Reply = Result<(StatusCode, Json<Value>)>;
+type Failure = (StatusCode, String);
+type Reply = Result<(StatusCode, Json<Value>), Failure>;
 
 async fn change(node: App, Path(name): Path<String>, Json(action): Json<Action>) -> Reply {
-    let invalid = |reason| Err((StatusCode::BAD_REQUEST, reason).into());
+    let invalid = |reason: &str| Err((StatusCode::BAD_REQUEST, reason.to_owned()));
     match &action {
         Action::Acquire { ttl_ms, .. } | Action::Renew { ttl_ms, .. }
             if !(1..=86_400_000).contains(ttl_ms) =>
@@ -104,7 +105,7 @@ async fn inspect(node: App, Path(name): Path<String>) -> Reply {
 }
 
 /// Streams one JSON line per command. To resume, ask any node for the index after the last line's.
-async fn feed(node: App, Path(from): Path<u64>) -> Result<Body> {
+async fn feed(node: App, Path(from): Path<u64>) -> Result<Body, Failure> {
     let feed = node.feed(Index(from)).await.map_err(|e| (StatusCode::GONE, e.to_string()))?;
     Ok(Body::from_stream(futures_util::stream::try_unfold(feed, async |mut feed| {
         // After a gap the stream ends, and the attempt to resume gets a 410.
@@ -116,7 +117,7 @@ async fn feed(node: App, Path(from): Path<u64>) -> Result<Body> {
     })))
 }
 
-fn retry(error: impl Error) -> (StatusCode, String) {
+fn retry(error: impl Error) -> Failure {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{error}; it is safe to repeat the request"))
 }
 
