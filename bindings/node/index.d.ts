@@ -44,8 +44,11 @@ declare namespace Node {
     transport?: Transport | null;
     /** Stores the log, term and vote, and applies entries. Default: in memory. */
     persistence?: Persistence<Command> | null;
-    /** Applies a command; `command` resolves with the result. Not allowed with `persistence`. */
-    apply?: ((command: Command, index: number, context: Context) => Result | Promise<Result>) | null;
+    /**
+     * Applies a command; `command` resolves with the result. Not allowed with `persistence`. The node
+     * always passes one `context`; your own calls may omit it.
+     */
+    apply?: ((command: Command, index: number, ...context: Context[]) => Result | Promise<Result>) | null;
     /**
      * Derives the next timer from the state. It is called after each batch of commands and each
      * restore. Its command must clear or move the timer. Not available with custom providers.
@@ -89,7 +92,7 @@ declare namespace Node {
     /** Returns the whole state. The snapshot fails if `encoding` would drop content. */
     snapshot?: (() => any) | null;
     /** Replaces the state with one that `snapshot` returned. */
-    restore?: ((state: any) => unknown) | null;
+    restore?: ((state: any) => any) | null;
     /**
      * The number of entries between snapshots, which allow log compaction. Default: 1,000,000. A
      * snapshot is also taken after 64 MiB of entries.
@@ -337,6 +340,30 @@ declare namespace Node {
     tls?: TlsStatus | null;
     connection_errors: ConnectionError[];
   }
+
+  /** `T` with any further fields, and with these fields untyped. */
+  type Loose<T, Untyped extends keyof T = never> = Omit<T, Untyped> & Record<Untyped, any> & Record<string, any>;
+
+  /**
+   * A `Status` that also accepts code written for the first release, in which it had no type: other
+   * fields are allowed, and that release's nullable fields need no check.
+   */
+  type LooseStatus = Loose<
+    Omit<Status, 'members' | 'peers'>,
+    | 'instance'
+    | 'state'
+    | 'leader'
+    | 'leader_address'
+    | 'equal'
+    | 'equal_ms'
+    | 'log_bytes'
+    | 'disk_free_bytes'
+    | 'disk_total_bytes'
+    | 'tolerates'
+  > & {
+    members: Loose<MemberStatus>[];
+    peers: Loose<PeerStatus, 'id' | 'matched' | 'last_contact_ms' | `trails_by${'' | '_bytes' | '_ms'}` | 'transfer'>[];
+  };
 
   interface Transport {
     connect(peer: string): Connection;
@@ -711,7 +738,7 @@ declare namespace Node {
     | { type: 'new leader'; leader?: string }
     | { type: 'election timeout' }
     | { type: 'applied log'; index: number }
-    | { type: 'error'; error: Failure }
+    | { type: 'error'; error: Error & Partial<Failure> }
     | { type: 'lagged'; missed: number };
 
   interface Peer extends EventEmitter {
@@ -768,7 +795,7 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   /**
    * Runs `task` each time this node leads, once its state has caught up, and never before the
    * previous run has settled. Settles like the first run that ends while the node still leads.
-   * Resolves with `undefined` if the node is stopped first.
+   * If the node is stopped first, resolves with `undefined` once the current run has settled.
    */
   whileLeader<T>(
     task: (leadership: Node.Leadership) => T | Promise<T>,
@@ -785,8 +812,8 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   lock(name: string, options?: Node.LockOptions | null): Promise<Node.Lock>;
   /** Takes a snapshot of this node's state now. Needs `listen` or `dataDir`. */
   snapshot(): Promise<Node.Backup>;
-  /** Returns the node's status. Needs `listen` or `dataDir`. */
-  status(): Promise<Node.Status>;
+  /** Returns the node's status; assign it to a `Status` for exact types. Needs `listen` or `dataDir`. */
+  status(): Promise<Node.LooseStatus>;
   /**
    * Reads the `tls` directory now. If its files are unusable, rejects with `ETLS` and keeps the
    * previous credentials.

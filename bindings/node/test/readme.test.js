@@ -36,6 +36,7 @@ test('the examples compile under tsc --strict, and print what their comments say
       export const status: Status = ${JSON.stringify(await node.status())};
       export const events: (keyof Events)[] = ${JSON.stringify(events)};`,
     'usage.mts': read('test/usage.mts'),
+    'released.cts': read('test/released.cts'),
   };
   const examples = examplesOf('README.md');
   assert(examples.length >= 10 && events.length >= 30);

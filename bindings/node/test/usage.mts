@@ -1,6 +1,6 @@
 // Compiled by readme.test.js as an ES module, never run.
 
-import Default, { Client, Node, type Failure, type Lock, type Role } from 'skiff-raft';
+import Default, { Client, Node, type Failure, type Lock, type Role, type Status } from 'skiff-raft';
 
 type Command = { add: number } | { tick: true };
 
@@ -15,8 +15,15 @@ node.on('error', (error) => error.code.length);
 node.on('snapshot taken', ({ index, size }) => index + size);
 // @ts-expect-error: this event has no such field
 node.on('slow machine', ({ size }) => size);
+// @ts-expect-error: an index is a number
+(await node.status()).committed.length;
+const exact: Status = await node.status();
 // @ts-expect-error: the status has no such field
-(await node.status()).comitted;
+exact.comitted;
+// @ts-expect-error: there may be no leader
+exact.leader.length;
+// @ts-expect-error: the log time is a number
+new Node({ apply: (command, index, { time }) => time.length });
 // @ts-expect-error: an unknown consistency
 await node.read(() => 1, { consistency: 'eventual' });
 
