@@ -7,7 +7,7 @@ const { encode, encodeCommand, encodingOf } = require('./encoding');
 const explain = require('./explain');
 const { failure, judged } = require('./failure');
 const toError = require('./refusal');
-const { decodeResponse, indexed } = require('./results');
+const { decodeResponse, indexed, uncarried } = require('./results');
 const { Tls, hasTls } = require('./tls');
 const { asyncDispose, wait } = require('./wait');
 
@@ -41,10 +41,7 @@ const readOptions = (given) => {
 const unwrap = (stored, outcome) => {
   const { value, error, index, inexact } = decodeResponse(stored, outcome);
   if (error) throw error;
-  if (inexact) {
-    const remedy = "return plain data from apply, or set encoding: 'v8' on every member";
-    throw failure(`${inexact}, which JSON cannot carry: ${remedy}`, 'EUNDECODABLE', { outcome });
-  }
+  if (inexact) throw Object.assign(uncarried(inexact), { outcome });
   return { result: value, index };
 };
 

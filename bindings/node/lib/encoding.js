@@ -12,9 +12,12 @@ const { checkJson, checkV8 } = require('./fidelity');
 
 const KEY = '$skiff.v8';
 const PREFIX = `{"${KEY}":`;
-/** The only key of a command for the lock table, and the first key of a snapshot that includes it. */
+/**
+ * Starts a command for the lock table, and a snapshot that includes it. `JSON.stringify` never writes
+ * `-0`, so no JSON value of a user has this marker, whichever release wrote it.
+ */
 const LOCK_KEY = '$skiff.lock';
-const LOCK_PREFIX = `{"${LOCK_KEY}":`;
+const LOCK_MARKER = `{"${LOCK_KEY}":-0`;
 const [VERSION_TAG, FORMAT_VERSION] = v8.serialize(null);
 const MAX_PATH_SHOWN = 16;
 
@@ -97,16 +100,20 @@ const v8Accepts = (value) => {
  * @param {Encoding} encoding
  */
 const encodeCommand = (command, encoding) => {
-  const text = encode('command', command, encoding, (change) => change === 'converted');
-  if (!text.startsWith(LOCK_PREFIX) && !isLockCommand(command)) return text;
-  throw unencodable('command', encoding, unsupported('command', 'a reserved key', [LOCK_KEY]), 'Rename it');
+  if (encoding === 'v8' && hasLockMarker(command)) {
+    throw unencodable('command', encoding, unsupported('command', 'a reserved key', [LOCK_KEY]), 'Rename it');
+  }
+  return encode('command', command, encoding, isConversion);
 };
 
-/** @param {object} operation */
-const encodeLockCommand = (operation) => JSON.stringify({ [LOCK_KEY]: operation });
+/** @param {unknown} change */
+const isConversion = (change) => change === 'converted';
 
-/** @param {any} command */
-const isLockCommand = (command) => command?.[LOCK_KEY] !== undefined && Object.keys(command).join() === LOCK_KEY;
+/** @param {object} operation */
+const encodeLockCommand = (operation) => `${LOCK_MARKER},${JSON.stringify(operation).slice(1)}`;
+
+/** @param {any} value */
+const hasLockMarker = (value) => Object.is(value?.[LOCK_KEY], -0);
 
 /**
  * Decodes either encoding.
@@ -127,13 +134,13 @@ const decode = (stored) => {
 };
 
 module.exports = {
-  LOCK_KEY,
+  LOCK_MARKER,
   decode,
   encode,
   encodeCommand,
   encodeLockCommand,
   encodingOf,
-  isLockCommand,
+  hasLockMarker,
   unencodable,
   unsupported,
 };

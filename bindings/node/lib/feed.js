@@ -4,19 +4,19 @@
 
 const { setImmediate: nextTurn } = require('node:timers/promises');
 
-const { decode, isLockCommand } = require('./encoding');
+const { decode, hasLockMarker } = require('./encoding');
 const spent = require('./turn');
-const { aborted, wait } = require('./wait');
+const { Lifetime, aborted, wait } = require('./wait');
 
-/** @import { Backend } from './application' */
+/** @import { Backend, FeedSource } from './application' */
 
 /**
  * Fetches a batch only when the previous one is consumed.
- * @param {Backend} backend
- * @param {import('./application').FeedSource} source
+ * @param {Lifetime} lifetime
+ * @param {FeedSource} source
  * @param {AbortSignal | undefined} signal
  */
-async function* feed({ lifetime }, source, signal) {
+async function* commands(lifetime, source, signal) {
   try {
     for (;;) {
       const items = await wait((done) => source.next(done), { signal, lifetime });
@@ -26,7 +26,7 @@ async function* feed({ lifetime }, source, signal) {
         if (signal?.aborted) throw aborted(signal);
         if (lifetime.ended) throw lifetime.error();
         if (item.type === 'skipped') yield item;
-        else if (!isLockCommand(item.command)) yield { ...item, command: decode(item.command) };
+        else if (!hasLockMarker(item.command)) yield { ...item, command: decode(item.command) };
       }
     }
   } catch (error) {
@@ -38,10 +38,11 @@ async function* feed({ lifetime }, source, signal) {
 
 /**
  * Yields the applied index at once, and then whenever it has advanced.
- * @param {Backend} backend
+ * @param {Lifetime} lifetime
+ * @param {Backend['progress']} progress
  * @param {AbortSignal | undefined} signal
  */
-async function* changes({ lifetime, progress }, signal) {
+async function* indexes(lifetime, progress, signal) {
   let seen = -1;
   try {
     for (;;) {
@@ -53,5 +54,36 @@ async function* changes({ lifetime, progress }, signal) {
     await lifetime.ignoreStop(error);
   }
 }
+
+/**
+ * A generator queues `return` behind a pending `next`, which waits for the next command. So this one
+ * gets a lifetime of its own, which `return` ends first.
+ * @template T
+ * @param {Lifetime} node The node's lifetime.
+ * @param {(lifetime: Lifetime) => AsyncGenerator<T, void, void>} generate
+ */
+const interruptible = (node, generate) => {
+  const lifetime = new Lifetime(node);
+  const generator = generate(lifetime);
+  const finish = generator.return.bind(generator);
+  generator.return = (value) => {
+    lifetime.end();
+    return finish(value);
+  };
+  return generator;
+};
+
+/**
+ * @param {Backend} backend
+ * @param {FeedSource} source
+ * @param {AbortSignal | undefined} signal
+ */
+const feed = ({ lifetime }, source, signal) => interruptible(lifetime, (own) => commands(own, source, signal));
+
+/**
+ * @param {Backend} backend
+ * @param {AbortSignal | undefined} signal
+ */
+const changes = ({ lifetime, progress }, signal) => interruptible(lifetime, (own) => indexes(own, progress, signal));
 
 module.exports = { changes, feed };

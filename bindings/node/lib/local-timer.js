@@ -1,15 +1,18 @@
 'use strict';
 
+const { failure } = require('./failure');
 const { MAX_DELAY } = require('./wait');
 
-/** Milliseconds before a timer fires again if its command did not move it. */
+/** As in built-in mode, a timer that is still set after firing this often is reported and slowed down. */
+const REPEATS_MAX = 1000;
+/** The milliseconds between its commands from then on. */
 const REPEAT_DELAY = 100;
 
 /** Proposes the state machine's timer command on an in-memory node without peers. */
 class LocalTimer {
   /** @type {[time: number, command: string] | null} */
   #timer = null;
-  /** @type {{ time: number, command: string, at: number } | undefined} */
+  /** @type {{ time: number, command: string, at: number, repeats: number } | undefined} */
   #fired;
   /** @type {NodeJS.Timeout | undefined} */
   #timeout;
@@ -17,24 +20,27 @@ class LocalTimer {
   #isClosed = false;
   #now;
   #propose;
+  #report;
 
   /**
    * @param {() => number} now The log time.
    * @param {(command: string) => Promise<unknown>} propose
+   * @param {(error: Error) => void} report
    */
-  constructor(now, propose) {
+  constructor(now, propose, report) {
     this.#now = now;
     this.#propose = propose;
+    this.#report = report;
   }
 
   /** @param {[time: number, command: string] | null} timer */
   set(timer) {
     this.#timer = timer;
     clearTimeout(this.#timeout);
+    if (timer?.[0] !== this.#fired?.time || timer?.[1] !== this.#fired?.command) this.#fired = undefined;
     if (!timer || this.#isProposing || this.#isClosed) return;
     const [time, command] = timer;
-    const fired = this.#fired;
-    const due = fired?.time === time && fired.command === command ? fired.at + REPEAT_DELAY : time;
+    const due = this.#fired && this.#fired.repeats >= REPEATS_MAX ? this.#fired.at + REPEAT_DELAY : time;
     // A timer that is due fires at once: a busy node would otherwise keep resetting the timeout.
     if (due <= this.#now()) this.#fire(time, command);
     else this.#timeout = setTimeout(() => this.set(timer), Math.min(due - this.#now(), MAX_DELAY));
@@ -51,8 +57,13 @@ class LocalTimer {
    */
   async #fire(time, command) {
     this.#isProposing = true;
-    this.#fired = { time, command, at: this.#now() };
+    const repeats = (this.#fired?.repeats ?? 0) + 1;
+    this.#fired = { time, command, at: this.#now(), repeats };
     await this.#propose(command).catch(() => {});
+    if (repeats === REPEATS_MAX && this.#fired && !this.#isClosed) {
+      const problem = `the timer is still set after firing ${REPEATS_MAX} times, so it is slowed down`;
+      this.#report(failure(`${problem}: make its command clear or move it`, 'ETIMER'));
+    }
     setImmediate(() => {
       this.#isProposing = false;
       this.set(this.#timer);

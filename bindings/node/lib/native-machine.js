@@ -133,28 +133,55 @@ class NativeMachine {
   #attempt(batch, at, delay) {
     const index = batch.indices[at];
     if (this.#closed) throw failure('the node was stopped', 'ESTOPPED');
-    /** @param {unknown} value */
-    const returned = (value) =>
-      encodeResult(value, encodingOf(this.#options), index, (original) => this.#host.keep(index, original));
-    /** @param {unknown} error */
-    const threw = (error) => {
-      if (!(error instanceof ApplyFailure)) {
-        // Any other value reaches the caller as an Error that describes it.
-        if (error instanceof Error) this.#host.keep(index, { error });
-        return encodeRefusal(error, index);
-      }
-      error.index = index;
-      if (!this.#host.failed(error)) throw error;
-      batch.commands = batch.reparse().commands;
-      return sleep(delay).then(() => this.#attempt(batch, at, Math.min(2 * delay, RETRY_DELAY.max)));
-    };
     try {
       const context = { term: batch.terms[at], time: batch.times[at] };
       const result = this.#host.machine.apply(decode(batch.commands[at]), index, context);
-      return typeof result?.then === 'function' ? Promise.resolve(result).then(returned).catch(threw) : returned(result);
+      return typeof result?.then === 'function' ? this.#awaited(result, batch, at, delay) : this.#returned(result, index);
     } catch (error) {
-      return threw(error);
+      return this.#threw(error, batch, at, delay);
     }
+  }
+
+  /**
+   * @param {PromiseLike<unknown>} result
+   * @param {Batch} batch
+   * @param {number} at
+   * @param {number} delay
+   */
+  async #awaited(result, batch, at, delay) {
+    try {
+      return this.#returned(await result, batch.indices[at]);
+    } catch (error) {
+      return this.#threw(error, batch, at, delay);
+    }
+  }
+
+  /**
+   * @param {unknown} value
+   * @param {number} index
+   */
+  #returned(value, index) {
+    return encodeResult(value, encodingOf(this.#options), index, this.#host.keep);
+  }
+
+  /**
+   * @param {unknown} error
+   * @param {Batch} batch
+   * @param {number} at
+   * @param {number} delay
+   * @returns {string | Promise<string>}
+   */
+  #threw(error, batch, at, delay) {
+    const index = batch.indices[at];
+    if (!(error instanceof ApplyFailure)) {
+      // Any other value reaches the caller as an Error that describes it.
+      if (error instanceof Error) this.#host.keep(index, { error });
+      return encodeRefusal(error, index);
+    }
+    error.index = index;
+    if (!this.#host.failed(error)) throw error;
+    batch.commands = batch.reparse().commands;
+    return sleep(delay).then(() => this.#attempt(batch, at, Math.min(2 * delay, RETRY_DELAY.max)));
   }
 }
 

@@ -82,7 +82,7 @@ module.exports = (given = {}) => {
   if (options.forbidBootstrap && !options.listen && !options.dataDir) {
     throw invalid('options.forbidBootstrap needs options.listen or options.dataDir');
   }
-  if (options.snapshotAfter && !options.snapshot) {
+  if (options.snapshotAfter && !options.snapshot && !(options.locks === true && !options.apply)) {
     throw invalid('options.snapshotAfter needs options.snapshot');
   }
   if (options.persistence && options.apply) {

@@ -36,6 +36,8 @@ class ProviderBackend {
   #savedLength = Infinity;
   /** The node's only term as leader: without peers, nothing ends it. */
   #term = 0;
+  /** @type {number | undefined} The log time of the batch being applied, which its entries share. */
+  #batchTime;
 
   /**
    * @param {any} engine
@@ -51,7 +53,7 @@ class ProviderBackend {
     this.#stateLock = StateLock.of(node.options.commandTimeout, (message, code) => node.warn(message, code));
     if (features.timer || features.locks) {
       const propose = (/** @type {string} */ text) => submit(engine, text, MAX_DELAY);
-      this.#timer = new LocalTimer(() => engine.core.time(), propose);
+      this.#timer = new LocalTimer(() => engine.core.time(), propose, (error) => node.report(error));
     }
     this.lifetime.subscribe(() => {
       this.#stateLock.close();
@@ -66,9 +68,10 @@ class ProviderBackend {
    * @returns {unknown}
    */
   apply({ command, term }, index) {
-    const context = this.isStandalone ? { term, time: this.#engine.core.timeAt(index) } : new TimelessContext(term);
-    const run = () => this.machine.apply(command, index, context);
-    return this.#stateLock.beginWrite()?.then(run) ?? run();
+    if (this.isStandalone) this.#batchTime ??= this.#engine.core.timeAt(index);
+    const context = this.#batchTime === undefined ? new TimelessContext(term) : { term, time: this.#batchTime };
+    const reads = this.#stateLock.beginWrite();
+    return reads ? reads.then(() => this.machine.apply(command, index, context)) : this.machine.apply(command, index, context);
   }
 
   /** @param {number} index The entry that was just applied. */
@@ -88,6 +91,7 @@ class ProviderBackend {
 
   /** Called after each change of role and each applied batch. */
   update() {
+    this.#batchTime = undefined;
     if (this.node.options.transport || this.lifetime.ended) return;
     if (this.node.state.name === 'leader') this.#term = this.#engine.term;
     if (this.#term && this.progress.index >= this.#savedLength) this.leadership.set(this.#term);

@@ -32,7 +32,8 @@ const LOCAL_APPLY_WAIT = 1000;
  * @param {unknown} value
  */
 const inexactPart = (value) => {
-  if (value === undefined || typeof value === 'string' || Number.isFinite(value)) return undefined;
+  if (value === undefined || value === null || typeof value === 'string' || typeof value === 'boolean') return undefined;
+  if (Number.isFinite(value)) return undefined;
   /** @type {string | undefined} */
   let found;
   checkJson(value, (change, what, path) => {
@@ -41,22 +42,28 @@ const inexactPart = (value) => {
   return found;
 };
 
+/** @param {string} inexact Names the part of a result that JSON would drop. */
+const uncarried = (inexact) => {
+  const remedy = "return plain data from apply, or set encoding: 'v8' on every member";
+  return Object.assign(new TypeError(`${inexact}, which JSON cannot carry: ${remedy}`), { code: 'EUNDECODABLE' });
+};
+
 /**
  * @param {unknown} value
  * @param {Encoding} encoding
  * @param {number} index
- * @param {(original: { value: unknown }) => void} keep Called if the response is inexact.
+ * @param {(index: number, original: { value: unknown }) => void} keep Called if the response is inexact.
  */
 const encodeResult = (value, encoding, index, keep) => {
   if (encoding === 'v8' && value !== undefined) return encode('result', { value, index }, 'v8');
   const inexact = inexactPart(value);
   if (!inexact) return JSON.stringify({ value, index });
-  keep({ value });
+  keep(index, { value });
   try {
     return JSON.stringify({ value, index, inexact });
   } catch {
-    // A BigInt or a cycle.
-    return JSON.stringify({ index, inexact });
+    // A BigInt or a cycle. A caller without the original must not get `undefined` instead.
+    return encodeRefusal(uncarried(inexact), index);
   }
 };
 
@@ -102,20 +109,19 @@ const encodeRefusal = (thrown, index) => {
  * @returns {Response}
  */
 const decodeResponse = (stored, outcome) => {
-  const more = outcome && { outcome };
   try {
-    const { refusal, value, index, inexact } = decode(stored) ?? {};
-    if (!refusal) return { value, index, inexact };
-    const { name, message, code, fields = [] } = refusal;
+    const response = decode(stored) ?? {};
+    if (!response.refusal) return { value: response.value, index: response.index, inexact: response.inexact };
+    const { name, message, code, fields = [] } = response.refusal;
     const error = failure(message, code, { name });
     for (const [key, text] of fields) {
       const field = decode(JSON.parse(text));
       Object.defineProperty(error, key, { value: field, configurable: true, enumerable: true, writable: true });
     }
-    return { error: Object.assign(error, more), index };
+    return { error: Object.assign(error, outcome && { outcome }), index: response.index };
   } catch (cause) {
     const message = `the result cannot be read: ${/** @type {Error} */ (cause).message}`;
-    return { error: failure(message, 'EUNDECODABLE', { cause, ...more }) };
+    return { error: failure(message, 'EUNDECODABLE', { cause, ...(outcome && { outcome }) }) };
   }
 };
 
@@ -133,8 +139,8 @@ const indexed = ({ result, index }) => {
 class Responses {
   /** @type {Map<number, { value: unknown } | { error: Error }>} In index order. */
   #originals = new Map();
-  /** @type {Set<{ after: number }>} The commands in flight, oldest first, with the index applied before each. */
-  #pending = new Set();
+  /** @type {Map<number, number>} Counts the commands in flight by the index applied before them, oldest first. */
+  #pending = new Map();
   #progress;
   #lifetime;
   #warn;
@@ -164,24 +170,37 @@ class Responses {
    * @returns {() => void} Stops waiting.
    */
   request(send, done) {
-    const pending = { after: this.#progress.index };
-    this.#pending.add(pending);
-    /** @param {Response} response */
-    const finish = ({ error, value, index }) => void (this.#release(pending) && done(error, value, index));
+    const after = this.#progress.index;
+    this.#pending.set(after, (this.#pending.get(after) ?? 0) + 1);
+    let isAwaited = true;
+    /** @param {Response} [response] */
+    const finish = (response) => {
+      if (!isAwaited) return;
+      isAwaited = false;
+      this.#release(after);
+      if (response) done(response.error, response.value, response.index);
+    };
     const cancel = send((error, stored) => {
-      if (error) return finish({ error: /** @type {Error} */ (error) });
-      const response = decodeResponse(stored, 'applied');
-      const { index } = response;
-      if (index === undefined || !(response.error || response.inexact)) return finish(response);
-      const deliver = () => finish(this.#withOriginal(response, index));
-      if (this.#progress.index >= index) return deliver();
-      const limits = { timeout: LOCAL_APPLY_WAIT, lifetime: this.#lifetime };
-      this.#progress.until(() => this.#progress.index >= index, limits).then(deliver, deliver);
+      const response = error ? { error: /** @type {Error} */ (error) } : decodeResponse(stored, 'applied');
+      if (response.index === undefined || !(response.error || response.inexact)) finish(response);
+      else this.#awaitOriginal(response, response.index, finish);
     });
     return () => {
-      this.#release(pending);
+      finish();
       cancel?.();
     };
+  }
+
+  /**
+   * @param {Response} response
+   * @param {number} index
+   * @param {(response: Response) => void} finish
+   */
+  #awaitOriginal(response, index, finish) {
+    const deliver = () => finish(this.#withOriginal(response, index));
+    if (this.#progress.index >= index) return deliver();
+    const limits = { timeout: LOCAL_APPLY_WAIT, lifetime: this.#lifetime };
+    this.#progress.until(() => this.#progress.index >= index, limits).then(deliver, deliver);
   }
 
   /**
@@ -202,17 +221,19 @@ class Responses {
 
   /**
    * Also drops the originals that are older than every command in flight.
-   * @param {{ after: number }} pending
-   * @returns {boolean} Whether the command was still awaited.
+   * @param {number} after
    */
-  #release(pending) {
-    if (!this.#pending.delete(pending)) return false;
+  #release(after) {
+    const left = (this.#pending.get(after) ?? 0) - 1;
+    if (left > 0) return void this.#pending.set(after, left);
+    this.#pending.delete(after);
+    if (this.#originals.size === 0) return;
+    const [oldest = Infinity] = this.#pending.keys();
     for (const index of this.#originals.keys()) {
-      if (index > (this.#pending.values().next().value?.after ?? Infinity)) break;
+      if (index > oldest) break;
       this.#originals.delete(index);
     }
-    return true;
   }
 }
 
-module.exports = { Responses, decodeResponse, encodeAnswer, encodeRefusal, encodeResult, indexed };
+module.exports = { Responses, decodeResponse, encodeAnswer, encodeRefusal, encodeResult, indexed, uncarried };

@@ -8,7 +8,15 @@ const { asyncDispose, promised, wait } = require('./wait');
 /** @import { SessionChannel } from './application' */
 /** @import { Encoding } from './fidelity' */
 
-const ended = () => failure('the session has ended: open a new one', 'ESESSIONEXPIRED', { outcome: 'not applied' });
+/** @param {string} outcome */
+const ended = (outcome) => failure('the session has ended: open a new one', 'ESESSIONEXPIRED', { outcome });
+
+/**
+ * A stopped node does not send the retry, which leaves the earlier attempt in doubt.
+ * @param {any} error
+ */
+const stillUnknown = (error) =>
+  Promise.reject(error.code === 'ESTOPPED' && error.outcome !== 'applied' ? judged(error, 'unknown') : error);
 
 /** Runs commands one at a time, each at most once however often it is retried. */
 class Session {
@@ -44,7 +52,7 @@ class Session {
     } catch (error) {
       throw judged(error, 'not applied');
     }
-    if (this.#ending) throw ended();
+    if (this.#ending) throw ended('not applied');
     const send = () => {
       const attempt = this.#enqueue(() => this.#channel.command(text));
       this.#latest = { text, attempt };
@@ -57,10 +65,10 @@ class Session {
   async retry(options) {
     const limits = check.limits(options);
     const latest = this.#latest;
-    if (this.#ending) throw ended();
+    if (this.#ending) throw ended(latest ? 'unknown' : 'not applied');
     if (!latest) throw failure('the session has no command to retry: call command', 'EINVAL', { outcome: 'not applied' });
     const resend = (/** @type {any} */ error) => {
-      if (error.outcome === 'unknown') return this.#channel.retry();
+      if (error.outcome === 'unknown') return this.#channel.retry().catch(stillUnknown);
       if (error.outcome === 'not applied') return this.#channel.command(latest.text);
       throw error;
     };

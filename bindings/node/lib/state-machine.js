@@ -2,7 +2,7 @@
 
 const ApplyFailure = require('./apply-failure');
 const { invalid } = require('./arguments');
-const { LOCK_KEY, encodeCommand, encodeLockCommand, encodingOf, isLockCommand } = require('./encoding');
+const { LOCK_MARKER, encodeCommand, encodeLockCommand, encodingOf, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
 const LockTable = require('./lock-table');
 
@@ -41,14 +41,14 @@ class StateMachine {
    * @param {Context} context
    */
   apply(command, index, context) {
-    if (!isLockCommand(command)) {
+    if (!hasLockMarker(command)) {
       this.hasApplied = true;
       return this.#options.apply?.(command, index, context);
     }
     // Skipping the command would make this node's table differ from the others'.
     if (!this.locks) throw new ApplyFailure(NEEDS_LOCKS);
     this.#usesLocks = true;
-    return this.locks.apply(command[LOCK_KEY], index, context.time);
+    return this.locks.apply(command, index, context.time);
   }
 
   /** @returns {[time: number, command: string] | null} The earlier of the user's and the locks' timer. */
@@ -59,15 +59,14 @@ class StateMachine {
   }
 
   /**
-   * Adds the lock table to a snapshot. A state that resembles the wrapper is wrapped as well.
+   * Adds the lock table to a snapshot, once the cluster has used a lock.
    * @param {string} state JSON text, or an empty string if there is no state yet.
    */
   wrapSnapshot(state) {
-    const prefix = `{"${LOCK_KEY}":`;
     const isPartial = this.hasApplied && !this.#options.apply && !state;
-    if (!this.#usesLocks && !isPartial && !state.startsWith(prefix)) return state;
+    if (!this.#usesLocks && !isPartial) return state;
     const rest = isPartial ? ',"partial":true' : state && `,"state":${state}`;
-    return `${prefix}${JSON.stringify(this.locks?.save() ?? [])}${rest}}`;
+    return `${LOCK_MARKER},"locks":${JSON.stringify(this.locks?.save() ?? [])}${rest}}`;
   }
 
   /**
@@ -76,8 +75,8 @@ class StateMachine {
    * @returns {unknown} The user's part, if there is one.
    */
   unwrapSnapshot(stored) {
-    const isWrapped = Array.isArray(stored?.[LOCK_KEY]) && Object.keys(stored)[0] === LOCK_KEY;
-    const saved = isWrapped ? stored[LOCK_KEY] : [];
+    const isWrapped = hasLockMarker(stored);
+    const saved = isWrapped ? stored.locks : [];
     if (saved.length > 0 && !this.locks) throw failure(NEEDS_LOCKS, 'EOPTIONS');
     if (isWrapped && stored.partial && this.#options.apply) {
       const problem = 'the snapshot is from a member that has locks but no apply';

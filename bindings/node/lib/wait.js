@@ -106,6 +106,7 @@ class Notifier {
   }
 
   notify() {
+    if (this.#listeners.size === 0) return;
     for (const listener of this.#listeners) listener();
   }
 
@@ -125,15 +126,41 @@ class Notifier {
 
 /** Notifies once, when the node is stopped or fails. */
 class Lifetime extends Notifier {
-  ended = false;
-  /** @type {Error | undefined} The error that ended the node, if any. */
-  cause;
+  #hasEnded = false;
+  /** @type {Error | undefined} */
+  #cause;
+  #parent;
+
+  /** @param {Lifetime} [parent] Ends this one too. It refers to this one only during a wait. */
+  constructor(parent) {
+    super();
+    this.#parent = parent;
+  }
+
+  /** @returns {boolean} */
+  get ended() {
+    return this.#hasEnded || Boolean(this.#parent?.ended);
+  }
+
+  /** @returns {Error | undefined} The error that ended the node, if any. */
+  get cause() {
+    return this.#hasEnded ? this.#cause : this.#parent?.cause;
+  }
+
+  /**
+   * @param {() => void} listener
+   * @returns {() => void}
+   */
+  subscribe(listener) {
+    const subscriptions = [super.subscribe(listener), this.#parent?.subscribe(listener)];
+    return () => subscriptions.forEach((unsubscribe) => unsubscribe?.());
+  }
 
   /** @param {Error} [cause] */
   end(cause) {
     if (this.ended) return;
-    this.ended = true;
-    this.cause = cause;
+    this.#hasEnded = true;
+    this.#cause = cause;
     this.notify();
   }
 

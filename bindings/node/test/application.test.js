@@ -6,7 +6,7 @@ const assert = require('node:assert');
 const { execFile } = require('node:child_process');
 const { getEventListeners, once } = require('node:events');
 const { test } = require('node:test');
-const { setTimeout: sleep } = require('node:timers/promises');
+const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises');
 const { promisify } = require('node:util');
 
 const { FAST, directory, eventually, machine, modes, ready, single, warningsOf } = require('./support/native');
@@ -54,6 +54,15 @@ for (const [mode, create] of modes) {
     assert.deepStrictEqual([items, indexes.length > 0, result, node.role], [[], true, undefined, 'stopped']);
   });
 
+  test(`${mode}: return ends an iterator that is waiting`, async (t) => {
+    const node = await create(t);
+    await node.read();
+    const [feed, changes] = [node.feed(100), node.changes()];
+    await changes.next();
+    const results = await Promise.all([feed.next(), changes.next(), feed.return(), changes.return()]);
+    assert.deepStrictEqual(results, Array(4).fill({ value: undefined, done: true }));
+  });
+
   test(`${mode}: changes merges wake-ups and never misses the last`, async (t) => {
     const node = await create(t, counter());
     const changes = node.changes();
@@ -91,6 +100,15 @@ for (const [mode, create] of modes) {
     assert.deepStrictEqual(codes, ['ETIMER']);
   });
 
+  test(`${mode}: a timer that stays due fires again at once, and is reported`, async (t) => {
+    let count = 0;
+    const node = await create(t, { apply: () => void count++, timer: () => (count > 0 ? { time: 0, command: 1 } : null) });
+    const reported = once(node, 'error');
+    await node.command(0);
+    const [{ code, message }] = await reported;
+    assert.deepStrictEqual([code, count >= 1000], ['ETIMER', true], message);
+  });
+
   test(`${mode}: every consistency reads, and an index that is not reached times out`, async (t) => {
     const state = counter();
     const node = await create(t, { ...state, leaseReads: { maxDrift: 0.1 } });
@@ -113,6 +131,21 @@ for (const [mode, create] of modes) {
     assert.deepStrictEqual([await session.retry(), await session.retry(), await session.command(1)], [5, 5, 6]);
     await session.end();
     await assert.rejects(session.command(1), { code: 'ESESSIONEXPIRED', outcome: 'not applied' });
+  });
+
+  test(`${mode}: a retry that cannot be sent does not call the command unapplied`, async (t) => {
+    const node = await create(t, { apply: () => sleep(30) });
+    const [ended, stopped] = await Promise.all([node.session(), node.session()]);
+    await assert.rejects(ended.command(1, { timeout: 1 }), { outcome: 'unknown' });
+    ended.end();
+    await assert.rejects(ended.retry(), { code: 'ESESSIONEXPIRED', outcome: 'unknown' });
+    await node.command(2);
+    const sent = stopped.command(3).then(() => 'applied', (error) => error.outcome);
+    await nextTurn();
+    await node.stop();
+    for (const attempt of [1, 2]) {
+      assert.strictEqual(await stopped.retry().then(() => 'applied', (error) => error.outcome), await sent, `retry ${attempt}`);
+    }
   });
 
   test(`${mode}: invalid arguments and missing options give typed errors`, async (t) => {
@@ -139,9 +172,15 @@ for (const [mode, create] of modes) {
     for (const call of calls) await assert.rejects(async () => call(), { name: 'TypeError', code: 'EINVAL' }, String(call));
     await assert.rejects(node.read(() => {}, { consistency: 'lease' }), { code: 'EUNSUPPORTED', message: /leaseReads/ });
     await assert.rejects(node.lock('a'), { code: 'EUNSUPPORTED', message: /locks: true/ });
-    await assert.rejects(node.command({ '$skiff.lock': {} }), { code: 'EUNDECODABLE', outcome: 'not applied' });
   });
 }
+
+test('an in-memory node asks the addon for the log time once per batch', async (t) => {
+  const node = await ready(t, { ...FAST, ...counter() });
+  const { mock } = t.mock.method(node.engine.core, 'timeAt');
+  await Promise.all(Array.from({ length: 100 }, () => node.command(1)));
+  assert(mock.callCount() < 100, String(mock.callCount()));
+});
 
 test('a slow feed is told what it missed, and a compacted start is an error', async (t) => {
   const node = await single(t, { ...counter(), snapshotAfter: 5 });

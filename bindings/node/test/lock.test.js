@@ -114,6 +114,36 @@ test("locks survive a snapshot and a restart, and stay out of the user's state a
   await assert.rejects(node.lock('a', { timeout: 50 }), { code: 'ETIMEOUT' });
 });
 
+// The first release accepted any key, so its logs, snapshots and members may use this one.
+for (const locks of [false, true]) {
+  test(`commands and states that resemble the lock's own stay the user's, with locks: ${locks}`, async (t) => {
+    const dataDir = directory();
+    const values = [[], 0, -0, { op: 'acquire', name: 'a', owner: 'b', ttl: 1e6 }].map((value) => ({ '$skiff.lock': value }));
+    const options = () => ({ dataDir, locks, ...machine(null, (state, command) => command) });
+    const first = await single(t, options());
+    for (const value of [...values, { '$skiff.lock': [], mine: 1 }]) {
+      await first.command(value);
+      assert.strictEqual(JSON.stringify(first.options.snapshot()), JSON.stringify(value));
+      assert.strictEqual(await first.engine.machine.snapshot(), JSON.stringify(value));
+    }
+    await first.snapshot();
+    await first.stop();
+    const node = await single(t, options());
+    assert.deepStrictEqual(await node.read(node.options.snapshot), { '$skiff.lock': [], mine: 1 });
+  });
+}
+
+test("a v8 command cannot carry the lock's marker", async (t) => {
+  const node = await single(t, { locks: true, encoding: 'v8' });
+  await assert.rejects(node.command({ '$skiff.lock': -0 }), { code: 'EUNDECODABLE', outcome: 'not applied' });
+});
+
+test('a node that has only locks takes snapshots at the configured interval', async (t) => {
+  const node = await single(t, { locks: true, snapshotAfter: 2 });
+  for (const name of 'abc') await node.lock(name);
+  await eventually(async () => (await node.status()).snapshot > 2);
+});
+
 test('a member without the option refuses to apply lock commands', async (t) => {
   const dataDir = directory();
   const first = await single(t, { dataDir, locks: true });

@@ -112,3 +112,12 @@ test('a program may keep its own role and applied on a node', options, (t) => {
   const node = Object.assign(start(t), { role: 'mine', applied: [] });
   assert.deepStrictEqual([node.role, node.applied], ['mine', []]);
 });
+
+// The first release's followers, and those that are behind, have only the response.
+test('the response to a result that has no JSON form is an error, not undefined', async (t) => {
+  const node = await single(t, { apply: () => 1n });
+  const { mock } = t.mock.method(node.engine.core, 'answer');
+  assert.strictEqual(await node.command(1), 1n);
+  const [{ refusal }] = JSON.parse(mock.calls.at(-1).arguments[0]);
+  assert.deepStrictEqual([refusal?.name, refusal?.code], ['TypeError', 'EUNDECODABLE']);
+});
