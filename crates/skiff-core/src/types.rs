@@ -41,10 +41,12 @@ macro_rules! number {
 
 number! {
     /// A term: Raft's logical clock (dissertation 3.3). Each has at most one leader.
+    #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
     Term
 }
 number! {
     /// A log index. The first entry has index 1; 0 means "before the first".
+    #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
     Index
 }
 number! {
@@ -66,6 +68,7 @@ number! {
 }
 number! {
     /// The timestamp of an entry, in nanoseconds. It never decreases along the log.
+    #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
     LogTime
 }
 

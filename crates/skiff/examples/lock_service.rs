@@ -28,8 +28,8 @@ struct Lock {
     owner: String,
     /// The index of the grant. A guarded resource rejects tokens below the highest it has seen.
     token: u64,
-    /// In nanoseconds of log time, which is the same on every node.
-    expires: u64,
+    /// Log time is the same on every node.
+    expires: LogTime,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -48,8 +48,8 @@ impl StateMachine for Locks {
 
     fn apply(&mut self, (name, action): Self::Command, at: At) -> Self::Response {
         // With many locks, keep an index by deadline instead of scanning them here and in `timer`.
-        self.0.retain(|_, lock| lock.expires > at.time.0);
-        let after = |ttl_ms| (at.time + Duration::from_millis(ttl_ms)).0;
+        self.0.retain(|_, lock| lock.expires > at.time);
+        let after = |ttl_ms| at.time + Duration::from_millis(ttl_ms);
         match (action, self.0.get_mut(&name)) {
             (Action::Acquire { owner, ttl_ms }, None) => {
                 let lock = Lock { owner, token: at.index.0, expires: after(ttl_ms) };
@@ -72,7 +72,7 @@ impl StateMachine for Locks {
 
     fn timer(&self) -> Option<(LogTime, Self::Command)> {
         let (name, lock) = self.0.iter().min_by_key(|(_, lock)| lock.expires)?;
-        Some((LogTime(lock.expires), (name.clone(), Action::Expire)))
+        Some((lock.expires, (name.clone(), Action::Expire)))
     }
 }
 
@@ -96,23 +96,23 @@ async fn change(node: App, Path(name): Path<String>, Json(action): Json<Action>)
     }
     let ((is_done, holder), index) = node.command_indexed((name, action)).await.map_err(retry)?;
     let status = if is_done { StatusCode::OK } else { StatusCode::CONFLICT };
-    Ok((status, Json(json!({ "index": index.0, "holder": holder }))))
+    Ok((status, Json(json!({ "index": index, "holder": holder }))))
 }
 
 async fn inspect(node: App, Path(name): Path<String>) -> Reply {
-    let read = |locks: &Locks| json!({ "index": node.applied().0, "holder": locks.0.get(&name) });
+    let read = |locks: &Locks| json!({ "index": node.applied(), "holder": locks.0.get(&name) });
     Ok((StatusCode::OK, Json(node.read(Consistency::Lease, read).await.map_err(retry)?)))
 }
 
 /// Streams one JSON line per command. To resume, ask any node for the index after the last line's.
-async fn feed(node: App, Path(from): Path<u64>) -> Result<Body, Failure> {
-    let feed = node.feed(Index(from)).await.map_err(|e| (StatusCode::GONE, e.to_string()))?;
+async fn feed(node: App, Path(from): Path<Index>) -> Result<Body, Failure> {
+    let feed = node.feed(from).await.map_err(|e| (StatusCode::GONE, e.to_string()))?;
     Ok(Body::from_stream(futures_util::stream::try_unfold(feed, async |mut feed| {
         // After a gap the stream ends, and the attempt to resume gets a 410.
         let Some(FeedItem::Command { command, at, .. }) = feed.next().await? else {
             return Ok::<_, FeedError>(None);
         };
-        let line = json!({ "index": at.index.0, "time": at.time.0, "command": command });
+        let line = json!({ "index": at.index, "time": at.time, "command": command });
         Ok(Some((format!("{line}\n"), feed)))
     })))
 }

@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use skiff::{Consistency, ReadError};
+use skiff::Consistency;
 use skiff_kv::Query;
 
 use crate::{
@@ -76,13 +76,15 @@ fn run_date() -> std::process::Output {
 pub(crate) const PATIENT: &[&str] =
     &["--min-election-timeout-ms", "2000", "--max-election-timeout-ms", "3000"];
 
-/// A lease was a difference of wall times: a step back by a second stretched it, and a deposed leader served
-/// old data. Nothing of a node looks at the wall clock, and nobody keeps a lease: when clocks are set nothing
-/// changes, and a leader that is cut off while its clock goes back reads nothing, by whatever kind of read.
+const LEASED: &[&str] =
+    &["--min-election-timeout-ms=2000", "--max-election-timeout-ms=3000", "--lease-reads=0.01"];
+
+/// A lease that is measured on the wall clock grows when that clock is set back, and a deposed leader
+/// then serves stale data.
 #[test]
 fn lease_not_by_wall_clock() {
     let Some(clocks) = WallClocks::new() else { return };
-    let cluster = Cluster::formed_by(3, |_| PATIENT, Some(clocks));
+    let cluster = Cluster::formed_by(3, |_| LEASED, Some(clocks));
     let clients = cluster.clients();
     cluster.history.wait_for_more(100);
     let leader = cluster.leader();
@@ -99,6 +101,7 @@ fn lease_not_by_wall_clock() {
         );
     }
 
+    assert!(cluster.status(leader).is_some_and(|status| status.lease_ms.is_some()));
     cluster.network.cut(leader_alone(3, leader));
     cluster.clocks().set(leader, 3600 - 1);
     let (client, at) = (cluster.client().with_timeout(ATTEMPT), cluster.address(leader));
@@ -114,9 +117,13 @@ fn lease_not_by_wall_clock() {
             cluster.history.note(Op { key, act: Act::Get }, invoked, end);
         }
         for consistency in [Consistency::Lease, Consistency::BoundedStale(1)] {
-            let query = Query::Get { key: "0-0".to_owned() };
+            let (query, client) =
+                (Query::Get { key: "0-0".to_owned() }, client.clone().with_timeout(ATTEMPT / 10));
             let read = cluster.run(client.query_at(Some(at), consistency, query));
-            assert!(matches!(read, Err(ReadError::Unsupported { .. })), "{read:?}");
+            assert!(
+                read.is_err() || (consistency == Consistency::Lease && !others_led),
+                "{read:?}"
+            );
         }
     }
     cluster.judge(clients, "wall clocks set back by a second, and ahead by an hour");

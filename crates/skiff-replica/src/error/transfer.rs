@@ -42,7 +42,7 @@ pub enum TransferError {
     #[error("the node stopped")]
     Stopped,
     /// The operation is not supported.
-    #[error("{what} is not supported yet")]
+    #[error("{what} is not supported")]
     Unsupported {
         /// The unsupported operation.
         what: String,
