@@ -121,7 +121,7 @@ impl<M: Snapshots> Node<M> {
             return Err(FeedError::Compacted { requested: from, first });
         }
         let mailbox = self.shared.mailbox.clone();
-        Ok(Feed { log, mailbox, next, entries: VecDeque::new(), typed: PhantomData })
+        Ok(Feed { log, mailbox, next, entries: VecDeque::new(), reading: None, typed: PhantomData })
     }
 
     /// Watches the applied index. This is the cheap way to learn that the state has changed.
@@ -142,6 +142,8 @@ pub struct Feed<M> {
     /// The next index to deliver, which is the first of `entries`.
     next: Index,
     entries: VecDeque<Entry>,
+    /// The read in flight. It outlives a cancelled call, so that repeated calls make progress.
+    reading: Option<oneshot::Receiver<Result<Vec<Entry>, StoreError>>>,
     typed: PhantomData<fn() -> M>,
 }
 
@@ -152,7 +154,10 @@ impl<M> fmt::Debug for Feed<M> {
 }
 
 impl<M: StateMachine> Feed<M> {
-    /// Waits for the next item; `None` once the node has stopped. Cancel safe.
+    /// Waits for the next item. Cancel safe.
+    ///
+    /// Returns `None` once the node has stopped, even if applied commands are still undelivered. Resume
+    /// on another node or after a restart. [`Node::stopped`] returns the cause.
     ///
     /// # Errors
     ///
@@ -180,6 +185,19 @@ impl<M: StateMachine> Feed<M> {
                 }
             }
             let next = self.next;
+            if let Some(reading) = &mut self.reading {
+                let result = reading.await;
+                self.reading = None;
+                match result {
+                    Ok(Ok(entries)) => self.entries = entries.into(),
+                    Ok(Err(_)) if self.log.history().first > next => {}
+                    Ok(Err(error)) if !self.mailbox.is_closed() => {
+                        return Err(FeedError::Store(error));
+                    }
+                    Ok(Err(_)) | Err(_) => return Ok(None),
+                }
+                continue;
+            }
             // Waiting for `first` too makes the state machine include all that is skipped.
             let available = self.log.wait_for(|log| {
                 let history = log.history();
@@ -194,12 +212,7 @@ impl<M: StateMachine> Feed<M> {
             let (reply, entries) = oneshot::channel();
             let _ended =
                 self.mailbox.request(Request::Entries { range: (next, last.next()), reply });
-            match entries.await {
-                Ok(Ok(entries)) => self.entries = entries.into(),
-                Ok(Err(_)) if self.log.history().first > next => {}
-                Ok(Err(error)) if !self.mailbox.is_closed() => return Err(FeedError::Store(error)),
-                Ok(Err(_)) | Err(_) => return Ok(None),
-            }
+            self.reading = Some(entries);
         }
     }
 

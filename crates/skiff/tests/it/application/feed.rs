@@ -49,6 +49,19 @@ async fn every_node_delivers_the_same_commands_from_any_index() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_feed_makes_progress_if_every_call_is_cancelled() {
+    let cluster = Cluster::start(|_, builder| builder).await;
+    let [leader, ..] = cluster.by_role().await;
+    add(&leader, 1..=5).await;
+    let (mut feed, mut delivered) = (leader.feed(Index(0)).await.unwrap(), 0);
+    for _ in 0..20 {
+        tokio::select! { biased; _ = feed.next() => delivered += 1, () = async {} => {} }
+        sleep(ms(1)).await;
+    }
+    assert_eq!(delivered, 5);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_compacted_position_is_an_error_and_a_slow_consumer_gets_a_skip() {
     let mut cluster = Cluster::start(|_, builder| builder.log_keep(0, 0)).await;
     let [at, ..] = cluster.roles().await;
