@@ -3,10 +3,10 @@
 const { failure } = require('./failure');
 const { MAX_DELAY } = require('./wait');
 
-/** As in built-in mode, a timer that is still set after firing this often is reported and slowed down. */
-const REPEATS_MAX = 1000;
-/** The milliseconds between its commands from then on. */
-const REPEAT_DELAY = 100;
+/** As in built-in mode, a timer that stays the same pauses after each burst, for ever more milliseconds. */
+const BURST = 1000;
+const PAUSE_STEP = 50;
+const PAUSE_MAX = 10_000;
 
 /** Proposes the state machine's timer command on an in-memory node without peers. */
 class LocalTimer {
@@ -40,7 +40,8 @@ class LocalTimer {
     if (timer?.[0] !== this.#fired?.time || timer?.[1] !== this.#fired?.command) this.#fired = undefined;
     if (!timer || this.#isProposing || this.#isClosed) return;
     const [time, command] = timer;
-    const due = this.#fired && this.#fired.repeats >= REPEATS_MAX ? this.#fired.at + REPEAT_DELAY : time;
+    const { at = 0, repeats = 0 } = this.#fired ?? {};
+    const due = repeats > 0 && repeats % BURST === 0 ? at + Math.min((repeats / BURST) * PAUSE_STEP, PAUSE_MAX) : time;
     // A timer that is due fires at once: a busy node would otherwise keep resetting the timeout.
     if (due <= this.#now()) this.#fire(time, command);
     else this.#timeout = setTimeout(() => this.set(timer), Math.min(due - this.#now(), MAX_DELAY));
@@ -60,8 +61,8 @@ class LocalTimer {
     const repeats = (this.#fired?.repeats ?? 0) + 1;
     this.#fired = { time, command, at: this.#now(), repeats };
     await this.#propose(command).catch(() => {});
-    if (repeats === REPEATS_MAX && this.#fired && !this.#isClosed) {
-      const problem = `the timer is still set after firing ${REPEATS_MAX} times, so it is slowed down`;
+    if (repeats === BURST && this.#fired && !this.#isClosed) {
+      const problem = `the timer is still set after firing ${BURST} times, so it is slowed down`;
       this.#report(failure(`${problem}: make its command clear or move it`, 'ETIMER'));
     }
     setImmediate(() => {

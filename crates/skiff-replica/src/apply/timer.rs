@@ -20,8 +20,11 @@ use crate::{
 /// knows only the time of its last entry, and may become the leader.
 const RECORD_INTERVAL: u64 = 500 * MILLISECOND;
 
-/// A timer that is still set after firing this often fires only once per heartbeat interval.
-const REPEATS_MAX: u32 = 1_000;
+/// A timer that stays the same pauses after this many firings. The state machine may be working
+/// through a backlog, or it may never clear the timer, so the pauses start short and grow.
+const BURST: u64 = 1_000;
+const PAUSE_STEP: u64 = 50 * MILLISECOND;
+const PAUSE_MAX: u64 = 10_000 * MILLISECOND;
 
 #[derive(Debug, Default)]
 pub(crate) struct Timer {
@@ -29,7 +32,7 @@ pub(crate) struct Timer {
     /// The entry that was last appended for a timer.
     fired: Option<Position>,
     /// How often the current timer has fired.
-    repeats: u32,
+    repeats: u64,
     retry_at: Instant,
     deadline: Option<Instant>,
     /// The failure that was last reported, so that it is reported once.
@@ -91,7 +94,7 @@ impl Timer {
         now.after(next.saturating_sub(time.0))
     }
 
-    /// Appends the timer's command. Returns `false` if the next attempt must wait.
+    /// Appends the timer's command. Returns whether it did.
     fn fire(&mut self, member: &mut Member, cx: &mut Context) -> bool {
         let Some((_, command)) = self.wanted.clone() else { return true };
         let proposal = Proposal::Command(command.clone());
@@ -113,15 +116,18 @@ impl Timer {
         };
         cx.log.appended(proposal.size());
         (self.fired, self.failure) = (Some(position), None);
-        self.repeats = self.repeats.saturating_add(1);
-        if self.repeats == REPEATS_MAX {
+        self.repeats += 1;
+        if self.repeats.is_multiple_of(BURST) {
+            self.retry_at = cx.local.now.after(PAUSE_MAX.min(self.repeats / BURST * PAUSE_STEP));
+        }
+        if self.repeats == BURST {
             let reason = format!(
-                "it is still set after firing {REPEATS_MAX} times, so it is slowed down: make its \
-                 command clear or move it"
+                "it is still set after firing {BURST} times, so it is slowed down: make its command \
+                 clear or move it"
             );
             self.report(reason, &mut cx.local);
         }
-        self.repeats < REPEATS_MAX
+        true
     }
 
     fn report(&mut self, reason: String, local: &mut Local) {

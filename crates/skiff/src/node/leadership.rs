@@ -95,10 +95,12 @@ impl<M: Snapshots> Node<M> {
     /// # #[tokio::main]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let node = skiff::Node::builder().start().await?;
+    /// // Every run needs the node, so the task captures a reference to it.
+    /// let node = &node;
     /// node.while_leader(|leadership| async move {
-    ///     println!("leading with token {}", leadership.token);
+    ///     node.command(format!("token {} leads", leadership.token)).await
     /// })
-    /// .await?;
+    /// .await??;
     /// # Ok(())
     /// # }
     /// ```

@@ -35,7 +35,8 @@ impl<M: Snapshots> Node<M> {
     /// If the read needs a quorum, and no leader is known or a majority does not respond.
     /// [`ReadError::Unsupported`] for a lease read unless those are enabled. After a restart,
     /// `Local` and `AtLeast` wait for the [replay](Self::replayed), and fail with
-    /// [`ReadError::NotReplayed`] on timeout. A read is always safe to retry.
+    /// [`ReadError::NotReplayed`] on timeout. They still work on a stopped node whose state is in
+    /// memory. A read is always safe to retry.
     pub async fn read<T>(
         &self,
         consistency: Consistency,

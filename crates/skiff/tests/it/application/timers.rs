@@ -117,9 +117,11 @@ async fn a_timer_that_is_never_cleared_is_reported_and_slowed_down() {
     node.command(Op::Jam).await.unwrap();
     node.command(Op::Alarm(0)).await.unwrap();
     assert!(timer_failure(events).await.contains("still set"));
-    let before = node.applied();
-    sleep(ms(1_000)).await;
-    assert!((10..=25).contains(&(node.applied().0 - before.0)));
+    // The pauses are 50, 100 and 150 ms.
+    for (wait, bursts) in [(25, 1), (50, 2), (100, 3), (150, 4)] {
+        sleep(ms(wait)).await;
+        assert_eq!(node.applied().0 / 1_000, bursts);
+    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
