@@ -126,11 +126,15 @@ impl Link {
         }
     }
 
+    pub(crate) fn is_switching(&self) -> bool {
+        self.strands.iter().any(Strand::is_switching)
+    }
+
     /// Waits for a request that arrives while no replacement is in progress. Requests repeat.
     pub(crate) async fn renewal_requested(&self) {
         loop {
             self.renewal.notified().await;
-            if !self.strands.iter().any(Strand::is_switching) {
+            if !self.is_switching() {
                 return;
             }
         }

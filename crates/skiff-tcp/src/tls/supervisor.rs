@@ -103,7 +103,9 @@ async fn check(state: &State, own: &Credentials) -> Option<LinkStatus> {
         Some(proof) => proof.is_outdated(own),
         None => !state.is_incoming && own.pem.mode != Mode::Accept,
     };
-    if sockets.iter().all(is_outdated) {
+    // If the credentials changed during a handshake, only some of the lanes are outdated.
+    if sockets.iter().all(is_outdated) || (sockets.iter().any(is_outdated) && !link.is_switching())
+    {
         link.request_renewal(state.is_incoming);
     }
     let (hello, proof) = (state.last_hello(), sockets.first()?.proof());
