@@ -13,7 +13,7 @@ const { directory } = require('./support/native');
 const addresses = require('./support/ports');
 
 const INTERVAL = 40;
-const PATIENCE = 60_000;
+const TIMEOUT = 60_000;
 
 const increasing = (numbers) => numbers.every((number, at) => at === 0 || number > numbers[at - 1]);
 
@@ -38,7 +38,7 @@ test('the scheduler grants each slot once under kill -9 and SIGSTOP', { skip: pr
   const nodes = peers.map((_, at) => launch(at));
 
   const until = async (what, holds) => {
-    const deadline = Date.now() + PATIENCE;
+    const deadline = Date.now() + TIMEOUT;
     while (!holds()) {
       assert(Date.now() < deadline, `no progress ${what}`);
       await sleep(10);
