@@ -3,7 +3,7 @@
 use skiff::{
     Client, Consistency, Index, Node, OptionsError, ReadError, Role, core::Message, transport::Body,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Clockwork, Cluster, NAMES, Op, eventually, ms};
 
@@ -82,6 +82,19 @@ async fn a_stopped_node_has_no_lease() {
 }
 
 #[test]
+fn a_node_whose_runtime_is_gone_has_no_lease() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let node = runtime().block_on(async {
+        let builder = Node::builder().state_machine(Clockwork::default()).lease_reads(0.0);
+        let node = builder.start().await.unwrap();
+        node.command(Op::Add(1)).await.unwrap();
+        assert_eq!(node.read(Consistency::Lease, |state| state.total).await, Ok(1));
+        node
+    });
+    assert_eq!(runtime().block_on(total(&node, Consistency::Lease)), Err(ReadError::Stopped));
+}
+
+#[test]
 fn the_drift_bound_is_a_fraction() {
     for drift in [-0.1, 1.5, 10.0, f64::NAN, f64::INFINITY] {
         let error = Node::builder().lease_reads(drift).build().unwrap_err();
@@ -155,4 +168,25 @@ async fn replayed_waits_for_the_state() {
         node.replayed().await.unwrap();
         assert!(node.applied() >= index);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_cannot_commit_has_not_replayed_and_runs_no_task() {
+    let mut cluster = Cluster::start(|_, builder| builder).await;
+    cluster.nodes[0].command(Op::Add(1)).await.unwrap();
+    let links = || NAMES.into_iter().flat_map(|from| NAMES.map(|to| (from, to)));
+    for (from, to) in links() {
+        cluster.network.lose(from, to, |envelope| {
+            matches!(envelope.body, Body::Raft { message: Message::AppendReply(_), .. })
+        });
+    }
+    cluster.restart(&[0, 1, 2]).await;
+    let [leader, ..] = cluster.by_role().await;
+    assert!(timeout(ms(20), leader.replayed()).await.is_err());
+    assert!(timeout(ms(20), leader.while_leader(|_| async {})).await.is_err());
+    assert_eq!(leader.role(), Role::Leader);
+
+    links().for_each(|(from, to)| cluster.network.lose_nothing(from, to));
+    leader.replayed().await.unwrap();
+    assert_eq!(total(&leader, Consistency::Local).await, Ok(1));
 }
