@@ -1,0 +1,131 @@
+"""Installs the clients on first use, next to the tools of .ci/tools."""
+
+import fcntl
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+from harness import Failure, require
+
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+TOOLS = Path(os.environ.get("SKIFF_TOOLS") or CACHE / "skiff-tools").absolute()
+
+KUBERNETES = "1.34.3"
+PATRONI = "4.1.5"
+POSTGRESQL = "17"
+ETCD3 = "1.1.2"
+AETCD = "1.0.0"
+ETCD3GW = "2.8.0"
+
+
+def etcdctl() -> Path:
+    return _once("etcdctl", _unpack_etcd_client) / "usr/bin/etcdctl"
+
+
+def kubernetes() -> Path:
+    """Returns the directory that contains kube-apiserver and kubectl."""
+    packages = (f"kubernetes-server={KUBERNETES}", f"kubernetes-client={KUBERNETES}")
+    return _once(f"kubernetes-{KUBERNETES}", lambda prefix: _conda(prefix, *packages)) / "bin"
+
+
+def patroni() -> Path:
+    """Returns a prefix that contains Python, Patroni and PostgreSQL."""
+    return _once(f"patroni-{PATRONI}-postgresql-{POSTGRESQL}", patroni_into)
+
+
+def patroni_into(prefix: Path) -> None:
+    _conda(prefix, f"postgresql={POSTGRESQL}", "python=3.12", "pip")
+    _pip(prefix, f"patroni[etcd3]=={PATRONI}", "psycopg2-binary")
+
+
+def python_with(package: str, version: str) -> Path:
+    """Returns the interpreter of a virtual environment that contains the package."""
+
+    def install(prefix: Path) -> None:
+        _run(sys.executable, "-m", "venv", prefix)
+        _pip(prefix, f"{package}=={version}")
+
+    return _once(f"{package}-{version}", install) / "bin/python"
+
+
+def node() -> Path:
+    """Returns the directory that contains node and npm."""
+    if npm := shutil.which("npm"):
+        return Path(npm).parent
+    return _once("node-20", lambda prefix: _conda(prefix, "nodejs=20")) / "bin"
+
+
+def etcd3() -> Path:
+    """Returns a node_modules directory that contains etcd3."""
+    npm: list[str] = ["env", f"PATH={node()}:{os.environ['PATH']}", "npm"]
+
+    def install(prefix: Path) -> None:
+        _run(*npm, "install", "--prefix", prefix, "--no-audit", "--no-fund", f"etcd3@{ETCD3}")
+
+    return _once(f"etcd3-{ETCD3}", install) / "node_modules"
+
+
+def _once(name: str, install: Callable[[Path], None]) -> Path:
+    """Runs `install` unless it has completed before. Concurrent callers wait for each other."""
+    prefix = TOOLS / name
+    marker = prefix / ".installed"
+    TOOLS.mkdir(parents=True, exist_ok=True)
+    with (TOOLS / f".{name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not marker.exists():
+            print(f"installing {prefix}", flush=True)
+            shutil.rmtree(prefix, ignore_errors=True)
+            install(prefix)
+            marker.touch()
+    return prefix
+
+
+def _run(*command: str | Path, cwd: Path | None = None) -> str:
+    require(shutil.which(command[0]), f"{command[0]} is missing; it is needed to install a client")
+    result = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
+    if result.returncode != 0:
+        raise Failure(f"{shlex.join(map(str, command))}:\n{result.stdout}{result.stderr}")
+    return result.stdout
+
+
+def _conda(prefix: Path, *packages: str) -> None:
+    channel = ("--override-channels", "--channel", "conda-forge")
+    _run("micromamba", "create", "--quiet", "--yes", *channel, "--prefix", prefix, *packages)
+
+
+def _pip(prefix: Path, *packages: str) -> None:
+    _run(prefix / "bin/python", "-m", "pip", "install", "--quiet", *packages)
+
+
+def _debian_mirror() -> str:
+    targets = _run("apt-get", "indextargets", "--no-release-info", "--format", "$(REPO_URI)")
+    for uri in targets.split():
+        if uri.rstrip("/").endswith("/debian"):
+            return uri
+    raise Failure("apt has no Debian mirror; set DEBIAN_MIRROR")
+
+
+def _unpack_etcd_client(prefix: Path) -> None:
+    """Unpacks Debian sid's package, using a private source list and package index."""
+    mirror = os.environ.get("DEBIAN_MIRROR") or _debian_mirror()
+    keyring = os.environ.get("DEBIAN_KEYRING", "/usr/share/keyrings/debian-archive-keyring.gpg")
+    with tempfile.TemporaryDirectory() as name:
+        apt = Path(name)
+        (apt / "lists/partial").mkdir(parents=True)
+        (apt / "cache").mkdir()
+        (apt / "sources.list").write_text(f"deb [signed-by={keyring}] {mirror} sid main\n")
+        options = [
+            f"-oDir::Etc::SourceList={apt}/sources.list",
+            "-oDir::Etc::SourceParts=-",
+            f"-oDir::State::Lists={apt}/lists",
+            f"-oDir::Cache={apt}/cache",
+            "-oAcquire::Languages=none",
+        ]
+        _run("apt-get", *options, "--error-on=any", "update")
+        _run("apt-get", *options, "download", "etcd-client", cwd=apt)
+        _run("dpkg-deb", "-x", next(apt.glob("etcd-client_*.deb")), prefix)
