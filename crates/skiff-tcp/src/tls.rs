@@ -4,6 +4,7 @@ mod authorize;
 mod budget;
 mod certificate;
 mod credentials;
+mod der;
 mod endpoint;
 mod error;
 mod identity;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 use self::credentials::Credentials;
 pub(crate) use self::{certificate::Proof, endpoint::Endpoint, session::Session};
 pub use self::{
+    der::Der,
     error::TlsError,
     identity::{Identity, IdentityError, PEER_DNS_NAME, Role},
     pem::{Mode, Pem},
@@ -91,6 +93,13 @@ impl Tls {
     #[must_use]
     pub fn dir(&self) -> Option<&Path> {
         self.0.dir.as_deref()
+    }
+
+    /// The credentials in effect, for serving another protocol with them. Call it again to follow
+    /// reloads, and check clients with [`Identity::of_certificate`].
+    #[must_use]
+    pub fn der(&self) -> Der {
+        self.credentials().der.clone()
     }
 
     /// Reads the directory now, and returns whether the credentials changed. Blocks on file I/O.

@@ -16,13 +16,15 @@ use skiff_transport::TlsStatus;
 use x509_parser::{prelude::FromDer, revocation_list::CertificateRevocationList};
 
 use super::{
-    Identity, PEER_DNS_NAME, Pem, Role, TlsError,
+    Der, Identity, PEER_DNS_NAME, Pem, Role, TlsError,
     certificate::{self, Chain},
+    der::to_vecs,
     pem::{CA, CERT, CRL, KEY, sections},
 };
 
 pub(super) struct Credentials {
     pub(super) pem: Pem,
+    pub(super) der: Der,
     /// Counts the reloads.
     pub(super) generation: u64,
     pub(super) identity: Identity,
@@ -63,7 +65,15 @@ impl Credentials {
         let key: PrivateKeyDer<'_> =
             sections(&pem.key, "private key").map_err(invalid(KEY))?.swap_remove(0);
         let crls = pem.crl.as_ref().map(|crl| sections(crl, "revocation list"));
-        let crls = crls.transpose().map_err(invalid(CRL))?.unwrap_or_default();
+        let crls: Vec<CertificateRevocationListDer<'_>> =
+            crls.transpose().map_err(invalid(CRL))?.unwrap_or_default();
+
+        let der = Der {
+            chain: to_vecs(&chain),
+            key: key.secret_der().to_vec(),
+            authorities: to_vecs(&authorities),
+            crls: to_vecs(&crls),
+        };
 
         let (identity, own) = certificate::describe_holder(&chain).map_err(invalid(CERT))?;
         let key = CertifiedKey::from_der(chain.clone(), key, &provider).map_err(|error| {
@@ -106,8 +116,18 @@ impl Credentials {
         server.send_tls13_tickets = 0;
 
         let (chain, client, server) = (chain.into(), Arc::new(client), Arc::new(server));
-        let new =
-            Self { pem, generation, identity, chain, status, client, server, clients, servers };
+        let new = Self {
+            pem,
+            der,
+            generation,
+            identity,
+            chain,
+            status,
+            client,
+            server,
+            clients,
+            servers,
+        };
         new.verify_own().map_err(|error| {
             (CERT, format!("the certificate {} {}", new.identity, certificate::rejection(&error)))
         })?;

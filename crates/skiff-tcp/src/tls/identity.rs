@@ -78,6 +78,9 @@ pub enum IdentityError {
     /// A name is empty or contains a control character.
     #[error("invalid name {0:?}: it must not be empty or contain control characters")]
     Name(String),
+    /// A certificate is malformed, or has other URI names besides its identity.
+    #[error("invalid certificate: {0}")]
+    Certificate(String),
 }
 
 impl Identity {
@@ -91,6 +94,24 @@ impl Identity {
         match [cluster, name].into_iter().find(is_invalid) {
             Some(invalid) => Err(IdentityError::Name(invalid.to_owned())),
             None => Ok(Self { cluster: cluster.to_owned(), role, name: name.to_owned() }),
+        }
+    }
+
+    /// Reads the identity in a DER certificate; `None` if it has no `skiff:` URI name. This proves
+    /// nothing unless the certificate has been verified.
+    ///
+    /// # Errors
+    ///
+    /// If the certificate or its identity is malformed, or it has further URI names.
+    pub fn of_certificate(der: &[u8]) -> Result<Option<Self>, IdentityError> {
+        let der = der.into();
+        let parsed = webpki::EndEntityCert::try_from(&der)
+            .map_err(|error| IdentityError::Certificate(error.to_string()))?;
+        let is_skiff = |uri: &&str| uri.get(..6).is_some_and(|s| s.eq_ignore_ascii_case("skiff:"));
+        match parsed.valid_uri_names().collect::<Vec<_>>()[..] {
+            ref uris if !uris.iter().any(is_skiff) => Ok(None),
+            [uri] => uri.parse().map(Some),
+            _ => Err(IdentityError::Certificate("it has more than one URI name".to_owned())),
         }
     }
 }

@@ -131,7 +131,7 @@ impl fmt::Debug for Pem {
 }
 
 /// Returns `None` if the file does not exist.
-fn read_file(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
+pub(super) fn read_file(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
     let read = || {
         // Opening a FIFO would block.
         if !fs::metadata(path)?.is_file() {

@@ -1,0 +1,65 @@
+//! Decoded credentials, for an application that serves its own protocol with TLS.
+
+use std::{fmt, path::Path};
+
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+
+use super::{
+    TlsError,
+    pem::{read_file, sections},
+};
+
+/// Certificates, a key and revocation lists in DER, as any TLS library takes them. They come from
+/// [`Tls::der`](super::Tls::der), or from files that are read as leniently as a node's.
+#[derive(Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Der {
+    /// The holder's certificate, followed by any intermediate CAs.
+    pub chain: Vec<Vec<u8>>,
+    /// The holder's private key, in PKCS #8, PKCS #1 or SEC 1.
+    pub key: Vec<u8>,
+    /// The trusted CA certificates.
+    pub authorities: Vec<Vec<u8>>,
+    /// The revocation lists.
+    pub crls: Vec<Vec<u8>>,
+}
+
+impl Der {
+    /// Reads a [`chain`](Self::chain) and a [`key`](Self::key) from PEM files. Blocks on file I/O.
+    ///
+    /// # Errors
+    ///
+    /// If a file is missing or malformed. The contents are not verified.
+    pub fn read_certificate(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
+        let chain = to_vecs(&read::<CertificateDer<'_>>(certificate, "certificate")?);
+        let key = read::<PrivateKeyDer<'_>>(key, "private key")?.swap_remove(0);
+        Ok(Self { chain, key: key.secret_der().to_vec(), ..Self::default() })
+    }
+
+    /// Reads [`authorities`](Self::authorities) from a PEM file. Blocks on file I/O.
+    ///
+    /// # Errors
+    ///
+    /// If the file is missing or malformed.
+    pub fn read_authorities(path: &Path) -> Result<Self, TlsError> {
+        let authorities = to_vecs(&read::<CertificateDer<'_>>(path, "certificate")?);
+        Ok(Self { authorities, ..Self::default() })
+    }
+}
+
+impl fmt::Debug for Der {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Der").finish_non_exhaustive()
+    }
+}
+
+pub(super) fn to_vecs(items: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
+    items.iter().map(|item| item.as_ref().to_vec()).collect()
+}
+
+/// Returns at least one section.
+fn read<T: PemObject>(path: &Path, kind: &str) -> Result<Vec<T>, TlsError> {
+    let missing = || TlsError::Read { path: path.to_owned(), reason: "the file is missing".into() };
+    sections(&read_file(path)?.ok_or_else(missing)?, kind)
+        .map_err(|reason| TlsError::Invalid { path: path.to_owned(), reason })
+}
