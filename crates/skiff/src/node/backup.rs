@@ -4,11 +4,11 @@ use std::{path::Path, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{Call, SnapshotError, Snapshots, transport::Ask};
-use tokio::time::timeout;
+use tokio::{io::AsyncWrite, time::timeout};
 
 use super::Node;
 use crate::backup::{
-    BackedUp, BackupError, Download, SnapshotProvider, check_target_async, invalid_response,
+    BackedUp, BackupError, Download, Sink, SnapshotProvider, check_target_async, invalid_response,
 };
 
 impl<M: Snapshots> SnapshotProvider for Node<M> {
@@ -48,19 +48,40 @@ impl<M: Snapshots> Node<M> {
         self.write_backup(to, true).await
     }
 
+    /// As [`backup`](Self::backup), to a stream, in bounded memory.
+    /// [`restore`](crate::backup::restore) rejects the partial output of a failure.
+    ///
+    /// # Errors
+    ///
+    /// If no leader confirms the commit index, the snapshot cannot be taken or read, or writing
+    /// fails.
+    pub async fn backup_to(
+        &self,
+        mut to: impl AsyncWrite + Send + Unpin,
+    ) -> Result<BackedUp, BackupError> {
+        let (download, mut sink) = (self.download(false).await, Sink::new(&mut to));
+        let limit = self.options().backup_timeout;
+        let streamed = timeout(limit, download.stream(&mut sink, &mut |_, _| {})).await;
+        streamed.map_err(|_| SnapshotError::Timeout)?
+    }
+
     async fn write_backup(&self, to: &Path, is_local: bool) -> Result<BackedUp, BackupError> {
         check_target_async(to, false).await?;
+        let download = self.download(is_local).await;
+        let downloaded =
+            timeout(self.options().backup_timeout, download.run(to, &mut |_, _| {})).await;
+        downloaded.map_err(|_| SnapshotError::Timeout)??.place(to, false).await
+    }
+
+    async fn download(&self, is_local: bool) -> Download<'_, Self> {
         let instance = self.status().await.instance_id();
-        let download = Download {
+        Download {
             from: self,
             is_local,
             cluster: self.cluster(),
             instance,
             capture_timeout: self.options().backup_timeout,
             chunk_timeout: self.options().command_timeout,
-        };
-        let downloaded =
-            timeout(self.options().backup_timeout, download.run(to, &mut |_, _| {})).await;
-        downloaded.map_err(|_| SnapshotError::Timeout)??.place(to, false).await
+        }
     }
 }
