@@ -8,6 +8,7 @@ mod error;
 mod filesystem;
 mod local_cluster;
 mod logging;
+mod machine;
 mod output;
 mod parse;
 mod platform;

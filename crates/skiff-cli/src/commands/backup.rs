@@ -30,6 +30,7 @@ pub(crate) use self::{
 use crate::{
     connect::Nodes,
     error::{Exit, Failure},
+    machine::Machine,
     output::{self, Progress},
     parse::size,
     signals,
@@ -109,7 +110,11 @@ impl Job<'_> {
         let force = self.args.force;
         if let Some(dir) = self.args.data_dir.clone() {
             let to = to.to_owned();
-            return match on_thread(move || recover::backup(Kv::new(), &dir, &to, force)).await? {
+            let backup = move || match Machine::of_directory(&dir) {
+                Some(Machine::Etcd) => recover::backup(skiff_etcd::Store::new(), &dir, &to, force),
+                _ => recover::backup(Kv::new(), &dir, &to, force),
+            };
+            return match on_thread(backup).await? {
                 Err(RecoverError::Backup(error)) => Err(self.error(&error)),
                 Err(error @ RecoverError::Corrupt(_)) => Err(Failure::corrupt(error)),
                 done => Ok(done?),

@@ -2,10 +2,11 @@
 
 pub(crate) mod first_member;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
+use skiff::{Address, Builder, InstanceId, Snapshots};
 
 use self::first_member::{AddressArgs, Names, TlsArgs};
 use super::serve::{Admission, engine};
@@ -33,6 +34,9 @@ pub(crate) struct Init {
     /// How further nodes join
     #[arg(long, value_enum, default_value_t = Admission::Invitation, value_name = "POLICY")]
     admission: Admission,
+    /// Create a cluster for etcd's clients, to be served with `skiff serve --etcd ADDRESS`
+    #[arg(long)]
+    etcd: bool,
     /// Print a JSON object
     #[arg(long)]
     json: bool,
@@ -47,14 +51,14 @@ pub(crate) async fn run(args: Init) -> Result<(), Failure> {
     let names = Names::new(args.id.as_deref(), cluster, certificate.as_ref())?;
     let (dir, cluster) = (&args.data_dir, names.cluster.as_deref().unwrap_or("skiff"));
     filesystem::kind(dir)?;
-    // Both engines read the same snapshots, so `serve` may choose either.
-    let mut builder =
-        engine::memory().data_dir(dir).listen(addresses.advertised()).cluster(cluster);
-    if let Some(id) = &names.id {
-        builder = builder.id(id);
-    }
     let admission = skiff::Admission::from(args.admission);
-    let instance = builder.admission(admission).init().await.map_err(Failure::start)?;
+    let (address, id) = (addresses.advertised(), names.id.as_deref());
+    let first = FirstNode { dir, address, id, cluster, admission };
+    // Both key-value engines read the same snapshots, so `serve` may choose either.
+    let instance = match args.etcd {
+        true => first.init(engine::etcd()).await?,
+        false => first.init(engine::memory()).await?,
+    };
     if args.json {
         return output::json(&json!({
             "data_dir": dir.to_string_lossy(), "cluster": cluster,
@@ -71,6 +75,26 @@ pub(crate) async fn run(args: Init) -> Result<(), Failure> {
         advertise: addresses.advertise.as_ref(),
         cluster,
         tls: certificate.as_ref().map(|certificate| &*certificate.dir),
+        is_etcd: args.etcd,
+        is_restored: false,
     });
     Ok(())
+}
+
+struct FirstNode<'a> {
+    dir: &'a Path,
+    address: &'a Address,
+    id: Option<&'a str>,
+    cluster: &'a str,
+    admission: skiff::Admission,
+}
+
+impl FirstNode<'_> {
+    async fn init<M: Snapshots>(self, machine: Builder<M>) -> Result<InstanceId, Failure> {
+        let mut builder = machine.data_dir(self.dir).listen(self.address).cluster(self.cluster);
+        if let Some(id) = self.id {
+            builder = builder.id(id);
+        }
+        builder.admission(self.admission).init().await.map_err(Failure::start)
+    }
 }

@@ -14,6 +14,7 @@ use crate::{
     commands::init::first_member::{Names, NodeCertificate, TlsArgs},
     connect,
     error::Failure,
+    machine::Machine,
     output::{self, NextSteps, Progress},
 };
 
@@ -210,6 +211,8 @@ fn report(
         advertise: None,
         cluster: &plan.cluster,
         tls: certificate.map(|certificate| &*certificate.dir),
+        is_etcd: Machine::of_directory(&args.dir) == Some(Machine::Etcd),
+        is_restored: true,
     });
     Ok(())
 }

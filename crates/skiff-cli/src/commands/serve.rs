@@ -5,6 +5,7 @@ mod builder;
 mod changes;
 mod check;
 pub(crate) mod engine;
+mod etcd;
 mod http;
 mod reload;
 
@@ -17,7 +18,9 @@ use std::{
     time::Duration,
 };
 
-use skiff::{Builder, Node, NodeError, ReplicaError, StartError, Tls, storage::StoreError};
+use skiff::{
+    Builder, Node, NodeError, ReplicaError, Snapshots, StartError, Tls, storage::StoreError,
+};
 use tokio::{
     sync::{oneshot, watch},
     time::sleep,
@@ -26,11 +29,7 @@ use tracing::warn;
 
 pub(crate) use self::args::{Admission, Serve};
 use self::{
-    builder::builder,
-    changes::ChangeTracker,
-    engine::{Engine, Store},
-    http::HttpServer,
-    reload::Reloader,
+    builder::builder, changes::ChangeTracker, engine::Engine, http::HttpServer, reload::Reloader,
 };
 use crate::{
     config::{self, Config, Flags},
@@ -57,6 +56,11 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
     check::check_options(&config, tls.as_ref())?;
     check::describe_storage(&config.args)?;
     check::check_exposure(&config.args).await?;
+    check::check_machine(&config.args)?;
+    let etcd = config.args.etcd.config(tls.as_ref(), config.args.insecure)?;
+    if let Some(etcd) = &etcd {
+        etcd.check().await?;
+    }
     if config.args.check_config {
         config.describe().iter().for_each(logging::result);
         logging::result(format_args!(
@@ -68,19 +72,29 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
     let config = Arc::new(config);
     let reloader = Reloader { flags, started: Arc::clone(&config), filter, tls: tls.clone() };
     reloads.handle(move || reloader.reload())?;
-    match (config.args.engine, &config.args.data_dir) {
-        (Engine::Redb, Some(dir)) => {
-            let cache = usize::try_from(config.args.engine_cache).unwrap_or(usize::MAX);
-            serve(&config, tls.as_ref(), || engine::redb(dir, cache)).await
+    match (etcd, config.args.engine, &config.args.data_dir) {
+        (Some(etcd), ..) => {
+            let server = skiff_etcd::Server::bind(etcd).await?;
+            let front_end = async |node| {
+                logging::status(format_args!("serving etcd clients at {}", server.url()));
+                Ok(server.serve(node).await?)
+            };
+            serve(&config, tls.as_ref(), engine::etcd, front_end).await
         }
-        _ => serve(&config, tls.as_ref(), engine::memory).await,
+        (None, Engine::Redb, Some(dir)) => {
+            let cache = usize::try_from(config.args.engine_cache).unwrap_or(usize::MAX);
+            serve(&config, tls.as_ref(), || engine::redb(dir, cache), async |_| Ok(())).await
+        }
+        _ => serve(&config, tls.as_ref(), engine::memory, async |_| Ok(())).await,
     }
 }
 
-async fn serve<M: Store>(
+/// `front_end` serves further clients of each node that is started, until that node stops.
+async fn serve<M: Snapshots>(
     config: &Config,
     tls: Option<&Tls>,
     machine: impl Fn() -> Builder<M>,
+    front_end: impl AsyncFn(Node<M>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let args = &config.args;
     let (signal, orphaned) = (signals::shutdown_requested()?, stdin_closed(args.stop_with_stdin));
@@ -106,7 +120,8 @@ async fn serve<M: Store>(
         let (mut has_run, mut has_reported) = (false, false);
         loop {
             let builder = builder(config, tls, machine());
-            let restart = run_node(args, tls, builder, &current, shutdown.as_mut()).await;
+            let restart =
+                run_node(args, tls, builder, &front_end, &current, shutdown.as_mut()).await;
             current.send_replace(None);
             match restart {
                 Ok(false) => return Ok(()),
@@ -135,10 +150,11 @@ async fn serve<M: Store>(
 }
 
 /// Runs the node until it stops. Returns `true` if it should be restarted.
-async fn run_node<M: Store>(
+async fn run_node<M: Snapshots>(
     args: &Serve,
     tls: Option<&Tls>,
     builder: Builder<M>,
+    front_end: impl AsyncFn(Node<M>) -> Result<(), Failure>,
     current: &watch::Sender<Option<Node<M>>>,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<bool, Failure> {
@@ -159,9 +175,18 @@ async fn run_node<M: Store>(
         node.address().unwrap_or_default(),
         describe_tls(tls),
     ));
+    let (restart, ()) = tokio::try_join!(supervise(&node, shutdown), front_end(node.clone()))?;
+    Ok(restart)
+}
+
+/// Waits until the node stops by itself or on `shutdown`. Returns `true` if it should be restarted.
+async fn supervise<M: Snapshots>(
+    node: &Node<M>,
+    shutdown: Pin<&mut impl Future<Output = ()>>,
+) -> Result<bool, Failure> {
     tokio::select! {
         () = shutdown => {}
-        result = report_changes(&node) => return match result {
+        result = report_changes(node) => return match result {
             Err(error) if error.may_begin_anew() => {
                 logging::status(error);
                 Ok(true)
@@ -250,7 +275,7 @@ fn start_error(args: &Serve, error: StartError) -> Failure {
 }
 
 /// Runs the HTTP server, if one is configured.
-async fn serve_http<M: Store>(
+async fn serve_http<M: Snapshots>(
     http_server: Option<HttpServer>,
     node: watch::Receiver<Option<Node<M>>>,
 ) -> Infallible {
@@ -264,7 +289,7 @@ async fn serve_http<M: Store>(
 }
 
 /// Prints status changes until the node stops by itself.
-async fn report_changes<M: Store>(node: &Node<M>) -> Result<(), NodeError> {
+async fn report_changes<M: Snapshots>(node: &Node<M>) -> Result<(), NodeError> {
     let (mut watch, mut tracker) = (node.watch(), ChangeTracker::default());
     loop {
         tokio::select! {

@@ -14,6 +14,9 @@ pub(crate) struct NextSteps<'a> {
     pub(crate) cluster: &'a str,
     /// The directory of the node's certificate.
     pub(crate) tls: Option<&'a Path>,
+    pub(crate) is_etcd: bool,
+    /// Whether the instance continues the data of another.
+    pub(crate) is_restored: bool,
 }
 
 impl fmt::Display for NextSteps<'_> {
@@ -33,20 +36,27 @@ impl fmt::Display for NextSteps<'_> {
             None if is_insecure => (" --insecure", " --insecure"),
             None => ("", ""),
         };
+        let etcd = if self.is_etcd { " --etcd CLIENT_ADDRESS" } else { "" };
         writeln!(
             f,
             "start it:     skiff serve --data-dir {dir} --listen {listen}{advertise} \
-             --no-bootstrap{cluster}{own}"
+             --no-bootstrap{cluster}{own}{etcd}"
         )?;
         writeln!(
             f,
             "start others: skiff serve --data-dir NEW_DIR --listen ADDRESS \
-             --no-bootstrap{cluster}{others}"
+             --no-bootstrap{cluster}{others}{etcd}"
         )?;
         let tls = tls.unwrap_or_default();
         write!(f, "add each:     skiff member add ADDRESS --nodes {address}{cluster}{tls}")?;
         if self.tls.is_none() && !is_insecure {
             f.write_str("\nthese commands use no TLS; in a TLS cluster, add --tls DIR to each")?;
+        }
+        if self.is_etcd && self.is_restored {
+            f.write_str(
+                "\nthe revision may now be lower than clients have seen; start with \
+                 --etcd-restore-bump 1000000000 so that they discard their caches",
+            )?;
         }
         if is_insecure {
             f.write_str(
@@ -70,7 +80,15 @@ mod tests {
     fn the_commands_work_off_loopback() {
         let (listen, advertise) = (Address::listen("0.0.0.0:1").unwrap(), "a:1".parse().unwrap());
         let (listen, advertise) = (Some(&listen), Some(&advertise));
-        let steps = NextSteps { dir: Path::new("d"), listen, advertise, cluster: "c\r", tls: None };
+        let steps = NextSteps {
+            dir: Path::new("d"),
+            listen,
+            advertise,
+            cluster: "c\r",
+            tls: None,
+            is_etcd: false,
+            is_restored: false,
+        };
         let serve = r"--listen 0.0.0.0:1 --advertise a:1 --no-bootstrap --cluster $'c\r'";
         assert!(steps.to_string().contains(&format!("{serve} --insecure\n")), "{steps}");
         let secure = NextSteps { tls: Some(Path::new("my certs/a")), ..steps }.to_string();

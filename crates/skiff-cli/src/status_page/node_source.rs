@@ -3,7 +3,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use metrics_exporter_prometheus::PrometheusHandle;
-use skiff::{Client, Node, StartError};
+use skiff::{Client, Node, Snapshots, StartError};
 use skiff_kv::Kv;
 use tokio::{
     sync::watch,
@@ -11,7 +11,6 @@ use tokio::{
 };
 
 use super::{Kind, Monitor, Readings, SAMPLE_INTERVAL, Sentence, Tone, surveyor};
-use crate::commands::serve::engine::Store;
 
 /// The node counts as unresponsive if its status takes longer than this.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -20,7 +19,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) type CurrentNode<M> = watch::Receiver<Option<Node<M>>>;
 
 /// Follows the current node, also across restarts, for as long as the future is polled.
-pub(crate) async fn run<M: Store>(
+pub(crate) async fn run<M: Snapshots>(
     monitor: &Monitor,
     metrics: &PrometheusHandle,
     mut current: CurrentNode<M>,
@@ -49,7 +48,7 @@ pub(crate) async fn run<M: Store>(
 }
 
 /// A client with the node's own credentials.
-fn connect<M: Store>(
+fn connect<M: Snapshots>(
     node: &Node<M>,
     cluster: &str,
     addresses: &[String],
@@ -60,7 +59,7 @@ fn connect<M: Store>(
     }
 }
 
-async fn watch_status<M: Store>(monitor: &Monitor, node: &Node<M>) -> Infallible {
+async fn watch_status<M: Snapshots>(monitor: &Monitor, node: &Node<M>) -> Infallible {
     let mut statuses = node.watch();
     while let Some(status) = statuses.next().await {
         monitor.observe(status);
@@ -68,7 +67,7 @@ async fn watch_status<M: Store>(monitor: &Monitor, node: &Node<M>) -> Infallible
     std::future::pending().await
 }
 
-async fn sample<M: Store>(
+async fn sample<M: Snapshots>(
     monitor: &Monitor,
     metrics: &PrometheusHandle,
     node: &Node<M>,

@@ -11,7 +11,7 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
 /// The layers, from the top. To the right stands all that a crate may use of ours.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("skiff-cli", &["skiff", "skiff-kv", "skiff-redb", "skiff-sim", "skiff-wal"]),
+    ("skiff-cli", &["skiff", "skiff-etcd", "skiff-kv", "skiff-redb", "skiff-sim", "skiff-wal"]),
     (
         "skiff-fuzz",
         &[
@@ -26,6 +26,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("skiff-node", &["skiff", "skiff-core", "skiff-original"]),
     ("skiff-redb", &["skiff", "skiff-kv"]),
+    ("skiff-etcd", &["skiff"]),
     ("skiff-kv", &["skiff"]),
     ("skiff", &["skiff-replica", "skiff-tcp", "skiff-wal"]),
     ("skiff-sim", &["skiff-replica", "skiff-transport", "skiff-wal"]),
@@ -45,6 +46,8 @@ const TOKIO: &[(&str, DependencyKind)] = &[
     ("skiff", DependencyKind::Development),
     ("skiff-cli", DependencyKind::Normal),
     ("skiff-cli", DependencyKind::Development),
+    ("skiff-etcd", DependencyKind::Normal),
+    ("skiff-etcd", DependencyKind::Development),
     ("skiff-kv", DependencyKind::Development),
     ("skiff-node", DependencyKind::Normal),
     ("skiff-redb", DependencyKind::Development),

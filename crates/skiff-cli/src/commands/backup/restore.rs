@@ -8,19 +8,21 @@ use skiff::{
     backup::{self, RestoreError, Restored},
     storage::StoreError,
 };
+use skiff_etcd::SnapshotFile;
 use skiff_kv::Kv;
 
 use super::{Input, interruptible::Interruptible};
 use crate::{
     commands::init::first_member::{AddressArgs, Names, TlsArgs},
     error::{Exit, Failure},
+    machine::Machine,
     output::{self, NextSteps, Progress},
     signals,
 };
 
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// Backup file or pipe, or `-` for stdin
+    /// Backup or `etcdctl snapshot save` file, a pipe, or `-` for stdin
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Data directory of the new node; must be empty or not exist
@@ -86,6 +88,8 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
         advertise: addresses.advertise.as_ref(),
         cluster: &done.cluster,
         tls: certificate.as_ref().map(|certificate| &*certificate.dir),
+        is_etcd: Machine::of_directory(&args.data_dir) == Some(Machine::Etcd),
+        is_restored: true,
     });
     Ok(())
 }
@@ -100,7 +104,12 @@ fn copy(args: &Restore, member: &backup::Restore) -> Result<Restored, Failure> {
     let reader = Interruptible::new(reader, &is_interrupted)?;
     let progress = Progress::start("waiting for the backup", args.quiet);
     let update = |done, total| progress.update("restoring", done, total);
-    backup::restore_from::<Kv>(reader, &label, &args.data_dir, member, update).map_err(|error| {
+    let reader = SnapshotFile::new(reader);
+    let restore = match reader.codec().and_then(Machine::of_codec) {
+        Some(Machine::Etcd) => backup::restore_from::<skiff_etcd::Store>,
+        _ => backup::restore_from::<Kv>,
+    };
+    restore(reader, &label, &args.data_dir, member, update).map_err(|error| {
         match is_interrupted() {
             true => Failure::new(Exit::Interrupted, "interrupted; nothing was restored"),
             false => restore_error(args, error),

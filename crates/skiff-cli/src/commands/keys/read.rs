@@ -71,6 +71,11 @@ impl ReadMode {
                 "the node at {first} runs a release without bounded-staleness reads; upgrade it, \
                  or omit --max-stale"
             ),
+            (ReadError::Unsupported { .. }, None) => {
+                format!(
+                    "{error}; if the cluster serves the etcd API, use an etcd client, such as etcdctl"
+                )
+            }
             _ => error.to_string(),
         }
     }

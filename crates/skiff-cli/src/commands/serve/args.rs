@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum, ValueHint};
 use skiff::{Address, AddressError};
 
-use super::engine::Engine;
+use super::{engine::Engine, etcd::EtcdArgs};
 use crate::{
     logging::Format,
     parse::{
@@ -31,6 +31,8 @@ The same, for data that does not fit in memory:
   skiff serve --data-dir n1 --engine redb
 A single in-memory node, for development:
   skiff serve --dev
+The same, for etcd's clients:
+  skiff serve --dev --etcd 127.0.0.1:2379
 A node with a configuration file:
   skiff serve --config skiff.toml --check-config
   skiff serve --config skiff.toml")]
@@ -162,6 +164,8 @@ pub(crate) struct Serve {
     /// Stop when stdin closes, so that the node does not outlive its parent process
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
+    #[command(flatten)]
+    pub(crate) etcd: EtcdArgs,
 }
 
 impl Serve {

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use skiff::{Builder, Tls};
+use skiff::{Builder, Snapshots, Tls};
 
-use super::engine::Store;
 use crate::config::Config;
 
-pub(super) fn builder<M: Store>(
+pub(super) fn builder<M: Snapshots>(
     config: &Config,
     tls: Option<&Tls>,
     machine: Builder<M>,
@@ -16,7 +15,6 @@ pub(super) fn builder<M: Store>(
     let millis = Duration::from_millis;
     let checkpoint = args.checkpoint_after;
     let mut builder = machine
-        .answer_queries()
         .listen(&args.listen)
         // The runtime has no other work, and the in-memory engine does not block.
         .isolated(false)

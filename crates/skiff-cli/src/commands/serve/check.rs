@@ -14,7 +14,9 @@ use super::{
 use crate::{
     config::Config,
     error::{Exit, Failure},
-    filesystem, parse,
+    filesystem,
+    machine::Machine,
+    parse,
 };
 
 /// Loads the TLS directory, if one is configured.
@@ -26,6 +28,9 @@ pub(super) fn load_tls(config: &Config) -> Result<Option<Tls>, Failure> {
 /// Checks the options against each other and against the certificate.
 pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Failure> {
     let args = &config.args;
+    if args.engine == Engine::Redb && args.etcd.etcd.is_some() {
+        return Err(Failure::usage("--etcd keeps its state in memory; remove --engine redb"));
+    }
     if args.engine == Engine::Redb && args.data_dir.is_none() {
         return Err(Failure::usage("--engine redb requires --data-dir"));
     }
@@ -46,6 +51,21 @@ pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Fa
         .build()
         .map_err(|error| with_sources(config, &["tls", "id", "cluster", "insecure"], error))?;
     Ok(())
+}
+
+/// Refuses a data directory of the other state machine. The node would too, but only after it has
+/// written to the directory.
+pub(super) fn check_machine(args: &Serve) -> Result<(), Failure> {
+    let Some(dir) = &args.data_dir else { return Ok(()) };
+    let (holds, remedy) = match (Machine::of_directory(dir), &args.etcd.etcd) {
+        (Some(Machine::Etcd), None) => ("an etcd store", "add --etcd ADDRESS"),
+        (Some(Machine::KeyValue), Some(_)) => (
+            "a key-value store, not an etcd store",
+            "remove --etcd, or use a new directory; `skiff init --etcd` creates one for etcd",
+        ),
+        _ => return Ok(()),
+    };
+    Err(Failure::failed(format!("{} holds {holds}, and was not changed; {remedy}", dir.display())))
 }
 
 /// Adds where the options `keys` were set: a variable exported for clients also applies to `serve`.
@@ -97,11 +117,12 @@ pub(super) fn describe_storage(args: &Serve) -> Result<String, Failure> {
     };
     let alone = args.peers().is_none();
     if alone && !args.bootstrap && !args.wait && !args.no_bootstrap && is_empty(dir) {
+        let etcd = if args.etcd.etcd.is_some() { " --etcd" } else { "" };
         return Err(Failure::usage(format!(
             "{} is empty and no peers are given, so this node cannot form a cluster. If it had \
              data, check that its volume is mounted. Otherwise:\n  \
              list the cluster's nodes:     --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003\n  \
-             create a single-node cluster: `skiff init` once, or --bootstrap\n  \
+             create a single-node cluster: `skiff init{etcd}` once, or --bootstrap\n  \
              wait to be added to one:      --wait\n  \
              or keep all data in memory:   --dev, without --data-dir",
             dir.display()

@@ -1,14 +1,19 @@
-//! The storage engines of the key-value store.
+//! The state machines of the server: the key-value store with its two engines, and the etcd store.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::ValueEnum;
-use skiff::{Builder, Node, Queries, Snapshots};
-use skiff_kv::{Answer, Command, Kv, Query, Response};
+use skiff::{Builder, Node};
+use skiff_kv::Kv;
 use skiff_redb::RedbKv;
 
 /// The database file. It is inside the data directory, so the two are quarantined together.
 const FILE: &str = "machine-kv.redb";
+/// etcd's default, which its clients' own timeouts assume.
+const ETCD_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The engines are interchangeable: commands, responses, digests and snapshots are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -20,28 +25,24 @@ pub(crate) enum Engine {
     Redb,
 }
 
-/// A key-value state machine, with either engine.
-pub(crate) trait Store:
-    Snapshots<Command = Command, Response = Response> + Queries<Query = Query, Answer = Answer>
-{
-}
-
-impl<M> Store for M where
-    M: Snapshots<Command = Command, Response = Response> + Queries<Query = Query, Answer = Answer>
-{
-}
-
 /// The path of the database in the data directory `dir`.
 pub(crate) fn file(dir: &Path) -> PathBuf {
     dir.join(FILE)
 }
 
 pub(crate) fn memory() -> Builder<Kv> {
-    Node::builder().state_machine(Kv::new())
+    Node::builder().state_machine(Kv::new()).answer_queries()
+}
+
+pub(crate) fn etcd() -> Builder<skiff_etcd::Store> {
+    let builder = Node::builder().state_machine(skiff_etcd::Store::new());
+    builder.forward_commands(true).command_timeout(ETCD_REQUEST_TIMEOUT)
 }
 
 /// A builder for a node with a database in `dir` and a cache of `cache` bytes.
 pub(crate) fn redb(dir: &Path, cache: usize) -> Builder<RedbKv> {
     let file = file(dir);
-    Node::builder().state_machine_with(move || RedbKv::open_with_cache(file, cache))
+    Node::builder()
+        .state_machine_with(move || RedbKv::open_with_cache(file, cache))
+        .answer_queries()
 }

@@ -9,13 +9,12 @@ use std::{
 
 use hyper::StatusCode;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use skiff::{Address, Consistency, Node};
+use skiff::{Address, Consistency, Node, Snapshots};
 use tokio::{
     net::TcpListener,
     time::{sleep, timeout},
 };
 
-use super::engine::Store;
 use crate::{
     error::{Exit, Failure},
     status_page::{
@@ -82,7 +81,7 @@ impl HttpServer {
     }
 
     /// Serves requests about the current node for as long as the future is polled.
-    pub(crate) async fn serve<M: Store>(&self, node: CurrentNode<M>) -> Infallible {
+    pub(crate) async fn serve<M: Snapshots>(&self, node: CurrentNode<M>) -> Infallible {
         let monitor = Arc::new(Monitor::new(Source::Node));
         let handler = {
             let (metrics, monitor, node) =
@@ -105,7 +104,7 @@ impl HttpServer {
     }
 }
 
-async fn handle<M: Store>(
+async fn handle<M: Snapshots>(
     request: Request,
     metrics: PrometheusHandle,
     monitor: Arc<Monitor>,
@@ -131,7 +130,7 @@ fn health(result: Result<(), String>) -> Response {
 
 /// Succeeds if the node's event loop responds, regardless of its peers. A starting node counts as
 /// live, so that it is not restarted while it loads its data.
-async fn check_liveness<M: Store>(node: Option<Node<M>>) -> Result<(), String> {
+async fn check_liveness<M: Snapshots>(node: Option<Node<M>>) -> Result<(), String> {
     let Some(node) = node else { return Ok(()) };
     tokio::select! {
         biased;
@@ -147,7 +146,7 @@ async fn check_liveness<M: Store>(node: Option<Node<M>>) -> Result<(), String> {
 }
 
 /// Succeeds if the node can serve a linearizable read and reports no reason to be unready.
-async fn check_readiness<M: Store>(node: Option<Node<M>>) -> Result<(), String> {
+async fn check_readiness<M: Snapshots>(node: Option<Node<M>>) -> Result<(), String> {
     let node = node.ok_or("the node is starting")?;
     let read = node.read(Consistency::Linearizable, |_| ());
     match timeout(PROBE_TIMEOUT, read).await {

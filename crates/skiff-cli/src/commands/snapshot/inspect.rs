@@ -66,7 +66,9 @@ fn files_at(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), Failure> {
 fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError> {
     let name = path.display().to_string();
     let input = Input::open(path).map_err(|error| StoreError::io("read", path, error));
-    let opened = input.and_then(|input| Backup::new(input.reader, Path::new(&input.label)));
+    let opened = input.and_then(|input| {
+        Backup::new(Box::new(skiff_etcd::SnapshotFile::new(input.reader)), Path::new(&input.label))
+    });
     let mut backup = match opened {
         Ok(backup) => backup,
         Err(error) => {

@@ -1,0 +1,135 @@
+//! The options of `skiff serve` for etcd's clients.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, ValueEnum, ValueHint};
+use skiff::{Address, Tls, tls::Role};
+use skiff_etcd::{Config, ConfigError, Retention};
+
+use crate::{
+    error::{Exit, Failure},
+    parse::{duration, size},
+};
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "etcd clients")]
+pub(crate) struct EtcdArgs {
+    /// Serve the etcd v3 API (gRPC and JSON) on this address, instead of the key-value store. Set
+    /// it on every node; a data directory holds one or the other
+    #[arg(long, value_parser = parse_listen, value_name = "ADDRESS")]
+    pub(crate) etcd: Option<Address>,
+    /// Comma-separated URLs at which etcd clients reach this node. Default: from --etcd
+    #[arg(long, value_delimiter = ',', value_name = "URLS")]
+    etcd_advertise: Vec<String>,
+    /// Limit on the keys and their history, which are held in memory. The leader's setting
+    /// applies. Default: 2GiB
+    #[arg(long, value_parser = size::parse, value_name = "SIZE")]
+    etcd_quota: Option<u64>,
+    /// Compact automatically, keeping this many revisions. Default: only clients compact
+    #[arg(long, conflicts_with = "etcd_keep_history", value_name = "COUNT")]
+    etcd_keep_revisions: Option<u64>,
+    /// Compact automatically, keeping the revisions of this much time, as in 1h
+    #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
+    etcd_keep_history: Option<Duration>,
+    /// Interval of progress notifications on idle watches. Default: 10m
+    #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
+    etcd_progress_interval: Option<Duration>,
+    /// After each restore or recovery, add this to the revision and compact to it, so that clients
+    /// discard their caches. Use 1000000000 for Kubernetes
+    #[arg(long, value_name = "COUNT")]
+    etcd_restore_bump: Option<u64>,
+    /// Role of etcd clients without a certificate. Default: they are refused with --tls or
+    /// --trusted-ca-file, and admin otherwise
+    #[arg(long, value_enum, value_name = "ROLE")]
+    etcd_anonymous: Option<AnonymousRole>,
+    /// PEM certificate for the etcd port. Default: the node's, with --tls
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    cert_file: Option<PathBuf>,
+    /// Private key of --cert-file
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    key_file: Option<PathBuf>,
+    /// Require etcd clients to present a certificate of these CAs. Default: the node's, with --tls
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    trusted_ca_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum AnonymousRole {
+    /// Ranges, watches and status
+    Read,
+    /// Also writes, leases, locks and compaction
+    Write,
+    /// Also snapshots, alarms and membership
+    Admin,
+}
+
+fn parse_listen(text: &str) -> Result<Address, String> {
+    match text.trim().split_once("://") {
+        Some(("http" | "https", address)) => Err(format!(
+            "give the address without a scheme, as in {}; TLS is on with --tls or --cert-file",
+            address.trim_end_matches('/').escape_debug()
+        )),
+        _ => Address::listen(text).map_err(|error| error.to_string()),
+    }
+}
+
+impl EtcdArgs {
+    /// The server's configuration; `None` without `--etcd`.
+    pub(super) fn config(
+        &self,
+        tls: Option<&Tls>,
+        insecure: bool,
+    ) -> Result<Option<Config>, Failure> {
+        let Some(listen) = self.etcd.clone() else {
+            return match self.first_dependent() {
+                Some(flag) => Err(Failure::usage(format!("--{flag} requires --etcd"))),
+                None => Ok(None),
+            };
+        };
+        let mut config = Config::new(listen);
+        (config.tls, config.insecure) = (tls.cloned(), insecure);
+        config.advertise.clone_from(&self.etcd_advertise);
+        config.cert_file.clone_from(&self.cert_file);
+        config.key_file.clone_from(&self.key_file);
+        config.trusted_ca_file.clone_from(&self.trusted_ca_file);
+        config.quota = self.etcd_quota.unwrap_or(config.quota);
+        config.progress_interval = self.etcd_progress_interval.unwrap_or(config.progress_interval);
+        config.restore_bump = self.etcd_restore_bump.unwrap_or(config.restore_bump);
+        let age = self.etcd_keep_history.map(Retention::Age);
+        config.retention = self.etcd_keep_revisions.map(Retention::Revisions).or(age);
+        config.anonymous = self.etcd_anonymous.map(|role| match role {
+            AnonymousRole::Read => Role::Read,
+            AnonymousRole::Write => Role::Write,
+            AnonymousRole::Admin => Role::Admin,
+        });
+        Ok(Some(config))
+    }
+
+    /// An option that is set and has no effect without `--etcd`.
+    fn first_dependent(&self) -> Option<&'static str> {
+        let options = [
+            ("etcd-advertise", !self.etcd_advertise.is_empty()),
+            ("etcd-quota", self.etcd_quota.is_some()),
+            ("etcd-keep-revisions", self.etcd_keep_revisions.is_some()),
+            ("etcd-keep-history", self.etcd_keep_history.is_some()),
+            ("etcd-progress-interval", self.etcd_progress_interval.is_some()),
+            ("etcd-restore-bump", self.etcd_restore_bump.is_some()),
+            ("etcd-anonymous", self.etcd_anonymous.is_some()),
+            ("cert-file", self.cert_file.is_some()),
+            ("key-file", self.key_file.is_some()),
+            ("trusted-ca-file", self.trusted_ca_file.is_some()),
+        ];
+        options.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
+    }
+}
+
+impl From<ConfigError> for Failure {
+    fn from(error: ConfigError) -> Self {
+        match error {
+            ConfigError::Exposed { .. } | ConfigError::Listen { .. } => {
+                Self::new(Exit::Listen, error)
+            }
+            error => Self::usage(error),
+        }
+    }
+}

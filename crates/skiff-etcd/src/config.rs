@@ -1,0 +1,197 @@
+//! The configuration of a server.
+
+use std::{io, net::SocketAddr, path::PathBuf, time::Duration};
+
+use hyper::Uri;
+use skiff::{
+    Address, Tls,
+    tls::{Role, TlsError},
+};
+use thiserror::Error;
+use tokio::net::lookup_host;
+
+use crate::{
+    server::Security,
+    store::{DEFAULT_QUOTA, RESTORE_BUMP_MAX},
+};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// The options of a [`Server`](crate::Server).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// The address to listen on. One that is not a loopback address needs TLS or
+    /// [`insecure`](Self::insecure).
+    pub listen: Address,
+    /// The URLs at which clients reach this node, for the member list. Default: the listen address,
+    /// with the node's own host in place of a wildcard.
+    pub advertise: Vec<String>,
+    /// Allows plaintext connections on an address that is not a loopback address.
+    pub insecure: bool,
+    /// The node's credentials. Clients then need a certificate of the cluster, and have its role.
+    pub tls: Option<Tls>,
+    /// A PEM certificate chain to present instead of the node's. Needs [`key_file`](Self::key_file).
+    pub cert_file: Option<PathBuf>,
+    /// The private key of [`cert_file`](Self::cert_file).
+    pub key_file: Option<PathBuf>,
+    /// The CAs of client certificates, instead of the node's. A certificate without a Skiff
+    /// identity has the admin role.
+    pub trusted_ca_file: Option<PathBuf>,
+    /// The role of a client without a certificate. Default: such a client is refused if there is a
+    /// CA, and has the admin role otherwise.
+    pub anonymous: Option<Role>,
+    /// The most [bytes](crate::Store::used_bytes) in the store. The leader's value applies.
+    /// Default: 2 GiB.
+    pub quota: u64,
+    /// The history that automatic compaction keeps. The leader's value applies. Default: all.
+    pub retention: Option<Retention>,
+    /// The interval of progress notifications on idle watches. Default: 10 minutes.
+    pub progress_interval: Duration,
+    /// Once after each restore or recovery, adds this to the revision and compacts to it, so that
+    /// clients discard their caches. Default: 0, which does neither.
+    pub restore_bump: u64,
+}
+
+/// The history that automatic compaction keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Retention {
+    /// This many revisions.
+    Revisions(u64),
+    /// The revisions of this much time.
+    Age(Duration),
+}
+
+/// Why a server cannot start.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    /// An option is invalid, or contradicts another.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    Invalid {
+        /// The problem and its remedy.
+        reason: String,
+    },
+    /// Other hosts could connect without TLS.
+    #[error(
+        "cannot serve etcd clients at {address}: it is not a loopback address, and connections \
+         are neither encrypted nor authenticated; use `--tls DIR` or `--cert-file` and \
+         `--key-file`, listen on 127.0.0.1, or accept the risk with `--insecure`"
+    )]
+    #[non_exhaustive]
+    Exposed {
+        /// The listen address.
+        address: Address,
+    },
+    /// The address cannot be resolved or bound.
+    #[error("cannot serve etcd clients at {address}: {source}")]
+    #[non_exhaustive]
+    Listen {
+        /// The listen address.
+        address: Address,
+        /// The operating system's error.
+        source: io::Error,
+    },
+    /// A certificate or key cannot be read.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
+impl ConfigError {
+    pub(crate) fn invalid(reason: impl ToString) -> Self {
+        Self::Invalid { reason: reason.to_string() }
+    }
+}
+
+impl Config {
+    /// The defaults for this address.
+    #[must_use]
+    pub const fn new(listen: Address) -> Self {
+        Self {
+            listen,
+            advertise: Vec::new(),
+            insecure: false,
+            tls: None,
+            cert_file: None,
+            key_file: None,
+            trusted_ca_file: None,
+            anonymous: None,
+            quota: DEFAULT_QUOTA,
+            retention: None,
+            progress_interval: Duration::from_secs(600),
+            restore_bump: 0,
+        }
+    }
+
+    /// Checks the options and reads the TLS files, without listening.
+    ///
+    /// # Errors
+    ///
+    /// As [`Server::bind`](crate::Server::bind), except that the address may be in use.
+    pub async fn check(&self) -> Result<(), ConfigError> {
+        self.resolve().await.map(drop)
+    }
+
+    pub(crate) async fn resolve(&self) -> Result<(SocketAddr, Security), ConfigError> {
+        self.check_values()?;
+        let found = lookup_host(self.listen.as_str()).await.and_then(|mut all| {
+            all.next().ok_or_else(|| io::Error::other("the host name has no address"))
+        });
+        let address = found.map_err(|source| self.listen_error(source))?;
+        let security = Security::load(self, address.ip().is_loopback() || self.insecure)?;
+        self.advertised_urls(security.scheme())?;
+        Ok((address, security))
+    }
+
+    pub(crate) fn listen_error(&self, source: io::Error) -> ConfigError {
+        ConfigError::Listen { address: self.listen.clone(), source }
+    }
+
+    fn check_values(&self) -> Result<(), ConfigError> {
+        let reason = if self.quota == 0 {
+            "the etcd quota is 0; give a size, such as 2GiB".to_owned()
+        } else if !(Duration::from_millis(100)..=DAY).contains(&self.progress_interval) {
+            let interval = self.progress_interval;
+            format!("the etcd progress interval is {interval:?}; it must be from 100 ms to a day")
+        } else if self.restore_bump > RESTORE_BUMP_MAX {
+            format!(
+                "the etcd restore bump is {}; the limit is {RESTORE_BUMP_MAX}",
+                self.restore_bump
+            )
+        } else if matches!(
+            self.retention,
+            Some(Retention::Revisions(0) | Retention::Age(Duration::ZERO))
+        ) {
+            "the etcd history to keep is 0; give a positive amount, or omit it to keep all"
+                .to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(ConfigError::invalid(reason))
+    }
+
+    /// The [`advertise`](Self::advertise) URLs. One without a scheme gets `scheme`.
+    pub(crate) fn advertised_urls(&self, scheme: &str) -> Result<Vec<String>, ConfigError> {
+        let normalize = |text: &str| {
+            let uri: Uri = text.parse().ok()?;
+            let scheme = uri.scheme_str().unwrap_or(scheme);
+            let is_plain = matches!(uri.path(), "" | "/") && uri.query().is_none();
+            let address = Address::dial(uri.authority()?.as_str()).ok()?;
+            (is_plain && ["http", "https"].contains(&scheme))
+                .then(|| format!("{scheme}://{address}"))
+        };
+        let given = self.advertise.iter().map(|text| text.trim()).filter(|text| !text.is_empty());
+        given
+            .map(|text| {
+                normalize(text).ok_or_else(|| {
+                    ConfigError::invalid(format_args!(
+                        "cannot advertise {text:?} to etcd clients; expected a URL with a host and \
+                         a port that clients can reach, such as {scheme}://a.example.com:2379"
+                    ))
+                })
+            })
+            .collect()
+    }
+}

@@ -1,0 +1,122 @@
+//! The errors of requests. Clients compare the texts, so those that etcd has are exactly its own.
+
+use skiff::{CommandError, Outcome, ReadError};
+use tonic::{Code, Status};
+
+use crate::proto::Rejection;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Error {
+    /// The request was invalid, or does not fit the state.
+    Rejected(Rejection),
+    /// The request certainly had no effect.
+    NoLeader,
+    /// The request may have taken effect.
+    Timeout,
+    Stopped,
+    TooManyRequests,
+    PermissionDenied,
+    ResponseTooLarge,
+    /// A write was applied, but its response exceeds a limit.
+    AppliedButTooLarge,
+    Other(Code, String),
+}
+
+impl Error {
+    pub(crate) fn other(code: Code, message: impl ToString) -> Self {
+        Self::Other(code, message.to_string())
+    }
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(rejection)
+    }
+}
+
+impl From<CommandError> for Error {
+    fn from(error: CommandError) -> Self {
+        match error {
+            _ if error.outcome() != Outcome::NotApplied => Self::Timeout,
+            CommandError::NotLeader { .. } | CommandError::Timeout { .. } => Self::NoLeader,
+            CommandError::Stopped { .. } => Self::Stopped,
+            CommandError::Busy { .. } => Self::TooManyRequests,
+            CommandError::Full { .. } => Rejection::NoSpace.into(),
+            CommandError::TooLarge { .. } => Rejection::TooLarge.into(),
+            error => Self::other(Code::Internal, format_args!("skiff: {error}")),
+        }
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::NotLeader { .. } | ReadError::NotReplayed => Self::NoLeader,
+            ReadError::Timeout | ReadError::Disconnected => Self::Timeout,
+            ReadError::Stopped => Self::Stopped,
+            ReadError::Busy { .. } => Self::TooManyRequests,
+            error => Self::other(Code::Unavailable, format_args!("skiff: {error}")),
+        }
+    }
+}
+
+impl From<Error> for Status {
+    fn from(error: Error) -> Self {
+        let (code, message) = match error {
+            Error::Rejected(rejection) => describe(rejection),
+            Error::NoLeader => (Code::Unavailable, "etcdserver: no leader"),
+            Error::Timeout => (Code::Unavailable, "etcdserver: request timed out"),
+            Error::Stopped => (Code::Unavailable, "etcdserver: server stopped"),
+            Error::TooManyRequests => (Code::ResourceExhausted, "etcdserver: too many requests"),
+            Error::PermissionDenied => (Code::PermissionDenied, "etcdserver: permission denied"),
+            Error::ResponseTooLarge => (
+                Code::ResourceExhausted,
+                "skiff: the response would exceed 1 GiB; read the range in pages, with a limit",
+            ),
+            Error::AppliedButTooLarge => (
+                Code::ResourceExhausted,
+                "skiff: the request was applied, but its response is too large; do not repeat it",
+            ),
+            Error::Other(code, message) => return Self::new(code, message),
+        };
+        Self::new(code, message)
+    }
+}
+
+const fn describe(rejection: Rejection) -> (Code, &'static str) {
+    use Code::{FailedPrecondition, InvalidArgument, OutOfRange, ResourceExhausted};
+    match rejection {
+        Rejection::Accepted => (Code::Internal, "skiff: the request was rejected without a reason"),
+        Rejection::EmptyKey => (InvalidArgument, "etcdserver: key is not provided"),
+        Rejection::KeyNotFound => (InvalidArgument, "etcdserver: key not found"),
+        Rejection::ValueProvided => (InvalidArgument, "etcdserver: value is provided"),
+        Rejection::LeaseProvided => (InvalidArgument, "etcdserver: lease is provided"),
+        Rejection::TooManyOperations => {
+            (InvalidArgument, "etcdserver: too many operations in txn request")
+        }
+        Rejection::DuplicateKey => {
+            (InvalidArgument, "etcdserver: duplicate key given in txn request")
+        }
+        Rejection::TooLarge => (InvalidArgument, "etcdserver: request is too large"),
+        Rejection::InvalidSort => (InvalidArgument, "etcdserver: invalid sort option"),
+        Rejection::Compacted => (OutOfRange, COMPACTED),
+        Rejection::FutureRevision => {
+            (OutOfRange, "etcdserver: mvcc: required revision is a future revision")
+        }
+        Rejection::TtlTooLarge => (OutOfRange, "etcdserver: too large lease TTL"),
+        Rejection::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
+        Rejection::LeaseExists => (FailedPrecondition, "etcdserver: lease already exists"),
+        Rejection::NoSpace => (ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
+        Rejection::CorruptAlarm => (Code::DataLoss, "etcdserver: corrupt cluster"),
+        Rejection::TooManyKeys => (
+            ResourceExhausted,
+            "skiff: the transaction would examine more than a million keys plus four times the \
+             whole store; use fewer or narrower ranges",
+        ),
+        Rejection::TooManyAlarms => {
+            (ResourceExhausted, "skiff: 256 alarms are raised; clear some with `alarm disarm`")
+        }
+    }
+}
+
+pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";

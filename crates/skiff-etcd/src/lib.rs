@@ -1,0 +1,30 @@
+#![doc = include_str!("../README.md")]
+#![warn(clippy::print_stdout)]
+
+mod config;
+mod error;
+mod key_range;
+#[doc(hidden)]
+pub mod proto;
+mod read;
+mod server;
+mod service;
+mod snapshot_file;
+mod store;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use self::{
+    config::{Config, ConfigError, Retention},
+    server::Server,
+    snapshot_file::SnapshotFile,
+    store::Store,
+};
+
+const LOG_TARGET: &str = "skiff::etcd";
+/// The target of the library's own audit log.
+const AUDIT_TARGET: &str = "skiff::audit";
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,104 @@
+//! Range requests.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+
+use super::{Reader, header};
+use crate::{
+    error::Error,
+    key_range::KeyRange,
+    proto::{
+        KeyValue, RangeRequest, RangeResponse,
+        range_request::{SortOrder, SortTarget},
+    },
+    store::Record,
+};
+
+impl<'a> Reader<'a> {
+    pub(crate) fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, Error> {
+        self.store.check_readable(request.revision)?;
+        self.range_at(request, self.store.keys().history().end(), self.store.revision())
+    }
+
+    /// Reads as if the store were at `position` and `revision`.
+    pub(super) fn range_at(
+        &mut self,
+        request: &RangeRequest,
+        position: u64,
+        revision: i64,
+    ) -> Result<RangeResponse, Error> {
+        let position = match request.revision {
+            ..=0 => position,
+            past => self.store.position_at(past).ok_or(Error::Timeout)?,
+        };
+        let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
+        let limit = limit.unwrap_or(usize::MAX);
+        let (mut records, count) = self.select(request, position, limit)?;
+        if !is_in_key_order(request) {
+            let is_descending = request.sort_order() == SortOrder::Descend;
+            records.sort_by(|a, b| {
+                let ordering = compare(request.sort_target(), a, b);
+                if is_descending { ordering.reverse() } else { ordering }
+            });
+        }
+        let more = records.len() > limit;
+        let message = |record: &Record| match request.keys_only {
+            true => Ok(KeyValue { value: Bytes::new(), ..record.to_message() }),
+            false => self.message(record),
+        };
+        let kvs = records.into_iter().take(limit).map(message).collect::<Result<_, _>>()?;
+        Ok(RangeResponse { header: header(revision), kvs, more, count: count.cast_signed() })
+    }
+
+    /// Returns enough of the matching records to sort them and fill `limit` with one to spare, and
+    /// the number of keys in the range.
+    fn select(
+        &mut self,
+        request: &RangeRequest,
+        position: u64,
+        limit: usize,
+    ) -> Result<(Vec<&'a Record>, u64), Error> {
+        let wanted = match () {
+            () if request.count_only => 0,
+            () if is_in_key_order(request) => limit.saturating_add(1),
+            () => usize::MAX,
+        };
+        let range = KeyRange::new(&request.key, &request.range_end);
+        let (mut records, mut count) = (Vec::new(), 0);
+        for record in self.store.keys().scan(range, position) {
+            self.spend(1)?;
+            let Some(record) = record else { continue };
+            if records.len() == wanted {
+                count = self.counts.count(self.store, range, position, &mut self.work)?;
+                break;
+            }
+            count += 1;
+            if passes_filters(request, record) {
+                records.push(record);
+            }
+        }
+        Ok((records, count))
+    }
+}
+
+fn is_in_key_order(request: &RangeRequest) -> bool {
+    request.sort_target() == SortTarget::Key && request.sort_order() != SortOrder::Descend
+}
+
+fn passes_filters(request: &RangeRequest, record: &Record) -> bool {
+    let is_within = |value, min, max| (min == 0 || value >= min) && (max == 0 || value <= max);
+    let (created, modified) = (record.create_revision(), record.mod_revision());
+    is_within(modified, request.min_mod_revision, request.max_mod_revision)
+        && is_within(created, request.min_create_revision, request.max_create_revision)
+}
+
+fn compare(target: SortTarget, a: &Record, b: &Record) -> Ordering {
+    match target {
+        SortTarget::Key => a.key().cmp(b.key()),
+        SortTarget::Version => a.version().cmp(&b.version()),
+        SortTarget::Create => a.create_revision().cmp(&b.create_revision()),
+        SortTarget::Mod => a.mod_revision().cmp(&b.mod_revision()),
+        SortTarget::Value => a.value().cmp(b.value()),
+    }
+}

@@ -1,0 +1,155 @@
+//! One client connection, from its handshake to its end.
+
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use hyper::{Request, body::Incoming, header::CONTENT_TYPE, service::service_fn};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+    server::conn::auto,
+};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    sync::watch,
+    time::{Instant, timeout},
+};
+
+use super::{
+    Response, Security, gateway, grpc, probes,
+    tls::{Credential, Refusal},
+    upload::Uploads,
+};
+use crate::{
+    LOG_TARGET, lock,
+    service::{Caller, Service},
+};
+
+/// The time for a client to begin, and to complete its TLS handshake or its request headers.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// An idle connection is probed at this interval, and closed if the client does not respond.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// The time that an HTTP/1 connection may stay idle between requests.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+const STREAMS_MAX: u32 = 16_384;
+/// The bytes that a stream may have queued before its next response is built.
+const SEND_BUFFER_BYTES: usize = 16 << 10;
+/// At most one refusal is logged in this time.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What the connections of one node share.
+pub(super) struct Shared {
+    pub(super) service: Arc<Service>,
+    pub(super) uploads: Uploads,
+    security: Arc<Security>,
+    cluster: String,
+    closing: watch::Receiver<bool>,
+    http: auto::Builder<TokioExecutor>,
+    last_refusal: Mutex<Option<Instant>>,
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+impl Shared {
+    pub(super) fn new(
+        service: Arc<Service>,
+        security: Arc<Security>,
+        cluster: String,
+        closing: watch::Receiver<bool>,
+    ) -> Arc<Self> {
+        let mut http = auto::Builder::new(TokioExecutor::new());
+        http.http1()
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIMEOUT)
+            .max_buf_size(64 << 10);
+        http.http2()
+            .timer(TokioTimer::new())
+            .auto_date_header(false)
+            .keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_INTERVAL)
+            .max_concurrent_streams(STREAMS_MAX)
+            // A client may cancel all its calls at once.
+            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+            .max_send_buf_size(SEND_BUFFER_BYTES);
+        let (uploads, last_refusal) = (Uploads::new(), Mutex::default());
+        Arc::new(Self { service, uploads, security, cluster, closing, http, last_refusal })
+    }
+
+    pub(super) async fn serve(self: Arc<Self>, socket: TcpStream, from: SocketAddr) {
+        let Err(Refusal(reason)) = self.run(socket, from).await else { return };
+        let mut last = lock(&self.last_refusal);
+        if last.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
+            *last = Some(Instant::now());
+            tracing::warn!(target: LOG_TARGET, client = %from, reason, "closed an etcd connection");
+        }
+    }
+
+    async fn run(self: &Arc<Self>, socket: TcpStream, from: SocketAddr) -> Result<(), Refusal> {
+        let Ok(Some(opened)) = timeout(HANDSHAKE_TIMEOUT, self.open(socket)).await else {
+            return Ok(());
+        };
+        let (stream, credential) = opened?;
+        let (role, identity) = self.security.authorize(&credential, &self.cluster)?;
+        let label = format!("{identity} at {from}");
+        let caller = Arc::new(Caller { role, label, evict: Arc::default() });
+        let handler = service_fn(|request| route(Arc::clone(self), Arc::clone(&caller), request));
+        let mut connection = pin!(self.http.serve_connection(TokioIo::new(stream), handler));
+        let mut closing = self.closing.clone();
+        tokio::select! {
+            biased;
+            _ = &mut connection => return Ok(()),
+            () = caller.evict.notified() => {
+                return Err(Refusal("it does not read its responses, and others need the memory".into()));
+            }
+            refusal = self.security.revoked(&credential, &self.cluster) => return Err(refusal),
+            _ = closing.changed() => {}
+        }
+        connection.as_mut().graceful_shutdown();
+        let _closed = connection.await;
+        Ok(())
+    }
+
+    /// Completes the TLS handshake, if the client begins one. `None` if it sends nothing.
+    async fn open(
+        &self,
+        socket: TcpStream,
+    ) -> Option<Result<(Box<dyn Stream>, Credential), Refusal>> {
+        const TLS_HANDSHAKE: u8 = 0x16;
+        socket.set_nodelay(true).ok()?;
+        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL);
+        SockRef::from(&socket).set_tcp_keepalive(&keepalive).ok()?;
+        let mut first = [0];
+        socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
+        if first != [TLS_HANDSHAKE] {
+            return Some(Ok((Box::new(socket), Credential::Plaintext)));
+        }
+        let accepted = self.security.accept(socket).await;
+        Some(accepted.map(|(stream, credential)| (Box::new(stream) as _, credential)))
+    }
+}
+
+async fn route(
+    shared: Arc<Shared>,
+    caller: Arc<Caller>,
+    request: Request<Incoming>,
+) -> Result<Response, Infallible> {
+    let kind = request.headers().get(CONTENT_TYPE);
+    if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+        return Ok(grpc::handle(&shared, caller, request).await);
+    }
+    Ok(Box::pin(async {
+        match probes::handle(&shared.service, request.uri()).await {
+            Some(response) => response,
+            None => gateway::handle(&shared, caller, request).await,
+        }
+    })
+    .await)
+}

@@ -1,0 +1,139 @@
+//! The node, as the services use it: commands, reads and response headers.
+
+use std::{sync::Arc, time::Duration};
+
+use skiff::{CommandError, Consistency, Index, Node, ReadError, Role};
+use tokio::{
+    sync::SetOnce,
+    time::{Instant, sleep, timeout},
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    Store,
+    error::Error,
+    proto::{Outcome, Rejection, ResponseHeader, command::Kind},
+    store::validate,
+};
+
+/// The pause before a request that had no effect is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Ids {
+    pub(crate) cluster: u64,
+    pub(crate) member: u64,
+}
+
+/// Derives a cluster or member ID from an instance or node ID. It is never 0, and fits an `i64`.
+pub(crate) fn short_id(id: u128) -> u64 {
+    (xxh3_64(&id.to_le_bytes()) >> 1).max(1)
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Backend {
+    pub(crate) node: Node<Store>,
+    /// Set once the node has caught up with its cluster.
+    ids: Arc<SetOnce<Ids>>,
+}
+
+impl Backend {
+    pub(crate) fn new(node: Node<Store>) -> Self {
+        Self { node, ids: Arc::default() }
+    }
+
+    /// Starts serving clients.
+    pub(crate) fn open(&self, ids: Ids) {
+        let _already_open = self.ids.set(ids);
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.ids.initialized()
+    }
+
+    /// Waits until the node can serve. A node that is new, has lost its data or was removed has an
+    /// empty or outdated store, so it must not answer even a serializable read.
+    pub(crate) async fn check_serving(&self) -> Result<(), Error> {
+        if !self.is_open() {
+            timeout(self.timeout(), self.ids.wait()).await.map_err(|_| Error::NoLeader)?;
+        }
+        match self.node.role() {
+            Role::Stopped => Err(Error::Stopped),
+            Role::Idle => Err(Error::NoLeader),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn ids(&self) -> Ids {
+        self.ids.get().copied().unwrap_or_default()
+    }
+
+    pub(crate) fn header(&self, revision: i64) -> Option<ResponseHeader> {
+        let Ids { cluster: cluster_id, member: member_id } = self.ids();
+        Some(ResponseHeader { cluster_id, member_id, revision, raft_term: self.node.term() })
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.node.options().command_timeout
+    }
+
+    /// A clone of this node's store, which may be stale.
+    pub(crate) async fn local(&self) -> Result<Store, Error> {
+        self.read(Consistency::Local).await
+    }
+
+    /// A clone of the store with every write that was acknowledged before the call.
+    pub(crate) async fn latest(&self) -> Result<Store, Error> {
+        self.read(Consistency::Linearizable).await
+    }
+
+    pub(crate) async fn view(&self, is_serializable: bool) -> Result<Store, Error> {
+        self.read(if is_serializable { Consistency::Local } else { Consistency::Linearizable })
+            .await
+    }
+
+    /// A clone of the store that includes a command. Every failure has an unknown outcome.
+    pub(crate) async fn after(&self, outcome: &Outcome) -> Result<Store, Error> {
+        self.read(Consistency::AtLeast(Index(outcome.index))).await.map_err(|_| Error::Timeout)
+    }
+
+    async fn read(&self, consistency: Consistency) -> Result<Store, Error> {
+        let (began, mut left) = (Instant::now(), self.timeout());
+        loop {
+            match self.node.read_within(consistency, left, Store::clone).await {
+                Err(ReadError::NotLeader { .. } | ReadError::Disconnected)
+                    if left > RETRY_INTERVAL => {}
+                result => return Ok(result?),
+            }
+            sleep(RETRY_INTERVAL).await;
+            left = self.timeout().saturating_sub(began.elapsed());
+        }
+    }
+
+    /// Executes a command, and waits until this node has applied it too. Otherwise the client's
+    /// next serializable read or new watch could precede its own write.
+    pub(crate) async fn execute(&self, command: Kind) -> Result<Outcome, Error> {
+        validate::command(&command)?;
+        let outcome = self.propose(command).await?;
+        if self.node.applied().0 < outcome.index {
+            self.after(&outcome).await?;
+        }
+        match outcome.rejection() {
+            Rejection::Accepted => Ok(outcome),
+            rejection => Err(rejection.into()),
+        }
+    }
+
+    /// Repeats a command only if it certainly had no effect.
+    async fn propose(&self, command: Kind) -> Result<Outcome, CommandError> {
+        let (began, mut left) = (Instant::now(), self.timeout());
+        loop {
+            match self.node.command_within(command.clone(), left).await {
+                Err(CommandError::NotLeader { .. }) if left > RETRY_INTERVAL => {}
+                result => return result,
+            }
+            sleep(RETRY_INTERVAL).await;
+            left = self.timeout().saturating_sub(began.elapsed());
+        }
+    }
+}

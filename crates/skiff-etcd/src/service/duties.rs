@@ -1,0 +1,110 @@
+//! The commands that a node proposes by itself: its settings, and automatic compaction.
+
+use std::{collections::VecDeque, time::Duration};
+
+use skiff::Role;
+use tokio::time::{Instant, sleep};
+
+use super::backend::{Backend, Ids, short_id};
+use crate::{
+    LOG_TARGET, Retention,
+    error::Error,
+    proto::{ClientUrls, CompactionRequest, Publish, command::Kind},
+};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which the revision is checked for compaction. A long retention is checked a
+/// hundred times instead.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) client_urls: Vec<String>,
+    pub(crate) quota: u64,
+    pub(crate) restore_bump: u64,
+    pub(crate) retention: Option<Retention>,
+    pub(crate) progress_interval: Duration,
+}
+
+/// Opens the backend once the node has caught up, then runs until the node stops.
+pub(super) async fn run(backend: &Backend, settings: &Settings) {
+    backend.open(publish(backend, settings).await);
+    let as_leader = backend.node.while_leader(|_| async {
+        publish(backend, settings).await;
+        std::future::pending::<()>().await;
+    });
+    tokio::select! {
+        _ = as_leader => {}
+        () = compact(backend, settings.retention) => {}
+    }
+}
+
+/// Waits until the local store is current and has this node's settings.
+async fn publish(backend: &Backend, settings: &Settings) -> Ids {
+    loop {
+        match try_publish(backend, settings).await {
+            Ok(ids) => return ids,
+            Err(_) => sleep(RETRY_INTERVAL).await,
+        }
+    }
+}
+
+async fn try_publish(backend: &Backend, settings: &Settings) -> Result<Ids, Error> {
+    let node = &backend.node;
+    node.ready().await.map_err(|_| Error::Stopped)?;
+    let store = backend.latest().await?;
+    let cluster = short_id(node.instance().ok_or(Error::NoLeader)?.0);
+    let decides_quota = store.quota().is_none() || node.role() == Role::Leader;
+    let sets_quota = decides_quota && store.quota() != Some(settings.quota);
+    let bumps = settings.restore_bump > 0 && store.cluster_id() != cluster;
+    if sets_quota || bumps || store.client_urls(node.id()) != settings.client_urls {
+        let publish = Publish {
+            member: Some(ClientUrls { name: node.id().into(), urls: settings.client_urls.clone() }),
+            quota: if sets_quota { settings.quota } else { 0 },
+            cluster_id: cluster,
+            restore_bump: settings.restore_bump,
+        };
+        let revision = backend.execute(Kind::Publish(publish)).await?.revision;
+        if bumps && store.cluster_id() != 0 {
+            tracing::warn!(target: LOG_TARGET, revision, "raised the revision of the restored store");
+        }
+    }
+    Ok(Ids { cluster, member: short_id(node.node_id().0) })
+}
+
+/// Compacts while this node leads. Every node records the age of revisions, so that a change of
+/// leader does not postpone compaction.
+async fn compact(backend: &Backend, retention: Option<Retention>) {
+    let Some(retention) = retention else { return std::future::pending().await };
+    let mut samples = VecDeque::new();
+    let mut old_enough = 0;
+    loop {
+        sleep(match retention {
+            Retention::Age(age) => CHECK_INTERVAL.max(age / 100),
+            Retention::Revisions(_) => CHECK_INTERVAL,
+        })
+        .await;
+        let Ok(store) = backend.local().await else { continue };
+        let (current, compacted) = (store.revision(), store.compacted());
+        drop(store);
+        let revision = match retention {
+            Retention::Revisions(count) => current.saturating_sub_unsigned(count),
+            Retention::Age(age) => {
+                samples.push_back((Instant::now(), current));
+                while let Some((_, revision)) =
+                    samples.front().filter(|(at, _)| at.elapsed() >= age)
+                {
+                    old_enough = *revision;
+                    samples.pop_front();
+                }
+                old_enough
+            }
+        };
+        if revision > compacted.max(1) && backend.node.role() == Role::Leader {
+            let request = CompactionRequest { revision, physical: false };
+            if let Err(error) = backend.execute(Kind::Compact(request)).await {
+                tracing::debug!(target: LOG_TARGET, revision, ?error, "automatic compaction failed");
+            }
+        }
+    }
+}

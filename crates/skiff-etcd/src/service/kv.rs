@@ -1,0 +1,114 @@
+//! The KV service.
+
+use bytes::Bytes;
+use prost::Message;
+use skiff::tls::Role;
+
+use super::{Caller, Output, Service};
+use crate::{
+    error::Error,
+    proto::{
+        CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, Outcome,
+        PutRequest, PutResponse, RangeRequest, RangeResponse, Rejection, ResponseHeader,
+        TxnRequest, TxnResponse, command::Kind, request_op::Request,
+    },
+    read::Reader,
+    store::validate::{self, has_operation},
+};
+
+impl Service {
+    pub(super) async fn range(&self, range: RangeRequest, output: &Output) -> Result<Bytes, Error> {
+        validate::range(&range)?;
+        let store = self.backend.view(range.serializable).await?;
+        store.check_not_corrupt()?;
+        let header = self.backend.header(store.revision());
+        self.respond(store, output, move |reader| {
+            Ok(RangeResponse { header, ..reader.range(&range)? })
+        })
+        .await
+    }
+
+    pub(super) async fn put(&self, put: PutRequest, output: &Output) -> Result<Bytes, Error> {
+        let outcome = self.backend.execute(Kind::Put(put.clone())).await?;
+        if !put.prev_kv {
+            let header = self.backend.header(outcome.revision);
+            return output.one(PutResponse { header, prev_kv: None }).await;
+        }
+        self.respond_to_write(outcome, output, move |reader, outcome, header| {
+            Ok(PutResponse { header, ..reader.applied_put(&put, outcome)? })
+        })
+        .await
+    }
+
+    pub(super) async fn delete(
+        &self,
+        delete: DeleteRangeRequest,
+        output: &Output,
+    ) -> Result<Bytes, Error> {
+        let outcome = self.backend.execute(Kind::Delete(delete.clone())).await?;
+        self.respond_to_write(outcome, output, move |reader, outcome, header| {
+            Ok(DeleteRangeResponse { header, ..reader.applied_delete(&delete, outcome)? })
+        })
+        .await
+    }
+
+    pub(super) async fn txn(
+        &self,
+        txn: TxnRequest,
+        caller: &Caller,
+        output: &Output,
+    ) -> Result<Bytes, Error> {
+        if has_operation(&txn, |request| !matches!(request, Request::RequestRange(_))) {
+            caller.authorize(Role::Write, "Txn")?;
+            let outcome = self.backend.execute(Kind::Txn(txn.clone())).await?;
+            let build = move |reader: &mut Reader<'_>, outcome: &Outcome, header| {
+                Ok(TxnResponse { header, ..reader.applied_txn(&txn, outcome)? })
+            };
+            return self.respond_to_write(outcome, output, build).await;
+        }
+        validate::txn(&txn)?;
+        let is_linearizable = |request: &Request| matches!(request, Request::RequestRange(range) if !range.serializable);
+        let is_serializable =
+            has_operation(&txn, |_| true) && !has_operation(&txn, is_linearizable);
+        let store = self.backend.view(is_serializable).await?;
+        store.check_not_corrupt()?;
+        let header = self.backend.header(store.revision());
+        self.respond(store, output, move |reader| {
+            Ok(TxnResponse { header, ..reader.read_txn(&txn)? })
+        })
+        .await
+    }
+
+    pub(super) async fn compact(
+        &self,
+        request: CompactionRequest,
+    ) -> Result<HeaderResponse, Error> {
+        self.execute(Kind::Compact(request)).await
+    }
+
+    /// Executes a command whose response has only a header.
+    pub(super) async fn execute(&self, command: Kind) -> Result<HeaderResponse, Error> {
+        let outcome = self.backend.execute(command).await?;
+        Ok(HeaderResponse { header: self.backend.header(outcome.revision) })
+    }
+
+    /// Builds the response to a command that was applied. No error may suggest that it was not.
+    async fn respond_to_write<M: Message + 'static>(
+        &self,
+        outcome: Outcome,
+        output: &Output,
+        build: impl Fn(&mut Reader<'_>, &Outcome, Option<ResponseHeader>) -> Result<M, Error>
+        + Send
+        + 'static,
+    ) -> Result<Bytes, Error> {
+        let store = self.backend.after(&outcome).await?;
+        let header = self.backend.header(outcome.revision);
+        let response = self.respond(store, output, move |reader| build(reader, &outcome, header));
+        response.await.map_err(|error| match error {
+            Error::ResponseTooLarge | Error::Rejected(Rejection::TooManyKeys) => {
+                Error::AppliedButTooLarge
+            }
+            _ => Error::Timeout,
+        })
+    }
+}

@@ -1,0 +1,124 @@
+//! The Lease service. Renewals go through the log, so that a change of leader cannot lose them.
+
+use std::{
+    mem,
+    sync::{Arc, Mutex},
+};
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
+use tokio::sync::{Notify, oneshot};
+
+use super::{Backend, Messages, Output, Service, decode};
+use crate::{
+    error::Error,
+    lock,
+    proto::{
+        self, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse,
+        LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, command::Kind,
+    },
+};
+
+/// The most renewals of one stream that are in flight.
+const PIPELINE: usize = 256;
+/// The most renewals in one log entry.
+const BATCH_MAX: usize = 8192;
+/// The most renewals that wait for an entry.
+const QUEUE_MAX: usize = 16 * BATCH_MAX;
+
+type Waiter = oneshot::Sender<Result<LeaseResponse, Error>>;
+
+/// Collects the renewals of all streams into few commands.
+#[derive(Debug, Default)]
+pub(super) struct Renewals {
+    queue: Mutex<Vec<(i64, Waiter)>>,
+    queued: Notify,
+}
+
+impl Renewals {
+    async fn renew(&self, id: i64) -> Result<LeaseResponse, Error> {
+        let (waiter, response) = oneshot::channel();
+        match &mut *lock(&self.queue) {
+            queue if queue.len() < QUEUE_MAX => queue.push((id, waiter)),
+            _ => return Err(Error::TooManyRequests),
+        }
+        self.queued.notify_one();
+        response.await.unwrap_or(Err(Error::Timeout))
+    }
+
+    pub(super) async fn run(&self, backend: &Backend) {
+        loop {
+            self.queued.notified().await;
+            let mut queue = mem::take(&mut *lock(&self.queue)).into_iter();
+            while queue.len() > 0 {
+                let wanted = queue.by_ref().filter(|(_, waiter)| !waiter.is_closed());
+                let (leases, waiters): (Vec<_>, Vec<_>) = wanted.take(BATCH_MAX).unzip();
+                let renewals = proto::Renewals { leases: leases.clone() };
+                let result = backend.execute(Kind::Renew(renewals)).await;
+                for (index, (id, waiter)) in leases.into_iter().zip(waiters).enumerate() {
+                    let response = result.as_ref().map_err(Error::clone).map(|outcome| {
+                        let ttl = outcome.ttls.get(index).copied().unwrap_or(0);
+                        LeaseResponse { header: backend.header(outcome.revision), id, ttl }
+                    });
+                    let _stream_ended = waiter.send(response);
+                }
+            }
+        }
+    }
+}
+
+impl Service {
+    pub(super) async fn grant(&self, request: LeaseGrantRequest) -> Result<LeaseResponse, Error> {
+        let outcome = self.backend.execute(Kind::Grant(request)).await?;
+        let (id, ttl) = (outcome.lease, outcome.ttls.first().copied().unwrap_or(0));
+        Ok(LeaseResponse { header: self.backend.header(outcome.revision), id, ttl })
+    }
+
+    pub(super) async fn revoke(&self, lease: LeaseId) -> Result<HeaderResponse, Error> {
+        self.execute(Kind::Revoke(lease)).await
+    }
+
+    pub(super) fn keep_alive(
+        self: Arc<Self>,
+        requests: Messages,
+        output: Output,
+    ) -> impl Stream<Item = Result<Bytes, Error>> {
+        let renew = move |request: Result<Bytes, Error>| {
+            let (service, output) = (Arc::clone(&self), output.clone());
+            let lease = request.and_then(decode::<LeaseId>);
+            async move { output.one(service.renewals.renew(lease?.id).await?).await }
+        };
+        requests.map(renew).buffered(PIPELINE)
+    }
+
+    pub(super) async fn time_to_live(
+        &self,
+        LeaseTimeToLiveRequest { id, keys: wants_keys }: LeaseTimeToLiveRequest,
+        output: &Output,
+    ) -> Result<Bytes, Error> {
+        let store = self.backend.latest().await?;
+        let header = self.backend.header(store.revision());
+        self.respond(store, output, move |reader| {
+            let leases = reader.store().leases();
+            let (granted_ttl, ttl) = leases.time_to_live(id).unwrap_or((0, -1));
+            let mut keys = Vec::new();
+            for record in leases.keys(id).take_while(|_| wants_keys) {
+                reader.spend(1)?;
+                keys.push(record.to_message().key);
+            }
+            Ok(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys })
+        })
+        .await
+    }
+
+    pub(super) async fn leases(&self, output: &Output) -> Result<Bytes, Error> {
+        let store = self.backend.latest().await?;
+        let header = self.backend.header(store.revision());
+        self.respond(store, output, move |reader| {
+            let all = reader.store().leases().iter();
+            let leases = all.map(|lease| reader.spend(1).map(|()| LeaseId { id: lease.id }));
+            Ok(LeaseLeasesResponse { header, leases: leases.collect::<Result<_, _>>()? })
+        })
+        .await
+    }
+}

@@ -1,0 +1,107 @@
+//! Bounds the memory of responses that clients have not read yet.
+//!
+//! A response reserves its size before it is encoded, and keeps the reservation until it has been
+//! written to the socket. While responses wait for memory, the connections of clients that do not
+//! read are closed.
+
+use std::{
+    collections::HashMap,
+    pin::pin,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout},
+};
+
+use crate::{error::Error, lock};
+
+const LIMIT: u32 = 256 << 20;
+/// A smaller response needs no reservation. The limit on calls bounds those.
+const RESERVED_MIN: usize = 4 << 10;
+/// A client must read a response within this time, plus its size at [`READ_RATE_MIN`].
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// In bytes per second.
+const READ_RATE_MIN: u64 = 4 << 20;
+const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(crate) struct Memory {
+    free: Arc<Semaphore>,
+    /// The deadline and the connection of each unread response.
+    unread: Mutex<HashMap<u64, (Instant, Arc<Notify>)>>,
+    next_id: AtomicU64,
+}
+
+/// Memory for a response that is about to be encoded.
+#[derive(Debug)]
+pub(crate) struct Reservation(Option<(Arc<Memory>, OwnedSemaphorePermit)>);
+
+/// An encoded response that returns its memory when it is dropped.
+struct Unread {
+    bytes: Vec<u8>,
+    id: u64,
+    memory: Arc<Memory>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Memory {
+    pub(crate) fn new() -> Arc<Self> {
+        let free = Arc::new(Semaphore::new(LIMIT as usize));
+        Arc::new(Self { free, unread: Mutex::default(), next_id: AtomicU64::new(0) })
+    }
+
+    pub(crate) async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Error> {
+        if bytes < RESERVED_MIN {
+            return Ok(Reservation(None));
+        }
+        // One huge response must not hold up all others.
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(LIMIT / 2);
+        let mut acquire = pin!(Arc::clone(&self.free).acquire_many_owned(bytes));
+        loop {
+            match timeout(EVICTION_INTERVAL, &mut acquire).await {
+                Ok(Ok(permit)) => return Ok(Reservation(Some((Arc::clone(self), permit)))),
+                Ok(Err(_)) => return Err(Error::Stopped),
+                Err(_) => self.evict(),
+            }
+        }
+    }
+
+    fn evict(&self) {
+        let now = Instant::now();
+        let mut unread = lock(&self.unread);
+        for (_, (_, connection)) in unread.extract_if(|_, (deadline, _)| *deadline <= now) {
+            connection.notify_one();
+        }
+    }
+}
+
+impl Reservation {
+    /// Ties the reservation to the encoded response. `evict` is notified if the client is too slow.
+    pub(crate) fn attach(self, bytes: Vec<u8>, evict: &Arc<Notify>) -> Bytes {
+        let Some((memory, permit)) = self.0 else { return bytes.into() };
+        let id = memory.next_id.fetch_add(1, Ordering::Relaxed);
+        let transfer = Duration::from_secs(bytes.len() as u64 / READ_RATE_MIN);
+        let deadline = Instant::now() + READ_TIMEOUT + transfer;
+        lock(&memory.unread).insert(id, (deadline, Arc::clone(evict)));
+        Bytes::from_owner(Unread { bytes, id, memory, _permit: permit })
+    }
+}
+
+impl AsRef<[u8]> for Unread {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Unread {
+    fn drop(&mut self) {
+        lock(&self.memory.unread).remove(&self.id);
+    }
+}

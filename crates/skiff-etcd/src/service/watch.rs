@@ -1,0 +1,271 @@
+//! The Watch service.
+//!
+//! A watch is a cursor into the history, for past and new events alike. Its stream reads the
+//! history only when the client reads the stream, so nothing queues up for a slow client.
+
+mod cursor;
+mod hub;
+mod index;
+
+use std::{
+    collections::{HashMap, VecDeque},
+    future::ready,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use tokio::{
+    task::yield_now,
+    time::{Instant, Interval, MissedTickBehavior, interval_at},
+};
+
+pub(super) use self::hub::{Hub, Subscription};
+use self::{
+    cursor::{Budget, Filter, Step},
+    hub::View,
+};
+use super::{Messages, Output, Service, decode};
+use crate::{
+    error::{COMPACTED, Error},
+    proto::{WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion},
+};
+
+/// The ID of a response that belongs to no single watch.
+const NO_WATCH: i64 = -1;
+
+struct Watch {
+    filter: Arc<Filter>,
+    /// The position of the next change to examine; `None` while none of them concerns the watch.
+    cursor: Option<u64>,
+    /// The `start_revision` of the request.
+    requested: i64,
+    wants_progress: bool,
+    /// Whether no event was sent since the last progress interval.
+    is_quiet: bool,
+    /// A compacted watch keeps its ID until the client cancels it.
+    is_compacted: bool,
+}
+
+struct WatchStream {
+    service: Arc<Service>,
+    output: Output,
+    /// `None` once the client has closed its half.
+    requests: Option<Messages>,
+    subscription: Subscription,
+    watches: HashMap<i64, Watch>,
+    /// The watches that have a cursor, in turn.
+    behind: VecDeque<i64>,
+    next_id: i64,
+    progress_timer: Interval,
+    is_progress_due: bool,
+    is_progress_requested: bool,
+}
+
+pub(super) fn serve(
+    service: Arc<Service>,
+    requests: Messages,
+    output: Output,
+) -> impl Stream<Item = Result<Bytes, Error>> {
+    let period = service.settings.progress_interval;
+    let mut progress_timer = interval_at(Instant::now() + period, period);
+    progress_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let stream = WatchStream {
+        subscription: service.hub.subscribe(),
+        service,
+        output,
+        requests: Some(requests),
+        watches: HashMap::new(),
+        behind: VecDeque::new(),
+        next_id: 0,
+        progress_timer,
+        is_progress_due: false,
+        is_progress_requested: false,
+    };
+    stream::try_unfold(Box::new(stream), |mut stream| async move {
+        Ok(stream.next().await?.map(|responses| (responses, stream)))
+    })
+}
+
+impl WatchStream {
+    /// The next responses; `None` if there can be no more.
+    async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        loop {
+            let request = async { Some(self.requests.as_mut()?.next().await) };
+            tokio::select! {
+                biased;
+                Some(request) = request => match request {
+                    Some(request) => {
+                        if let Some(response) = self.handle(decode(request?)?).await? {
+                            return self.output.one(response).await.map(Some);
+                        }
+                    }
+                    None => self.requests = None,
+                },
+                _ = self.progress_timer.tick() => self.is_progress_due = true,
+                () = ready(()), if !self.behind.is_empty() => {}
+                () = self.subscription.changed() => {}
+            }
+            if let Some(responses) = self.deliver().await? {
+                return Ok(Some(responses));
+            }
+            if self.requests.is_none() && self.watches.is_empty() {
+                return Ok(None);
+            }
+            if !self.behind.is_empty() {
+                yield_now().await;
+            }
+        }
+    }
+
+    async fn handle(&mut self, request: WatchRequest) -> Result<Option<WatchResponse>, Error> {
+        // The hub may lag behind a write that this node has acknowledged.
+        let store = self.service.backend.local().await?;
+        self.service.hub.advance(&store);
+        let header = self.service.backend.header(store.revision());
+        let response = WatchResponse { header, ..WatchResponse::default() };
+        Ok(match request.request_union {
+            Some(RequestUnion::CreateRequest(request)) => {
+                Some(self.create(&request).unwrap_or_else(|reason| WatchResponse {
+                    watch_id: NO_WATCH,
+                    created: true,
+                    canceled: true,
+                    cancel_reason: reason.to_owned(),
+                    ..response
+                }))
+            }
+            Some(RequestUnion::CancelRequest(cancel)) => {
+                let watch_id = cancel.watch_id;
+                self.watches.remove(&watch_id).map(|_| {
+                    self.subscription.remove(watch_id);
+                    self.behind.retain(|id| *id != watch_id);
+                    WatchResponse { watch_id, canceled: true, ..response }
+                })
+            }
+            Some(RequestUnion::ProgressRequest(_)) => {
+                self.is_progress_requested = true;
+                None
+            }
+            None => None,
+        })
+    }
+
+    /// Returns the `created` response, or the reason for a refusal.
+    fn create(&mut self, request: &WatchCreateRequest) -> Result<WatchResponse, &'static str> {
+        let mut filter = Filter::new(request);
+        if request.start_revision < 0 {
+            return Err(COMPACTED);
+        }
+        if filter.range().is_empty() {
+            return Err("mvcc: watcher range is empty");
+        }
+        if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
+            return Err("mvcc: duplicate watch ID provided on the WatchStream");
+        }
+        let mut id = request.watch_id;
+        if id == 0 {
+            id = (self.next_id..).find(|id| !self.watches.contains_key(id)).unwrap_or_default();
+            self.next_id = id + 1;
+        }
+        let view = self.subscription.add(id, filter.range());
+        let view = view.map_err(|_| "skiff: the node has too many watches; cancel some")?;
+        let cursor = filter.start(id, request.start_revision, &view);
+        let watch = Watch {
+            filter: Arc::new(filter),
+            cursor,
+            requested: request.start_revision,
+            wants_progress: request.progress_notify,
+            is_quiet: true,
+            is_compacted: false,
+        };
+        self.watches.insert(id, watch);
+        self.behind.extend(cursor.map(|_| id));
+        let header = self.service.backend.header(view.revision);
+        Ok(WatchResponse { header, watch_id: id, created: true, ..WatchResponse::default() })
+    }
+
+    /// Encodes the events of the watches that are behind, up to a budget, and then any progress
+    /// responses. Those therefore never overtake an event.
+    async fn deliver(&mut self) -> Result<Option<Bytes>, Error> {
+        let view = self.take_changes();
+        let header = self.service.backend.header(view.revision).unwrap_or_default();
+        let (mut responses, mut budget) = (Vec::new(), Budget::new());
+        while !budget.is_spent()
+            && let Some(id) = self.behind.pop_front()
+        {
+            let Some(watch) = self.watches.get_mut(&id) else { continue };
+            let Some(position) = watch.cursor.take() else { continue };
+            let (filter, sent) = (&watch.filter, responses.len());
+            let until = match filter.step(&view, position, &mut budget) {
+                Step::Changes(positions) => {
+                    responses.extend(filter.responses(&view, positions.clone(), header));
+                    positions.end
+                }
+                Step::LargeRevision(positions) if sent == 0 => {
+                    (watch.cursor, watch.is_quiet) = (Some(positions.end), false);
+                    self.behind.push_back(id);
+                    let filter = Arc::clone(filter);
+                    let build = move || Ok(filter.responses(&view, positions, header));
+                    return Ok(Some(self.output.large(build).await?).filter(|all| !all.is_empty()));
+                }
+                Step::LargeRevision(positions) => {
+                    watch.cursor = Some(positions.start);
+                    self.behind.push_front(id);
+                    break;
+                }
+                Step::Compacted => {
+                    watch.is_compacted = true;
+                    responses.push(WatchResponse {
+                        header: Some(header),
+                        watch_id: id,
+                        canceled: true,
+                        compact_revision: view.compacted,
+                        ..WatchResponse::default()
+                    });
+                    continue;
+                }
+            };
+            watch.is_quiet &= responses.len() == sent;
+            if until < view.history.end() {
+                watch.cursor = Some(until);
+                self.behind.push_back(id);
+            }
+        }
+        let progress =
+            |watch_id| WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() };
+        responses.extend(self.progress(view.revision).into_iter().map(progress));
+        drop(view);
+        if responses.is_empty() { Ok(None) } else { self.output.many(responses).await.map(Some) }
+    }
+
+    /// Gives a cursor to each watch that has new changes, and returns a view that contains them.
+    fn take_changes(&mut self) -> View {
+        let (view, changed) = self.subscription.take();
+        for (id, position) in changed {
+            let watch = self.watches.get_mut(&id);
+            if let Some(watch) = watch.filter(|one| one.cursor.is_none() && !one.is_compacted) {
+                watch.cursor = Some(position);
+                self.behind.push_back(id);
+            }
+        }
+        view
+    }
+
+    /// The IDs of the progress responses to send. Each promises all events up to `revision`, so a
+    /// watch that is behind or starts later gets none.
+    fn progress(&mut self, revision: i64) -> Vec<i64> {
+        let is_current = |watch: &Watch| watch.cursor.is_none() && watch.requested <= revision;
+        let mut ids = Vec::new();
+        if std::mem::take(&mut self.is_progress_due) {
+            for (id, watch) in self.watches.iter_mut().filter(|(_, one)| one.wants_progress) {
+                let was_quiet = std::mem::replace(&mut watch.is_quiet, true);
+                ids.extend((was_quiet && !watch.is_compacted && is_current(watch)).then_some(*id));
+            }
+        }
+        if self.behind.is_empty() && std::mem::take(&mut self.is_progress_requested) {
+            let mut active = self.watches.values().filter(|watch| !watch.is_compacted).peekable();
+            ids.extend((active.peek().is_some() && active.all(is_current)).then_some(NO_WATCH));
+        }
+        ids
+    }
+}

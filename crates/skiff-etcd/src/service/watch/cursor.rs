@@ -1,0 +1,169 @@
+//! Reads the events of one watch from the history.
+
+use std::ops::Range;
+
+use prost::Message;
+
+use super::hub::View;
+use crate::{
+    key_range::KeyRange,
+    proto::{
+        Event, ResponseHeader, WatchCreateRequest, WatchResponse, watch_create_request::FilterType,
+    },
+    service::REQUEST_BYTES_MAX,
+    store::{Change, Record},
+};
+
+/// A stream examines about this many changes at a time. A revision with more is a large one.
+const STEP_CHANGES: u64 = 2048;
+/// A stream encodes about this many bytes of events at a time.
+const STEP_BYTES: u64 = 64 << 10;
+/// The bytes of a fragment that are left for its header.
+const FRAGMENT_MARGIN: usize = 1024;
+
+/// The work of one stream between two writes to its connection.
+pub(super) struct Budget {
+    changes: u64,
+    bytes: u64,
+}
+
+impl Budget {
+    pub(super) const fn new() -> Self {
+        Self { changes: 0, bytes: 0 }
+    }
+
+    pub(super) const fn is_spent(&self) -> bool {
+        self.changes >= STEP_CHANGES || self.bytes >= STEP_BYTES
+    }
+}
+
+/// The next part of the history for a watch. It consists of whole revisions, because clients resume
+/// after the revision of their last event.
+pub(super) enum Step {
+    Changes(Range<u64>),
+    /// One revision that is too large to encode on the runtime.
+    LargeRevision(Range<u64>),
+    /// The history no longer has the next changes.
+    Compacted,
+}
+
+/// The changes that a watch reports, and their form.
+pub(super) struct Filter {
+    id: i64,
+    key: Vec<u8>,
+    range_end: Vec<u8>,
+    start_revision: i64,
+    /// The compacted revision when the watch was created.
+    compacted: i64,
+    skips_puts: bool,
+    skips_deletes: bool,
+    wants_previous: bool,
+    may_fragment: bool,
+}
+
+impl Filter {
+    pub(super) fn new(request: &WatchCreateRequest) -> Self {
+        let has = |filter| request.filters().any(|one| one == filter);
+        Self {
+            id: 0,
+            // An empty key means the smallest one.
+            key: if request.key.is_empty() { vec![0] } else { request.key.to_vec() },
+            range_end: request.range_end.to_vec(),
+            start_revision: 0,
+            compacted: 0,
+            skips_puts: has(FilterType::Noput),
+            skips_deletes: has(FilterType::Nodelete),
+            wants_previous: request.prev_kv,
+            may_fragment: request.fragment,
+        }
+    }
+
+    pub(super) fn range(&self) -> KeyRange<'_> {
+        KeyRange::new(&self.key, &self.range_end)
+    }
+
+    /// Starts the watch at `revision`, or after the view if that is 0. Returns its cursor, if it
+    /// starts in the past.
+    pub(super) fn start(&mut self, id: i64, revision: i64, view: &View) -> Option<u64> {
+        (self.id, self.compacted) = (id, view.compacted);
+        self.start_revision = if revision == 0 { view.revision + 1 } else { revision };
+        let is_past = self.start_revision <= view.revision;
+        is_past.then(|| view.history.position_at(self.start_revision - 1))
+    }
+
+    pub(super) fn step(&self, view: &View, position: u64, budget: &mut Budget) -> Step {
+        let history = &view.history;
+        // Released changes precede the compacted revision, so a watch from there misses none.
+        let has_missed = position < history.first() && self.start_revision < view.compacted;
+        if has_missed || self.start_revision < self.compacted {
+            return Step::Compacted;
+        }
+        let start = position.max(history.first());
+        let (mut end, mut revision) = (start, None);
+        for change in history.between(start..history.end()) {
+            if revision.replace(change.revision) != Some(change.revision) {
+                let later = history.get(end + STEP_CHANGES);
+                let is_large = later.is_some_and(|later| later.revision == change.revision);
+                if end > start && (is_large || budget.is_spent()) {
+                    break;
+                } else if is_large {
+                    return Step::LargeRevision(start..history.position_at(change.revision));
+                }
+            }
+            (end, budget.changes) = (end + 1, budget.changes + 1);
+            if self.selects(change) {
+                budget.bytes += change.cost() + self.previous(change).map_or(0, Record::cost);
+            }
+        }
+        Step::Changes(start..end)
+    }
+
+    /// The events between two positions: in no response, one, or several fragments.
+    pub(super) fn responses(
+        &self,
+        view: &View,
+        positions: Range<u64>,
+        mut header: ResponseHeader,
+    ) -> Vec<WatchResponse> {
+        // Some clients resume after the header's revision, so it must not skip unsent events.
+        if let Some(next) = view.history.get(positions.end) {
+            header.revision = next.revision - 1;
+        }
+        let (mut responses, mut bytes) = (Vec::<WatchResponse>::new(), 0);
+        for change in view.history.between(positions).filter(|change| self.selects(change)) {
+            let prev_kv = self.previous(change).map(Record::to_message);
+            let event = Event { prev_kv, ..change.to_event() };
+            // A tag and a length precede each event.
+            let size = if self.may_fragment { event.encoded_len() + 8 } else { 0 };
+            bytes += size;
+            match responses.last_mut() {
+                Some(last) if bytes < REQUEST_BYTES_MAX - FRAGMENT_MARGIN => {
+                    last.events.push(event)
+                }
+                last => {
+                    if let Some(last) = last {
+                        last.fragment = true;
+                    }
+                    bytes = size;
+                    responses.push(WatchResponse {
+                        header: Some(header),
+                        watch_id: self.id,
+                        events: vec![event],
+                        ..WatchResponse::default()
+                    });
+                }
+            }
+        }
+        responses
+    }
+
+    fn selects(&self, change: &Change) -> bool {
+        let is_skipped = if change.is_delete() { self.skips_deletes } else { self.skips_puts };
+        !is_skipped && change.revision >= self.start_revision && self.range().contains(change.key())
+    }
+
+    /// The state before the compacted revision cannot be read, so its events have no `prev_kv`.
+    fn previous<'a>(&self, change: &'a Change) -> Option<&'a Record> {
+        change.previous().filter(|_| self.wants_previous && change.revision > self.compacted)
+    }
+}

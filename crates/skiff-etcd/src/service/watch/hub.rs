@@ -1,0 +1,175 @@
+//! Wakes the streams that a write concerns.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    mem,
+    sync::{Arc, Mutex},
+};
+
+use tokio::sync::Notify;
+
+use super::index::{Bounds, Index};
+use crate::{Store, error::Error, key_range::KeyRange, lock, service::Backend, store::History};
+
+/// The memory for the watches of one node.
+const WATCH_BYTES_MAX: usize = 256 << 20;
+/// The approximate memory of a watch, besides the copies of its range.
+const WATCH_BYTES: usize = 1024;
+
+/// The part of the store that watches read.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct View {
+    pub(super) history: History,
+    pub(super) revision: i64,
+    pub(super) compacted: i64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Hub(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Every watch has been told of its changes in this view.
+    view: View,
+    index: Index,
+    subscribers: HashMap<u64, Subscriber>,
+    next_id: u64,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Subscriber {
+    wake: Arc<Notify>,
+    ranges: HashMap<i64, Bounds>,
+    /// The position of the first change for each watch, since the last [`Subscription::take`].
+    changed: BTreeMap<i64, u64>,
+}
+
+impl Subscriber {
+    fn notify(&mut self, id: i64, position: u64) {
+        if self.changed.is_empty() {
+            self.wake.notify_one();
+        }
+        self.changed.entry(id).or_insert(position);
+    }
+}
+
+const fn cost((key, end): &Bounds) -> usize {
+    WATCH_BYTES + 4 * (key.len() + end.len())
+}
+
+impl Hub {
+    /// Advances after each applied batch and each restore, until the node stops.
+    pub(crate) async fn follow(&self, backend: &Backend) {
+        let mut changes = backend.node.changes();
+        while changes.next().await.is_some() {
+            if let Ok(store) = backend.local().await {
+                self.advance(&store);
+            }
+        }
+    }
+
+    /// Takes over a newer store, and wakes the watches that its changes concern.
+    pub(super) fn advance(&self, store: &Store) {
+        let State { view, index, subscribers, .. } = &mut *lock(&self.0);
+        let (history, from) = (store.keys().history(), view.history.end());
+        let newer = (store.revision(), store.compacted(), history.first());
+        if newer <= (view.revision, view.compacted, view.history.first()) {
+            return;
+        }
+        if from < history.first() {
+            // A snapshot has replaced changes that no watch has seen.
+            for subscriber in subscribers.values_mut() {
+                let ids: Vec<i64> = subscriber.ranges.keys().copied().collect();
+                ids.into_iter().for_each(|id| subscriber.notify(id, from));
+            }
+        } else if !index.is_empty() {
+            // A cursor must be at the start of a revision.
+            let (mut start, mut revision) = (from, 0);
+            let keys = (from..).zip(history.between(from..history.end())).map(|(at, change)| {
+                if mem::replace(&mut revision, change.revision) != change.revision {
+                    start = at;
+                }
+                (start, change.key())
+            });
+            index.find(keys, |(subscriber, id), position| {
+                if let Some(subscriber) = subscribers.get_mut(&subscriber) {
+                    subscriber.notify(id, position);
+                }
+            });
+        }
+        *view = View { history: history.clone(), revision: newer.0, compacted: newer.1 };
+    }
+
+    pub(crate) fn subscribe(self: &Arc<Self>) -> Subscription {
+        let (mut state, subscriber) = (lock(&self.0), Subscriber::default());
+        state.next_id += 1;
+        let (id, wake) = (state.next_id, Arc::clone(&subscriber.wake));
+        state.subscribers.insert(id, subscriber);
+        Subscription { hub: Arc::clone(self), id, wake }
+    }
+}
+
+/// The watches of one stream. Dropping it removes them.
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    hub: Arc<Hub>,
+    id: u64,
+    wake: Arc<Notify>,
+}
+
+impl Subscription {
+    /// Adds a watch under an unused ID. It is told of all changes after the returned view.
+    pub(crate) fn add(&mut self, id: i64, range: KeyRange<'_>) -> Result<View, Error> {
+        let bounds: Bounds = (range.key.into(), range.end.into());
+        let state = &mut *lock(&self.hub.0);
+        if state.bytes + cost(&bounds) > WATCH_BYTES_MAX {
+            return Err(Error::TooManyRequests);
+        }
+        state.bytes += cost(&bounds);
+        state.index.insert(&bounds, (self.id, id));
+        state.subscribers.entry(self.id).or_default().ranges.insert(id, bounds);
+        Ok(state.view.clone())
+    }
+
+    pub(super) fn remove(&mut self, id: i64) {
+        let state = &mut *lock(&self.hub.0);
+        let subscriber = state.subscribers.entry(self.id).or_default();
+        subscriber.changed.remove(&id);
+        if let Some(bounds) = subscriber.ranges.remove(&id) {
+            state.bytes -= cost(&bounds);
+            state.index.remove(&bounds, (self.id, id));
+        }
+    }
+
+    /// Waits until [`take`](Self::take) may have something new. Cancel safe.
+    pub(crate) async fn changed(&self) {
+        self.wake.notified().await;
+    }
+
+    /// The current view, and the position of the first new change for each watch that has one.
+    pub(crate) fn take(&mut self) -> (View, BTreeMap<i64, u64>) {
+        let state = &mut *lock(&self.hub.0);
+        (state.view.clone(), mem::take(&mut state.subscribers.entry(self.id).or_default().changed))
+    }
+
+    /// Waits for a change. Returns a position before it that is not before `seen`.
+    pub(crate) async fn next_change(&mut self, seen: u64) -> u64 {
+        loop {
+            if let Some(position) = self.take().1.into_values().min() {
+                return position.max(seen);
+            }
+            self.changed().await;
+        }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let state = &mut *lock(&self.hub.0);
+        for (id, bounds) in state.subscribers.remove(&self.id).unwrap_or_default().ranges {
+            state.bytes -= cost(&bounds);
+            state.index.remove(&bounds, (self.id, id));
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Finds the watched ranges that contain a key.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use crate::key_range::KeyRange;
+
+/// A subscription, and a watch in it.
+pub(super) type WatchId = (u64, i64);
+
+/// The key and the end of a range.
+pub(super) type Bounds = (Box<[u8]>, Box<[u8]>);
+
+#[derive(Debug, Default)]
+struct Group {
+    watches: HashSet<WatchId>,
+    /// The last round in which a key matched.
+    round: u64,
+}
+
+/// Groups watches by range, and ranges by the prefix that their keys share. A key is then compared
+/// only with the ranges under its own prefixes.
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    by_prefix: HashMap<Box<[u8]>, HashMap<Bounds, Group>>,
+    /// The number of watches for each length of prefix.
+    lengths: BTreeMap<usize, usize>,
+    round: u64,
+}
+
+fn prefix((key, end): &Bounds) -> &[u8] {
+    KeyRange::new(key, end).common_prefix()
+}
+
+impl Index {
+    pub(super) fn is_empty(&self) -> bool {
+        self.lengths.is_empty()
+    }
+
+    pub(super) fn insert(&mut self, bounds: &Bounds, watch: WatchId) {
+        let groups = self.by_prefix.entry(prefix(bounds).into()).or_default();
+        groups.entry(bounds.clone()).or_default().watches.insert(watch);
+        *self.lengths.entry(prefix(bounds).len()).or_default() += 1;
+    }
+
+    pub(super) fn remove(&mut self, bounds: &Bounds, watch: WatchId) -> Option<()> {
+        let prefix = prefix(bounds);
+        let groups = self.by_prefix.get_mut(prefix)?;
+        let watches = &mut groups.get_mut(bounds)?.watches;
+        watches.take(&watch)?;
+        if watches.is_empty() {
+            groups.remove(bounds);
+        }
+        if groups.is_empty() {
+            self.by_prefix.remove(prefix);
+        }
+        match self.lengths.get_mut(&prefix.len())? {
+            1 => drop(self.lengths.remove(&prefix.len())),
+            count => *count -= 1,
+        }
+        Some(())
+    }
+
+    /// Calls `found` once for each watch whose range contains one of the keys, with the tag of the
+    /// first such key.
+    pub(super) fn find<'a>(
+        &mut self,
+        keys: impl Iterator<Item = (u64, &'a [u8])>,
+        mut found: impl FnMut(WatchId, u64),
+    ) {
+        self.round += 1;
+        for (tag, key) in keys {
+            for (length, _) in self.lengths.range(..=key.len()) {
+                for ((start, end), group) in
+                    self.by_prefix.get_mut(&key[..*length]).into_iter().flatten()
+                {
+                    if group.round != self.round && KeyRange::new(start, end).contains(key) {
+                        group.round = self.round;
+                        group.watches.iter().for_each(|watch| found(*watch, tag));
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The replicated state machine.
+
+mod alarms;
+mod apply;
+mod codec;
+mod history;
+mod keyspace;
+mod leases;
+mod plan;
+mod record;
+mod snapshot;
+pub(crate) mod validate;
+
+use std::fmt;
+
+use imbl::OrdMap;
+
+use self::{alarms::Alarms, keyspace::Keyspace, leases::Leases};
+pub(crate) use self::{
+    apply::RESTORE_BUMP_MAX,
+    history::{Change, History},
+    plan::{Plan, Work},
+    record::Record,
+};
+use crate::proto::{AlarmType, PutRequest, Rejection, Sweep};
+
+const SECOND: u64 = 1_000_000_000;
+/// The quota until a node has published one.
+pub(crate) const DEFAULT_QUOTA: u64 = 2 << 30;
+
+/// etcd's data model as a state machine: versioned keys with their history, leases and alarms, in
+/// memory. Serve it with a [`Server`](crate::Server).
+///
+/// Clones share their memory, so a reader clones the store and works outside the node's lock.
+#[derive(Clone)]
+pub struct Store {
+    keys: Keyspace,
+    leases: Leases,
+    alarms: Alarms,
+    revision: i64,
+    /// The revision of the last compaction, or -1.
+    compacted: i64,
+    /// The history position at that revision.
+    compacted_position: u64,
+    sweep: Option<Sweep>,
+    /// The log time of the last command, in nanoseconds.
+    time: u64,
+    /// 0 until a node has published one.
+    quota: u64,
+    /// The cluster that created the state, or that last raised its revision after a restore.
+    cluster_id: u64,
+    /// By member name.
+    client_urls: OrdMap<String, Vec<String>>,
+}
+
+impl Store {
+    /// Creates an empty store at revision 1.
+    #[must_use]
+    pub fn new() -> Self {
+        Self {
+            keys: Keyspace::default(),
+            leases: Leases::default(),
+            alarms: Alarms::default(),
+            revision: 1,
+            compacted: -1,
+            compacted_position: 0,
+            sweep: None,
+            time: 0,
+            quota: 0,
+            cluster_id: 0,
+            client_urls: OrdMap::new(),
+        }
+    }
+
+    /// The current revision.
+    #[must_use]
+    pub const fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    /// The current value of a key.
+    #[must_use]
+    pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        self.keys.get(key).map(Record::value)
+    }
+
+    /// The bytes that count towards the quota: all versions since the last compaction, and leases.
+    #[must_use]
+    pub fn used_bytes(&self) -> u64 {
+        self.keys.bytes_from(self.compacted_position) + self.leases.len() * leases::COST
+    }
+
+    pub(crate) const fn keys(&self) -> &Keyspace {
+        &self.keys
+    }
+
+    pub(crate) const fn leases(&self) -> &Leases {
+        &self.leases
+    }
+
+    pub(crate) const fn alarms(&self) -> &Alarms {
+        &self.alarms
+    }
+
+    pub(crate) const fn compacted(&self) -> i64 {
+        self.compacted
+    }
+
+    pub(crate) const fn quota(&self) -> Option<u64> {
+        if self.quota == 0 { None } else { Some(self.quota) }
+    }
+
+    pub(crate) const fn cluster_id(&self) -> u64 {
+        self.cluster_id
+    }
+
+    pub(crate) fn client_urls(&self, name: &str) -> &[String] {
+        self.client_urls.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// The number of keys that one request may examine: a million, and the store four times.
+    pub(crate) fn work_limit(&self) -> Work {
+        Work(1_000_000 + 4 * (self.keys.records() + self.leases.len()))
+    }
+
+    /// The history position of the state at `revision`, unless that part has been released.
+    pub(crate) fn position_at(&self, revision: i64) -> Option<u64> {
+        let history = self.keys.history();
+        let position = history.position_at(revision);
+        (revision >= self.compacted || position > history.first()).then_some(position)
+    }
+
+    /// A hash of all changes up to `revision`, or up to now if it is not positive.
+    pub(crate) fn hash_at(&self, revision: i64) -> Result<u64, Rejection> {
+        self.check_readable(revision)?;
+        let history = self.keys.history();
+        let position = if revision > 0 { history.position_at(revision) } else { history.end() };
+        Ok(history.totals_at(position).hash)
+    }
+
+    /// Checks that the store can be read at `revision`. One that is not positive means now.
+    pub(crate) const fn check_readable(&self, revision: i64) -> Result<(), Rejection> {
+        if revision > self.revision {
+            Err(Rejection::FutureRevision)
+        } else if 0 < revision && revision < self.compacted {
+            Err(Rejection::Compacted)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn check_not_corrupt(&self) -> Result<(), Rejection> {
+        if self.alarms.is_raised(AlarmType::Corrupt) {
+            Err(Rejection::CorruptAlarm)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_key(&self, put: &PutRequest) -> Result<(), Rejection> {
+        let is_missing = (put.ignore_value || put.ignore_lease) && self.get(&put.key).is_none();
+        if is_missing { Err(Rejection::KeyNotFound) } else { Ok(()) }
+    }
+
+    fn check_lease(&self, id: i64) -> Result<(), Rejection> {
+        if id == 0 || self.leases.contains(id) { Ok(()) } else { Err(Rejection::LeaseNotFound) }
+    }
+}
+
+impl Default for Store {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store")
+            .field("revision", &self.revision)
+            .field("compacted", &self.compacted)
+            .field("used_bytes", &self.used_bytes())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,288 @@
+//! Applies commands to the store.
+
+use bytes::Bytes;
+use prost::Message;
+use skiff::{At, LogTime, StateMachine};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{DEFAULT_QUOTA, Plan, Record, SECOND, Store, leases, validate};
+use crate::{
+    key_range::KeyRange,
+    proto::{
+        AlarmType, Command, DeleteRangeRequest, Empty, KeyValue, LeaseGrantRequest, Outcome,
+        Publish, PutRequest, Rejection, Sweep, TxnRequest, command::Kind, request_op::Request,
+    },
+};
+
+/// In seconds.
+const TTL_MIN: i64 = 2;
+/// A tick releases this many changes, and ends leases until it has removed this many leases and keys.
+const TICK_WORK: u64 = 2048;
+/// Compacted history stays in memory for this long. Nodes read their responses and watch events
+/// from it just after they apply a command, and a compaction may follow in the same batch.
+const SWEEP_DELAY: u64 = 3 * SECOND;
+/// The client URLs of more members than this displace those of others.
+const MEMBERS_MAX: usize = 1024;
+/// The most that one restore adds to the revision.
+pub(crate) const RESTORE_BUMP_MAX: u64 = 1 << 48;
+/// A restore never raises the revision beyond this, so that writes cannot overflow it.
+const BUMPED_REVISION_MAX: i64 = 1 << 62;
+
+impl StateMachine for Store {
+    type Command = Command;
+    type Response = Outcome;
+
+    fn apply(&mut self, command: Command, at: At) -> Outcome {
+        self.leases.advance(at.time.0.saturating_sub(self.time));
+        self.time = at.time.0;
+        let first_change = self.keys.history().end();
+        let mut outcome = Outcome { index: at.index.0, first_change, ..Outcome::default() };
+        if let Some(kind) = command.kind
+            && let Err(rejection) = self.execute(kind, at, &mut outcome)
+        {
+            outcome.set_rejection(rejection);
+        }
+        Outcome { revision: self.revision, ..outcome }
+    }
+
+    fn timer(&self) -> Option<(LogTime, Command)> {
+        // The lease clock ignores long gaps, so it needs a command every second.
+        let expiry = self.leases.next_expiry().map(|(left, _)| left.min(SECOND));
+        let expiry = expiry.map(|left| self.time.saturating_add(left));
+        let sweep = self.sweep.map(|sweep| sweep.due.max(self.time));
+        let due = expiry.into_iter().chain(sweep).min()?;
+        Some((LogTime(due), Kind::Tick(Empty {}).into()))
+    }
+
+    fn frees_space(command: &Command) -> bool {
+        let is_put = |request: &Request| matches!(request, Request::RequestPut(_));
+        match &command.kind {
+            Some(Kind::Put(_) | Kind::Grant(_)) | None => false,
+            Some(Kind::Txn(txn)) => !validate::has_operation(txn, is_put),
+            Some(_) => true,
+        }
+    }
+
+    fn digest(&self) -> Option<u64> {
+        let history = self.keys.history();
+        let parts = [
+            xxh3_64(&self.snapshot_header().encode_to_vec()),
+            history.totals_at(history.end()).hash,
+            self.keys.live_checksum(),
+            self.leases.checksum(),
+            self.used_bytes(),
+        ];
+        Some(xxh3_64(parts.map(u64::to_le_bytes).as_flattened()))
+    }
+}
+
+impl Store {
+    fn execute(&mut self, command: Kind, at: At, outcome: &mut Outcome) -> Result<(), Rejection> {
+        validate::command(&command)?;
+        if !matches!(command, Kind::Renew(_) | Kind::Tick(_) | Kind::Alarm(_) | Kind::Publish(_)) {
+            self.check_not_corrupt()?;
+        }
+        let revision = self.revision + 1;
+        match command {
+            Kind::Put(put) => {
+                self.check_lease(put.lease)?;
+                self.check_key(&put)?;
+                let kv = self.resolve(&put);
+                self.reserve(Record::cost_of(kv.key.len() + kv.value.len()))?;
+                self.put(kv, revision);
+            }
+            Kind::Delete(delete) => outcome.deleted.push(self.delete(&delete, revision)),
+            Kind::Txn(txn) => self.transact(&txn, revision, outcome)?,
+            Kind::Compact(request) => self.compact(request.revision)?,
+            Kind::Grant(request) => {
+                let (id, ttl) = self.grant(request, at.random)?;
+                (outcome.lease, outcome.ttls) = (id, vec![ttl]);
+            }
+            Kind::Revoke(lease) => drop(self.revoke(lease.id).ok_or(Rejection::LeaseNotFound)?),
+            Kind::Renew(renewals) => {
+                let renew = |id| self.leases.renew(id).unwrap_or(0);
+                outcome.ttls = renewals.leases.into_iter().map(renew).collect();
+            }
+            Kind::Tick(Empty {}) => self.tick(),
+            Kind::Alarm(request) => outcome.alarms.extend(self.alarms.apply(&request)?),
+            Kind::Publish(publish) => self.publish(publish),
+        }
+        Ok(())
+    }
+
+    fn transact(
+        &mut self,
+        txn: &TxnRequest,
+        revision: i64,
+        outcome: &mut Outcome,
+    ) -> Result<(), Rejection> {
+        let Plan { branches, operations } = Plan::new(self, txn, &mut self.work_limit())?;
+        let resolve = |operation: &&Request| match operation {
+            Request::RequestPut(put) => Some(self.resolve(put)),
+            _ => None,
+        };
+        let puts: Vec<_> = operations.iter().map(resolve).collect();
+        let cost = |kv: &KeyValue| Record::cost_of(kv.key.len() + kv.value.len());
+        match puts.iter().flatten().map(cost).sum() {
+            0 => {}
+            bytes => self.reserve(bytes)?,
+        }
+        outcome.branches = branches;
+        for operation in operations.into_iter().zip(puts) {
+            match operation {
+                (_, Some(kv)) => self.put(kv, revision),
+                (Request::RequestDeleteRange(delete), None) => {
+                    outcome.deleted.push(self.delete(delete, revision));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The key, value and lease that a put writes.
+    fn resolve(&self, put: &PutRequest) -> KeyValue {
+        let current = |is_kept: bool| is_kept.then(|| self.keys.get(&put.key)).flatten();
+        let value: Option<Bytes> = current(put.ignore_value).map(|kept| kept.to_message().value);
+        KeyValue {
+            key: put.key.clone(),
+            value: value.unwrap_or_else(|| put.value.clone()),
+            lease: current(put.ignore_lease).map_or(put.lease, Record::lease),
+            ..KeyValue::default()
+        }
+    }
+
+    /// Checks that the store may grow by `bytes`.
+    fn reserve(&mut self, bytes: u64) -> Result<(), Rejection> {
+        self.alarms.is_full = self.used_bytes() + bytes > self.quota().unwrap_or(DEFAULT_QUOTA);
+        let is_refused = self.alarms.is_full || self.alarms.is_raised(AlarmType::Nospace);
+        if is_refused { Err(Rejection::NoSpace) } else { Ok(()) }
+    }
+
+    fn put(&mut self, kv: KeyValue, revision: i64) {
+        let current = self.keys.get(&kv.key);
+        let create_revision = current.map_or(revision, Record::create_revision);
+        let version = current.map_or(0, Record::version) + 1;
+        self.write(&KeyValue { create_revision, mod_revision: revision, version, ..kv });
+        self.revision = revision;
+    }
+
+    pub(super) fn write(&mut self, kv: &KeyValue) {
+        let (record, replaced) = self.keys.put(kv);
+        if let Some(replaced) = replaced {
+            self.leases.detach(&replaced);
+        }
+        self.leases.attach(&record);
+    }
+
+    /// Returns the number of keys deleted.
+    fn delete(&mut self, request: &DeleteRangeRequest, revision: i64) -> u64 {
+        let range = KeyRange::new(&request.key, &request.range_end);
+        let records = self.keys.scan(range, self.keys.history().end()).flatten();
+        let records: Vec<Record> = records.cloned().collect();
+        self.delete_all(records.into_iter(), revision)
+    }
+
+    fn delete_all(&mut self, records: impl Iterator<Item = Record>, revision: i64) -> u64 {
+        let mut count = 0;
+        for record in records {
+            self.erase(record.key(), revision);
+            (self.revision, count) = (revision, count + 1);
+        }
+        count
+    }
+
+    pub(super) fn erase(&mut self, key: &[u8], revision: i64) {
+        if let Some(record) = self.keys.delete(key, revision) {
+            self.leases.detach(&record);
+        }
+    }
+
+    fn compact(&mut self, revision: i64) -> Result<(), Rejection> {
+        if revision <= self.compacted {
+            return Err(Rejection::Compacted);
+        }
+        self.check_readable(revision)?;
+        self.set_compacted(revision);
+        self.alarms.is_full = false;
+        self.schedule_sweep();
+        Ok(())
+    }
+
+    pub(super) fn set_compacted(&mut self, revision: i64) {
+        self.compacted = revision;
+        self.compacted_position = self.keys.history().position_at(revision);
+    }
+
+    fn schedule_sweep(&mut self) {
+        // A watch may start at the compacted revision, so the changes of that revision stay.
+        let until = self.keys.history().position_at(self.compacted - 1);
+        if self.sweep.is_none() && until > self.keys.history().first() {
+            self.sweep = Some(Sweep { due: self.time.saturating_add(SWEEP_DELAY), until });
+        }
+    }
+
+    /// Returns the lease's ID and TTL.
+    fn grant(&mut self, request: LeaseGrantRequest, random: u64) -> Result<(i64, i64), Rejection> {
+        let mut id = request.id;
+        if id == 0 {
+            // Leave room to count past the IDs that are taken.
+            id = (random >> 2).cast_signed() + 1;
+            while self.leases.contains(id) {
+                id += 1;
+            }
+        } else if self.leases.contains(id) {
+            return Err(Rejection::LeaseExists);
+        }
+        self.reserve(leases::COST)?;
+        let ttl = request.ttl.max(TTL_MIN);
+        self.leases.grant(id, ttl);
+        Ok((id, ttl))
+    }
+
+    /// Deletes a lease and its keys, in one revision. Returns the number of keys.
+    fn revoke(&mut self, id: i64) -> Option<u64> {
+        let records = self.leases.remove(id)?;
+        Some(self.delete_all(records, self.revision + 1))
+    }
+
+    /// Does a bounded part of the work that is due. The timer fires again for the rest.
+    fn tick(&mut self) {
+        let mut work = 0;
+        while work < TICK_WORK
+            && let Some((0, id)) = self.leases.next_expiry()
+        {
+            work += 1 + self.revoke(id).unwrap_or(0);
+        }
+        if let Some(sweep) = self.sweep.filter(|sweep| sweep.due <= self.time) {
+            self.keys.release(sweep.until.min(self.keys.history().first() + TICK_WORK));
+            if self.keys.history().first() >= sweep.until {
+                self.sweep = None;
+                self.schedule_sweep();
+            }
+        }
+    }
+
+    fn publish(&mut self, publish: Publish) {
+        if let Some(member) = publish.member {
+            if self.client_urls.len() >= MEMBERS_MAX
+                && let Some((first, _)) = self.client_urls.get_min().cloned()
+            {
+                self.client_urls.remove(&first);
+            }
+            self.client_urls.insert(member.name, member.urls);
+        }
+        if ![0, self.quota].contains(&publish.quota) {
+            (self.quota, self.alarms.is_full) = (publish.quota, false);
+        }
+        if self.cluster_id == 0 {
+            self.cluster_id = publish.cluster_id;
+        } else if publish.restore_bump > 0 && self.cluster_id != publish.cluster_id {
+            self.cluster_id = publish.cluster_id;
+            let bump = publish.restore_bump.min(RESTORE_BUMP_MAX).cast_signed();
+            self.revision = self.revision.max(BUMPED_REVISION_MAX.min(self.revision + bump));
+            self.set_compacted(self.revision);
+            self.schedule_sweep();
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The keys with their current and past versions.
+
+use std::{cmp::Ordering, iter, ops::Bound};
+
+use equivalent::{Comparable, Equivalent};
+use imbl::OrdSet;
+
+use super::{History, Record, record::ByKey};
+use crate::{key_range::KeyRange, proto::KeyValue};
+
+/// A multi-version map that can be read at every position of its history.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Keyspace {
+    live: OrdSet<ByKey>,
+    past: OrdSet<Superseded>,
+    history: History,
+    live_bytes: u64,
+    /// The wrapping sum of the checksums of the live records.
+    live_checksum: u64,
+}
+
+/// A record that was replaced or deleted, and the first position at which it is not visible.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Superseded(ByKey, u64);
+
+/// A key and a position, to search for a [`Superseded`].
+struct Probe<'a>(&'a [u8], u64);
+
+impl Equivalent<Superseded> for Probe<'_> {
+    fn equivalent(&self, other: &Superseded) -> bool {
+        self.compare(other).is_eq()
+    }
+}
+
+impl Comparable<Superseded> for Probe<'_> {
+    fn compare(&self, Superseded(ByKey(record), until): &Superseded) -> Ordering {
+        (self.0, self.1).cmp(&(record.key(), *until))
+    }
+}
+
+impl Keyspace {
+    pub(super) fn with_history(history: History) -> Self {
+        Self { history, ..Self::default() }
+    }
+
+    pub(crate) const fn history(&self) -> &History {
+        &self.history
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Record> {
+        self.live.get(key).map(|found| &found.0)
+    }
+
+    /// The number of current and past records.
+    pub(super) fn records(&self) -> u64 {
+        (self.live.len() + self.past.len()) as u64
+    }
+
+    /// The cost of the records that are visible at `position` or later.
+    pub(super) fn bytes_from(&self, position: u64) -> u64 {
+        let superseded = |position| self.history.totals_at(position).superseded_bytes;
+        self.live_bytes + superseded(self.history.end()) - superseded(position)
+    }
+
+    pub(super) const fn live_checksum(&self) -> u64 {
+        self.live_checksum
+    }
+
+    /// Visits the keys in `range` in order, as they were at `position`. Yields `None` for a key that
+    /// exists only at other positions, so that the caller can count the work.
+    pub(crate) fn scan<'a>(
+        &'a self,
+        range: KeyRange<'_>,
+        position: u64,
+    ) -> impl Iterator<Item = Option<&'a Record>> {
+        let in_range = move |record: &&Record| range.contains(record.key());
+        let visible = move |record: &&Record| record.since() <= position;
+        let next_past = move |key: &[u8], until| {
+            self.past.get_next(&Probe(key, until)).map(|found| &found.0.0).filter(in_range)
+        };
+        let live = self.live.range::<_, [u8]>((Bound::Included(range.key), Bound::Unbounded));
+        let mut live = live.map(|found| &found.0).take_while(in_range).peekable();
+        let mut past = if position < self.history.end() { next_past(range.key, 0) } else { None };
+        iter::from_fn(move || {
+            let unchanged = live.next_if(|live| past.is_none_or(|past| live.key() < past.key()));
+            if unchanged.is_some() {
+                return Some(unchanged.filter(visible));
+            }
+            let key = past?.key();
+            past = next_past(key, u64::MAX);
+            let current = live.next_if(|live| live.key() == key);
+            let older = next_past(key, position + 1).filter(|older| older.key() == key);
+            Some(older.or(current).filter(visible))
+        })
+    }
+
+    /// Adds a record from before the history.
+    pub(super) fn insert_base(&mut self, kv: &KeyValue) -> Record {
+        let record = Record::new(kv, 0);
+        self.insert(record.clone());
+        record
+    }
+
+    /// Returns the new record and the one that it replaces.
+    pub(super) fn put(&mut self, kv: &KeyValue) -> (Record, Option<Record>) {
+        let record = Record::new(kv, self.history.end() + 1);
+        let replaced = self.insert(record.clone());
+        if let Some(replaced) = &replaced {
+            self.supersede(replaced);
+        }
+        self.history.push_put(record.clone(), replaced.clone());
+        (record, replaced)
+    }
+
+    pub(super) fn delete(&mut self, key: &[u8], revision: i64) -> Option<Record> {
+        let ByKey(record) = self.live.remove(key)?;
+        self.supersede(&record);
+        self.history.push_delete(revision, record.clone());
+        Some(record)
+    }
+
+    /// Frees the history before `position`, and the records that only it could read.
+    pub(super) fn release(&mut self, position: u64) {
+        while self.history.first() < position
+            && let Some(change) = self.history.pop_first()
+        {
+            if change.previous().is_some() {
+                self.past.remove(&Probe(change.key(), self.history.first()));
+            }
+        }
+    }
+
+    fn insert(&mut self, record: Record) -> Option<Record> {
+        self.live_bytes += record.cost();
+        self.live_checksum = self.live_checksum.wrapping_add(record.checksum());
+        self.live.insert(ByKey(record)).map(|replaced| replaced.0)
+    }
+
+    /// Moves a record into the past, as of the next change.
+    fn supersede(&mut self, record: &Record) {
+        self.live_bytes -= record.cost();
+        self.live_checksum = self.live_checksum.wrapping_sub(record.checksum());
+        self.past.insert(Superseded(ByKey(record.clone()), self.history.end() + 1));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn every_position_reads_as_a_copy_taken_then() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let (mut keys, mut model) = (Keyspace::default(), BTreeMap::new());
+        let mut copies = vec![model.clone()];
+        for revision in 1..3000 {
+            let key = vec![rng.u8(1..200)];
+            if rng.u8(..3) > 0 {
+                let kv = KeyValue { mod_revision: revision, ..KeyValue::default() };
+                keys.put(&KeyValue { key: key.clone().into(), ..kv });
+                model.insert(key, revision);
+            } else if keys.delete(&key, revision).is_none() | model.remove(&key).is_none() {
+                continue;
+            }
+            copies.push(model.clone());
+            keys.release(keys.history.end().saturating_sub(rng.u64(500..1000)));
+            let position = rng.u64(keys.history.first()..=keys.history.end());
+            let (start, end) = ([rng.u8(1..200)], [rng.u8(..200)]);
+            let range = KeyRange::new(&start, &end[..rng.usize(..2)]);
+            let found = keys.scan(range, position).flatten();
+            let copy = copies[usize::try_from(position).unwrap()].iter();
+            let expected = copy.filter(|(key, _)| range.contains(key));
+            let expected = expected.map(|(key, revision)| (&key[..], *revision));
+            assert!(found.map(|record| (record.key(), record.mod_revision())).eq(expected));
+        }
+        keys.release(u64::MAX);
+        assert_eq!(keys.records(), model.len() as u64);
+        assert_eq!(keys.bytes_from(keys.history.end()), model.len() as u64 * Record::cost_of(1));
+    }
+}
