@@ -17,6 +17,8 @@ from harness import Process, Workspace, require, require_equal, verified, wait_f
 Json = dict[str, Any]
 
 MIN_KILLS = 6
+# Minimum seconds between kills, which lets clients reconnect to the restarted node.
+KILL_INTERVAL = 2.5
 WRITERS = 3
 # Lease TTLs in seconds. Kills continue for twice the TTL of the renewed lease.
 RENEWED_TTL = 8
@@ -273,6 +275,7 @@ def run(workspace: Workspace, cluster: Cluster) -> None:
     with counter.incrementing():
         while cluster.kills < MIN_KILLS or time.monotonic() - started < 2 * RENEWED_TTL:
             wait_for_observer()
+            next_kill = time.monotonic() + KILL_INTERVAL
             cluster.kill_leader()
             counter.wait_for_progress()
             watches.require_running()
@@ -281,7 +284,7 @@ def run(workspace: Workspace, cluster: Cluster) -> None:
             abandoned.expired()
             lock.release()
             election.release()
-            time.sleep(1)
+            time.sleep(max(0, next_kill - time.monotonic()))
     renewed_for = time.monotonic() - started
     counter.verify()
 

@@ -4,10 +4,10 @@ ConfigMaps are served from the API server's watch cache. The cache is disabled f
 their pages and watches are requests to the cluster.
 """
 
+import itertools
 import json
 import re
 import secrets
-from concurrent.futures import ThreadPoolExecutor
 
 import install
 from cluster import Cluster
@@ -17,8 +17,8 @@ KINDS = {"configmap": "ConfigMap", "secret": "Secret"}
 NAMES = [f"object-{number:04}" for number in range(1000)]
 # One leader is killed during each batch of writes.
 BATCH = 250
-PAGE = 50
-KILLS_WHILE_LISTING = 3
+PAGE = 25
+KILLS_WHILE_LISTING = 4
 # Created first and deleted last, to delimit the events of a watch.
 SENTINEL = "sentinel"
 FORBIDDEN_LOG = "Too large resource version"
@@ -29,6 +29,7 @@ class ApiServer:
         self.workspace = workspace
         self.cluster = cluster
         self._bin = install.kubernetes()
+        self._lists = itertools.count()
         self._token = secrets.token_hex()
         port = workspace.free_port()
         self._url = f"https://{HOST}:{port}"
@@ -91,7 +92,7 @@ class ApiServer:
         objects = qualified(names)
         command = self.kubectl(verb, flag, "--output=name", self.manifest(objects))
         writer = self.workspace.spawn(f"{verb}-{names[0]}", command)
-        self.cluster.kill_leader(when=writer.live_lines)
+        self.cluster.kill_leader(when=lambda: len(writer.live_lines()) >= 20)
         writer.wait(timeout=180)
         errors = writer.stderr.read_text()
         require(applied not in errors, f"a first attempt to {verb} returned {applied}:\n{errors}")
@@ -110,23 +111,31 @@ class ApiServer:
 
         wait_for(f"a successful retry of {command[-3:]}", done)
 
-    def list_in_pages(self, kind: str) -> list[str]:
-        """Returns `name uid resourceVersion` for each object."""
+    def list_in_pages(self, kind: str, kill: bool = False) -> list[str]:
+        """Returns `name uid resourceVersion` for each object.
+
+        With `kill`, the leader is killed between the first and the last page.
+        """
         row = '{.metadata.name} {.metadata.uid} {.metadata.resourceVersion}{"\\n"}'
         output = f"--output=jsonpath={{range .items[*]}}{row}{{end}}"
-        result = self.workspace.attempt(
-            self.kubectl("get", kind, f"--chunk-size={PAGE}", output, "--v=6")
-        )
-        require(result.returncode == 0, f"listing {kind}s failed: {result.stderr[-1000:]}")
-        rows = result.stdout.splitlines()
-        pages = 1 + len(set(re.findall(r"continue=([\w-]+)", result.stderr)))
+        command = self.kubectl("get", kind, f"--chunk-size={PAGE}", output, "--v=6")
+        reader = self.workspace.spawn(f"list-{next(self._lists)}-{kind}", command)
+
+        def tokens() -> set[str]:
+            return set(re.findall(r"continue=([\w-]+)", reader.stderr.read_text()))
+
+        if kill:
+            self.cluster.kill_leader(when=lambda: tokens() or not reader.running())
+        reader.require_success(timeout=120)
+        rows, pages = reader.lines(), 1 + len(tokens())
         require(pages * PAGE >= len(rows), f"{len(rows)} {kind}s came in {pages} pages")
         return rows
 
     def watch(self, kind: str) -> Process:
         """Starts a watch that prints `type name uid resourceVersion` for each event."""
         fields = " ".join(f"{{.object.metadata.{f}}}" for f in ("name", "uid", "resourceVersion"))
-        output = f'--output=jsonpath={{.type}} {fields}{{"\\n"}}'
+        # Only an ERROR event has a message.
+        output = f'--output=jsonpath={{.type}} {fields}{{.object.message}}{{"\\n"}}'
         command = self.kubectl("get", kind, "--watch", "--output-watch-events", output)
         return self.workspace.spawn(f"watch-{kind}", command)
 
@@ -136,10 +145,14 @@ def qualified(names: list[str]) -> list[str]:
 
 
 def wait_for_event(watch: Process, prefix: str) -> None:
-    wait_for(
-        f"`{prefix}` from {watch.name}",
-        lambda: any(line.startswith(prefix) for line in watch.live_lines()),
-    )
+    def received() -> bool:
+        lines = watch.lines()
+        errors = [line for line in lines if line.startswith("ERROR")]
+        require(not errors, f"{watch.name} ended after {len(lines) - 1} events: {errors}")
+        watch.require_running()
+        return any(line.startswith(prefix) for line in lines)
+
+    wait_for(f"`{prefix}` from {watch.name}", received)
 
 
 def write_all(api: ApiServer, verb: str) -> None:
@@ -153,30 +166,19 @@ def write_all(api: ApiServer, verb: str) -> None:
 
 def list_during_kills(api: ApiServer) -> dict[str, list[str]]:
     """Returns the rows of each kind, without the sentinel."""
-
-    def list_all() -> dict[str, list[str]]:
-        listed = {kind: api.list_in_pages(kind) for kind in KINDS}
-        for kind, rows in listed.items():
-            require_equal([row.split()[0] for row in rows], [*NAMES, SENTINEL], f"list of {kind}s")
-        return {kind: rows[:-1] for kind, rows in listed.items()}
-
-    first = list_all()
-    lists = 1
-    with ThreadPoolExecutor(1) as pool:
-        for number in range(KILLS_WHILE_LISTING):
-            # An idle watch would resume from a compacted revision and end, with etcd too.
-            api.retry(api.kubectl("label", "--overwrite", *qualified([SENTINEL]), f"kill={number}"))
-            kill = pool.submit(api.cluster.kill_leader)
-            while not kill.done():
-                lists += 1
-                for kind, rows in list_all().items():
-                    require_equal(rows, first[kind], f"repeated list of {kind}s")
-            kill.result()
+    listed = {kind: api.list_in_pages(kind) for kind in KINDS}
+    for kind, rows in listed.items():
+        require_equal([row.split()[0] for row in rows], [*NAMES, SENTINEL], f"list of {kind}s")
+        rows.pop()
+    for number, kind in zip(range(KILLS_WHILE_LISTING), itertools.cycle(KINDS)):
+        # An idle watch would resume from a compacted revision and end, with etcd too.
+        api.retry(api.kubectl("label", "--overwrite", *qualified([SENTINEL]), f"kill={number}"))
+        require_equal(api.list_in_pages(kind, kill=True)[:-1], listed[kind], f"list of {kind}s")
     verified(
-        f"list: {lists} complete and identical lists of each kind in pages of {PAGE}, "
-        f"during {KILLS_WHILE_LISTING} kills"
+        f"list: each kind is complete in pages of {PAGE}; "
+        f"{KILLS_WHILE_LISTING} more lists, each with a kill after its first page, are identical"
     )
-    return first
+    return listed
 
 
 def verify_events(watch: Process, listed: list[str]) -> int:
