@@ -38,6 +38,8 @@ pub struct Config {
     /// The CAs of client certificates, instead of the node's. A certificate without a Skiff
     /// identity has the admin role.
     pub trusted_ca_file: Option<PathBuf>,
+    /// Revocation lists for [`trusted_ca_file`](Self::trusted_ca_file), besides the node's.
+    pub client_crl_file: Option<PathBuf>,
     /// The role of a client without a certificate. Default: such a client is refused if there is a
     /// CA, and has the admin role otherwise.
     pub anonymous: Option<Role>,
@@ -117,6 +119,7 @@ impl Config {
             cert_file: None,
             key_file: None,
             trusted_ca_file: None,
+            client_crl_file: None,
             anonymous: None,
             quota: DEFAULT_QUOTA,
             retention: None,

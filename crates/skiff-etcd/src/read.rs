@@ -8,6 +8,8 @@ mod range;
 
 use std::slice;
 
+use bytes::Bytes;
+
 pub(crate) use self::counts::Counts;
 use crate::{
     error::Error,
@@ -54,11 +56,17 @@ impl<'a> Reader<'a> {
 
     /// Adds a record to the response.
     pub(crate) fn message(&mut self, record: &Record) -> Result<KeyValue, Error> {
-        self.bytes += record.cost();
-        if self.bytes > RESPONSE_BYTES_MAX {
-            return Err(Error::ResponseTooLarge);
-        }
-        Ok(record.to_message())
+        self.grow(record.cost()).map(|()| record.to_message())
+    }
+
+    pub(crate) fn message_without_value(&mut self, record: &Record) -> Result<KeyValue, Error> {
+        self.grow(record.cost() - record.value().len() as u64)?;
+        Ok(KeyValue { value: Bytes::new(), ..record.to_message() })
+    }
+
+    const fn grow(&mut self, bytes: u64) -> Result<(), Error> {
+        self.bytes += bytes;
+        if self.bytes > RESPONSE_BYTES_MAX { Err(Error::ResponseTooLarge) } else { Ok(()) }
     }
 
     /// Executes a transaction that has no put or delete.

@@ -1,5 +1,6 @@
 //! Accepts connections, and serves gRPC and JSON on one port.
 
+mod accept;
 mod connection;
 mod gateway;
 mod grpc;
@@ -12,23 +13,15 @@ use std::{convert::Infallible, net::SocketAddr, pin::pin, sync::Arc, time::Durat
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use skiff::{Address, Node};
-use tokio::{
-    net::TcpListener,
-    sync::watch,
-    task::JoinSet,
-    time::{sleep, timeout},
-};
+use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
 
 use self::connection::Shared;
 pub(crate) use self::tls::Security;
 use crate::{
-    Config, ConfigError, LOG_TARGET, Store,
+    Config, ConfigError, Store,
     service::{Service, Settings},
 };
 
-const CONNECTIONS_MAX: usize = 10_000;
-/// The pause after a failure to accept, such as a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The time for connections to send their last responses after the node has stopped.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -86,22 +79,33 @@ impl Server {
                 "etcd clients may write to any node; build it with `forward_commands(true)`",
             ));
         }
+        let mut scheme = self.security.scheme();
+        let (urls, client_urls) = watch::channel(self.client_urls(&node, scheme)?);
+        let follow_scheme = async {
+            loop {
+                self.security.scheme_changed(scheme).await;
+                scheme = self.security.scheme();
+                urls.send_replace(self.client_urls(&node, scheme)?);
+            }
+        };
         let settings = Settings {
-            client_urls: self.client_urls(&node)?,
+            client_urls,
             quota: self.config.quota,
             restore_bump: self.config.restore_bump,
             retention: self.config.retention,
             progress_interval: self.config.progress_interval,
         };
         let cluster = node.cluster().to_owned();
-        let (service, (close, closing)) = (Service::new(node, settings), watch::channel(false));
+        let (service, (close, closing)) =
+            (Service::new(node.clone(), settings), watch::channel(false));
         let shared =
             Shared::new(Arc::clone(&service), Arc::clone(&self.security), cluster, closing);
         let mut connections = JoinSet::new();
         tokio::select! {
             () = service.run() => {}
             never = self.security.reload() => match never {},
-            never = self.accept(&shared, &mut connections) => match never {},
+            failed = follow_scheme => return failed,
+            never = accept::run(&self.listener, &shared, &mut connections) => match never {},
         }
         close.send_replace(true);
         let drained = pin!(async { while connections.join_next().await.is_some() {} });
@@ -109,33 +113,7 @@ impl Server {
         Ok(())
     }
 
-    async fn accept(&self, shared: &Arc<Shared>, connections: &mut JoinSet<()>) -> Infallible {
-        let mut has_warned = false;
-        loop {
-            let accepted = tokio::select! {
-                accepted = self.listener.accept() => accepted,
-                Some(_) = connections.join_next() => continue,
-            };
-            let problem = match accepted {
-                Ok((socket, from)) if connections.len() < CONNECTIONS_MAX => {
-                    connections.spawn(Arc::clone(shared).serve(socket, from));
-                    has_warned = false;
-                    continue;
-                }
-                Ok(_) => format!("the limit of {CONNECTIONS_MAX} connections is reached"),
-                Err(error) => {
-                    sleep(ACCEPT_PAUSE).await;
-                    error.to_string()
-                }
-            };
-            if !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(target: LOG_TARGET, problem, "cannot accept an etcd client");
-            }
-        }
-    }
-
-    fn client_urls(&self, node: &Node<Store>) -> Result<Vec<String>, ConfigError> {
-        let scheme = self.security.scheme();
+    fn client_urls(&self, node: &Node<Store>, scheme: &str) -> Result<Vec<String>, ConfigError> {
         let urls = self.config.advertised_urls(scheme)?;
         if !urls.is_empty() {
             return Ok(urls);

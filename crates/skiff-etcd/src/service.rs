@@ -47,6 +47,8 @@ use crate::{
 
 /// The largest request message.
 pub(crate) const REQUEST_BYTES_MAX: usize = 3 << 19;
+/// The largest message on a stream of requests, whose buffer lasts as long as the stream.
+const STREAM_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The most requests and open streams on one node.
 const CALLS_MAX: usize = 65_536;
 /// The time for a client to send a request that is not a stream.
@@ -145,7 +147,7 @@ impl Service {
         let slot = Arc::clone(&self.calls).try_acquire_owned();
         let slot = slot.map_err(|_| Error::TooManyRequests)?;
         if needs_leader && self.backend.node.leader().is_none() {
-            return Err(Error::NoLeader);
+            Box::pin(self.health.await_leader(&self.backend)).await?;
         }
         self.backend.check_serving().await?;
         let (resources, evict) = (Arc::clone(&self.resources), Arc::clone(&caller.evict));

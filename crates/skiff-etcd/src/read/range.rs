@@ -2,14 +2,12 @@
 
 use std::cmp::Ordering;
 
-use bytes::Bytes;
-
 use super::{Reader, header};
 use crate::{
     error::Error,
     key_range::KeyRange,
     proto::{
-        KeyValue, RangeRequest, RangeResponse,
+        RangeRequest, RangeResponse,
         range_request::{SortOrder, SortTarget},
     },
     store::Record,
@@ -44,7 +42,7 @@ impl<'a> Reader<'a> {
         }
         let more = records.len() > limit;
         let message = |record: &Record| match request.keys_only {
-            true => Ok(KeyValue { value: Bytes::new(), ..record.to_message() }),
+            true => self.message_without_value(record),
             false => self.message(record),
         };
         let kvs = records.into_iter().take(limit).map(message).collect::<Result<_, _>>()?;

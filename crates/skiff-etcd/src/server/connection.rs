@@ -4,7 +4,10 @@ use std::{
     convert::Infallible,
     net::SocketAddr,
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -31,7 +34,7 @@ use crate::{
     service::{Caller, Service},
 };
 
-/// The time for a client to begin, and to complete its TLS handshake or its request headers.
+/// The time for a client to send its first byte and complete its TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An idle connection is probed at this interval, and closed if the client does not respond.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
@@ -83,8 +86,14 @@ impl Shared {
         Arc::new(Self { service, uploads, security, cluster, closing, http, last_refusal })
     }
 
-    pub(super) async fn serve(self: Arc<Self>, socket: TcpStream, from: SocketAddr) {
-        let Err(Refusal(reason)) = self.run(socket, from).await else { return };
+    /// Sets `is_used` at the first request.
+    pub(super) async fn serve(
+        self: Arc<Self>,
+        socket: TcpStream,
+        from: SocketAddr,
+        is_used: Arc<AtomicBool>,
+    ) {
+        let Err(Refusal(reason)) = self.run(socket, from, &is_used).await else { return };
         let mut last = lock(&self.last_refusal);
         if last.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
             *last = Some(Instant::now());
@@ -92,7 +101,12 @@ impl Shared {
         }
     }
 
-    async fn run(self: &Arc<Self>, socket: TcpStream, from: SocketAddr) -> Result<(), Refusal> {
+    async fn run(
+        self: &Arc<Self>,
+        socket: TcpStream,
+        from: SocketAddr,
+        is_used: &AtomicBool,
+    ) -> Result<(), Refusal> {
         let Ok(Some(opened)) = timeout(HANDSHAKE_TIMEOUT, self.open(socket)).await else {
             return Ok(());
         };
@@ -100,7 +114,10 @@ impl Shared {
         let (role, identity) = self.security.authorize(&credential, &self.cluster)?;
         let label = format!("{identity} at {from}");
         let caller = Arc::new(Caller { role, label, evict: Arc::default() });
-        let handler = service_fn(|request| route(Arc::clone(self), Arc::clone(&caller), request));
+        let handler = service_fn(|request| {
+            is_used.store(true, Ordering::Relaxed);
+            route(Arc::clone(self), Arc::clone(&caller), request)
+        });
         let mut connection = pin!(self.http.serve_connection(TokioIo::new(stream), handler));
         let mut closing = self.closing.clone();
         tokio::select! {

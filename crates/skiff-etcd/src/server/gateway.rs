@@ -24,13 +24,10 @@ use crate::{
     error::Error,
     proto::{DESCRIPTORS, Rejection},
     service::{
-        Call, Caller, Format, Messages, REQUEST_BYTES_MAX, Reply,
+        Call, Caller, Format, Messages, Reply,
         method::{METHODS, Spec, explain_unsupported},
     },
 };
-
-/// The largest request as JSON, which has base64 and field names.
-const JSON_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 
 static SCHEMA: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("a test checks the descriptors"));
@@ -62,7 +59,7 @@ pub(super) async fn handle(
         request.headers().get("grpc-metadata-hasleader").is_some_and(|value| value == "true");
     let format = if spec.method.is_stream() { Format::JsonLines } else { Format::Json };
     let format = format(descriptor(spec.response));
-    let requests = requests(shared, request.into_body(), descriptor(spec.request));
+    let requests = requests(shared, spec, request.into_body());
     let call = Call { spec, caller, format, needs_leader, requests };
     match Arc::clone(&shared.service).call(call).await {
         Ok(Reply::One(message)) => json_response(StatusCode::OK, message),
@@ -141,11 +138,13 @@ const fn http_status(code: Code) -> StatusCode {
 }
 
 /// The JSON objects of a request body, as protobuf messages. An empty body is one empty message.
-fn requests(shared: &Shared, body: Incoming, descriptor: MessageDescriptor) -> Messages {
-    let (chunks, meter) = shared.uploads.meter(body);
-    let parser = Parser { descriptor, meter, buffer: BytesMut::new(), is_first: true };
+fn requests(shared: &Shared, spec: &Spec, body: Incoming) -> Messages {
+    let (chunks, meter) = shared.uploads.meter(spec.method, body);
+    let (descriptor, limit) = (descriptor(spec.request), spec.method.request_bytes_max());
+    let is_stream = spec.method.has_request_stream();
+    let parser = Parser { descriptor, limit, meter, buffer: BytesMut::new(), is_first: true };
     let messages =
-        stream::try_unfold((parser, chunks.fuse()), |(mut parser, mut chunks)| async move {
+        stream::try_unfold((parser, chunks.fuse()), move |(mut parser, mut chunks)| async move {
             let mut may_be_complete = true;
             loop {
                 if may_be_complete && let Some(message) = parser.next(false)? {
@@ -157,7 +156,7 @@ fn requests(shared: &Shared, body: Incoming, descriptor: MessageDescriptor) -> M
                 let chunk =
                     chunk.map_err(|status| Error::other(status.code(), status.message()))?;
                 parser.buffer.extend_from_slice(&chunk);
-                may_be_complete = chunk.trim_ascii_end().ends_with(b"}") || parser.is_full();
+                may_be_complete = (is_stream && chunk.contains(&b'}')) || parser.is_full();
             }
         });
     messages.boxed()
@@ -165,6 +164,8 @@ fn requests(shared: &Shared, body: Incoming, descriptor: MessageDescriptor) -> M
 
 struct Parser {
     descriptor: MessageDescriptor,
+    /// The largest message, as protobuf.
+    limit: usize,
     meter: Meter,
     buffer: BytesMut,
     is_first: bool,
@@ -172,7 +173,8 @@ struct Parser {
 
 impl Parser {
     fn is_full(&self) -> bool {
-        self.buffer.len() > JSON_BYTES_MAX
+        // JSON has base64 and field names.
+        self.buffer.len() > 2 * self.limit
     }
 
     /// Takes the next object from the buffer; `None` if it has no complete one.
@@ -189,7 +191,7 @@ impl Parser {
         let message =
             DynamicMessage::deserialize_with_options(self.descriptor.clone(), &mut json, &options);
         let message = message.map_err(|error| invalid(&error))?.encode_to_vec();
-        if message.len() > REQUEST_BYTES_MAX {
+        if message.len() > self.limit {
             return Err(Rejection::TooLarge.into());
         }
         self.buffer.advance(length);

@@ -20,8 +20,8 @@ use crate::{
     error::Error,
     proto::Rejection,
     service::{
-        Call, Caller, Format, Messages, REQUEST_BYTES_MAX, Reply,
-        method::{METHODS, explain_unsupported},
+        Call, Caller, Format, Messages, Reply,
+        method::{METHODS, Method, explain_unsupported},
     },
 };
 
@@ -67,15 +67,21 @@ async fn call(
     }
     let needs_leader = head.headers.get("hasleader").is_some_and(|value| value == "true");
     drop(head);
-    let call =
-        Call { spec, caller, format: Format::Grpc, needs_leader, requests: requests(shared, body) };
+    let call = Call {
+        spec,
+        caller,
+        format: Format::Grpc,
+        needs_leader,
+        requests: requests(shared, spec.method, body),
+    };
     Arc::clone(&shared.service).call(call).await
 }
 
-fn requests(shared: &Shared, body: Incoming) -> Messages {
-    let (chunks, meter) = shared.uploads.meter(body);
+fn requests(shared: &Shared, method: Method, body: Incoming) -> Messages {
+    let (chunks, meter) = shared.uploads.meter(method, body);
     let body = StreamBody::new(chunks.map_ok(Frame::data));
-    let messages = Streaming::new_request(Undecoded(meter), body, None, Some(REQUEST_BYTES_MAX));
+    let messages =
+        Streaming::new_request(Undecoded(meter), body, None, Some(method.request_bytes_max()));
     let error = |status: Status| match status.code() {
         Code::OutOfRange => Rejection::TooLarge.into(),
         code => Error::other(code, status.message()),

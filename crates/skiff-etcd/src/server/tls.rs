@@ -8,7 +8,10 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
-use skiff::tls::{Der, Identity, Mode, Role};
+use skiff::{
+    Tls,
+    tls::{Der, Identity, Mode, Role},
+};
 use tokio::{
     net::TcpStream,
     sync::watch,
@@ -47,8 +50,14 @@ pub(crate) struct Security {
 #[derive(Debug, PartialEq)]
 struct Sources {
     server: Der,
-    /// The CAs and revocation lists for client certificates.
-    clients: Der,
+    trust: Trust,
+}
+
+/// What a client must present.
+#[derive(Clone, Debug, PartialEq)]
+struct Trust {
+    authorities: Vec<Vec<u8>>,
+    crls: Vec<Vec<u8>>,
     /// Whether the cluster is still migrating to TLS.
     is_optional: bool,
 }
@@ -63,7 +72,8 @@ struct Loaded {
 
 impl Security {
     pub(crate) fn load(config: &Config, may_be_plaintext: bool) -> Result<Self, ConfigError> {
-        let loaded = Sources::read(config)?.map(|sources| sources.load(config)).transpose()?;
+        let load = |server| Sources { server, trust: Trust::read(config)? }.load(config);
+        let loaded = read_server(config)?.map(load).transpose()?;
         if loaded.is_none() && !may_be_plaintext {
             return Err(ConfigError::Exposed { address: config.listen.clone() });
         }
@@ -74,9 +84,16 @@ impl Security {
         if self.accepts_plaintext() { "http" } else { "https" }
     }
 
+    /// Completes when the scheme is no longer `scheme`.
+    pub(super) async fn scheme_changed(&self, scheme: &str) {
+        let mut current = self.current.subscribe();
+        while self.scheme() == scheme && current.changed().await.is_ok() {}
+    }
+
     fn accepts_plaintext(&self) -> bool {
         let current = self.current.borrow();
-        self.may_be_plaintext && current.as_ref().is_none_or(|loaded| loaded.sources.is_optional)
+        self.may_be_plaintext
+            && current.as_ref().is_none_or(|loaded| loaded.sources.trust.is_optional)
     }
 
     /// Reads the files periodically. Unusable ones leave the previous credentials in effect.
@@ -96,11 +113,22 @@ impl Security {
     }
 
     fn reload_once(&self) -> Result<(), ConfigError> {
-        let Some(sources) = Sources::read(&self.config)? else { return Ok(()) };
-        if self.current.borrow().as_ref().is_none_or(|loaded| loaded.sources != sources) {
-            self.current.send_replace(Some(sources.load(&self.config)?));
+        let Some(current) = self.current.borrow().clone() else { return Ok(()) };
+        let install = |sources: Sources| {
+            if sources != current.sources {
+                self.current.send_replace(Some(sources.load(&self.config)?));
+            }
+            Ok(())
+        };
+        let trust = Trust::read(&self.config)?;
+        let result = read_server(&self.config).and_then(|server| {
+            server.map_or(Ok(()), |server| install(Sources { server, trust: trust.clone() }))
+        });
+        if result.is_err() {
+            // A revocation must not wait for the server's own certificate to be repaired.
+            install(Sources { server: current.sources.server.clone(), trust })?;
         }
-        Ok(())
+        result
     }
 
     pub(super) async fn accept(
@@ -166,29 +194,42 @@ impl Security {
     }
 }
 
-impl Sources {
-    /// `None` if TLS is off.
-    fn read(config: &Config) -> Result<Option<Self>, ConfigError> {
-        let node = config.tls.as_ref().map(|tls| tls.der());
-        let server = match (&config.cert_file, &config.key_file, &node) {
-            (Some(certificate), Some(key), _) => Der::read_certificate(certificate, key)?,
-            (None, None, Some(node)) => node.clone(),
-            (None, None, None) if config.trusted_ca_file.is_none() => return Ok(None),
-            _ => {
+/// The server's certificate and key; `None` if TLS is off.
+fn read_server(config: &Config) -> Result<Option<Der>, ConfigError> {
+    let has_trust = config.trusted_ca_file.is_some() || config.client_crl_file.is_some();
+    match (&config.cert_file, &config.key_file, &config.tls) {
+        (Some(certificate), Some(key), _) => Ok(Some(Der::read_certificate(certificate, key)?)),
+        (None, None, Some(tls)) => Ok(Some(tls.der())),
+        (None, None, None) if !has_trust => Ok(None),
+        _ => Err(ConfigError::invalid(
+            "TLS for etcd clients needs both `--cert-file` and `--key-file`, or `--tls`",
+        )),
+    }
+}
+
+impl Trust {
+    fn read(config: &Config) -> Result<Self, ConfigError> {
+        let Der { mut authorities, mut crls, .. } =
+            config.tls.as_ref().map(Tls::der).unwrap_or_default();
+        if let Some(file) = &config.trusted_ca_file {
+            authorities = Der::read_authorities(file)?.authorities;
+        }
+        if let Some(file) = &config.client_crl_file {
+            if config.trusted_ca_file.is_none() {
                 return Err(ConfigError::invalid(
-                    "TLS for etcd clients needs both `--cert-file` and `--key-file`, or `--tls`",
+                    "`--client-crl-file` needs `--trusted-ca-file`; the node's own list is crl.pem in its TLS directory",
                 ));
             }
-        };
-        let clients = match &config.trusted_ca_file {
-            Some(file) => Der::read_authorities(file)?,
-            None => node.unwrap_or_default(),
-        };
+            // The node's lists stay, because the file may name the node's CA too.
+            crls.extend(Der::read_crls(file)?.crls);
+        }
         let is_migrating = config.tls.as_ref().is_some_and(|tls| tls.mode() != Mode::Require);
         let has_files = config.cert_file.is_some() || config.trusted_ca_file.is_some();
-        Ok(Some(Self { server, clients, is_optional: is_migrating && !has_files }))
+        Ok(Self { authorities, crls, is_optional: is_migrating && !has_files })
     }
+}
 
+impl Sources {
     fn load(self, config: &Config) -> Result<Arc<Loaded>, ConfigError> {
         // rustls's process-wide default provider panics in a program that links two.
         #[allow(
@@ -213,17 +254,22 @@ impl Sources {
         config: &Config,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Option<Arc<dyn ClientCertVerifier>>, Box<dyn std::error::Error>> {
-        if self.clients.authorities.is_empty() {
+        if self.trust.authorities.is_empty() {
             return Ok(None);
         }
         let mut roots = RootCertStore::empty();
-        for authority in &self.clients.authorities {
+        for authority in &self.trust.authorities {
             roots.add(authority.clone().into())?;
         }
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(provider))
                 .clear_root_hint_subjects()
-                .with_crls(self.clients.crls.iter().cloned().map(Into::into));
+                .with_crls(self.trust.crls.iter().cloned().map(Into::into));
+        // A CA from the file need not have a revocation list.
+        let verifier = match config.trusted_ca_file {
+            Some(_) => verifier.allow_unknown_revocation_status(),
+            None => verifier,
+        };
         let is_optional = config.anonymous.is_some();
         Ok(Some(if is_optional { verifier.allow_unauthenticated() } else { verifier }.build()?))
     }

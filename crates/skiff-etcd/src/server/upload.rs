@@ -9,13 +9,18 @@ use hyper::body::Incoming;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Code, Status};
 
-use crate::{error::Error, lock};
+use crate::{error::Error, lock, service::method::Method};
 
-const LIMIT: usize = 256 << 20;
+const UNARY_LIMIT: usize = 256 << 20;
+const STREAM_LIMIT: usize = 128 << 20;
 /// A call may buffer this much without a reservation. The limit on calls bounds those.
 const FREE_BYTES: usize = 4 << 10;
 
-pub(super) struct Uploads(Arc<Semaphore>);
+/// Streams have no deadline, so they have their own memory and cannot starve other requests.
+pub(super) struct Uploads {
+    unary: Arc<Semaphore>,
+    streams: Arc<Semaphore>,
+}
 
 /// The memory of one call's requests. A stream's buffer never shrinks, so the reservation stays at
 /// the largest amount that was buffered.
@@ -30,15 +35,19 @@ struct Usage {
 
 impl Uploads {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(LIMIT)))
+        let [unary, streams] =
+            [UNARY_LIMIT, STREAM_LIMIT].map(|bytes| Arc::new(Semaphore::new(bytes)));
+        Self { unary, streams }
     }
 
     /// The chunks of a request body, which fail once the node's memory for requests is used up.
     pub(super) fn meter(
         &self,
+        method: Method,
         body: Incoming,
     ) -> (impl Stream<Item = Result<Bytes, Status>> + Unpin + use<>, Meter) {
-        let (free, meter) = (Arc::clone(&self.0), Meter(Arc::default()));
+        let free = if method.has_request_stream() { &self.streams } else { &self.unary };
+        let (free, meter) = (Arc::clone(free), Meter(Arc::default()));
         let usage = meter.clone();
         let chunks = BodyDataStream::new(body).map(move |chunk| {
             let chunk = chunk.map_err(|error| Status::new(Code::Cancelled, error.to_string()))?;

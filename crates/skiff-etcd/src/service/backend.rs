@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The pause before a request that had no effect is tried again.
-const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ids {

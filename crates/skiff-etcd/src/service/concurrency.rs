@@ -3,6 +3,8 @@
 //! A contender puts the key `NAME/LEASE`. The key with the lowest creation revision holds the lock
 //! or leads. etcd's client libraries use the same keys, so they can contend with these services.
 
+mod contender;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,8 +20,7 @@ use crate::{
     proto::{
         CampaignRequest, CampaignResponse, Compare, DeleteRangeRequest, HeaderResponse, LeaderKey,
         LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse,
-        ProclaimRequest, PutRequest, Rejection, RequestOp, ResignRequest, TxnRequest,
-        UnlockRequest,
+        ProclaimRequest, PutRequest, RequestOp, ResignRequest, TxnRequest, UnlockRequest,
         command::Kind,
         compare::{CompareTarget, TargetUnion},
         request_op::Request,
@@ -72,32 +73,24 @@ impl Contenders {
     }
 }
 
-/// A transaction on whether `key` was created at `revision`; 0 means that it does not exist.
-fn if_created_at(key: &Bytes, revision: i64, then: Request, otherwise: Option<Request>) -> Kind {
-    let compare = Compare {
-        key: key.clone(),
-        target: CompareTarget::Create.into(),
-        target_union: Some(TargetUnion::CreateRevision(revision)),
-        ..Compare::default()
-    };
-    let branch = |request: Option<Request>| {
-        request.into_iter().map(|request| RequestOp { request: Some(request) }).collect()
-    };
-    let (success, failure) = (branch(Some(then)), branch(otherwise));
-    Kind::Txn(TxnRequest { compare: vec![compare], success, failure })
+/// A transaction that executes `then` if a field of `key` has a value.
+fn if_equal(key: &Bytes, target: CompareTarget, value: TargetUnion, then: Request) -> Kind {
+    let (key, target, target_union) = (key.clone(), target.into(), Some(value));
+    let compare = vec![Compare { key, target, target_union, ..Compare::default() }];
+    let success = vec![RequestOp { request: Some(then) }];
+    Kind::Txn(TxnRequest { compare, success, failure: Vec::new() })
 }
 
-fn put(key: &Bytes, value: Bytes, lease: i64) -> Request {
-    Request::RequestPut(PutRequest { key: key.clone(), value, lease, ..PutRequest::default() })
+fn if_created_at(key: &Bytes, revision: i64, then: Request) -> Kind {
+    if_equal(key, CompareTarget::Create, TargetUnion::CreateRevision(revision), then)
 }
 
-fn withdraw(LeaderKey { key, rev, .. }: &LeaderKey) -> Kind {
-    let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
-    if_created_at(key, *rev, Request::RequestDeleteRange(delete), None)
+fn put(key: &Bytes, value: Bytes, lease: i64) -> PutRequest {
+    PutRequest { key: key.clone(), value, lease, ..PutRequest::default() }
 }
 
-fn exists(store: &Store, key: &[u8], created: i64) -> bool {
-    store.keys().get(key).is_some_and(|record| record.create_revision() == created)
+fn delete(key: &Bytes) -> DeleteRangeRequest {
+    DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() }
 }
 
 fn required(leader: Option<LeaderKey>) -> Result<LeaderKey, Error> {
@@ -109,20 +102,19 @@ impl Service {
         self: &Arc<Self>,
         request: LockRequest,
     ) -> Result<LockResponse, Error> {
-        let (held, revision) = self.contend(&request.name, request.lease, None).await?;
+        let (held, revision) = self.contend(&request.name, request.lease, Bytes::new()).await?;
         Ok(LockResponse { header: self.backend.header(revision), key: held.key })
     }
 
     pub(super) async fn unlock(&self, request: UnlockRequest) -> Result<HeaderResponse, Error> {
-        let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
-        self.execute(Kind::Delete(delete)).await
+        self.execute(Kind::Delete(delete(&request.key))).await
     }
 
     pub(super) async fn campaign(
         self: &Arc<Self>,
         CampaignRequest { name, lease, value }: CampaignRequest,
     ) -> Result<CampaignResponse, Error> {
-        let (held, revision) = self.contend(&name, lease, Some(value)).await?;
+        let (held, revision) = self.contend(&name, lease, value).await?;
         let leader = Some(LeaderKey { name, ..held });
         Ok(CampaignResponse { header: self.backend.header(revision), leader })
     }
@@ -133,7 +125,7 @@ impl Service {
         if rev == 0 {
             return Err(not_leader());
         }
-        let txn = if_created_at(&key, rev, put(&key, request.value, lease), None);
+        let txn = if_created_at(&key, rev, Request::RequestPut(put(&key, request.value, lease)));
         match self.backend.execute(txn).await? {
             outcome if outcome.branches == [true] => {
                 Ok(HeaderResponse { header: self.backend.header(outcome.revision) })
@@ -143,7 +135,8 @@ impl Service {
     }
 
     pub(super) async fn resign(&self, request: ResignRequest) -> Result<HeaderResponse, Error> {
-        self.execute(withdraw(&required(request.leader)?)).await
+        let LeaderKey { key, rev, .. } = required(request.leader)?;
+        self.execute(if_created_at(&key, rev, Request::RequestDeleteRange(delete(&key)))).await
     }
 
     pub(super) async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse, Error> {
@@ -178,79 +171,16 @@ impl Service {
     async fn contend(
         self: &Arc<Self>,
         name: &[u8],
-        lease: i64,
-        value: Option<Bytes>,
-    ) -> Result<(LeaderKey, i64), Error> {
-        let (service, contenders) = (Arc::clone(self), Contenders::of(name));
-        let (mut reply, result) = oneshot::channel();
-        // A task, so that the key is removed if the client cancels the call.
-        tokio::spawn(async move {
-            let (own, is_new) = match service.enter(&contenders, lease, value).await {
-                Ok(entered) => entered,
-                Err(error) => return drop(reply.send(Err(error))),
-            };
-            let turn = tokio::select! {
-                turn = service.await_turn(&contenders, &own) => turn,
-                error = service.health.ended(false) => Err(error),
-                () = reply.closed() => Err(Error::Timeout),
-            };
-            // A key that existed before may be held through an earlier call.
-            let withdraws =
-                async || is_new && service.backend.execute(withdraw(&own)).await.is_ok();
-            let has_failed = turn.is_err();
-            if has_failed {
-                withdraws().await;
-            }
-            if reply.send(turn.map(|revision| (own.clone(), revision))).is_err() && !has_failed {
-                withdraws().await;
-            }
-        });
-        result.await.unwrap_or(Err(Error::Timeout))
-    }
-
-    /// Puts the lease's key. Returns it, and whether it is new. A `value` replaces an existing one.
-    async fn enter(
-        &self,
-        contenders: &Contenders,
         mut lease: i64,
-        value: Option<Bytes>,
-    ) -> Result<(LeaderKey, bool), Error> {
+        value: Bytes,
+    ) -> Result<(LeaderKey, i64), Error> {
         if lease == 0 {
             lease = self.grant(LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
         }
-        let suffix = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
-        let key: Bytes = [&contenders.prefix[..], suffix.as_bytes()].concat().into();
-        let is_current = self.backend.local().await?.get(&key) == value.as_deref();
-        let update = value.clone().filter(|_| !is_current).map(|value| put(&key, value, lease));
-        let create = put(&key, value.unwrap_or_default(), lease);
-        let outcome = self.backend.execute(if_created_at(&key, 0, create, update)).await?;
-        let store = self.backend.after(&outcome).await?;
-        let rev = store.keys().get(&key).ok_or(Rejection::LeaseNotFound)?.create_revision();
-        Ok((LeaderKey { name: Bytes::new(), key, rev, lease }, outcome.branches == [true]))
-    }
-
-    async fn await_turn(&self, contenders: &Contenders, own: &LeaderKey) -> Result<i64, Error> {
-        loop {
-            let store = self.backend.latest().await?;
-            if !exists(&store, &own.key, own.rev) {
-                return Err(Error::other(Code::Unknown, "mutex: session is expired"));
-            }
-            let revision = store.revision();
-            let Some(before) = contenders.before(store, own.rev).await? else {
-                return Ok(revision);
-            };
-            let mut subscription = self.hub.subscribe();
-            subscription.add(0, KeyRange::new(before.key(), &[]))?;
-            subscription.add(1, KeyRange::new(&own.key, &[]))?;
-            let must_wait = |store: Store| {
-                exists(&store, before.key(), before.create_revision())
-                    && exists(&store, &own.key, own.rev)
-            };
-            while must_wait(self.backend.local().await?) {
-                subscription.changed().await;
-                subscription.take();
-            }
-        }
+        let (reply, result) = oneshot::channel();
+        // A task, so that the key is removed if the client cancels the call.
+        tokio::spawn(contender::run(Arc::clone(self), Contenders::of(name), lease, value, reply));
+        result.await.unwrap_or(Err(Error::Timeout))
     }
 }
 

@@ -3,7 +3,10 @@
 use std::{collections::VecDeque, time::Duration};
 
 use skiff::Role;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::backend::{Backend, Ids, short_id};
 use crate::{
@@ -19,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    pub(crate) client_urls: Vec<String>,
+    pub(crate) client_urls: watch::Receiver<Vec<String>>,
     pub(crate) quota: u64,
     pub(crate) restore_bump: u64,
     pub(crate) retention: Option<Retention>,
@@ -28,13 +31,20 @@ pub(crate) struct Settings {
 
 /// Opens the backend once the node has caught up, then runs until the node stops.
 pub(super) async fn run(backend: &Backend, settings: &Settings) {
+    let mut client_urls = settings.client_urls.clone();
     backend.open(publish(backend, settings).await);
     let as_leader = backend.node.while_leader(|_| async {
         publish(backend, settings).await;
         std::future::pending::<()>().await;
     });
+    let on_new_urls = async {
+        while client_urls.changed().await.is_ok() {
+            publish(backend, settings).await;
+        }
+    };
     tokio::select! {
         _ = as_leader => {}
+        () = on_new_urls => {}
         () = compact(backend, settings.retention) => {}
     }
 }
@@ -57,9 +67,10 @@ async fn try_publish(backend: &Backend, settings: &Settings) -> Result<Ids, Erro
     let decides_quota = store.quota().is_none() || node.role() == Role::Leader;
     let sets_quota = decides_quota && store.quota() != Some(settings.quota);
     let bumps = settings.restore_bump > 0 && store.cluster_id() != cluster;
-    if sets_quota || bumps || store.client_urls(node.id()) != settings.client_urls {
+    let urls = settings.client_urls.borrow().clone();
+    if sets_quota || bumps || store.client_urls(node.id()) != urls {
         let publish = Publish {
-            member: Some(ClientUrls { name: node.id().into(), urls: settings.client_urls.clone() }),
+            member: Some(ClientUrls { name: node.id().into(), urls }),
             quota: if sets_quota { settings.quota } else { 0 },
             cluster_id: cluster,
             restore_bump: settings.restore_bump,

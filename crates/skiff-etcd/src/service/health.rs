@@ -8,7 +8,7 @@ use tokio::{sync::watch, time::timeout};
 use super::{Backend, Service};
 use crate::{error::Error, proto::AlarmType};
 
-/// Streams that need a leader end after this long without one. An ordinary election is shorter.
+/// Calls that need a leader fail after this long without one. An ordinary election is shorter.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +44,17 @@ impl Health {
 
     pub(super) fn stop(&self) {
         self.0.send_replace(State::Stopped);
+    }
+
+    /// Waits out an ordinary election. Clients reconnect during one, and a refusal would end their
+    /// watches for good.
+    pub(super) async fn await_leader(&self, backend: &Backend) -> Result<(), Error> {
+        let mut statuses = backend.node.watch();
+        tokio::select! {
+            biased;
+            Some(_) = statuses.wait_for(|status| status.leader.is_some()) => Ok(()),
+            error = self.ended(true) => Err(error),
+        }
     }
 
     /// Completes with the error that ends a stream.

@@ -7,15 +7,18 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
-use tokio::sync::{Notify, oneshot};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::{sleep, timeout},
+};
 
-use super::{Backend, Messages, Output, Service, decode};
+use super::{Backend, Messages, Output, Service, backend::RETRY_INTERVAL, decode};
 use crate::{
     error::Error,
     lock,
     proto::{
         self, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse,
-        LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, command::Kind,
+        LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Outcome, command::Kind,
     },
 };
 
@@ -53,8 +56,7 @@ impl Renewals {
             while queue.len() > 0 {
                 let wanted = queue.by_ref().filter(|(_, waiter)| !waiter.is_closed());
                 let (leases, waiters): (Vec<_>, Vec<_>) = wanted.take(BATCH_MAX).unzip();
-                let renewals = proto::Renewals { leases: leases.clone() };
-                let result = backend.execute(Kind::Renew(renewals)).await;
+                let result = renew_all(backend, &leases).await;
                 for (index, (id, waiter)) in leases.into_iter().zip(waiters).enumerate() {
                     let response = result.as_ref().map_err(Error::clone).map(|outcome| {
                         let ttl = outcome.ttls.get(index).copied().unwrap_or(0);
@@ -65,6 +67,27 @@ impl Renewals {
             }
         }
     }
+}
+
+/// Renews leases in one command. Unlike any other command, it is repeated if its outcome is unknown:
+/// a second renewal only makes a lease end later, while waiting for a hung leader would let the new
+/// leader end it.
+async fn renew_all(backend: &Backend, leases: &[i64]) -> Result<Outcome, Error> {
+    let attempts = async {
+        loop {
+            let (term, mut statuses) = (backend.node.term(), backend.node.watch());
+            let command = Kind::Renew(proto::Renewals { leases: leases.to_vec() });
+            tokio::select! {
+                biased;
+                result = backend.execute(command) => match result {
+                    Err(Error::Timeout) => sleep(RETRY_INTERVAL).await,
+                    result => return result,
+                },
+                Some(_) = statuses.wait_for(|status| status.term != term) => {}
+            }
+        }
+    };
+    timeout(backend.timeout(), attempts).await.unwrap_or(Err(Error::Timeout))
 }
 
 impl Service {
@@ -104,7 +127,7 @@ impl Service {
             let mut keys = Vec::new();
             for record in leases.keys(id).take_while(|_| wants_keys) {
                 reader.spend(1)?;
-                keys.push(record.to_message().key);
+                keys.push(reader.message_without_value(record)?.key);
             }
             Ok(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys })
         })

@@ -19,6 +19,7 @@ use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
 };
+use tonic::Code;
 
 use crate::{error::Error, lock};
 
@@ -29,11 +30,14 @@ const RESERVED_MIN: usize = 4 << 10;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// In bytes per second.
 const READ_RATE_MIN: u64 = 4 << 20;
+/// The most responses that wait for memory. Each holds the list of its keys meanwhile.
+const WAITERS_MAX: usize = 2048;
 const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Memory {
     free: Arc<Semaphore>,
+    waiters: Semaphore,
     /// The deadline and the connection of each unread response.
     unread: Mutex<HashMap<u64, (Instant, Arc<Notify>)>>,
     next_id: AtomicU64,
@@ -54,13 +58,18 @@ struct Unread {
 impl Memory {
     pub(crate) fn new() -> Arc<Self> {
         let free = Arc::new(Semaphore::new(LIMIT as usize));
-        Arc::new(Self { free, unread: Mutex::default(), next_id: AtomicU64::new(0) })
+        let waiters = Semaphore::new(WAITERS_MAX);
+        Arc::new(Self { free, waiters, unread: Mutex::default(), next_id: AtomicU64::new(0) })
     }
 
     pub(crate) async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Error> {
         if bytes < RESERVED_MIN {
             return Ok(Reservation(None));
         }
+        // Clients resume a watch only after `Unavailable`.
+        let busy =
+            |_| Error::other(Code::Unavailable, "skiff: too many unread responses; try again");
+        let _waiting = self.waiters.try_acquire().map_err(busy)?;
         // One huge response must not hold up all others.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(LIMIT / 2);
         let mut acquire = pin!(Arc::clone(&self.free).acquire_many_owned(bytes));

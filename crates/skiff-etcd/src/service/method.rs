@@ -2,6 +2,8 @@
 
 use skiff::tls::Role;
 
+use super::{REQUEST_BYTES_MAX, STREAM_REQUEST_BYTES_MAX};
+
 /// The description of a method.
 #[derive(Debug)]
 pub(crate) struct Spec {
@@ -84,6 +86,14 @@ methods! {
 }
 
 impl Method {
+    pub(crate) const fn has_request_stream(self) -> bool {
+        matches!(self, Self::Watch | Self::LeaseKeepAlive)
+    }
+
+    pub(crate) const fn request_bytes_max(self) -> usize {
+        if self.has_request_stream() { STREAM_REQUEST_BYTES_MAX } else { REQUEST_BYTES_MAX }
+    }
+
     /// Whether the response is a stream.
     pub(crate) const fn is_stream(self) -> bool {
         matches!(self, Self::Watch | Self::LeaseKeepAlive | Self::Snapshot | Self::Observe)

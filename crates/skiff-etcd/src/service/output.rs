@@ -99,7 +99,8 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 impl Format {
     fn encode(&self, messages: &[impl Message], capacity: usize) -> Result<Vec<u8>, Error> {
-        let mut bytes = Vec::with_capacity(capacity);
+        let mut bytes = Vec::new();
+        bytes.try_reserve_exact(capacity).map_err(|_| Error::ResponseTooLarge)?;
         for message in messages {
             match self {
                 Self::Grpc => write_frame(message, &mut bytes)?,

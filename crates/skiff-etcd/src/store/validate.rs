@@ -15,6 +15,8 @@ use crate::{
 /// The most comparisons, or operations in one branch. A nested transaction has what its parent
 /// leaves of this.
 const OPERATIONS_MAX: usize = 128;
+/// The most levels of transactions. The protobuf and JSON decoders would stop a little later.
+const DEPTH_MAX: usize = 40;
 /// In seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 
@@ -36,7 +38,7 @@ pub(crate) fn range(request: &RangeRequest) -> Result<(), Rejection> {
 }
 
 pub(crate) fn txn(request: &TxnRequest) -> Result<(), Rejection> {
-    operations(request, OPERATIONS_MAX)?;
+    operations(request, OPERATIONS_MAX, DEPTH_MAX)?;
     writes(&request.success)?;
     writes(&request.failure).map(drop)
 }
@@ -68,7 +70,8 @@ fn put(request: &PutRequest) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn operations(txn: &TxnRequest, allowed: usize) -> Result<(), Rejection> {
+fn operations(txn: &TxnRequest, allowed: usize, levels: usize) -> Result<(), Rejection> {
+    let levels = levels.checked_sub(1).ok_or(Rejection::TooManyOperations)?;
     let count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let left = allowed.checked_sub(count).ok_or(Rejection::TooManyOperations)?;
     txn.compare.iter().try_for_each(|compare| key(&compare.key))?;
@@ -76,7 +79,7 @@ fn operations(txn: &TxnRequest, allowed: usize) -> Result<(), Rejection> {
         Some(Request::RequestRange(request)) => range(request),
         Some(Request::RequestPut(request)) => put(request),
         Some(Request::RequestDeleteRange(request)) => key(&request.key),
-        Some(Request::RequestTxn(nested)) => operations(nested, left),
+        Some(Request::RequestTxn(nested)) => operations(nested, left, levels),
         // This is etcd's error for an empty operation.
         None => Err(Rejection::KeyNotFound),
     })

@@ -2,7 +2,9 @@
 
 use std::{fmt, path::Path};
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls::pki_types::{
+    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem::PemObject,
+};
 
 use super::{
     TlsError,
@@ -44,6 +46,16 @@ impl Der {
     pub fn read_authorities(path: &Path) -> Result<Self, TlsError> {
         let authorities = to_vecs(&read::<CertificateDer<'_>>(path, "certificate")?);
         Ok(Self { authorities, ..Self::default() })
+    }
+
+    /// Reads [`crls`](Self::crls) from a PEM file. Blocks on file I/O.
+    ///
+    /// # Errors
+    ///
+    /// If the file is missing or malformed.
+    pub fn read_crls(path: &Path) -> Result<Self, TlsError> {
+        let crls = to_vecs(&read::<CertificateRevocationListDer<'_>>(path, "revocation list")?);
+        Ok(Self { crls, ..Self::default() })
     }
 }
 

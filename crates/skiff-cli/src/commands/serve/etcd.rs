@@ -51,6 +51,9 @@ pub(crate) struct EtcdArgs {
     /// Require etcd clients to present a certificate of these CAs. Default: the node's, with --tls
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     trusted_ca_file: Option<PathBuf>,
+    /// PEM revocation lists for --trusted-ca-file
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    client_crl_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -92,6 +95,7 @@ impl EtcdArgs {
         config.cert_file.clone_from(&self.cert_file);
         config.key_file.clone_from(&self.key_file);
         config.trusted_ca_file.clone_from(&self.trusted_ca_file);
+        config.client_crl_file.clone_from(&self.client_crl_file);
         config.quota = self.etcd_quota.unwrap_or(config.quota);
         config.progress_interval = self.etcd_progress_interval.unwrap_or(config.progress_interval);
         config.restore_bump = self.etcd_restore_bump.unwrap_or(config.restore_bump);
@@ -118,6 +122,7 @@ impl EtcdArgs {
             ("cert-file", self.cert_file.is_some()),
             ("key-file", self.key_file.is_some()),
             ("trusted-ca-file", self.trusted_ca_file.is_some()),
+            ("client-crl-file", self.client_crl_file.is_some()),
         ];
         options.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
     }

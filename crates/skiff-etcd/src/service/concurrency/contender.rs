@@ -1,0 +1,147 @@
+//! One Lock or Campaign call, from its put until it wins or withdraws.
+//!
+//! A client may repeat a call on another node, and the first node may learn of the cancellation much
+//! later. Both calls then share a key, and the withdrawal must not delete it from under the other.
+//! So each call puts the key, wins only if its put is the latest, and withdraws only in that case.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use tokio::{sync::oneshot, time::sleep};
+use tonic::Code;
+
+use super::{Contenders, delete, if_created_at, if_equal, put};
+use crate::{
+    Store,
+    error::Error,
+    key_range::KeyRange,
+    proto::{
+        LeaderKey,
+        command::Kind,
+        compare::{CompareTarget, TargetUnion},
+        request_op::Request,
+    },
+    service::Service,
+    store::Record,
+};
+
+const WITHDRAWAL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+struct Contender {
+    service: Arc<Service>,
+    others: Contenders,
+    own: LeaderKey,
+    value: Bytes,
+    /// The revision of this call's first put.
+    entered: i64,
+    /// `false` while the key may be held through an earlier call.
+    may_withdraw: bool,
+}
+
+pub(super) async fn run(
+    service: Arc<Service>,
+    others: Contenders,
+    lease: i64,
+    value: Bytes,
+    mut reply: oneshot::Sender<Result<(LeaderKey, i64), Error>>,
+) {
+    let mut contender = match Contender::enter(Arc::clone(&service), others, lease, value).await {
+        Ok(contender) => contender,
+        Err(error) => return drop(reply.send(Err(error))),
+    };
+    let result = tokio::select! {
+        result = contender.win() => result,
+        _ = service.health.ended(false) => Err(Error::Timeout),
+        () = reply.closed() => Err(Error::Timeout),
+    };
+    let has_won = result.is_ok();
+    let result =
+        result.map(|revision| (contender.own.clone(), revision)).map_err(|error| match error {
+            // These claim that the call had no effect, but the key was put.
+            Error::NoLeader | Error::Stopped => Error::Timeout,
+            error => error,
+        });
+    if reply.send(result).is_err() || !has_won {
+        tokio::select! {
+            () = contender.withdraw() => {}
+            _ = service.health.ended(false) => {}
+        }
+    }
+}
+
+fn expired() -> Error {
+    Error::other(Code::Unknown, "mutex: session is expired")
+}
+
+fn find<'a>(store: &'a Store, key: &[u8], created: i64) -> Option<&'a Record> {
+    store.keys().get(key).filter(|record| record.create_revision() == created)
+}
+
+impl Contender {
+    async fn enter(
+        service: Arc<Service>,
+        others: Contenders,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Self, Error> {
+        let suffix = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
+        let key: Bytes = [&others.prefix[..], suffix.as_bytes()].concat().into();
+        let outcome = service.backend.execute(Kind::Put(put(&key, value.clone(), lease))).await?;
+        let store = service.backend.after(&outcome).await?;
+        let rev = store.keys().get(&key).ok_or_else(expired)?.create_revision();
+        let (own, entered) = (LeaderKey { name: Bytes::new(), key, rev, lease }, outcome.revision);
+        Ok(Self { service, others, own, value, entered, may_withdraw: rev == entered })
+    }
+
+    /// Waits until no earlier key is left, and returns the revision then.
+    async fn win(&mut self) -> Result<i64, Error> {
+        let (backend, LeaderKey { key, rev, lease, .. }) = (&self.service.backend, &self.own);
+        loop {
+            let store = backend.latest().await?;
+            let is_latest =
+                find(&store, key, *rev).ok_or_else(expired)?.mod_revision() == self.entered;
+            let revision = store.revision();
+            match self.others.before(store, *rev).await? {
+                Some(before) => {
+                    self.may_withdraw = true;
+                    self.await_deletion(&before).await?;
+                }
+                None if is_latest => return Ok(revision),
+                None => {
+                    let claim = Request::RequestPut(put(key, self.value.clone(), *lease));
+                    let outcome = backend.execute(if_created_at(key, *rev, claim)).await?;
+                    return (outcome.branches == [true])
+                        .then_some(outcome.revision)
+                        .ok_or_else(expired);
+                }
+            }
+        }
+    }
+
+    /// Waits until `before` or this contender's key is deleted.
+    async fn await_deletion(&self, before: &Record) -> Result<(), Error> {
+        let mut subscription = self.service.hub.subscribe();
+        subscription.add(0, KeyRange::new(before.key(), &[]))?;
+        subscription.add(1, KeyRange::new(&self.own.key, &[]))?;
+        let has_both = |store: Store| {
+            find(&store, before.key(), before.create_revision()).is_some()
+                && find(&store, &self.own.key, self.own.rev).is_some()
+        };
+        while has_both(self.service.backend.local().await?) {
+            subscription.changed().await;
+            subscription.take();
+        }
+        Ok(())
+    }
+
+    /// Deletes the key unless another call has put it. A key that stays would block the lock for as
+    /// long as its lease is renewed, and the condition makes it safe to try again.
+    async fn withdraw(&self) {
+        let (key, entered) = (&self.own.key, TargetUnion::ModRevision(self.entered));
+        let txn =
+            if_equal(key, CompareTarget::Mod, entered, Request::RequestDeleteRange(delete(key)));
+        while self.may_withdraw && self.service.backend.execute(txn.clone()).await.is_err() {
+            sleep(WITHDRAWAL_RETRY_INTERVAL).await;
+        }
+    }
+}
