@@ -94,13 +94,16 @@ struct Writes<'a> {
 
 impl Writes<'_> {
     /// Fails if one of the deletes covers one of these puts. As in etcd, a delete without an upper
-    /// bound conflicts only with a put of its first key.
+    /// bound conflicts with none.
     fn check(&self, deletes: &[&DeleteRangeRequest]) -> Result<(), Rejection> {
         let conflicts = |delete: &&DeleteRangeRequest| {
             let range = KeyRange::new(&delete.key, &delete.range_end);
             let from = (Bound::Included(range.key), Bound::Unbounded);
             let first = self.puts.range::<[u8], _>(from).next();
-            first.is_some_and(|&put| put == range.key || put < range.end)
+            first.is_some_and(|&put| match range.end {
+                [] => put == range.key,
+                end => put < end,
+            })
         };
         if deletes.iter().any(conflicts) { Err(Rejection::DuplicateKey) } else { Ok(()) }
     }
