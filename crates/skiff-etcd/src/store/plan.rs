@@ -51,6 +51,10 @@ impl<'a> Plan<'a> {
         for operation in &plan.operations {
             if let Request::RequestRange(range) = operation {
                 store.check_readable(range.revision)?;
+                // As in etcd, a negative revision means the newest only outside a transaction.
+                if range.revision != 0 && range.revision < store.compacted() {
+                    return Err(Rejection::Compacted);
+                }
             }
         }
         Ok(plan)
