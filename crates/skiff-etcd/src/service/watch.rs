@@ -216,7 +216,8 @@ impl WatchStream {
                 Step::Compacted => {
                     watch.is_compacted = true;
                     responses.push(WatchResponse {
-                        header: Some(header),
+                        // As in etcd. A client must not resume after this header's revision.
+                        header: self.service.backend.header(0),
                         watch_id: id,
                         canceled: true,
                         compact_revision: view.compacted,
