@@ -1,0 +1,150 @@
+//! Starts etcd and Skiff on free loopback ports.
+
+use std::{
+    env,
+    fs::{self, File},
+    net::{SocketAddr, TcpListener},
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use skiff::{Address, Node, transport::MemoryNetwork};
+use skiff_etcd::{Config, Server, Store};
+use tempfile::TempDir;
+use tokio::time::sleep;
+
+use crate::{TIMEOUT, api::Client};
+
+/// Another process may take a port between its selection and its use.
+const START_ATTEMPTS: usize = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(crate) fn find_etcd() -> Option<PathBuf> {
+    env::var_os("ETCD_BIN").map(PathBuf::from).or_else(|| {
+        let name = format!("etcd{}", env::consts::EXE_SUFFIX);
+        env::split_paths(&env::var_os("PATH")?).map(|dir| dir.join(&name)).find(|one| one.is_file())
+    })
+}
+
+pub(crate) struct Servers {
+    pub(crate) etcd: Client,
+    /// One client for each node.
+    pub(crate) skiff: Vec<Client>,
+    _processes: Vec<Process>,
+}
+
+impl Servers {
+    pub(crate) async fn start(etcd_binary: &Path) -> Self {
+        let (process, etcd) = Process::start(etcd_binary, etcd_arguments).await;
+        let mut processes = vec![process];
+        let skiff = match env::var_os("SKIFF_BIN") {
+            Some(binary) => {
+                let (process, client) = Process::start(binary.as_ref(), skiff_arguments).await;
+                processes.push(process);
+                vec![client]
+            }
+            None => start_cluster().await,
+        };
+        Self { etcd, skiff, _processes: processes }
+    }
+}
+
+fn etcd_arguments(client: SocketAddr, peer: SocketAddr) -> String {
+    format!(
+        "--name test --data-dir data --unsafe-no-fsync --snapshot-count 10000 --log-level error \
+         --listen-client-urls http://{client} --advertise-client-urls http://{client} \
+         --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer} \
+         --initial-cluster test=http://{peer}"
+    )
+}
+
+fn skiff_arguments(client: SocketAddr, peer: SocketAddr) -> String {
+    format!("serve --dev --listen {peer} --etcd {client}")
+}
+
+/// Three nodes that run until the runtime ends.
+async fn start_cluster() -> Vec<Client> {
+    let (network, names, mut clients) = (MemoryNetwork::new(), ["a", "b", "c"], Vec::new());
+    for name in names {
+        let builder = Node::builder()
+            .state_machine(Store::new())
+            .id(name)
+            .peers(names)
+            .transport(network.transport())
+            .forward_commands(true)
+            .min_election_timeout(Duration::from_secs(3))
+            .max_election_timeout(Duration::from_secs(4))
+            .command_timeout(TIMEOUT)
+            .stall_timeout(None)
+            .snapshot_after(Some(200), None)
+            .compare_after(Some(200));
+        let node = builder.start().await.unwrap();
+        let config = Config::new(Address::listen("127.0.0.1:0").unwrap());
+        let server = Server::bind(config).await.unwrap();
+        clients.push(Client::new(server.address()));
+        tokio::spawn(async move { server.serve(node).await.unwrap() });
+    }
+    for client in &clients {
+        client.barrier().await.unwrap();
+    }
+    clients
+}
+
+/// A server in a temporary directory. Dropping it kills the server.
+struct Process {
+    child: Child,
+    dir: TempDir,
+}
+
+impl Process {
+    async fn start(
+        binary: &Path,
+        arguments: fn(SocketAddr, SocketAddr) -> String,
+    ) -> (Self, Client) {
+        let mut output = String::new();
+        for _ in 0..START_ATTEMPTS {
+            let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+            let [address, peer] = listeners.map(|listener| listener.local_addr().unwrap());
+            let mut process = Self::spawn(binary, &arguments(address, peer));
+            let (client, began) = (Client::new(address), Instant::now());
+            while process.child.try_wait().unwrap().is_none() && began.elapsed() < TIMEOUT {
+                if client.barrier().await.is_ok() {
+                    return (process, client);
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+            output = process.output();
+        }
+        panic!("{} did not start:\n{output}", binary.display());
+    }
+
+    fn spawn(binary: &Path, arguments: &str) -> Self {
+        let fail = |error| -> ! { panic!("cannot run {}: {error}", binary.display()) };
+        let dir = TempDir::new().unwrap();
+        let log = File::create(dir.path().join("log")).unwrap();
+        // Both servers read options from the environment.
+        let child = Command::new(binary.canonicalize().unwrap_or_else(|error| fail(error)))
+            .args(arguments.split(' '))
+            .env_clear()
+            .current_dir(&dir)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log)
+            .spawn();
+        Self { child: child.unwrap_or_else(|error| fail(error)), dir }
+    }
+
+    fn output(&self) -> String {
+        fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if let Ok(Some(status)) = self.child.try_wait() {
+            println!("a server ended with {status}:\n{}", self.output());
+        }
+        let _already_ended = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
