@@ -181,7 +181,7 @@ impl Config {
             let uri: Uri = text.parse().ok()?;
             let scheme = uri.scheme_str().unwrap_or(scheme);
             let is_plain = matches!(uri.path(), "" | "/") && uri.query().is_none();
-            let address = Address::dial(uri.authority()?.as_str()).ok()?;
+            let address = uri.authority()?.as_str().parse::<Address>().ok()?;
             (is_plain && ["http", "https"].contains(&scheme))
                 .then(|| format!("{scheme}://{address}"))
         };

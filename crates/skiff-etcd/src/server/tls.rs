@@ -40,8 +40,6 @@ pub(super) enum Credential {
 #[derive(Debug)]
 pub(crate) struct Security {
     config: Config,
-    /// Whether the listen address may be served without TLS.
-    may_be_plaintext: bool,
     /// `None` without TLS.
     current: watch::Sender<Option<Arc<Loaded>>>,
 }
@@ -77,7 +75,7 @@ impl Security {
         if loaded.is_none() && !may_be_plaintext {
             return Err(ConfigError::Exposed { address: config.listen.clone() });
         }
-        Ok(Self { config: config.clone(), may_be_plaintext, current: watch::Sender::new(loaded) })
+        Ok(Self { config: config.clone(), current: watch::Sender::new(loaded) })
     }
 
     pub(crate) fn scheme(&self) -> &'static str {
@@ -92,8 +90,7 @@ impl Security {
 
     fn accepts_plaintext(&self) -> bool {
         let current = self.current.borrow();
-        self.may_be_plaintext
-            && current.as_ref().is_none_or(|loaded| loaded.sources.trust.is_optional)
+        current.as_ref().is_none_or(|loaded| loaded.sources.trust.is_optional)
     }
 
     /// Reads the files periodically. Unusable ones leave the previous credentials in effect.

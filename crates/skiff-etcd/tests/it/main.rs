@@ -1,1 +1,15 @@
+//! Integration tests of `skiff-etcd`, in one binary so that they are linked once.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod client;
+mod cluster;
+mod concurrency;
+mod gateway;
 mod generated;
+mod limits;
+mod machine;
+mod maintenance;
+mod pitfalls;
+mod requests;
+mod watches;

@@ -1,0 +1,112 @@
+//! Nodes on an in-process network, each with a server on loopback.
+
+use std::{net::SocketAddr, time::Duration};
+
+use skiff::{Address, Builder, Node, Role, transport::MemoryNetwork};
+use skiff_etcd::{Config, Server, Store};
+use tokio::time::{Instant, sleep};
+
+use crate::client::{Client, TIMEOUT};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+pub(crate) struct Member {
+    pub(crate) node: Node<Store>,
+    pub(crate) address: SocketAddr,
+    pub(crate) client: Client,
+}
+
+pub(crate) struct Cluster {
+    network: MemoryNetwork,
+    pub(crate) members: Vec<Member>,
+}
+
+/// The timeouts are long, so that a loaded machine causes no error.
+pub(crate) fn builder() -> Builder<Store> {
+    let builder = Node::builder().state_machine(Store::new()).forward_commands(true);
+    builder.command_timeout(TIMEOUT).stall_timeout(None)
+}
+
+pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition().await {
+        assert!(Instant::now() < deadline, "the condition did not come true");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+impl Member {
+    pub(crate) async fn start(
+        builder: Builder<Store>,
+        configure: impl FnOnce(&mut Config),
+    ) -> Self {
+        let mut config = Config::new(Address::listen("127.0.0.1:0").unwrap());
+        configure(&mut config);
+        let (server, node) = (Server::bind(config).await.unwrap(), builder.start().await.unwrap());
+        let member = Self {
+            node: node.clone(),
+            address: server.address(),
+            client: Client::new(server.address()),
+        };
+        tokio::spawn(async move { server.serve(node).await.unwrap() });
+        member
+    }
+
+    /// Waits until compacted history has been freed, so that a snapshot is below this size.
+    pub(crate) async fn until_smaller_than(&self, bytes: u64) {
+        until(async || self.node.snapshot().await.unwrap().size < bytes).await;
+    }
+
+    pub(crate) async fn alone() -> Self {
+        Self::start(builder(), |_| {}).await
+    }
+}
+
+impl Cluster {
+    pub(crate) async fn new() -> Self {
+        Self::with(|builder| builder).await
+    }
+
+    pub(crate) async fn with(adjust: impl Fn(Builder<Store>) -> Builder<Store>) -> Self {
+        let (network, mut members) = (MemoryNetwork::new(), Vec::new());
+        for name in NAMES {
+            let builder = builder().id(name).peers(NAMES).transport(network.transport());
+            // Long, so that a loaded machine causes no election.
+            let builder = builder
+                .min_election_timeout(Duration::from_secs(2))
+                .max_election_timeout(Duration::from_secs(3));
+            members.push(Member::start(adjust(builder), |_| {}).await);
+        }
+        for member in &members {
+            until(async || member.client.range(crate::requests::range("-")).await.is_ok()).await;
+        }
+        Self { network, members }
+    }
+
+    pub(crate) async fn leader(&self) -> &Member {
+        let find = || {
+            let leaders = self.members.iter().filter(|one| one.node.role() == Role::Leader);
+            leaders.max_by_key(|one| one.node.term())
+        };
+        until(async || find().is_some()).await;
+        find().unwrap()
+    }
+
+    pub(crate) async fn follower(&self) -> &Member {
+        let leader = self.leader().await;
+        self.members.iter().find(|one| one.address != leader.address).unwrap()
+    }
+
+    pub(crate) fn isolate(&self, member: &Member) {
+        NAMES.iter().for_each(|other| self.network.cut(member.node.id(), other));
+    }
+
+    /// Drops all messages from a member.
+    pub(crate) fn silence(&self, member: &Member) {
+        NAMES.iter().for_each(|other| self.network.lose(member.node.id(), other, |_| true));
+    }
+
+    pub(crate) fn reconnect(&self, member: &Member) {
+        NAMES.iter().for_each(|other| self.network.heal(member.node.id(), other));
+    }
+}

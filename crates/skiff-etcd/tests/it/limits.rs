@@ -1,0 +1,219 @@
+//! Requests and clients that exceed a limit.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use skiff::{Address, Node};
+use skiff_etcd::{
+    Config, ConfigError, Retention, Server, Store,
+    proto::{request_op::Request, watch_request::RequestUnion, *},
+};
+use tonic::Code;
+
+use crate::{
+    client::{Client, Duplex, assert_error, revision},
+    cluster::{Member, builder, until},
+    requests::{delete, put, range, txn, watch},
+};
+
+#[tokio::test]
+async fn an_oversized_request_changes_nothing() {
+    let client = Member::alone().await.client;
+    for size in [3 << 19, 3 << 20] {
+        let refused = client.try_put(put("k", vec![0; size])).await;
+        assert_error(refused, Code::InvalidArgument, "etcdserver: request is too large");
+    }
+    assert_eq!(client.put("k", vec![0; (3 << 19) - 100]).await, 2);
+}
+
+#[tokio::test]
+async fn a_deep_transaction_is_refused_at_any_depth() {
+    /// A transaction whose first operation is given as bytes, since the encoder is recursive.
+    #[derive(prost::Message)]
+    struct Nested {
+        #[prost(bytes = "vec", tag = "2")]
+        operation: Vec<u8>,
+    }
+    let client = Member::alone().await.client;
+    let nested = |depth: usize| {
+        let innermost = RequestOp { request: Some(Request::RequestPut(put("k", ""))) };
+        let mut operation = prost::Message::encode_to_vec(&innermost);
+        for tag in [2, 4].into_iter().cycle().take(2 * (depth - 1)) {
+            prost::encoding::bytes::encode(tag, &std::mem::take(&mut operation), &mut operation);
+        }
+        Nested { operation }
+    };
+    let mut accepted = 0;
+    for depth in (1..60).chain([129, 20_000]) {
+        match client.call::<HeaderResponse>("KV/Txn", nested(depth)).await {
+            Ok(_) => accepted += 1,
+            refused => assert_error(refused, Code::InvalidArgument, "too many operations"),
+        }
+    }
+    assert_eq!((accepted, revision(client.get("k").await.header)), (40, 41));
+}
+
+#[tokio::test]
+async fn above_the_quota_only_growth_is_refused() {
+    let client = Member::start(builder(), |config| config.quota = 100_000).await.client;
+    let alarms = async || {
+        let listed =
+            client.call::<AlarmResponse>("Maintenance/Alarm", AlarmRequest::default()).await;
+        listed.unwrap().alarms.iter().map(AlarmMember::alarm).collect::<Vec<_>>()
+    };
+    let (id, value) = (client.grant(600).await, [0; 40_000]);
+    client.put("a", value).await;
+    let full = client.put("a", value).await;
+    let both =
+        txn([Request::RequestDeleteRange(delete("a")), Request::RequestPut(put("b", value))]);
+    let text = "etcdserver: mvcc: database space exceeded";
+    assert_error(client.try_put(put("b", value)).await, Code::ResourceExhausted, text);
+    assert_error(client.txn(both).await, Code::ResourceExhausted, text);
+    assert_eq!(
+        (revision(client.get("a").await.header), alarms().await),
+        (full, vec![AlarmType::Nospace])
+    );
+
+    let renewed: LeaseResponse = client.call("Lease/LeaseKeepAlive", LeaseId { id }).await.unwrap();
+    assert_eq!(renewed.ttl, 600);
+    client.compact(revision(client.delete("a").await.header)).await;
+    assert!(client.status().await.db_size < 1000 && alarms().await.is_empty());
+    client.put("b", value).await;
+}
+
+#[tokio::test]
+async fn a_huge_response_is_refused() {
+    let client = Member::alone().await.client;
+    for number in 0..9 {
+        client.put(&format!("k{number}"), vec![0; 1 << 20]).await;
+    }
+    let reads = vec![Request::RequestRange(range("k*")); 127];
+    assert_error(client.txn(txn(reads.clone())).await, Code::ResourceExhausted, "exceed 1 GiB");
+    let with_write = txn(reads.into_iter().chain([Request::RequestPut(put("new", ""))]));
+    assert_error(client.txn(with_write).await, Code::ResourceExhausted, "was applied");
+    assert_eq!(client.get("new").await.count, 1);
+}
+
+#[tokio::test]
+async fn keys_count_towards_the_size_of_a_response() {
+    let client = Member::alone().await.client;
+    client.put(&"k".repeat(1 << 20), "").await;
+    let keys = Request::RequestRange(RangeRequest { keys_only: true, ..range("k*") });
+    let reads = txn(vec![Request::RequestTxn(txn(vec![keys; 60])); 60]);
+    assert_error(client.txn(reads).await, Code::ResourceExhausted, "exceed 1 GiB");
+}
+
+#[tokio::test]
+async fn a_message_on_a_stream_has_a_lower_limit() {
+    let client = Member::alone().await.client;
+    let mut watcher = client.watch(watch("k", 0)).await;
+    watcher.send(RequestUnion::CreateRequest(watch(&"k".repeat(1 << 16), 0)));
+    assert_error(watcher.try_next().await, Code::InvalidArgument, "request is too large");
+}
+
+#[tokio::test]
+async fn a_slow_watcher_pins_no_history() {
+    let member = Member::alone().await;
+    let client = &member.client;
+    let mut slow = client.watch(watch("k", 0)).await;
+    for _ in 0..100 {
+        client.put("k", vec![0; 100_000]).await;
+    }
+    let last = client.put("k", "").await;
+    client.compact(last).await;
+    member.until_smaller_than(200_000).await;
+    let mut received = Vec::new();
+    let cancelled = loop {
+        let response = slow.next().await;
+        received
+            .extend(response.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision));
+        if response.canceled {
+            break response;
+        }
+    };
+    assert!(received.len() < 10 && (2..).zip(&received).all(|(n, got)| n == *got), "{received:?}");
+    assert_eq!(cancelled.compact_revision, last);
+}
+
+#[tokio::test]
+async fn a_client_that_never_reads_is_disconnected_when_memory_is_short() {
+    let Member { client, address, .. } = Member::alone().await;
+    client.put("k", vec![0; 1 << 20]).await;
+    let idle = Client::new(address);
+    let mut watcher = idle.watch(watch("other", 0)).await;
+    let unread = (0..300).map(|_| idle.stream::<_, RangeResponse>("KV/Range", range("k"), false));
+    let unread: Vec<Result<Duplex<_, _>, _>> = join_all(unread).await;
+    assert!(unread.iter().flatten().count() < 260);
+    assert!(watcher.try_next().await.is_err());
+    assert_eq!(client.get("k").await.count, 1);
+}
+
+#[tokio::test]
+async fn the_memory_of_watches_is_limited_and_returned() {
+    let client = Member::alone().await.client;
+    let large = watch(&"k".repeat(60_000), 0);
+    let mut watcher = client.watch(large.clone()).await;
+    let mut created = 1;
+    let refusal = loop {
+        watcher.send(RequestUnion::CreateRequest(large.clone()));
+        match watcher.next().await {
+            response if response.canceled => break response.cancel_reason,
+            _ => created += 1,
+        }
+        assert!(created < 2000);
+    };
+    assert!(refusal.contains("too many watches"), "{refusal}");
+    drop(watcher);
+    let mut watcher = client.watch(watch("k", 0)).await;
+    until(async || {
+        watcher.send(RequestUnion::CreateRequest(large.clone()));
+        !watcher.next().await.canceled
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn automatic_compaction_keeps_what_it_is_told_to() {
+    let age = Retention::Age(Duration::from_millis(500));
+    for (retention, kept) in [(Retention::Revisions(3), 8), (age, 11)] {
+        let client =
+            Member::start(builder(), |config| config.retention = Some(retention)).await.client;
+        for _ in 0..10 {
+            client.put("k", "").await;
+        }
+        let at = async |revision| client.range(RangeRequest { revision, ..range("k") }).await;
+        until(async || at(kept - 1).await.is_err()).await;
+        assert_eq!(at(kept).await.unwrap().kvs[0].mod_revision, kept);
+    }
+}
+
+#[tokio::test]
+async fn an_unsafe_or_invalid_configuration_is_refused() {
+    let config = |address| Config::new(Address::listen(address).unwrap());
+    let mut exposed = config("0.0.0.0:0");
+    assert!(matches!(exposed.check().await, Err(ConfigError::Exposed { .. })));
+    exposed.insecure = true;
+    exposed.check().await.unwrap();
+
+    let changes: [fn(&mut Config); 8] = [
+        |config| config.quota = 0,
+        |config| config.progress_interval = Duration::MAX,
+        |config| config.restore_bump = u64::MAX,
+        |config| config.retention = Some(Retention::Revisions(0)),
+        |config| config.advertise = vec!["http://0.0.0.0:2379".into()],
+        |config| config.advertise = vec!["ftp://a:2379".into()],
+        |config| config.cert_file = Some("tls.crt".into()),
+        |config| config.trusted_ca_file = Some("ca.crt".into()),
+    ];
+    for change in changes {
+        let mut invalid = config("127.0.0.1:0");
+        change(&mut invalid);
+        assert!(matches!(invalid.check().await, Err(ConfigError::Invalid { .. })), "{invalid:?}");
+    }
+
+    let server = Server::bind(config("127.0.0.1:0")).await.unwrap();
+    let not_forwarding = Node::builder().state_machine(Store::new()).start().await.unwrap();
+    assert!(
+        server.serve(not_forwarding).await.unwrap_err().to_string().contains("forward_commands")
+    );
+}
