@@ -85,9 +85,12 @@ impl Request {
     pub(crate) fn is_serializable(&self) -> bool {
         match self {
             Self::Range(range) => range.serializable,
-            Self::Txn(txn) => txn.success.iter().chain(&txn.failure).all(
-                |one| matches!(&one.request, Some(Operation::RequestRange(range)) if range.serializable),
-            ),
+            Self::Txn(txn) => {
+                txn.success.iter().chain(&txn.failure).all(|one| match &one.request {
+                    Some(Operation::RequestRange(range)) => range.serializable,
+                    _ => false,
+                })
+            }
             _ => false,
         }
     }

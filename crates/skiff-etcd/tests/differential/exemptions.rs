@@ -8,8 +8,8 @@
 //! - A lease ID that the server picks, if positive: it is random.
 //! - The order among ties in a sort of more than 12 keys, and so which of them a limit cuts off:
 //!   etcd's sort is unstable from that size on.
-//! - The code, but not the text, of a store error from the Lock and Election services: etcd loses it
-//!   and reports `Unknown`. Skiff reports the same code as for the KV service.
+//! - The code, but not the text, of a store error from the Lock and Election services: etcd loses
+//!   it and reports `Unknown`. Skiff reports the same code as for the KV service.
 //! - One revision in the header of a Campaign by the leader itself: if the value changes, etcd
 //!   reports the revision before that write.
 //! - The grouping of events into responses and fragments, and so their header revisions: it depends
@@ -189,7 +189,7 @@ pub(crate) fn survives_compaction<'a>(events: impl Iterator<Item = &'a Event>) -
     events.flat_map(|event| &event.kv).all(|kv| keys.insert(&kv.key[..]))
 }
 
-/// Erases `prev_kv` from a delete event if its key is put in `revision`, the events of its revision.
+/// Erases `prev_kv` from a delete event if one of the events of its `revision` puts its key.
 pub(crate) fn erase_transient_previous<'a>(
     event: &mut Event,
     mut revision: impl Iterator<Item = &'a Event>,

@@ -1,5 +1,5 @@
-//! Sends the same random requests to etcd 3.5 and to Skiff, and compares the responses and the watch
-//! events. [`exemptions`] lists all that is not compared.
+//! Sends the same random requests to etcd 3.5 and to Skiff, and compares the responses and the
+//! watch events. [`exemptions`] lists all that is not compared.
 //!
 //! | Variable | Meaning | Default |
 //! |---|---|---|
@@ -42,7 +42,7 @@ async fn skiff_responds_as_etcd_does() {
     let Some(binary) = servers::find_etcd() else {
         assert!(env::var_os("CI").is_none(), "etcd is not on PATH; install it or set ETCD_BIN");
         // The test harness captures `eprintln!`.
-        writeln!(stderr(), "skipped: etcd is not on PATH, and ETCD_BIN is not set").unwrap();
+        stderr().write_all(b"skipped: etcd is not on PATH, and ETCD_BIN is not set\n").unwrap();
         return;
     };
     let seed = setting("DIFFERENTIAL_SEED", DEFAULT_SEED);

@@ -272,8 +272,7 @@ impl<'a> Run<'a> {
             5..7 => Request::Leader(LeaderRequest { name }),
             choice => {
                 let rev = self.random.pick(&[leader.rev, leader.rev, leader.rev, leader.rev + 1]);
-                let leader =
-                    Some(LeaderKey { rev, ..leader.clone() }).filter(|_| !self.random.one_in(8));
+                let leader = (!self.random.one_in(8)).then(|| LeaderKey { rev, ..leader.clone() });
                 match choice {
                     7..10 => Request::Proclaim(ProclaimRequest { leader, value }),
                     _ => Request::Resign(ResignRequest { leader }),

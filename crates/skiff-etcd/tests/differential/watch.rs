@@ -1,7 +1,7 @@
 //! Compares watch streams.
 //!
-//! Events arrive asynchronously. A [`History`] of all of etcd's events gives the number to wait for,
-//! and then the events of the two servers are compared with each other.
+//! Events arrive asynchronously. A [`History`] of all of etcd's events gives the number to wait
+//! for, and then the events of the two servers are compared with each other.
 
 use std::{
     collections::{BTreeMap, VecDeque},
