@@ -10,13 +10,14 @@ pub(crate) struct Args {
     /// Comma-separated suites to run. Default: all
     #[arg(long, value_enum, value_delimiter = ',')]
     suite: Vec<Suite>,
-    /// Trials per figure. Default: 3, and 1 for scaling
+    /// Trials per figure. Default: 3, and 1 for scaling and etcd-memory
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
-    /// Length of a trial, after a warm-up of a fifth of it. Default: 1, and 2 for durable
+    /// Length of a trial, after a warm-up of a fifth of it. Default: 1, and 2 for durable and etcd-api
     #[arg(long, value_parser = parse_seconds)]
     seconds: Option<Duration>,
-    /// Comma-separated numbers of callers. Default: 1,64,256,1024; 1,64 for shapes; 64 for scaling
+    /// Comma-separated numbers of callers. Default: 1,64,256,1024; 1,64 for shapes; 64 for scaling;
+    /// 1,64,256 for etcd-api
     #[arg(long, value_delimiter = ',', value_parser = value_parser!(u64).range(1..=4096))]
     callers: Vec<u64>,
     /// Run every suite briefly to check that it works. The figures mean nothing
@@ -49,6 +50,8 @@ pub(crate) enum Suite {
     Restart,
     Shapes,
     Scaling,
+    EtcdApi,
+    EtcdMemory,
 }
 
 impl Args {

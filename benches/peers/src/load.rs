@@ -52,9 +52,13 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     pub(crate) fn latency_ms(&self, percentile: usize) -> f64 {
-        let rank = (self.latencies.len() * percentile).div_ceil(100).saturating_sub(1);
-        self.latencies.get(rank).map_or(f64::NAN, |latency| latency.as_secs_f64() * 1e3)
+        percentile_ms(&self.latencies, percentile)
     }
+}
+
+pub(crate) fn percentile_ms(sorted: &[Duration], percentile: usize) -> f64 {
+    let rank = (sorted.len() * percentile).div_ceil(100).saturating_sub(1);
+    sorted.get(rank).map_or(f64::NAN, |latency| latency.as_secs_f64() * 1e3)
 }
 
 #[derive(Default)]

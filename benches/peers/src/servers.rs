@@ -22,6 +22,8 @@ pub(crate) const ETCD: &str = "etcd";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum System {
     Skiff,
+    /// `skiff serve --etcd`.
+    SkiffEtcd,
     Etcd,
 }
 
@@ -30,7 +32,7 @@ impl System {
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Self::Skiff => SKIFF,
+            Self::Skiff | Self::SkiffEtcd => SKIFF,
             Self::Etcd => ETCD,
         }
     }
@@ -39,8 +41,8 @@ impl System {
     pub(crate) fn connections(self, callers: u64, tune: bool) -> Vec<Connections> {
         let counts: &[u64] = match (self, tune) {
             (Self::Skiff, _) => &[1],
-            (Self::Etcd, false) => &[2, 16],
-            (Self::Etcd, true) => &[1, 2, 4, 16, 64],
+            (_, false) => &[2, 16],
+            (_, true) => &[1, 2, 4, 16, 64],
         };
         let mut counts: Vec<u64> = counts.iter().map(|count| callers.min(*count)).collect();
         counts.dedup();

@@ -1,6 +1,7 @@
 //! The suites, and what they share.
 
 mod durable;
+mod front_end;
 mod memory;
 mod restart;
 pub(crate) mod scaling;
@@ -48,6 +49,8 @@ impl<'a> Plan<'a> {
             Suite::Durable => durable::run(self.args, environment()?).await,
             Suite::Restart => restart::run(self.args, environment()?).await,
             Suite::Shapes => durable::run_shapes(self.args, environment()?).await,
+            Suite::EtcdApi => front_end::run(self.args, environment()?).await,
+            Suite::EtcdMemory => front_end::run_memory(self.args, environment()?).await,
             Suite::Scaling => scaling::run(self.args).await?,
         })
     }

@@ -39,7 +39,7 @@ impl Client {
                 let address = address.to_string();
                 Self::Skiff(Skiff { client: skiff::Client::new(cluster, [&address])?, address })
             }
-            System::Etcd => Self::Etcd(Etcd::new(address)?),
+            System::SkiffEtcd | System::Etcd => Self::Etcd(Etcd::new(address)?),
         })
     }
 
@@ -68,7 +68,7 @@ impl Client {
                 Answer::Value(value) => Ok(value),
                 answer => bail!("unexpected answer {answer:?}"),
             },
-            Self::Etcd(etcd) => etcd.get_local(key).await,
+            Self::Etcd(etcd) => etcd.get(key, true).await,
         }
     }
 

@@ -15,7 +15,12 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tempfile::TempDir;
 
-use super::{Client, Environment, System, client::State, delay::Proxy, etcd::TXN_PUTS};
+use super::{
+    Client, Environment, System,
+    client::State,
+    delay::Proxy,
+    etcd::{Etcd, TXN_PUTS},
+};
 use crate::{child::Process, wait};
 
 /// etcd's default number of entries between snapshots.
@@ -33,7 +38,7 @@ pub(crate) struct Layout {
 struct Member {
     name: String,
     client: SocketAddr,
-    /// The same as `client` for Skiff.
+    /// The same as `client` with Skiff's own protocol.
     peer: SocketAddr,
     proxy: Option<Proxy>,
 }
@@ -76,7 +81,7 @@ impl Cluster {
         let mut members = Vec::new();
         for number in 1..=layout.nodes {
             let client = free_address()?;
-            let peer = if system == System::Etcd { free_address()? } else { client };
+            let peer = if system == System::Skiff { client } else { free_address()? };
             let proxy =
                 (!layout.delay.is_zero()).then(|| Proxy::start(bind()?, peer, layout.delay));
             members.push(Member {
@@ -87,7 +92,7 @@ impl Cluster {
             });
         }
         let program = match system {
-            System::Skiff => environment.skiff.clone(),
+            System::Skiff | System::SkiffEtcd => environment.skiff.clone(),
             System::Etcd => environment.etcd.clone(),
         };
         // An earlier cluster's dirty pages must not slow this one.
@@ -105,7 +110,7 @@ impl Cluster {
                 command.env_remove(name);
             }
             match self.system {
-                System::Skiff => self.configure_skiff(member, &mut command),
+                System::Skiff | System::SkiffEtcd => self.configure_skiff(member, &mut command),
                 System::Etcd => self.configure_etcd(member, &mut command),
             }
             command.arg("--data-dir").arg(self.dir.path().join(&member.name));
@@ -122,6 +127,9 @@ impl Cluster {
         let peers: Vec<_> = self.members.iter().map(|peer| peer.advertised().to_string()).collect();
         command.args(["serve", "--id", &member.name, "--cluster", &self.name]);
         command.args(["--listen", &member.peer.to_string(), "--peers", &peers.join(",")]);
+        if self.system == System::SkiffEtcd {
+            command.args(["--etcd", &member.client.to_string()]);
+        }
         if member.proxy.is_some() {
             command.args(["--advertise", &member.advertised().to_string()]);
         }
@@ -163,6 +171,11 @@ impl Cluster {
     /// A new connection to a node, which bypasses its proxy.
     pub(crate) fn client(&self, node: usize) -> Result<Client> {
         Client::new(self.system, &self.name, self.members[node].client)
+    }
+
+    /// A new gRPC connection to a node that serves the etcd API.
+    pub(crate) fn etcd(&self, node: usize) -> Result<Etcd> {
+        Etcd::new(self.members[node].client)
     }
 
     async fn on_each_node<T>(&self, call: impl AsyncFn(Client) -> Result<T>) -> Result<Vec<T>> {

@@ -4,11 +4,12 @@ mod messages;
 
 use std::{net::SocketAddr, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use http::uri::PathAndQuery;
 use tonic::{
-    Request,
+    Request, Streaming,
     client::Grpc,
     transport::{Channel, Endpoint},
 };
@@ -16,7 +17,7 @@ use tonic_prost::ProstCodec;
 
 use self::messages::{
     Empty, HashKvResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse,
-    TxnRequest,
+    TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use super::client::{Progress, State};
 
@@ -27,6 +28,17 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Clones share one connection, which is opened on first use.
 #[derive(Clone)]
 pub(crate) struct Etcd(Grpc<Channel>);
+
+pub(crate) struct Watch(Streaming<WatchResponse>);
+
+impl Watch {
+    /// The value in the next response, which must have exactly one event.
+    pub(crate) async fn next(&mut self) -> Result<Bytes> {
+        let mut events = self.0.message().await?.context("the watch has ended")?.events;
+        ensure!(events.len() == 1, "a response has {} events", events.len());
+        Ok(events.pop().and_then(|event| event.kv).context("an event has no key")?.value)
+    }
+}
 
 impl Etcd {
     pub(super) fn new(address: SocketAddr) -> Result<Self> {
@@ -44,7 +56,7 @@ impl Etcd {
         Ok(self.0.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
     }
 
-    pub(super) async fn put(&mut self, key: String, value: Bytes) -> Result<()> {
+    pub(crate) async fn put(&mut self, key: String, value: Bytes) -> Result<()> {
         self.call("/etcdserverpb.KV/Put", PutRequest { key, value }).await.map(|Empty {}| ())
     }
 
@@ -58,9 +70,24 @@ impl Etcd {
         self.call("/etcdserverpb.KV/Range", request).await
     }
 
-    pub(super) async fn get_local(&mut self, key: String) -> Result<Option<Bytes>> {
-        let request = RangeRequest { key, serializable: true, ..RangeRequest::default() };
+    pub(crate) async fn get(&mut self, key: String, serializable: bool) -> Result<Option<Bytes>> {
+        let request = RangeRequest { key, serializable, ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.pop().map(|pair| pair.value))
+    }
+
+    /// Watches a key on a stream of its own, and returns once the watch exists.
+    pub(crate) async fn watch(mut self, key: String) -> Result<Watch> {
+        self.0.ready().await?;
+        let create = WatchRequest { create: Some(WatchCreateRequest { key }) };
+        let requests = Request::new(stream::iter([create]).chain(stream::pending()));
+        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+        let mut responses: Streaming<WatchResponse> =
+            self.0.streaming(requests, path, ProstCodec::default()).await?.into_inner();
+        ensure!(
+            responses.message().await?.is_some_and(|first| first.created),
+            "no watch was created"
+        );
+        Ok(Watch(responses))
     }
 
     pub(super) async fn progress(&mut self) -> Result<Progress> {

@@ -12,7 +12,7 @@ use crate::{
     servers::{self, Client, Cluster, ETCD, Environment, Layout, System, Values},
 };
 
-const KEYS: u64 = 4096;
+pub(super) const KEYS: u64 = 4096;
 /// Limits the key space of large values.
 const STORE_BYTES: u64 = 32 << 20;
 /// Limits the callers of large values.
@@ -94,35 +94,35 @@ impl Comparison<'_> {
             for (seed, connections) in (seed..).zip(shortlist) {
                 let values = Values::new(shape.value_bytes as usize, seed);
                 let clients = cluster.connect_to_leader(connections.0).await?;
-                let result = self.trial(&cluster, &clients, callers, values).await;
+                let result = trial(&cluster, &clients, callers, values, self.duration).await;
                 self.report.record(&row, system.name(), &connections.to_string(), result);
             }
         }
         Ok(())
     }
+}
 
-    async fn trial(
-        &self,
-        cluster: &Cluster,
-        clients: &[Client],
-        callers: u64,
-        values: Values,
-    ) -> Result<Vec<f64>> {
-        // With a multiple of the callers, each key has one writer and so a known final value.
-        let keys = KEYS.min(STORE_BYTES / values.bytes() as u64).next_multiple_of(callers);
-        let writer =
-            |client: &Client| Writer { client: client.clone(), keys, values: values.clone() };
-        let writers = clients.iter().cycle().take(callers as usize).map(writer).collect();
-        let before = cluster.agreed_state().await?;
-        let outcome = load::for_duration(writers, self.duration).await?;
-        let applied = cluster.agreed_state().await?.writes - before.writes;
-        let acknowledged = outcome.acknowledged.count;
-        ensure!(applied >= acknowledged, "{acknowledged} puts acknowledged, {applied} applied");
-        for id in outcome.last_ids.iter().take(SAMPLED_KEYS) {
-            cluster.check_value(&servers::key(id % keys), &values.get(*id)).await?;
-        }
-        Ok(vec![outcome.per_second, outcome.latency_ms(50), outcome.latency_ms(99)])
+/// Measures puts, and checks that every replica has them. Returns the rate, p50 and p99.
+pub(super) async fn trial(
+    cluster: &Cluster,
+    clients: &[Client],
+    callers: u64,
+    values: Values,
+    duration: Duration,
+) -> Result<Vec<f64>> {
+    // With a multiple of the callers, each key has one writer and so a known final value.
+    let keys = KEYS.min(STORE_BYTES / values.bytes() as u64).next_multiple_of(callers);
+    let writer = |client: &Client| Writer { client: client.clone(), keys, values: values.clone() };
+    let writers = clients.iter().cycle().take(callers as usize).map(writer).collect();
+    let before = cluster.agreed_state().await?;
+    let outcome = load::for_duration(writers, duration).await?;
+    let applied = cluster.agreed_state().await?.writes - before.writes;
+    let acknowledged = outcome.acknowledged.count;
+    ensure!(applied >= acknowledged, "{acknowledged} puts acknowledged, {applied} applied");
+    for id in outcome.last_ids.iter().take(SAMPLED_KEYS) {
+        cluster.check_value(&servers::key(id % keys), &values.get(*id)).await?;
     }
+    Ok(vec![outcome.per_second, outcome.latency_ms(50), outcome.latency_ms(99)])
 }
 
 struct Writer {

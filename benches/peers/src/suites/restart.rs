@@ -1,6 +1,9 @@
 //! Time to the first put after all three nodes were killed, and memory use afterwards.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, bail, ensure};
 use tokio::{task::JoinSet, time};
@@ -61,19 +64,24 @@ async fn loaded_cluster(
     let layout = Layout { nodes: 3, delay: Duration::ZERO, for_restart: true };
     let mut cluster = Cluster::create(environment, system, layout)?;
     cluster.start()?;
-    let clients = cluster.connect_to_leader(1).await?;
-    let loader = Loader { client: clients[0].clone(), keys, values: values.clone() };
-    load::for_ids(vec![loader; 8], 0..keys.div_ceil(TXN_PUTS)).await?;
+    load_keys(&cluster, 0..keys, values).await?;
     cluster.agreed_state().await?;
     cluster.kill();
     rustix::fs::sync();
     Ok(cluster)
 }
 
+pub(super) async fn load_keys(cluster: &Cluster, keys: Range<u64>, values: &Values) -> Result<()> {
+    let clients = cluster.connect_to_leader(1).await?;
+    let batches = (keys.end - keys.start).div_ceil(TXN_PUTS);
+    let loader = Loader { client: clients[0].clone(), keys, values: values.clone() };
+    load::for_ids(vec![loader; 8], 0..batches).await.map(drop)
+}
+
 #[derive(Clone)]
 struct Loader {
     client: Client,
-    keys: u64,
+    keys: Range<u64>,
     values: Values,
 }
 
@@ -83,7 +91,8 @@ impl Caller for Loader {
     async fn call(&mut self, batch: u64) -> Result<u64> {
         let mut attempts = 1;
         loop {
-            let ids = batch * TXN_PUTS..self.keys.min((batch + 1) * TXN_PUTS);
+            let first = self.keys.start + batch * TXN_PUTS;
+            let ids = first..self.keys.end.min(first + TXN_PUTS);
             let pairs = ids.map(|id| (servers::key(id), self.values.get(id))).collect();
             match self.client.put_all(pairs).await {
                 Err(_) if attempts < LOAD_ATTEMPTS => attempts += 1,

@@ -79,3 +79,29 @@ pub(super) struct HashKvResponse {
     #[prost(uint32, tag = "2")]
     pub(super) hash: u32,
 }
+
+#[derive(Message)]
+pub(super) struct WatchCreateRequest {
+    #[prost(string, tag = "1")]
+    pub(super) key: String,
+}
+
+#[derive(Message)]
+pub(super) struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    pub(super) create: Option<WatchCreateRequest>,
+}
+
+#[derive(Message)]
+pub(super) struct Event {
+    #[prost(message, optional, tag = "2")]
+    pub(super) kv: Option<KeyValue>,
+}
+
+#[derive(Message)]
+pub(super) struct WatchResponse {
+    #[prost(bool, tag = "3")]
+    pub(super) created: bool,
+    #[prost(message, repeated, tag = "11")]
+    pub(super) events: Vec<Event>,
+}
