@@ -23,7 +23,7 @@ use crate::{
         Components, Driver,
         applied::AppliedLog,
         callers::Callers,
-        machine::{Initial, MachineLane, MachineSlot, MachineSource, QueryFn},
+        machine::{Hooks, Initial, MachineLane, MachineSlot, MachineSource},
         mailbox::{Mailbox, Message},
         network::Network,
         publisher::{Publisher, ReadPermits},
@@ -103,7 +103,7 @@ pub(crate) struct Startup {
     pub(crate) machine: MachineSource,
     pub(crate) transport: Option<Arc<dyn Transport>>,
     pub(crate) persistence: Option<Provider>,
-    pub(crate) query: Option<QueryFn>,
+    pub(crate) hooks: Hooks,
     pub(crate) events: broadcast::Sender<Event>,
     pub(crate) joined: Vec<String>,
     pub(crate) policy: Policy,
@@ -140,7 +140,7 @@ impl Startup {
             machine,
             transport,
             persistence,
-            query,
+            hooks,
             events,
             joined,
             mut policy,
@@ -232,7 +232,7 @@ impl Startup {
         let relay = (is_isolated || machine_type.own_thread).then(|| Relay::spawn(&application));
         let own_thread = relay.clone().map(|relay| (&application, relay));
         let machine = MachineLane::new(
-            (machine, query),
+            (machine, hooks),
             own_thread,
             clock,
             &storage,

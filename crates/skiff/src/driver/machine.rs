@@ -29,7 +29,7 @@ use self::{
     task::{MachineHandle, MachineTask, OwnThread},
 };
 pub(crate) use self::{
-    erased::{MachineType, QueryFn},
+    erased::{Hooks, MachineType},
     source::{MachineSlot, MachineSource},
 };
 use super::{
@@ -97,7 +97,7 @@ impl MachineLane {
     /// With `application`, the state machine gets its own thread, which serves callers on that
     /// runtime through that relay. Otherwise it is a task on the current runtime.
     pub(crate) fn new(
-        (initial, query): (Initial, Option<QueryFn>),
+        (initial, hooks): (Initial, Hooks),
         application: Option<(&Handle, Relay)>,
         clock: Clock,
         storage: &Storage,
@@ -131,7 +131,7 @@ impl MachineLane {
                     machine,
                     mailbox,
                     events,
-                    query,
+                    hooks,
                     done,
                     latency,
                     sessions,

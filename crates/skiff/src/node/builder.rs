@@ -1,7 +1,15 @@
 //! Configures and starts a node.
 
-use std::{fmt, marker::PhantomData, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    marker::PhantomData,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
+use bytes::Bytes;
 use skiff_replica::{
     Admission, Encoded, Event, InstanceId, KeepsNothing, MachineError, Policy, Queries, Snapshots,
     State,
@@ -15,7 +23,7 @@ use super::{
     events::{BACKLOG, Events},
 };
 use crate::{
-    driver::machine::{MachineSource, QueryFn},
+    driver::machine::{Hooks, MachineSource},
     error::StartError,
     options::{IdGenerator, Options, OptionsError},
     startup::{Provider, Startup},
@@ -33,7 +41,7 @@ pub struct Builder<M: Snapshots = KeepsNothing> {
     machine: MachineSource,
     transport: Option<Arc<dyn Transport>>,
     persistence: Option<Provider>,
-    query: Option<QueryFn>,
+    hooks: Hooks,
     typed: PhantomData<fn() -> M>,
 }
 
@@ -51,7 +59,7 @@ impl Builder {
             machine: MachineSource::ready(KeepsNothing),
             transport: None,
             persistence: None,
-            query: None,
+            hooks: Hooks::default(),
             typed: PhantomData,
         }
     }
@@ -83,7 +91,7 @@ impl<M: Snapshots> Builder<M> {
             machine,
             transport,
             persistence,
-            query: None,
+            hooks: Hooks::default(),
             typed: PhantomData,
         }
     }
@@ -93,7 +101,19 @@ impl<M: Snapshots> Builder<M> {
     where
         M: Queries,
     {
-        self.query = Some(|machine, query| machine.typed::<M>().query(query));
+        self.hooks.query = Some(|machine, query| machine.typed::<M>().query(query));
+        self
+    }
+
+    /// Applies each batch that has a command for which `is_slow` holds on a blocking thread. A node
+    /// that is not [isolated](Self::isolated) then saves its thread switches for quick commands,
+    /// and a rare slow one still delays no heartbeat. Call it after the state machine is set.
+    pub fn offload(mut self, is_slow: fn(&M::Command) -> bool) -> Self {
+        let decoded = move |bytes: &Bytes| M::Command::decode(bytes).is_ok_and(|one| is_slow(&one));
+        // Applying the command reports a panic of its decoder.
+        self.hooks.offload = Some(Box::new(move |bytes| {
+            catch_unwind(AssertUnwindSafe(|| decoded(bytes))).unwrap_or(false)
+        }));
         self
     }
 
@@ -543,7 +563,7 @@ impl<M: Snapshots> Idle<M> {
 
     fn into_startup(self) -> Startup {
         let Self { builder, events, joined } = self;
-        let Builder { options, machine, transport, persistence, query, .. } = builder;
+        let Builder { options, machine, transport, persistence, hooks, .. } = builder;
         let mut policy = Policy::new::<M>();
         policy.local_commands_checked = M::Command::ENCODE_CHECKS;
         Startup {
@@ -551,7 +571,7 @@ impl<M: Snapshots> Idle<M> {
             machine,
             transport,
             persistence,
-            query,
+            hooks,
             events,
             joined,
             policy,

@@ -184,6 +184,18 @@ fn without_isolation_a_blocked_runtime_loses_the_leadership() {
 }
 
 #[test]
+fn without_isolation_an_offloaded_command_causes_no_election() {
+    let is_slow = |command: &Sleep| matches!(command, Sleep::Everywhere(_));
+    let cluster = Cluster::start(0, |builder| builder.isolated(false).offload(is_slow));
+    assert!(!cluster.elects(async |leader| {
+        assert_eq!(leader.command(Sleep::Everywhere(LONG)).await, Ok(1));
+        let mut session = leader.session().await.unwrap();
+        assert_eq!(session.command(Sleep::Everywhere(LONG)).await, Ok(2));
+        assert_eq!(leader.command(Sleep::IfMarked(LONG)).await, Ok(3));
+    }));
+}
+
+#[test]
 fn a_tcp_transport_built_by_the_application_moves_to_the_thread_of_its_node() {
     let (application, other) = (runtime(0), runtime(0));
     let transport = application.block_on(async { TcpTransport::new().unwrap() });

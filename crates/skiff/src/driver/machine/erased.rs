@@ -21,6 +21,16 @@ pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
 /// Answers an encoded query from a remote client.
 pub(crate) type QueryFn = fn(&dyn Machine, &Bytes) -> Result<Bytes, Refused>;
 
+/// Whether an encoded command may take long to apply.
+pub(crate) type OffloadFn = Box<dyn Fn(&Bytes) -> bool + Send + Sync>;
+
+/// The typed functions that a builder adds to a state machine.
+#[derive(Default)]
+pub(crate) struct Hooks {
+    pub(crate) query: Option<QueryFn>,
+    pub(crate) offload: Option<OffloadFn>,
+}
+
 /// The job that [`Snapshots::scrub`] returns.
 pub(crate) type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 

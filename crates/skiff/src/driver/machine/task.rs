@@ -14,7 +14,7 @@ use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
     Apply, ApplyError, CommandError, Event, Index, Input, MachineError, Mark, NotKept, Outcome,
-    Position, Refused, Sessions, Token,
+    Position, Refused, SessionEntry, Sessions, Token,
     core::{Entry, NodeId, Payload},
     is_remote,
     storage::{LogReader, SnapshotMeta, SnapshotStore},
@@ -27,7 +27,7 @@ use tokio::{
 use tracing::Dispatch;
 
 use super::{
-    erased::{Applied, Machine, QueryFn, SharedMachine},
+    erased::{Applied, Hooks, Machine, SharedMachine},
     space_guard::guarded,
 };
 use crate::{
@@ -94,7 +94,7 @@ pub(crate) struct MachineTask {
     pub(super) results: Vec<Message>,
     pub(super) mailbox: Mailbox,
     pub(super) events: broadcast::Sender<Event>,
-    pub(super) query: Option<QueryFn>,
+    pub(super) hooks: Hooks,
     /// Counts the responses to local callers.
     pub(super) done: Counter,
     /// The time to apply a batch.
@@ -158,7 +158,7 @@ impl MachineTask {
             let is_large =
                 matches!(&one, Work::Apply { apply, .. } if size_of(apply) > LARGE_BATCH);
             match one {
-                Work::Apply { apply, callers } => self.apply(&apply, callers.as_ref()).await,
+                Work::Apply { apply, callers } => self.apply(apply, callers.as_ref()).await,
                 Work::Capture => self.capture().await,
                 Work::Restore { content, mark } => self.restore(&content, *mark).await,
                 Work::RestoreSnapshot { position, node } => {
@@ -209,10 +209,21 @@ impl MachineTask {
         }));
     }
 
-    async fn apply(&mut self, apply: &Apply, callers: Option<&BatchWaiters>) {
-        let mut machine = self.machine.write().await;
+    async fn apply(&mut self, apply: Apply, callers: Option<&BatchWaiters>) {
+        let mut machine = Arc::clone(&self.machine).write_owned().await;
         let began = Instant::now();
-        let Applied { result, mut responses, answers } = machine.apply(apply);
+        let (applied, machine, apply) = if self.offloads(&apply) {
+            match tokio::task::spawn_blocking(move || (machine.apply(&apply), machine, apply)).await
+            {
+                Ok(done) => done,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime is shutting down and did not apply the batch, so no other may follow.
+                Err(_) => return self.is_abandoned.store(true, Ordering::Relaxed),
+            }
+        } else {
+            (machine.apply(&apply), machine, apply)
+        };
+        let Applied { result, mut responses, answers } = applied;
         self.measure(machine.sessions());
         if result.is_ok() {
             self.applied.record_batch(
@@ -227,7 +238,7 @@ impl MachineTask {
         self.latency.record(Since(began));
         // Before any response, so that its caller finds the command applied in the node's status.
         if let Ok(index) = result {
-            self.emit_applied(apply);
+            self.emit_applied(&apply);
             self.mailbox.input_without_wakeup(Input::Applied { index });
             self.applied.notify();
         }
@@ -266,6 +277,21 @@ impl MachineTask {
             }
             self.results.push(Message::Input(Input::MachineFailed { index, reason }));
         }
+    }
+
+    /// Whether a batch has a command that must be applied on a blocking thread.
+    fn offloads(&self, apply: &Apply) -> bool {
+        let Some(offload) = &self.hooks.offload else { return false };
+        apply.entries.iter().any(|entry| match &entry.payload {
+            Payload::Command(command) => offload(command),
+            Payload::Session(bytes) => match SessionEntry::decode(bytes) {
+                Ok(
+                    SessionEntry::Command { command, .. } | SessionEntry::Single { command, .. },
+                ) => offload(&command),
+                _ => false,
+            },
+            _ => false,
+        })
     }
 
     /// Passes a changed timer on. The driver must have it before the result of the job.
@@ -385,7 +411,7 @@ impl MachineTask {
 
     async fn answer(&mut self, token: Token, query: &Bytes) {
         let unsupported = || Refused::Unsupported { what: "a remote query".to_owned() };
-        let result = match self.query {
+        let result = match self.hooks.query {
             Some(ask) => ask(&*self.machine.read().await, query),
             None => Err(unsupported()),
         };
