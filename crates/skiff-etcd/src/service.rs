@@ -36,13 +36,17 @@ use self::{
     output::{Output, Resources},
     watch::Hub,
 };
-pub(crate) use self::{duties::Settings, maintenance::VERSION, output::Format};
+pub(crate) use self::{
+    duties::Settings,
+    maintenance::VERSION,
+    output::{Format, blocking},
+};
 use crate::{
     AUDIT_TARGET, Store,
     error::Error,
     proto::{AuthStatusResponse, Empty, Rejection},
     read::{Counts, Reader},
-    store::Work,
+    store::{Work, validate},
 };
 
 /// The largest request message.
@@ -53,6 +57,8 @@ const STREAM_REQUEST_BYTES_MAX: usize = 64 << 10;
 const CALLS_MAX: usize = 65_536;
 /// The time for a client to send a request that is not a stream.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// A larger request may have very many fields, and is decoded on a blocking thread.
+pub(crate) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// A response that examines more keys is built on a blocking thread.
 const INLINE_KEYS_MAX: u64 = 2048;
 
@@ -157,8 +163,19 @@ impl Service {
             let request = first(&mut requests).await?;
             return self.unary(spec, &caller, request, &output).await.map(Reply::One);
         }
+        Box::pin(self.stream(spec.method, requests, output, needs_leader, slot)).await
+    }
+
+    async fn stream(
+        self: Arc<Self>,
+        method: Method,
+        mut requests: Messages,
+        output: Output,
+        needs_leader: bool,
+        slot: OwnedSemaphorePermit,
+    ) -> Result<Reply, Error> {
         let ended = self.health.ended(needs_leader);
-        let responses = match spec.method {
+        let responses = match method {
             Method::Watch => watch::serve(self, requests, output).boxed(),
             Method::LeaseKeepAlive => self.keep_alive(requests, output).boxed(),
             Method::Observe => self.observe(decode(first(&mut requests).await?)?, output).await?,
@@ -167,6 +184,7 @@ impl Service {
         Ok(Reply::Many(until(responses, ended, slot).boxed()))
     }
 
+    /// Most arms are boxed, so that the future of every call is not as large as the largest.
     async fn unary(
         self: &Arc<Self>,
         spec: &Spec,
@@ -177,9 +195,15 @@ impl Service {
         match spec.method {
             Method::Range => self.range(decode(request)?, output).await,
             Method::Put => self.put(decode(request)?, output).await,
-            Method::DeleteRange => self.delete(decode(request)?, output).await,
-            Method::Txn => self.txn(decode(request)?, caller, output).await,
-            // Boxed, so that the future of every call is not as large as the largest of these.
+            Method::DeleteRange => Box::pin(self.delete(decode(request)?, output)).await,
+            Method::Txn if request.len() > INLINE_REQUEST_BYTES_MAX => {
+                let checked = blocking(|| {
+                    let txn = decode(request)?;
+                    Ok(validate::txn(&txn).map(|()| txn)?)
+                });
+                Box::pin(self.txn(checked.await?, caller, output)).await
+            }
+            Method::Txn => Box::pin(self.txn(decode(request)?, caller, output)).await,
             _ => Box::pin(self.infrequent(spec, caller, request, output)).await,
         }
     }
@@ -239,7 +263,8 @@ impl Service {
         }
         let counts = Arc::clone(&self.counts);
         let work = store.work_limit();
-        output.large(move || Ok(vec![build(&mut Reader::new(&store, &counts, work))?])).await
+        Box::pin(output.large(move || Ok(vec![build(&mut Reader::new(&store, &counts, work))?])))
+            .await
     }
 }
 

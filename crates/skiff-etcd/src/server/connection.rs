@@ -116,7 +116,8 @@ impl Shared {
         let caller = Arc::new(Caller { role, label, evict: Arc::default() });
         let handler = service_fn(|request| {
             is_used.store(true, Ordering::Relaxed);
-            route(Arc::clone(self), Arc::clone(&caller), request)
+            // The future is large, and would otherwise be copied several times.
+            Box::pin(route(Arc::clone(self), Arc::clone(&caller), request))
         });
         let mut connection = pin!(self.http.serve_connection(TokioIo::new(stream), handler));
         let mut closing = self.closing.clone();

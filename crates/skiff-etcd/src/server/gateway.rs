@@ -24,7 +24,7 @@ use crate::{
     error::Error,
     proto::{DESCRIPTORS, Rejection},
     service::{
-        Call, Caller, Format, Messages, Reply,
+        Call, Caller, Format, INLINE_REQUEST_BYTES_MAX, Messages, Reply, blocking,
         method::{METHODS, Spec, explain_unsupported},
     },
 };
@@ -151,12 +151,20 @@ fn requests(shared: &Shared, spec: &Spec, body: Incoming) -> Messages {
                     return Ok(Some((message, (parser, chunks))));
                 }
                 let Some(chunk) = chunks.next().await else {
+                    if parser.buffer.len() > INLINE_REQUEST_BYTES_MAX {
+                        let parsed = blocking(move || Ok((parser.next(true)?, parser))).await;
+                        let (message, parser) = parsed?;
+                        return Ok(message.map(|message| (message, (parser, chunks))));
+                    }
                     return Ok(parser.next(true)?.map(|message| (message, (parser, chunks))));
                 };
                 let chunk =
                     chunk.map_err(|status| Error::other(status.code(), status.message()))?;
                 parser.buffer.extend_from_slice(&chunk);
-                may_be_complete = (is_stream && chunk.contains(&b'}')) || parser.is_full();
+                may_be_complete = is_stream && (chunk.contains(&b'}') || parser.is_full());
+                if !is_stream && parser.is_full() {
+                    return Err(Rejection::TooLarge.into());
+                }
             }
         });
     messages.boxed()

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::{
     HeaderMap, Request,
     body::{Frame, Incoming},
-    header::{CONTENT_TYPE, HeaderValue},
+    header::{CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use tonic::{
     Code, Status, Streaming,
@@ -24,6 +24,8 @@ use crate::{
         method::{METHODS, Method, explain_unsupported},
     },
 };
+
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 pub(super) async fn handle(
     shared: &Shared,
@@ -90,9 +92,12 @@ fn requests(shared: &Shared, method: Method, body: Incoming) -> Messages {
 }
 
 fn trailers(error: Option<Error>) -> HeaderMap {
-    let mut trailers = HeaderMap::new();
-    // Only the status's metadata can be invalid, and it has none.
-    let _infallible = error.map_or_else(|| Status::ok(""), Status::from).add_header(&mut trailers);
+    let mut trailers = HeaderMap::with_capacity(1);
+    match error {
+        None => drop(trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"))),
+        // Only the status's metadata can be invalid, and it has none.
+        Some(error) => drop(Status::from(error).add_header(&mut trailers)),
+    }
     trailers
 }
 

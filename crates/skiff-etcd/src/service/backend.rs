@@ -116,7 +116,7 @@ impl Backend {
         validate::command(&command)?;
         let outcome = self.propose(command).await?;
         if self.node.applied().0 < outcome.index {
-            self.after(&outcome).await?;
+            Box::pin(self.after(&outcome)).await?;
         }
         match outcome.rejection() {
             Rejection::Accepted => Ok(outcome),

@@ -34,9 +34,9 @@ impl Service {
             let header = self.backend.header(outcome.revision);
             return output.one(PutResponse { header, prev_kv: None }).await;
         }
-        self.respond_to_write(outcome, output, move |reader, outcome, header| {
+        Box::pin(self.respond_to_write(outcome, output, move |reader, outcome, header| {
             Ok(PutResponse { header, ..reader.applied_put(&put, outcome)? })
-        })
+        }))
         .await
     }
 

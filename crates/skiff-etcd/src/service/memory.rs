@@ -66,6 +66,11 @@ impl Memory {
         if bytes < RESERVED_MIN {
             return Ok(Reservation(None));
         }
+        // Boxed, because most responses do not get here.
+        Box::pin(self.acquire(bytes)).await
+    }
+
+    async fn acquire(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Error> {
         // Clients resume a watch only after `Unavailable`.
         let busy =
             |_| Error::other(Code::Unavailable, "skiff: too many unread responses; try again");

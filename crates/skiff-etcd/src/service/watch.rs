@@ -58,6 +58,8 @@ struct WatchStream {
     behind: VecDeque<i64>,
     next_id: i64,
     progress_timer: Interval,
+    /// Whether any watch has asked for progress notifications.
+    wants_progress: bool,
     is_progress_due: bool,
     is_progress_requested: bool,
 }
@@ -79,6 +81,7 @@ pub(super) fn serve(
         behind: VecDeque::new(),
         next_id: 0,
         progress_timer,
+        wants_progress: false,
         is_progress_due: false,
         is_progress_requested: false,
     };
@@ -96,13 +99,13 @@ impl WatchStream {
                 biased;
                 Some(request) = request => match request {
                     Some(request) => {
-                        if let Some(response) = self.handle(decode(request?)?).await? {
+                        if let Some(response) = Box::pin(self.handle(decode(request?)?)).await? {
                             return self.output.one(response).await.map(Some);
                         }
                     }
                     None => self.requests = None,
                 },
-                _ = self.progress_timer.tick() => self.is_progress_due = true,
+                _ = self.progress_timer.tick(), if self.wants_progress => self.is_progress_due = true,
                 () = ready(()), if !self.behind.is_empty() => {}
                 () = self.subscription.changed() => {}
             }
@@ -178,6 +181,9 @@ impl WatchStream {
             is_quiet: true,
             is_compacted: false,
         };
+        if request.progress_notify && !std::mem::replace(&mut self.wants_progress, true) {
+            self.progress_timer.reset();
+        }
         self.watches.insert(id, watch);
         self.behind.extend(cursor.map(|_| id));
         let header = self.service.backend.header(view.revision);
@@ -206,7 +212,8 @@ impl WatchStream {
                     self.behind.push_back(id);
                     let filter = Arc::clone(filter);
                     let build = move || Ok(filter.responses(&view, positions, header));
-                    return Ok(Some(self.output.large(build).await?).filter(|all| !all.is_empty()));
+                    return Ok(Some(Box::pin(self.output.large(build)).await?)
+                        .filter(|all| !all.is_empty()));
                 }
                 Step::LargeRevision(positions) => {
                     watch.cursor = Some(positions.start);

@@ -77,6 +77,25 @@ impl StateMachine for Store {
 }
 
 impl Store {
+    /// Whether a command may take long, because it can concern any number of keys. Pass this to
+    /// [`Builder::offload`](skiff::Builder::offload) for a node that is not isolated.
+    #[must_use]
+    pub fn is_slow(command: &Command) -> bool {
+        match &command.kind {
+            Some(Kind::Delete(delete)) => !delete.range_end.is_empty(),
+            Some(Kind::Revoke(_) | Kind::Tick(_)) => true,
+            Some(Kind::Txn(txn)) => {
+                let mut operations = txn.success.iter().chain(&txn.failure);
+                txn.compare.iter().any(|compare| !compare.range_end.is_empty())
+                    || operations.any(|operation| match &operation.request {
+                        Some(Request::RequestDeleteRange(delete)) => !delete.range_end.is_empty(),
+                        request => matches!(request, Some(Request::RequestTxn(_))),
+                    })
+            }
+            _ => false,
+        }
+    }
+
     fn execute(&mut self, command: Kind, at: At, outcome: &mut Outcome) -> Result<(), Rejection> {
         validate::command(&command)?;
         if !matches!(command, Kind::Renew(_) | Kind::Tick(_) | Kind::Alarm(_) | Kind::Publish(_)) {

@@ -16,7 +16,7 @@ pub(super) fn builder<M: Snapshots>(
     let checkpoint = args.checkpoint_after;
     let mut builder = machine
         .listen(&args.listen)
-        // The runtime has no other work, and the in-memory engine does not block.
+        // Nothing else on the runtime blocks, and slow state machine work has other threads.
         .isolated(false)
         .stall_timeout(Some(millis(args.stall_timeout_ms)).filter(|timeout| !timeout.is_zero()))
         .insecure(args.insecure)

@@ -36,7 +36,10 @@ pub(crate) fn memory() -> Builder<Kv> {
 
 pub(crate) fn etcd() -> Builder<skiff_etcd::Store> {
     let builder = Node::builder().state_machine(skiff_etcd::Store::new());
-    builder.forward_commands(true).command_timeout(ETCD_REQUEST_TIMEOUT)
+    builder
+        .offload(skiff_etcd::Store::is_slow)
+        .forward_commands(true)
+        .command_timeout(ETCD_REQUEST_TIMEOUT)
 }
 
 /// A builder for a node with a database in `dir` and a cache of `cache` bytes.

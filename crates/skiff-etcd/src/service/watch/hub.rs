@@ -16,6 +16,9 @@ const WATCH_BYTES_MAX: usize = 256 << 20;
 /// The approximate memory of a watch, besides the copies of its range.
 const WATCH_BYTES: usize = 1024;
 
+/// Beyond this many new changes, every watch is woken and examines them itself.
+const MATCHED_CHANGES_MAX: u64 = 65_536;
+
 /// The part of the store that watches read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
@@ -77,8 +80,9 @@ impl Hub {
         if newer <= (view.revision, view.compacted, view.history.first()) {
             return;
         }
-        if from < history.first() {
-            // A snapshot has replaced changes that no watch has seen.
+        // A snapshot may have replaced the changes, or they may be too many to match on the runtime.
+        let is_jump = from < history.first() || history.end() - from > MATCHED_CHANGES_MAX;
+        if is_jump {
             for subscriber in subscribers.values_mut() {
                 let ids: Vec<i64> = subscriber.ranges.keys().copied().collect();
                 ids.into_iter().for_each(|id| subscriber.notify(id, from));
@@ -98,7 +102,12 @@ impl Hub {
                 }
             });
         }
-        *view = View { history: history.clone(), revision: newer.0, compacted: newer.1 };
+        let (history, revision, compacted) = (history.clone(), newer.0, newer.1);
+        let previous = mem::replace(view, View { history, revision, compacted });
+        if is_jump {
+            // After a snapshot, this is the last reference to the old history.
+            tokio::task::spawn_blocking(|| drop(previous));
+        }
     }
 
     pub(crate) fn subscribe(self: &Arc<Self>) -> Subscription {
