@@ -1,6 +1,7 @@
 //! Accepts connections, and serves gRPC and JSON on one port.
 
 mod accept;
+mod batched;
 mod connection;
 mod gateway;
 mod grpc;

@@ -25,7 +25,9 @@ use tokio::{
 };
 
 use super::{
-    Response, Security, gateway, grpc, probes,
+    Response, Security,
+    batched::Batched,
+    gateway, grpc, probes,
     tls::{Credential, Refusal},
     upload::Uploads,
 };
@@ -71,6 +73,8 @@ impl Shared {
         let mut http = auto::Builder::new(TokioExecutor::new());
         http.http1()
             .timer(TokioTimer::new())
+            // Otherwise hyper copies a response, and its memory is no longer accounted for.
+            .writev(true)
             .header_read_timeout(IDLE_TIMEOUT)
             .max_buf_size(64 << 10);
         http.http2()
@@ -119,7 +123,8 @@ impl Shared {
             // The future is large, and would otherwise be copied several times.
             Box::pin(route(Arc::clone(self), Arc::clone(&caller), request))
         });
-        let mut connection = pin!(self.http.serve_connection(TokioIo::new(stream), handler));
+        let mut connection =
+            pin!(self.http.serve_connection(TokioIo::new(Batched::new(stream)), handler));
         let mut closing = self.closing.clone();
         tokio::select! {
             biased;
