@@ -56,15 +56,19 @@ impl<'a> Reader<'a> {
 
     /// Adds a record to the response.
     pub(crate) fn message(&mut self, record: &Record) -> Result<KeyValue, Error> {
-        self.grow(record.cost()).map(|()| record.to_message())
+        self.grow(record, record.cost()).map(|()| record.to_message())
     }
 
     pub(crate) fn message_without_value(&mut self, record: &Record) -> Result<KeyValue, Error> {
-        self.grow(record.cost() - record.value().len() as u64)?;
+        self.grow(record, record.cost() - record.value().len() as u64)?;
         Ok(KeyValue { value: Bytes::new(), ..record.to_message() })
     }
 
-    const fn grow(&mut self, bytes: u64) -> Result<(), Error> {
+    fn grow(&mut self, record: &Record, bytes: u64) -> Result<(), Error> {
+        // The response to a write is so late that a compaction has freed the record.
+        if record.is_stub() {
+            return Err(Error::Timeout);
+        }
         self.bytes += bytes;
         if self.bytes > RESPONSE_BYTES_MAX { Err(Error::ResponseTooLarge) } else { Ok(()) }
     }

@@ -963,15 +963,18 @@ pub struct SnapshotHeader {
     #[prost(message, repeated, tag = "15")]
     pub alarms: ::prost::alloc::vec::Vec<AlarmMember>,
 }
-/// The scheduled release of compacted history.
+/// The scheduled release of compacted history. The changes of the compacted revision stay for
+/// watches, but the records that they superseded lose their value and get version 0.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sweep {
     /// The log time in nanoseconds at which it begins.
     #[prost(uint64, tag = "1")]
     pub due: u64,
-    /// The position of the first change that stays.
-    #[prost(uint64, tag = "2")]
-    pub until: u64,
+    #[prost(sint64, tag = "2")]
+    pub revision: i64,
+    /// The position of the next change to sweep.
+    #[prost(uint64, tag = "3")]
+    pub next: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoredLease {

@@ -205,7 +205,7 @@ impl Observer {
             let revision = last.map_or_else(|| store.revision(), |last| last.revision);
             let leader = self.contenders.first(store, position).await?;
             let version = leader.as_ref().map(|one| (one.key().to_vec(), one.mod_revision()));
-            if let Some(leader) = leader.filter(|_| version != self.sent) {
+            if let Some(leader) = leader.filter(|one| version != self.sent && !one.is_stub()) {
                 self.sent = version;
                 let header = self.service.backend.header(revision);
                 return Ok(LeaderResponse { header, kv: Some(leader.to_message()) });

@@ -20,6 +20,10 @@ impl Alarms {
         Self { raised: raised.iter().map(|one| (one.alarm(), one.member_id)).collect(), is_full }
     }
 
+    pub(crate) const fn is_full(&self) -> bool {
+        self.is_full
+    }
+
     pub(super) fn is_raised(&self, kind: AlarmType) -> bool {
         self.raised.iter().any(|(raised, _)| *raised == kind)
     }

@@ -234,10 +234,21 @@ impl Store {
     }
 
     fn schedule_sweep(&mut self) {
+        let (due, next) = (self.time.saturating_add(SWEEP_DELAY), self.keys.history().first());
+        self.sweep.get_or_insert(Sweep { due, revision: self.compacted, next });
+    }
+
+    fn sweep(&mut self, sweep: Sweep) {
         // A watch may start at the compacted revision, so the changes of that revision stay.
-        let until = self.keys.history().position_at(self.compacted - 1);
-        if self.sweep.is_none() && until > self.keys.history().first() {
-            self.sweep = Some(Sweep { due: self.time.saturating_add(SWEEP_DELAY), until });
+        let history = self.keys.history();
+        let (kept, end) =
+            (history.position_at(sweep.revision - 1), history.position_at(sweep.revision));
+        let next = end.min(sweep.next + TICK_WORK);
+        self.keys.release(kept.min(next));
+        self.keys.release_values(kept.max(sweep.next)..next);
+        self.sweep = (next < end).then_some(Sweep { next, ..sweep });
+        if self.compacted > sweep.revision {
+            self.schedule_sweep();
         }
     }
 
@@ -274,11 +285,7 @@ impl Store {
             work += 1 + self.revoke(id).unwrap_or(0);
         }
         if let Some(sweep) = self.sweep.filter(|sweep| sweep.due <= self.time) {
-            self.keys.release(sweep.until.min(self.keys.history().first() + TICK_WORK));
-            if self.keys.history().first() >= sweep.until {
-                self.sweep = None;
-                self.schedule_sweep();
-            }
+            self.sweep(sweep);
         }
     }
 

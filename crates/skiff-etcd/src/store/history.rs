@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use imbl::Vector;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Record;
 use crate::proto::{Event, KeyValue, event::EventType};
@@ -131,11 +131,26 @@ impl History {
 
     fn push(&mut self, revision: i64, record: Record, kind: Kind) {
         let totals = self.changes.back().map_or(self.base, |last| last.totals);
-        let content = [record.checksum().to_le_bytes(), revision.to_le_bytes()];
+        // A deleted record may be replaced by a stub, so only its key counts.
+        let checksum =
+            if matches!(kind, Kind::Delete) { xxh3_64(record.key()) } else { record.checksum() };
+        let content = [checksum.to_le_bytes(), revision.to_le_bytes()];
         let mut change = Change { revision, record, kind, totals };
         change.totals.hash = xxh3_64_with_seed(content.as_flattened(), totals.hash);
         change.totals.superseded_bytes += change.previous().map_or(0, Record::cost);
         self.changes.push_back(change);
+    }
+
+    /// Replaces the record that a change superseded by a stub, and returns that.
+    pub(super) fn stub_previous(&mut self, position: u64) -> Option<Record> {
+        let change =
+            self.changes.get_mut(usize::try_from(position.checked_sub(self.first)?).ok()?)?;
+        let previous = match &mut change.kind {
+            Kind::Put { replaced } => replaced.as_mut()?,
+            Kind::Delete => &mut change.record,
+        };
+        *previous = previous.to_stub();
+        Some(previous.clone())
     }
 
     pub(super) fn pop_first(&mut self) -> Option<Change> {

@@ -1,6 +1,10 @@
 //! The keys with their current and past versions.
 
-use std::{cmp::Ordering, iter, ops::Bound};
+use std::{
+    cmp::Ordering,
+    iter,
+    ops::{Bound, Range},
+};
 
 use equivalent::{Comparable, Equivalent};
 use imbl::OrdSet;
@@ -126,6 +130,15 @@ impl Keyspace {
         {
             if change.previous().is_some() {
                 self.past.remove(&Probe(change.key(), self.history.first()));
+            }
+        }
+    }
+
+    /// Frees the values that the changes at these positions superseded.
+    pub(super) fn release_values(&mut self, positions: Range<u64>) {
+        for position in positions {
+            if let Some(stub) = self.history.stub_previous(position) {
+                self.past.insert(Superseded(ByKey(stub), position + 1));
             }
         }
     }

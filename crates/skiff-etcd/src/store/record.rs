@@ -47,6 +47,18 @@ impl Record {
         length as u64 + OVERHEAD
     }
 
+    /// The record without its value, for a compacted version whose key a watch event still needs.
+    pub(super) fn to_stub(&self) -> Self {
+        Self::new(
+            &KeyValue { value: Bytes::new(), version: 0, lease: 0, ..self.to_message() },
+            self.since(),
+        )
+    }
+
+    pub(crate) fn is_stub(&self) -> bool {
+        self.version() == 0
+    }
+
     fn field(&self, offset: usize) -> [u8; 8] {
         let mut field = [0; 8];
         field.copy_from_slice(&self.0[offset..offset + 8]);

@@ -163,6 +163,21 @@ fn many_leases_and_much_history_are_freed_in_steps() {
 }
 
 #[test]
+fn compacting_at_a_delete_frees_the_deleted_values() {
+    let mut timed = Timed::default();
+    timed.apply(Kind::Put(put("deleted", [1; 50_000])));
+    timed.apply(Kind::Put(put("replaced", [1; 50_000])));
+    let both =
+        [Request::RequestDeleteRange(delete("deleted")), Request::RequestPut(put("replaced", "v"))];
+    let revision = timed.apply(Kind::Txn(txn(both))).revision;
+    timed.apply(Kind::Compact(CompactionRequest { revision, physical: false }));
+    timed.run_for(4 * SECOND);
+    let bytes = timed.snapshot();
+    assert!(bytes.len() < 1000 && timed.store.timer().is_none(), "{}", bytes.len());
+    assert_eq!(restore(&bytes).unwrap().digest(), timed.store.digest());
+}
+
+#[test]
 fn comparisons_cannot_stall_the_state_machine() {
     let mut timed = Timed::default();
     let revision = timed.apply(Kind::Txn(put_many("k", 4000))).revision;
@@ -213,5 +228,5 @@ fn the_stored_formats_are_stable() {
         "09000000080112050a01621804",
     );
     assert_eq!(hex(&timed.snapshot()), snapshot);
-    assert_eq!(timed.store.digest(), Some(11_694_653_648_220_765_794));
+    assert_eq!(timed.store.digest(), Some(10_858_145_833_861_311_290));
 }

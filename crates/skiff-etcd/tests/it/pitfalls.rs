@@ -223,10 +223,11 @@ async fn etcd_deposed_leader_holds_up_no_renewal() {
 
 #[tokio::test]
 async fn etcd_watch_survives_a_snapshot() {
-    let cluster = Cluster::with(|builder| builder.log_keep(1, 1)).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let mut watcher = follower.client.watch(watch("k", 0)).await;
     for is_compacted in [false, true] {
+        let cluster =
+            Cluster::with(|builder| builder.log_keep(1, 1).max_retained_log_bytes(1)).await;
+        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let mut watcher = follower.client.watch(watch("k", 0)).await;
         cluster.isolate(follower);
         let first = leader.client.put("k", [0; 50_000]).await;
         leader.client.put("k", "").await;

@@ -164,6 +164,7 @@ impl Filter {
 
     /// The state before the compacted revision cannot be read, so its events have no `prev_kv`.
     fn previous<'a>(&self, change: &'a Change) -> Option<&'a Record> {
-        change.previous().filter(|_| self.wants_previous && change.revision > self.compacted)
+        let is_wanted = self.wants_previous && change.revision > self.compacted;
+        change.previous().filter(|previous| is_wanted && !previous.is_stub())
     }
 }
