@@ -17,7 +17,7 @@ use std::{
 use clap::{
     Arg, ArgMatches, Command, CommandFactory, FromArgMatches, ValueEnum,
     builder::Resettable,
-    error::{ContextKind, ErrorKind},
+    error::{ContextKind, ContextValue, ErrorKind},
     parser::ValueSource,
 };
 
@@ -28,7 +28,7 @@ use self::{
 };
 use crate::{
     args::Cli,
-    commands::serve::Serve,
+    commands::serve::{Serve, etcd},
     error::Failure,
     logging::{Format, Logging},
 };
@@ -178,8 +178,9 @@ pub(crate) fn parse_command_line() -> (Cli, Flags) {
     // Variables are read later, and another source may provide a required option.
     let flags_only =
         with_serve_options(|arg| arg.env(None).required_unless_present(Resettable::Reset));
-    let matches = flags_only.try_get_matches().unwrap_or_else(|error| {
+    let matches = flags_only.try_get_matches().unwrap_or_else(|mut error| {
         if error.kind() != ErrorKind::DisplayHelp {
+            suggest_for_etcd_flag(&mut error);
             error.exit();
         }
         // Only this definition lists the variables in its help.
@@ -191,6 +192,15 @@ pub(crate) fn parse_command_line() -> (Cli, Flags) {
     });
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     (cli, matches.subcommand_matches("serve").map(Flags::new).unwrap_or_default())
+}
+
+/// Replaces the suggestion of a similar name, if `serve` was given one of etcd's flags.
+fn suggest_for_etcd_flag(error: &mut clap::Error) {
+    let is_serve = std::env::args_os().nth(1).is_some_and(|word| word == "serve");
+    let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    if let Some(own) = etcd::counterpart(unknown.trim_start_matches('-')).filter(|_| is_serve) {
+        error.insert(ContextKind::SuggestedArg, ContextValue::String(format!("--{own}")));
+    }
 }
 
 /// The program's command line, with `change` applied to each option of `serve`.

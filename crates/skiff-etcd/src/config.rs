@@ -88,7 +88,9 @@ pub enum ConfigError {
         address: Address,
     },
     /// The address cannot be resolved or bound.
-    #[error("cannot serve etcd clients at {address}: {source}")]
+    #[error(
+        "cannot serve etcd clients at {address}: {source}; choose a free port on an address of this host"
+    )]
     #[non_exhaustive]
     Listen {
         /// The listen address.

@@ -47,6 +47,10 @@ impl Server {
     /// [`Config::insecure`] is not set, or the address cannot be bound.
     pub async fn bind(config: Config) -> Result<Self, ConfigError> {
         let (address, security) = config.resolve().await?;
+        if security.is_open_by_default() && !address.ip().is_loopback() {
+            tracing::warn!(target: crate::LOG_TARGET, %address,
+                "etcd clients are not authenticated, so anyone who connects has the admin role; set `--trusted-ca-file` or `--etcd-anonymous`");
+        }
         let failed = |error| config.listen_error(error);
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;

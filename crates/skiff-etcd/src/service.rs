@@ -11,6 +11,7 @@ mod members;
 mod memory;
 pub(crate) mod method;
 mod output;
+mod telemetry;
 mod watch;
 
 use std::{sync::Arc, time::Duration};
@@ -135,6 +136,7 @@ impl Service {
         let work = async {
             tokio::join!(
                 duties::run(&self.backend, &self.settings),
+                telemetry::run(&self.backend),
                 self.health.follow(&self.backend),
                 self.hub.follow(&self.backend),
                 self.renewals.run(&self.backend),

@@ -48,7 +48,7 @@ pub(crate) struct Backup {
     #[arg(long, conflicts_with = "data_dir")]
     local: bool,
     /// Without a running node: back up the snapshot and log in this data directory. Only for the
-    /// key-value store, whose data must fit in memory
+    /// key-value and etcd stores, whose data must fit in memory
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]

@@ -5,7 +5,7 @@ mod builder;
 mod changes;
 mod check;
 pub(crate) mod engine;
-mod etcd;
+pub(crate) mod etcd;
 mod http;
 mod reload;
 

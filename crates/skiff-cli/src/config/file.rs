@@ -14,6 +14,7 @@ use super::{
     Settings, Source,
     options::{self, Kind, key},
 };
+use crate::commands::serve::etcd;
 use crate::error::Failure;
 
 const MAX_BYTES: usize = 1 << 20;
@@ -175,10 +176,16 @@ fn find<'a>(definition: &'a Command, name: &str, value: &DeValue<'_>) -> Result<
     match definition.get_arguments().find(|arg| key(arg) == dashed) {
         Some(arg) if options::is_key(arg) => Ok(arg),
         Some(_) => Err(format!("`{name}` cannot be set in the file; use the flag --{dashed}")),
-        None => Err(match suggestion(definition, &dashed.to_lowercase()) {
-            Some(meant) => format!("unknown key `{name}`; did you mean `{meant}`?"),
-            None => format!("unknown key `{name}`; the keys are the flags in `skiff serve --help`"),
-        }),
+        None => Err(
+            match etcd::counterpart(&dashed)
+                .or_else(|| suggestion(definition, &dashed.to_lowercase()))
+            {
+                Some(meant) => format!("unknown key `{name}`; did you mean `{meant}`?"),
+                None => {
+                    format!("unknown key `{name}`; the keys are the flags in `skiff serve --help`")
+                }
+            },
+        ),
     }
 }
 

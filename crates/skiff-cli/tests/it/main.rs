@@ -20,6 +20,7 @@ mod door;
 #[cfg(target_os = "linux")]
 mod endings;
 mod engines;
+mod etcd;
 #[cfg(target_os = "linux")]
 mod guides;
 mod house;

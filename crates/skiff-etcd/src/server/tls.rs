@@ -78,6 +78,13 @@ impl Security {
         Ok(Self { config: config.clone(), current: watch::Sender::new(loaded) })
     }
 
+    /// Whether clients without a certificate have the admin role, although nobody has asked for it.
+    pub(super) fn is_open_by_default(&self) -> bool {
+        let current = self.current.borrow();
+        self.config.anonymous.is_none()
+            && current.as_ref().is_some_and(|loaded| loaded.verifier.is_none())
+    }
+
     pub(crate) fn scheme(&self) -> &'static str {
         if self.accepts_plaintext() { "http" } else { "https" }
     }
@@ -137,7 +144,7 @@ impl Security {
             loaded.ok_or_else(|| Refusal("it uses TLS, which is off; use http://".into()))?;
         let stream = TlsAcceptor::from(Arc::clone(&loaded.server)).accept(socket).await;
         let stream =
-            stream.map_err(|error| Refusal(format!("the TLS handshake failed: {error}")))?;
+            stream.map_err(|error| Refusal(format!("the TLS handshake failed: {error}; the server's certificate must name the host that the client dials, and a client's must be X.509 version 3")))?;
         let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
         Ok((stream, chain.map_or(Credential::Anonymous, Credential::Certificate)))
     }
@@ -170,9 +177,7 @@ impl Security {
                 Ok((identity.role, identity.to_string()))
             }
             Some(identity) => Err(refused(format!("{identity} belongs to another cluster"))),
-            None if self.config.trusted_ca_file.is_some() => {
-                Ok((Role::Admin, "a certificate".into()))
-            }
+            None if self.config.trusted_ca_file.is_some() => Ok((Role::Admin, describe(own))),
             None => {
                 Err(refused("it has no skiff:// identity; issue one with `skiff cert add`".into()))
             }
@@ -189,6 +194,14 @@ impl Security {
             let _unchanged = timeout(EXPIRY_INTERVAL, current.changed()).await;
         }
     }
+}
+
+/// Names a certificate without a Skiff identity by its SHA-256 fingerprint.
+fn describe(certificate: &[u8]) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA256, certificate);
+    let digits: Vec<String> =
+        hash.as_ref().iter().take(8).map(|byte| format!("{byte:02X}")).collect();
+    format!("the certificate with the fingerprint {}", digits.join(":"))
 }
 
 /// The server's certificate and key; `None` if TLS is off.
@@ -235,7 +248,8 @@ impl Sources {
         )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = self.verifier(config, &provider).map_err(|reason| {
-            ConfigError::invalid(format_args!("cannot use the CA for etcd clients: {reason}"))
+            ConfigError::invalid(format_args!("cannot use the CAs or revocation lists for etcd clients: {reason}; a CA needs an X.509 \
+ version 3 certificate, and a list needs version 2 with a CRL number"))
         })?;
         let server = self.server(verifier.clone(), provider).map_err(|reason| {
             ConfigError::invalid(format_args!(

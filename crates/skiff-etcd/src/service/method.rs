@@ -115,6 +115,7 @@ pub(crate) fn explain_unsupported(path: &str) -> Option<&'static str> {
         ("/maintenance/downgrade", DOWNGRADE),
         ("/etcdserverpb.KV/RangeStream", "skiff: RangeStream is not supported; page with Range"),
         ("/v2/", "skiff: the v2 API is not supported; use v3"),
+        ("/metrics", "skiff: metrics are served on the `--metrics` address"),
         ("/raft", PEERS),
         ("/members", PEERS),
     ];

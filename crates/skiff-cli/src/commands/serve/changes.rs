@@ -1,6 +1,6 @@
 //! Turns successive statuses of a node into lines that describe the changes.
 
-use skiff::Status;
+use skiff::{Snapshots, Status};
 
 /// The state that was last reported.
 #[derive(Debug, Default)]
@@ -37,7 +37,10 @@ impl ChangeTracker {
     fn diff_waiting(&mut self, status: &Status, lines: &mut Vec<String>) {
         if status.waiting_for != self.waiting_for {
             let new = status.waiting_for.iter().filter(|reason| !self.waiting_for.contains(reason));
-            lines.extend(new.map(|reason| format!("waiting: {reason}")));
+            lines.extend(new.map(|reason| match reason.contains(skiff_etcd::Store::CODEC) {
+                true => format!("waiting: {reason}; set --etcd on all nodes or on none"),
+                false => format!("waiting: {reason}"),
+            }));
             self.waiting_for.clone_from(&status.waiting_for);
         }
     }

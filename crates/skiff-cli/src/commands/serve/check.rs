@@ -28,6 +28,13 @@ pub(super) fn load_tls(config: &Config) -> Result<Option<Tls>, Failure> {
 /// Checks the options against each other and against the certificate.
 pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Failure> {
     let args = &config.args;
+    if let Some(etcd) = args.etcd.etcd.as_ref().filter(|address| address.port() != 0)
+        && (*etcd == args.listen || Some(etcd) == args.metrics.as_ref())
+    {
+        return Err(Failure::usage(format!(
+            "--etcd needs its own port, but {etcd} is also that of --listen or --metrics"
+        )));
+    }
     if args.engine == Engine::Redb && args.etcd.etcd.is_some() {
         return Err(Failure::usage("--etcd keeps its state in memory; remove --engine redb"));
     }

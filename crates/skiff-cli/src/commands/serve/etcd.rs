@@ -26,13 +26,13 @@ pub(crate) struct EtcdArgs {
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
     etcd_quota: Option<u64>,
     /// Compact automatically, keeping this many revisions. Default: only clients compact
-    #[arg(long, conflicts_with = "etcd_keep_history", value_name = "COUNT")]
+    #[arg(long, conflicts_with = "etcd_keep_history", value_parser = parse_revisions, value_name = "COUNT")]
     etcd_keep_revisions: Option<u64>,
     /// Compact automatically, keeping the revisions of this much time, as in 1h
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     etcd_keep_history: Option<Duration>,
     /// Interval of progress notifications on idle watches. Default: 10m
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     etcd_progress_interval: Option<Duration>,
     /// After each restore or recovery, add this to the revision and compact to it, so that clients
     /// discard their caches. Use 1000000000 for Kubernetes
@@ -66,13 +66,59 @@ enum AnonymousRole {
     Admin,
 }
 
+/// etcd's flags, and the options that take their place.
+const COUNTERPARTS: &[(&str, &str)] = &[
+    ("advertise-client-urls", "etcd-advertise"),
+    ("auto-compaction-mode", "etcd-keep-revisions"),
+    ("auto-compaction-retention", "etcd-keep-history"),
+    ("client-cert-auth", "trusted-ca-file"),
+    ("election-timeout", "min-election-timeout-ms"),
+    ("experimental-watch-progress-notify-interval", "etcd-progress-interval"),
+    ("heartbeat-interval", "heartbeat-ms"),
+    ("initial-advertise-peer-urls", "advertise"),
+    ("initial-cluster", "peers"),
+    ("initial-cluster-token", "cluster"),
+    ("listen-client-urls", "etcd"),
+    ("listen-metrics-urls", "metrics"),
+    ("listen-peer-urls", "listen"),
+    ("log-level", "log"),
+    ("name", "id"),
+    ("peer-cert-file", "tls"),
+    ("peer-key-file", "tls"),
+    ("peer-trusted-ca-file", "tls"),
+    ("quota-backend-bytes", "etcd-quota"),
+    ("snapshot-count", "snapshot-after"),
+];
+
+/// The option that replaces one of etcd's. Both are without the leading dashes.
+pub(crate) fn counterpart(flag: &str) -> Option<&'static str> {
+    COUNTERPARTS.iter().find(|(etcd, _)| *etcd == flag).map(|(_, own)| *own)
+}
+
+/// Requires a unit: etcd reads a plain number as hours, and other options read it as seconds.
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    match text.trim() {
+        number if number.parse::<f64>().is_ok() => {
+            Err(format!("the unit is missing, as in {number}h or {number}m"))
+        }
+        text => duration::parse(text),
+    }
+}
+
+fn parse_revisions(text: &str) -> Result<u64, &'static str> {
+    text.trim()
+        .parse()
+        .map_err(|_| "expected a whole number; for a duration, use --etcd-keep-history")
+}
+
 fn parse_listen(text: &str) -> Result<Address, String> {
     match text.trim().split_once("://") {
         Some(("http" | "https", address)) => Err(format!(
             "give the address without a scheme, as in {}; TLS is on with --tls or --cert-file",
             address.trim_end_matches('/').escape_debug()
         )),
-        _ => Address::listen(text).map_err(|error| error.to_string()),
+        // The general error suggests the port of `--listen`.
+        _ => Address::listen(text).map_err(|error| error.to_string().replace(":7001", ":2379")),
     }
 }
 

@@ -1,0 +1,218 @@
+//! `skiff serve --etcd` with the other commands. The tests write and read through curl.
+
+mod tls;
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::TcpStream,
+    path::{Path, PathBuf},
+    process::{Command, Output},
+    thread,
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::common::{Cluster, PATIENCE, Server, command, finish, free_address, path, said};
+
+/// The key `k`, and a put of the value `v` to it.
+const KEY: &str = r#"{"key":"aw=="}"#;
+const PUT: &str = r#"{"key":"aw==","value":"dg=="}"#;
+
+/// The response of the gateway; `None` if the connection fails.
+fn curl(url: &str, method: &str, body: &str, options: &[String]) -> Option<Value> {
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--noproxy", "*", "--data", body])
+        .args(options)
+        .arg(format!("{url}/v3/{method}"));
+    serde_json::from_slice(&finish(curl).stdout).ok()
+}
+
+fn until<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        if let Some(result) = attempt() {
+            return result;
+        }
+        assert!(Instant::now() < deadline, "the condition did not come true");
+        thread::park_timeout(Duration::from_millis(50));
+    }
+}
+
+/// Repeats a call until it succeeds.
+fn call(url: &str, method: &str, body: &str) -> Value {
+    until(|| curl(url, method, body, &[]).filter(|response| response.get("header").is_some()))
+}
+
+fn url_of(server: &mut Server) -> String {
+    server.hear("serving etcd clients at ").rsplit(' ').next().unwrap().to_owned()
+}
+
+/// A directory in which commands run, and the address of its one node.
+struct Site {
+    dir: TempDir,
+    address: String,
+}
+
+impl Site {
+    fn new() -> Self {
+        Self { dir: tempfile::tempdir().unwrap(), address: free_address() }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = command(&line.split(' ').collect::<Vec<_>>());
+        command.current_dir(&self.dir);
+        command
+    }
+
+    fn run(&self, line: &str) -> Output {
+        finish(self.command(line))
+    }
+
+    #[track_caller]
+    fn ok(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert!(output.status.success(), "{line}: {}", said(&output));
+        said(&output)
+    }
+
+    #[track_caller]
+    fn fails(&self, line: &str, code: i32, text: &str) {
+        let output = self.run(line);
+        let is_expected = output.status.code() == Some(code) && said(&output).contains(text);
+        assert!(is_expected, "{line}: {}: {}", output.status, said(&output));
+    }
+
+    fn serve(&self, options: &str) -> (Server, String) {
+        let line = format!("serve --listen {} --etcd 127.0.0.1:0 {options}", self.address);
+        let mut server = Server::spawn(self.command(&line));
+        let url = url_of(&mut server);
+        (server, url)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+}
+
+fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let files = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    files.map(|file| (file.clone(), fs::read(file).unwrap())).collect()
+}
+
+#[test]
+fn a_directory_of_the_other_state_machine_is_refused_unchanged() {
+    let site = Site::new();
+    site.ok("init --data-dir kv");
+    assert!(site.ok("init --data-dir etcd --etcd").contains("--etcd CLIENT_ADDRESS"));
+    for (dir, option, remedy) in
+        [("kv", " --etcd 127.0.0.1:0", "remove --etcd"), ("etcd", "", "add --etcd")]
+    {
+        let before = contents(&site.path(dir));
+        site.fails(&format!("serve --listen 127.0.0.1:0 --data-dir {dir}{option}"), 1, remedy);
+        assert!(contents(&site.path(dir)) == before, "{dir} was changed");
+    }
+    let (_server, url) = site.serve("--data-dir etcd");
+    assert_eq!(call(&url, "kv/put", PUT)["header"]["revision"], "2");
+    for line in ["put k v", "get k"] {
+        site.fails(&format!("{line} --timeout 15s --nodes {}", site.address), 1, "etcdctl");
+    }
+}
+
+#[test]
+fn mistakes_in_the_options_are_explained() {
+    let site = Site::new();
+    for (options, code, text) in [
+        ("--dev --etcd http://127.0.0.1:2379", 2, "as in 127.0.0.1:2379"),
+        ("--dev --listen-client-urls http://127.0.0.1:2379", 2, "'--etcd'"),
+        ("--dev --etcd 127.0.0.1:0 --etcd-keep-history 1", 2, "the unit is missing, as in 1h"),
+        ("--dev --etcd 127.0.0.1:7001", 2, "its own port"),
+        ("--dev --etcd-quota 1GiB", 2, "--etcd-quota requires --etcd"),
+        ("--dev --etcd 127.0.0.1:0 --etcd-quota 100", 2, "the unit is missing"),
+        ("--dev --etcd 127.0.0.1:0 --cert-file a --key-file b", 2, "cannot read a"),
+        ("--data-dir d --bootstrap --etcd 127.0.0.1:0 --engine redb", 2, "remove --engine redb"),
+        ("--data-dir d --etcd 127.0.0.1:0", 2, "skiff init --etcd"),
+        ("--dev --etcd 0.0.0.0:0", 6, "--insecure"),
+    ] {
+        site.fails(&format!("serve --check-config {options}"), code, text);
+    }
+    assert!(contents(site.dir.path()).is_empty());
+}
+
+#[test]
+fn a_cluster_is_inspected_changed_backed_up_and_recovered() {
+    let (mut cluster, site) = (Cluster::new(), Site::new());
+    (0..3).for_each(|node| cluster.start_with(node, &["--etcd", "127.0.0.1:0"]));
+    let urls: Vec<String> = cluster.servers.iter_mut().flatten().map(url_of).collect();
+    call(&urls[0], "kv/put", PUT);
+    let stored: Vec<Value> =
+        urls.iter().map(|url| call(url, "kv/range", KEY)["kvs"].clone()).collect();
+    assert!(stored[0][0]["value"] == "dg==" && stored.iter().all(|kvs| *kvs == stored[0]));
+
+    cluster.run_until(&["status"], "n2");
+    until(|| cluster.run(&["doctor"]).status.success().then_some(()));
+    until(|| cluster.run(&["compare"]).status.success().then_some(()));
+    until(|| cluster.run(&["backup", path(&site.path("online"))]).status.success().then_some(()));
+    until(|| cluster.run(&["member", "demote", "n2"]).status.success().then_some(()));
+    let members = call(&urls[0], "cluster/member/list", r#"{"linearizable":true}"#);
+    assert_eq!(members["members"][2]["isLearner"], true, "{members}");
+    assert_eq!(members["members"][1]["clientURLs"][0], urls[1]);
+
+    (0..3).for_each(|node| cluster.kill(node));
+    let survivor = cluster.dir(0);
+    site.ok(&format!("backup offline --data-dir {}", path(&survivor)));
+    for name in ["online", "offline"] {
+        let steps = site.ok(&format!("restore {name} --data-dir {name}.d --id r"));
+        assert!(steps.contains("--etcd-restore-bump"), "{steps}");
+    }
+    assert!(
+        site.ok(&format!("recover {} --yes", path(&survivor))).contains("--etcd CLIENT_ADDRESS")
+    );
+    for dir in ["online.d", "offline.d", path(&survivor)] {
+        let (_server, url) = site.serve(&format!("--data-dir {dir} --etcd-restore-bump 1000"));
+        let found = call(&url, "kv/range", KEY);
+        assert_eq!(found["kvs"], stored[0]);
+        assert!(found["header"]["revision"].as_str().unwrap().parse::<u64>().unwrap() > 1000);
+    }
+}
+
+#[test]
+fn a_reached_quota_shows_in_the_log_and_the_metrics() {
+    let metrics = free_address();
+    let site = Site::new();
+    let (mut server, url) = site.serve(&format!("--dev --etcd-quota 300B --metrics {metrics}"));
+    call(&url, "kv/put", PUT);
+    assert_eq!(curl(&url, "kv/put", PUT, &[]).unwrap()["code"], 8);
+    server.hear("the etcd quota is reached");
+    let mut scrape = Command::new("curl");
+    scrape.args(["--silent", "--noproxy", "*", &format!("http://{metrics}/metrics")]);
+    let text = said(&finish(scrape));
+    for (name, value) in [("used_bytes", " 194"), ("quota_bytes", " 300"), ("revision", " 2")] {
+        let is_sample =
+            |line: &str| line.starts_with(&format!("skiff_etcd_{name}{{")) && line.ends_with(value);
+        assert!(text.lines().any(is_sample), "{name}: {text}");
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn idle_connections_take_neither_the_logs_files_nor_a_clients_place() {
+    let (site, mut limited) = (Site::new(), Command::new("sh"));
+    let line = "serve --data-dir d --bootstrap --listen 127.0.0.1:0 --etcd 127.0.0.1:0";
+    limited.args([
+        "-c",
+        &format!("ulimit -n 256 && exec \"$0\" {line}"),
+        env!("CARGO_BIN_EXE_skiff"),
+    ]);
+    limited.current_dir(&site.dir);
+    let mut server = Server::spawn(limited);
+    let url = url_of(&mut server);
+    let address = url.strip_prefix("http://").unwrap();
+    let _idle: Vec<TcpStream> = (0..300).map(|_| TcpStream::connect(address).unwrap()).collect();
+    assert!(
+        curl(&url, "kv/put", PUT, &[]).is_some_and(|response| response.get("header").is_some())
+    );
+    assert!(server.all_said().iter().all(|line| !line.contains("open files")));
+}

@@ -1,0 +1,123 @@
+//! TLS and roles on the etcd port.
+
+use std::fs;
+
+use super::{KEY, PUT, Site, call, curl, until};
+use crate::common::path;
+
+const DENIED: i64 = 7;
+
+impl Site {
+    /// Issues certificates for the node `a` and for the clients `read`, `write` and `admin`.
+    fn with_certificates() -> Self {
+        let site = Self::new();
+        site.ok("cert init certs --nodes a");
+        site.ok("cert renew certs a --host 127.0.0.1");
+        for role in ["read", "write"] {
+            site.ok(&format!("cert add certs --role {role} {role}"));
+        }
+        // This creates the revocation lists.
+        site.ok("cert add certs --role read former");
+        site.ok("cert revoke certs former");
+        site
+    }
+
+    /// The gRPC code of a call with the certificate in `holder`; `None` if the connection fails.
+    fn code(&self, url: &str, holder: Option<&str>, method: &str, body: &str) -> Option<i64> {
+        let option =
+            |flag: &str, file: String| [flag.to_owned(), path(&self.path(&file)).to_owned()];
+        let mut options = option("--cacert", "certs/a/ca.crt".into()).to_vec();
+        if let Some(dir) = holder {
+            options.extend(option("--cert", format!("{dir}/tls.crt")));
+            options.extend(option("--key", format!("{dir}/tls.key")));
+        }
+        Some(curl(url, method, body, &options)?["code"].as_i64().unwrap_or(0))
+    }
+
+    /// Revokes the client `write`, and waits until the server refuses it.
+    fn revoke_writer(&self, url: &str) {
+        fs::create_dir(self.path("kept")).unwrap();
+        for file in ["tls.crt", "tls.key"] {
+            fs::copy(self.path("certs/write").join(file), self.path("kept").join(file)).unwrap();
+        }
+        until(|| (self.code(url, Some("kept"), "kv/put", PUT) == Some(0)).then_some(()));
+        self.ok("cert revoke certs write");
+        until(|| self.code(url, Some("kept"), "kv/put", PUT).is_none().then_some(()));
+        assert_eq!(self.code(url, Some("certs/read"), "kv/range", KEY), Some(0));
+    }
+}
+
+#[test]
+fn each_role_may_make_its_own_calls() {
+    let site = Site::with_certificates();
+    let (mut server, url) = site.serve("--dev --tls certs/a");
+    let (reading, writing) = (
+        format!(r#"{{"success":[{{"request_range":{KEY}}}]}}"#),
+        format!(r#"{{"failure":[{{"request_txn":{{"success":[{{"request_put":{PUT}}}]}}}}]}}"#),
+    );
+    for (least, method, body) in [
+        (0, "kv/range", KEY),
+        (0, "kv/txn", &reading),
+        (0, "maintenance/alarm", "{}"),
+        (1, "kv/put", PUT),
+        (1, "kv/txn", &writing),
+        (1, "lease/grant", "{}"),
+        (2, "maintenance/alarm", r#"{"action":"DEACTIVATE"}"#),
+        (2, "maintenance/defragment", "{}"),
+    ] {
+        for (rank, holder) in ["certs/read", "certs/write", "certs/admin"].into_iter().enumerate() {
+            let expected = if rank < least { DENIED } else { 0 };
+            assert_eq!(
+                site.code(&url, Some(holder), method, body),
+                Some(expected),
+                "{holder} {method}"
+            );
+        }
+    }
+    server.hear("skiff://skiff/admin/");
+
+    site.ok("cert init other --nodes a");
+    assert_eq!(site.code(&url, Some("other/admin"), "kv/range", KEY), None);
+    assert_eq!(site.code(&url, None, "kv/range", KEY), None);
+    assert_eq!(site.code(&url.replace("https", "http"), None, "kv/range", KEY), None);
+    site.revoke_writer(&url);
+}
+
+#[test]
+fn etcds_own_flags_work_and_keep_revocation() {
+    let files = "--cert-file certs/a/tls.crt --key-file certs/a/tls.key";
+    for trust in ["--tls certs/a", "--client-crl-file certs/ca/crl.pem"] {
+        let site = Site::with_certificates();
+        let options =
+            format!("--dev {files} --trusted-ca-file certs/a/ca.crt {trust} --etcd-anonymous read");
+        let (_server, url) = site.serve(&options);
+        assert_eq!(site.code(&url, None, "kv/range", KEY), Some(0));
+        assert_eq!(site.code(&url, None, "kv/put", PUT), Some(DENIED));
+        site.revoke_writer(&url);
+    }
+    let site = Site::with_certificates();
+    let (_server, url) = site.serve(&format!("--dev {files}"));
+    assert_eq!(site.code(&url, None, "kv/put", PUT), Some(0));
+    site.fails(
+        "serve --dev --check-config --etcd 127.0.0.1:0 --cert-file certs/a/tls.crt --key-file certs/read/tls.key",
+        2,
+        "belongs to the first certificate",
+    );
+}
+
+#[test]
+fn plaintext_ends_with_the_migration() {
+    let site = Site::with_certificates();
+    fs::write(site.path("certs/a/mode"), "dial").unwrap();
+    let (_server, plain) = site.serve("--dev --tls certs/a");
+    assert_eq!(call(&plain, "cluster/member/list", "")["members"][0]["clientURLs"][0], plain);
+    fs::remove_file(site.path("certs/a/mode")).unwrap();
+    until(|| curl(&plain, "kv/range", KEY, &[]).is_none().then_some(()));
+
+    let url = plain.replace("http", "https");
+    let file =
+        |flag, name| [String::from(flag), path(&site.path("certs/read").join(name)).to_owned()];
+    let options = [file("--cacert", "ca.crt"), file("--cert", "tls.crt"), file("--key", "tls.key")];
+    let members = || curl(&url, "cluster/member/list", "", options.as_flattened());
+    until(|| members().filter(|list| list["members"][0]["clientURLs"][0] == url));
+}
