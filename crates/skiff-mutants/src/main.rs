@@ -21,7 +21,25 @@ const TEST: &str = "test --package skiff-cli --package skiff-sim --no-fail-fast 
                     --test explore_mutants --test crash_points_mutants --test leases";
 
 /// The program links these crates, but a simulation spends no time in them.
-const UNOPTIMISED: [&str; 5] = ["skiff", "skiff-cli", "skiff-kv", "skiff-redb", "skiff-tcp"];
+const UNOPTIMISED: &[&str] = &[
+    "h2",
+    "hyper",
+    "hyper-util",
+    "prost-reflect",
+    "redb",
+    "rustls",
+    "rustls-webpki",
+    "skiff",
+    "skiff-cli",
+    "skiff-etcd",
+    "skiff-kv",
+    "skiff-redb",
+    "skiff-tcp",
+    "tokio",
+    "tonic",
+    "tracing-subscriber",
+    "x509-parser",
+];
 
 fn main() -> ExitCode {
     run().unwrap_or_else(|error| {

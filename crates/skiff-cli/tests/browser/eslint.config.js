@@ -7,6 +7,8 @@ export default [
   js.configs.recommended,
   { rules: { eqeqeq: 'error', 'no-var': 'error', 'prefer-const': 'error' } },
   { files: ['src/**/*.js'], languageOptions: { globals: globals.browser } },
+  // The client of compat/etcd, which .ci/etcd checks.
+  { files: ['smoke/*.cjs'], languageOptions: { globals: globals.node } },
   // Some functions of the tests run in the browser.
   { files: ['tests/**/*.js'], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
 ];
