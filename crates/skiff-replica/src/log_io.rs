@@ -1,6 +1,7 @@
-//! Tracks the log's reads and writes in flight, its free space, and its growth.
+//! Tracks the log's reads and writes in flight, its free space, its growth and its latency.
 
 mod lag;
+mod latency;
 mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skiff_core::{Entry, Index, Instant, LoadId, Position, Write, WriteId};
 use skiff_storage::Room;
 
-pub(crate) use self::{lag::Growth, space::Space};
+pub(crate) use self::{lag::Growth, latency::Latency, space::Space};
 use crate::{error::ReplicaError, event::Event, local::Local};
 
 #[derive(Debug)]
@@ -19,6 +20,7 @@ pub(crate) struct LogIo {
     failed_reads: BTreeSet<Index>,
     space: Space,
     growth: Growth,
+    latency: Latency,
     /// The store's reason for the last failed write.
     write_error: Option<String>,
 }
@@ -30,6 +32,7 @@ impl LogIo {
             failed_reads: BTreeSet::new(),
             space: Space::default(),
             growth: Growth::new(last),
+            latency: Latency::default(),
             write_error: None,
         }
     }
@@ -42,6 +45,10 @@ impl LogIo {
         &self.growth
     }
 
+    pub(crate) const fn latency(&self) -> &Latency {
+        &self.latency
+    }
+
     /// The leader appended a command of this size.
     pub(crate) const fn appended(&mut self, size: usize) {
         self.space.append(size);
@@ -50,10 +57,12 @@ impl LogIo {
     /// Records a write to a log that ends at `last`. Returns the bytes of padding that it takes.
     pub(crate) fn write_started(&mut self, write: &Write, last: Position, now: Instant) -> u64 {
         self.growth.record(write, now);
+        self.latency.write_started(now);
         self.space.submit(&write.entries, write.entries.last().map(Entry::position) == Some(last))
     }
 
     pub(crate) fn write_done(&mut self, local: &mut Local) {
+        self.latency.write_done(local.now);
         self.space.written().into_iter().for_each(|event| local.emit(event));
     }
 

@@ -17,6 +17,11 @@ const DOUBLINGS_MAX: u32 = 6;
 /// with a slow disk steps down sooner.
 const LASTING_TIMEOUTS: u64 = 20;
 
+/// The target of a transfer must fit this many log writes into `max_election_timeout`: the one in
+/// flight, the remaining entries, and its vote. After that time the leader appends entries again,
+/// so the target's election deposes the leader but fails.
+const TRANSFER_WRITES: u64 = 3;
+
 /// This node's recent transfers to one process.
 #[derive(Clone, Copy, Debug)]
 struct Attempts {
@@ -80,8 +85,8 @@ impl Placement {
     }
 }
 
-/// Whether this node could serve as the leader: its state machine keeps up, it can write, and it
-/// reaches a quorum.
+/// Whether this node could serve as the leader: its state machine keeps up, it can write fast
+/// enough to complete a transfer, and it reaches a quorum.
 pub(crate) fn is_fit(member: &Member, cx: &Context) -> bool {
     let (now, silence) = (cx.local.now, cx.local.timeouts.peer_silence);
     let is_reached = |id| {
@@ -90,5 +95,6 @@ pub(crate) fn is_fit(member: &Member, cx: &Context) -> bool {
     };
     member.is_current_within(silence, now)
         && cx.space().refuses(0).is_none()
+        && cx.log.latency().sustained() <= cx.local.timeouts.election / TRANSFER_WRITES
         && member.raft.membership().has_quorum(is_reached)
 }

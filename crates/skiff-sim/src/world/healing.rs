@@ -213,18 +213,29 @@ impl World<'_, '_> {
             return Ok(());
         }
         let leader = self.leader().unwrap_or_default();
-        if self.is_outranked(leader) {
+        if self.is_outranked(leader) && !self.are_priorities_withdrawn() {
             self.await_placement()?;
         } else if !self.begin_timer_trial(leader)? {
-            self.coverage.leaders_placed += u64::from(self.plan.knobs.has(Feature::Priorities));
+            let is_placed = self.plan.knobs.has(Feature::Priorities) && !self.is_outranked(leader);
+            self.coverage.leaders_placed += u64::from(is_placed);
             self.settle(leader);
         }
         self.queue.push(self.now + EVERY, 0, 0, Event::Probe);
         Ok(())
     }
 
+    /// Whether all disks are too slow for a transfer, and every node has had time to report that.
+    fn are_priorities_withdrawn(&self) -> bool {
+        let is_due = |since| self.now > since + self.withdrawal_patience();
+        self.are_disks_unfit() && self.healing.outranked_since.is_some_and(is_due)
+    }
+
     /// The cluster is healthy, but leadership has yet to move to a higher priority.
     fn await_placement(&mut self) -> Step {
+        if self.are_disks_unfit() && self.healing.outranked_since.is_none() {
+            // A second command gives every node its second slow write.
+            self.healing.command = None;
+        }
         let since = *self.healing.outranked_since.get_or_insert(self.now);
         if self.now > since + self.placement_patience() {
             let text = format!(

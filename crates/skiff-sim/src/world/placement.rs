@@ -6,8 +6,8 @@ use skiff_replica::{
     transport::Ask,
 };
 
-use super::{Step, World};
-use crate::plan::SECOND;
+use super::{Step, World, healing::TIMEOUT};
+use crate::plan::{Ailment, SECOND};
 
 /// A request to demote a member.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +70,18 @@ impl World<'_, '_> {
         let priority = |node: usize| self.settings[node].policy.priority;
         let mut voters = self.healing.left.iter().filter(|node| self.has_a_vote(leader, **node));
         voters.any(|node| priority(*node) > priority(leader))
+    }
+
+    /// Whether every log write takes over a third of `max_election_timeout`. A node withdraws its
+    /// priority after two such writes.
+    pub(super) const fn are_disks_unfit(&self) -> bool {
+        matches!(self.healing.ailment, Ailment::SlowDisks(each) if each > TIMEOUT / 3)
+    }
+
+    /// The time for unfit voters to write one more command and withdraw their priorities, and for
+    /// a transfer that started before to end.
+    pub(super) const fn withdrawal_patience(&self) -> u64 {
+        self.probe_patience() + 2 * TIMEOUT
     }
 
     /// The time for leadership to reach the highest priority. A leader's wait doubles after

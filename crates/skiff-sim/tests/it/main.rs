@@ -17,6 +17,7 @@ mod invitations;
 mod linearizability;
 mod mutants;
 mod pitfalls;
+mod placement;
 mod scenarios;
 mod slips;
 mod users;

@@ -1,0 +1,45 @@
+//! Measures how long the log's writes take to become durable.
+
+use skiff_core::Instant;
+
+/// The durations of the latest writes. The core has at most one write in flight.
+#[derive(Debug, Default)]
+pub(crate) struct Latency {
+    started_at: Option<Instant>,
+    /// In nanoseconds, newest first. Zero until that many writes have completed.
+    latest: [u64; 2],
+}
+
+impl Latency {
+    pub(super) const fn write_started(&mut self, now: Instant) {
+        self.started_at = Some(now);
+    }
+
+    pub(super) fn write_done(&mut self, now: Instant) {
+        if let Some(at) = self.started_at.take() {
+            self.latest = [now.since(at), self.latest[0]];
+        }
+    }
+
+    /// The shorter of the last two writes, in nanoseconds, so that one outlier does not count. It
+    /// does not expire: an idle disk is no faster than it was.
+    pub(crate) fn sustained(&self) -> u64 {
+        self.latest[0].min(self.latest[1])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_takes_two_slow_writes_to_raise_and_one_fast_write_to_lower() {
+        let (mut latency, mut now) = (Latency::default(), Instant(0));
+        for (duration, sustained) in [(90, 0), (1, 1), (80, 1), (70, 70), (95, 70), (2, 2)] {
+            latency.write_started(now);
+            latency.write_done(now.after(duration));
+            assert_eq!(latency.sustained(), sustained, "after a write of {duration}");
+            now = now.after(1_000);
+        }
+    }
+}
