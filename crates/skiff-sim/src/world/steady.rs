@@ -179,6 +179,16 @@ impl World<'_, '_> {
             );
             return Err(self.failure("liveness", text));
         }
+        if leader == Some(steady.leader)
+            && self.is_outranked(steady.leader)
+            && !self.are_disks_unfit()
+        {
+            // A learner with a higher priority was promoted. Leadership must move to it, and then
+            // stay for the whole period.
+            self.healing.begin_again(self.now);
+            self.queue.push(self.now + super::healing::EVERY, 0, 0, Event::Probe);
+            return Ok(());
+        }
         self.look_at_overdue_timer(leader.unwrap_or(steady.leader))?;
         if self.now >= steady.until {
             let changed = leader != Some(steady.leader) || term != steady.term;
