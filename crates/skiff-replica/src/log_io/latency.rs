@@ -8,6 +8,7 @@ pub(crate) struct Latency {
     started_at: Option<Instant>,
     /// In nanoseconds, newest first. Zero until that many writes have completed.
     latest: [u64; 2],
+    done_at: Option<Instant>,
 }
 
 impl Latency {
@@ -18,13 +19,15 @@ impl Latency {
     pub(super) fn write_done(&mut self, now: Instant) {
         if let Some(at) = self.started_at.take() {
             self.latest = [now.since(at), self.latest[0]];
+            self.done_at = Some(now);
         }
     }
 
     /// The shorter of the last two writes, in nanoseconds, so that one outlier does not count. It
-    /// does not expire: an idle disk is no faster than it was.
-    pub(crate) fn sustained(&self) -> u64 {
-        self.latest[0].min(self.latest[1])
+    /// is zero once the log has been idle for `max_age`, because the disk may have recovered.
+    pub(crate) fn sustained(&self, now: Instant, max_age: u64) -> u64 {
+        let is_recent = self.done_at.is_some_and(|at| now.since(at) < max_age);
+        if is_recent || self.started_at.is_some() { self.latest[0].min(self.latest[1]) } else { 0 }
     }
 }
 
@@ -38,7 +41,12 @@ mod tests {
         for (duration, sustained) in [(90, 0), (1, 1), (80, 1), (70, 70), (95, 70), (2, 2)] {
             latency.write_started(now);
             latency.write_done(now.after(duration));
-            assert_eq!(latency.sustained(), sustained, "after a write of {duration}");
+            assert_eq!(
+                latency.sustained(now.after(999), 1_000),
+                sustained,
+                "after a write of {duration}"
+            );
+            assert_eq!(latency.sustained(now.after(duration + 1_000), 1_000), 0, "when idle");
             now = now.after(1_000);
         }
     }

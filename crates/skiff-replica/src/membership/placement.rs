@@ -22,6 +22,9 @@ const LASTING_TIMEOUTS: u64 = 20;
 /// so the target's election deposes the leader but fails.
 const TRANSFER_WRITES: u64 = 3;
 
+/// An idle node forgets its slow writes after this many times `max_election_timeout`.
+const LATENCY_TIMEOUTS: u64 = 20;
+
 /// This node's recent transfers to one process.
 #[derive(Clone, Copy, Debug)]
 struct Attempts {
@@ -89,12 +92,14 @@ impl Placement {
 /// enough to complete a transfer, and it reaches a quorum.
 pub(crate) fn is_fit(member: &Member, cx: &Context) -> bool {
     let (now, silence) = (cx.local.now, cx.local.timeouts.peer_silence);
+    let timeout = cx.local.timeouts.election;
+    let latency = cx.log.latency().sustained(now, timeout.saturating_mul(LATENCY_TIMEOUTS));
     let is_reached = |id| {
         id == cx.local.id()
             || cx.links().of_node(id).any(|(_, link)| now.since(link.heard_at) < silence)
     };
     member.is_current_within(silence, now)
         && cx.space().refuses(0).is_none()
-        && cx.log.latency().sustained() <= cx.local.timeouts.election / TRANSFER_WRITES
+        && latency <= timeout / TRANSFER_WRITES
         && member.raft.membership().has_quorum(is_reached)
 }
