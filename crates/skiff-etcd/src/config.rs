@@ -31,7 +31,8 @@ pub struct Config {
     pub insecure: bool,
     /// The node's credentials. Clients then need a certificate of the cluster, and have its role.
     pub tls: Option<Tls>,
-    /// A PEM certificate chain to present instead of the node's. Needs [`key_file`](Self::key_file).
+    /// A PEM certificate chain to present instead of the node's. Needs
+    /// [`key_file`](Self::key_file).
     pub cert_file: Option<PathBuf>,
     /// The private key of [`cert_file`](Self::cert_file).
     pub key_file: Option<PathBuf>,

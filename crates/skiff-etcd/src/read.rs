@@ -158,7 +158,8 @@ impl<'a> Reader<'a> {
         Ok(DeleteRangeResponse { header: header(replay.revision), deleted, prev_kvs })
     }
 
-    /// Moves past `count` changes, and returns the records that they superseded if `wants_previous`.
+    /// Moves past `count` changes, and returns the records that they superseded if
+    /// `wants_previous`.
     fn step(
         &mut self,
         replay: &mut Replay<'_>,

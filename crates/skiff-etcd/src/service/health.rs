@@ -75,7 +75,8 @@ impl Health {
 }
 
 impl Service {
-    /// Probes the node. The error is the reason in etcd's words. `ignores` receives an alarm's name.
+    /// Probes the node. The error is the reason in etcd's words. `ignores` receives an alarm's
+    /// name.
     pub(crate) async fn probe(
         &self,
         is_serializable: bool,

@@ -69,9 +69,9 @@ impl Renewals {
     }
 }
 
-/// Renews leases in one command. Unlike any other command, it is repeated if its outcome is unknown:
-/// a second renewal only makes a lease end later, while waiting for a hung leader would let the new
-/// leader end it.
+/// Renews leases in one command. Unlike any other command, it is repeated if its outcome is
+/// unknown: a second renewal only makes a lease end later, while waiting for a hung leader would
+/// let the new leader end it.
 async fn renew_all(backend: &Backend, leases: &[i64]) -> Result<Outcome, Error> {
     let attempts = async {
         loop {

@@ -100,7 +100,8 @@ impl Method {
     }
 }
 
-/// Explains why nothing is served at a gRPC or gateway path. `None` if etcd has no such path either.
+/// Explains why nothing is served at a gRPC or gateway path. `None` if etcd has no such path
+/// either.
 pub(crate) fn explain_unsupported(path: &str) -> Option<&'static str> {
     const MEMBERS: &str = "skiff: members are added and changed with `skiff member`";
     const AUTH: &str = "skiff: etcd's users and roles are not supported; use client certificates";

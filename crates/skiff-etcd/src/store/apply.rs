@@ -16,7 +16,8 @@ use crate::{
 
 /// In seconds.
 const TTL_MIN: i64 = 2;
-/// A tick releases this many changes, and ends leases until it has removed this many leases and keys.
+/// A tick releases this many changes, and ends leases until it has removed this many leases and
+/// keys.
 const TICK_WORK: u64 = 2048;
 /// Compacted history stays in memory for this long. Nodes read their responses and watch events
 /// from it just after they apply a command, and a compaction may follow in the same batch.

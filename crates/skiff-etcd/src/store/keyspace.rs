@@ -70,8 +70,8 @@ impl Keyspace {
         self.live_checksum
     }
 
-    /// Visits the keys in `range` in order, as they were at `position`. Yields `None` for a key that
-    /// exists only at other positions, so that the caller can count the work.
+    /// Visits the keys in `range` in order, as they were at `position`. Yields `None` for a key
+    /// that exists only at other positions, so that the caller can count the work.
     pub(crate) fn scan<'a>(
         &'a self,
         range: KeyRange<'_>,

@@ -86,8 +86,13 @@ fn each_role_may_make_its_own_calls() {
 #[test]
 fn etcds_own_flags_work_and_keep_revocation() {
     let files = "--cert-file certs/a/tls.crt --key-file certs/a/tls.key";
-    for trust in ["--tls certs/a", "--client-crl-file certs/ca/crl.pem"] {
+    // The credentials in `stale` have an older list of the same CA.
+    for trust in ["--tls certs/a", "--tls stale --client-crl-file certs/ca/crl.pem"] {
         let site = Site::with_certificates();
+        fs::create_dir(site.path("stale")).unwrap();
+        for file in ["ca.crt", "crl.pem", "tls.crt", "tls.key"] {
+            fs::copy(site.path("certs/a").join(file), site.path("stale").join(file)).unwrap();
+        }
         let options =
             format!("--dev {files} --trusted-ca-file certs/a/ca.crt {trust} --etcd-anonymous read");
         let (_server, url) = site.serve(&options);

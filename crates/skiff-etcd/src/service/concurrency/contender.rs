@@ -1,8 +1,9 @@
 //! One Lock or Campaign call, from its put until it wins or withdraws.
 //!
-//! A client may repeat a call on another node, and the first node may learn of the cancellation much
-//! later. Both calls then share a key, and the withdrawal must not delete it from under the other.
-//! So each call puts the key, wins only if its put is the latest, and withdraws only in that case.
+//! A client may repeat a call on another node, and the first node may learn of the cancellation
+//! much later. Both calls then share a key, and the withdrawal must not delete it from under the
+//! other. So each call puts the key, wins only if its put is the latest, and withdraws only in that
+//! case.
 
 use std::{sync::Arc, time::Duration};
 

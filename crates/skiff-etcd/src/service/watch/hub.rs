@@ -80,7 +80,8 @@ impl Hub {
         if newer <= (view.revision, view.compacted, view.history.first()) {
             return;
         }
-        // A snapshot may have replaced the changes, or they may be too many to match on the runtime.
+        // A snapshot may have replaced the changes, or they may be too many to match on the
+        // runtime.
         let is_jump = from < history.first() || history.end() - from > MATCHED_CHANGES_MAX;
         if is_jump {
             for subscriber in subscribers.values_mut() {
