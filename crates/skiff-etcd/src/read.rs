@@ -18,7 +18,7 @@ use crate::{
         ResponseHeader, ResponseOp, TxnRequest, TxnResponse, request_op::Request,
         response_op::Response,
     },
-    store::{Change, Plan, Record, Store, Work},
+    store::{Change, Plan, Record, Store, Work, validate::requests},
 };
 
 /// The most keys and values in one response, in bytes as they count towards the quota.
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
         let succeeded = *replay.branches.next().ok_or(Error::Timeout)?;
         let branch = if succeeded { &txn.success } else { &txn.failure };
         let mut responses = Vec::with_capacity(branch.len());
-        for request in branch.iter().filter_map(|operation| operation.request.as_ref()) {
+        for request in requests(branch) {
             self.spend(1)?;
             let response = match request {
                 Request::RequestRange(range) => {

@@ -126,8 +126,7 @@ impl Server {
         let own = node.address().and_then(|address| Address::dial(&address).ok());
         let named =
             if self.address.ip().is_unspecified() { own } else { Some(self.config.listen.clone()) };
-        let host = named.as_ref().and_then(|address| address.as_str().rsplit_once(':'));
-        let host = host.map_or("localhost", |(host, _)| host);
+        let host = named.as_ref().map_or("localhost", Address::host);
         Ok(vec![format!("{scheme}://{host}:{}", self.address.port())])
     }
 }

@@ -40,7 +40,7 @@ use self::{
 pub(crate) use self::{
     duties::Settings,
     maintenance::VERSION,
-    output::{Format, blocking},
+    output::{FRAME_HEADER, Format, blocking},
 };
 use crate::{
     AUDIT_TARGET, Store,
@@ -239,7 +239,7 @@ impl Service {
             Method::Resign => output.one(self.resign(decode(request)?).await?).await,
             Method::AuthStatus => {
                 let Empty {} = decode(request)?;
-                let header = self.backend.header(self.backend.local().await?.revision());
+                let header = self.backend.local_header().await?;
                 output.one(AuthStatusResponse { header, enabled: false, auth_revision: 1 }).await
             }
             Method::Authenticate => Err(Error::other(

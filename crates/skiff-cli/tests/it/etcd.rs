@@ -7,15 +7,17 @@ use std::{
     fs,
     net::TcpStream,
     path::{Path, PathBuf},
-    process::{Command, Output},
+    process::Command,
     thread,
     time::{Duration, Instant},
 };
 
 use serde_json::Value;
-use tempfile::TempDir;
 
-use crate::common::{Cluster, PATIENCE, Server, command, finish, free_address, path, said};
+use crate::{
+    common::{Cluster, PATIENCE, Server, finish, free_address, path, said},
+    site::Site,
+};
 
 /// The key `k`, and a put of the value `v` to it.
 const KEY: &str = r#"{"key":"aw=="}"#;
@@ -50,34 +52,7 @@ fn url_of(server: &mut Server) -> String {
     server.hear("serving etcd clients at ").rsplit(' ').next().unwrap().to_owned()
 }
 
-/// A directory in which commands run, and the address of its one node.
-struct Site {
-    dir: TempDir,
-    address: String,
-}
-
 impl Site {
-    fn new() -> Self {
-        Self { dir: tempfile::tempdir().unwrap(), address: free_address() }
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = command(&line.split(' ').collect::<Vec<_>>());
-        command.current_dir(&self.dir);
-        command
-    }
-
-    fn run(&self, line: &str) -> Output {
-        finish(self.command(line))
-    }
-
-    #[track_caller]
-    fn ok(&self, line: &str) -> String {
-        let output = self.run(line);
-        assert!(output.status.success(), "{line}: {}", said(&output));
-        said(&output)
-    }
-
     #[track_caller]
     fn fails(&self, line: &str, code: i32, text: &str) {
         let output = self.run(line);
@@ -85,15 +60,11 @@ impl Site {
         assert!(is_expected, "{line}: {}: {}", output.status, said(&output));
     }
 
-    fn serve(&self, options: &str) -> (Server, String) {
+    fn serve_etcd(&self, options: &str) -> (Server, String) {
         let line = format!("serve --listen {} --etcd 127.0.0.1:0 {options}", self.address);
         let mut server = Server::spawn(self.command(&line));
         let url = url_of(&mut server);
         (server, url)
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
     }
 }
 
@@ -114,7 +85,7 @@ fn a_directory_of_the_other_state_machine_is_refused_unchanged() {
         site.fails(&format!("serve --listen 127.0.0.1:0 --data-dir {dir}{option}"), 1, remedy);
         assert!(contents(&site.path(dir)) == before, "{dir} was changed");
     }
-    let (_server, url) = site.serve("--data-dir etcd");
+    let (_server, url) = site.serve_etcd("--data-dir etcd");
     assert_eq!(call(&url, "kv/put", PUT)["header"]["revision"], "2");
     for line in ["put k v", "get k"] {
         site.fails(&format!("{line} --timeout 15s --nodes {}", site.address), 1, "etcdctl");
@@ -171,7 +142,7 @@ fn a_cluster_is_inspected_changed_backed_up_and_recovered() {
         site.ok(&format!("recover {} --yes", path(&survivor))).contains("--etcd CLIENT_ADDRESS")
     );
     for dir in ["online.d", "offline.d", path(&survivor)] {
-        let (_server, url) = site.serve(&format!("--data-dir {dir} --etcd-restore-bump 1000"));
+        let (_server, url) = site.serve_etcd(&format!("--data-dir {dir} --etcd-restore-bump 1000"));
         let found = call(&url, "kv/range", KEY);
         assert_eq!(found["kvs"], stored[0]);
         assert!(found["header"]["revision"].as_str().unwrap().parse::<u64>().unwrap() > 1000);
@@ -182,7 +153,8 @@ fn a_cluster_is_inspected_changed_backed_up_and_recovered() {
 fn a_reached_quota_shows_in_the_log_and_the_metrics() {
     let metrics = free_address();
     let site = Site::new();
-    let (mut server, url) = site.serve(&format!("--dev --etcd-quota 300B --metrics {metrics}"));
+    let (mut server, url) =
+        site.serve_etcd(&format!("--dev --etcd-quota 300B --metrics {metrics}"));
     call(&url, "kv/put", PUT);
     assert_eq!(curl(&url, "kv/put", PUT, &[]).unwrap()["code"], 8);
     server.hear("the etcd quota is reached");

@@ -40,6 +40,7 @@ mod priorities;
 mod reads;
 mod refusals;
 mod sim;
+mod site;
 #[cfg(target_os = "linux")]
 mod slow_readers;
 mod strangers;

@@ -3,52 +3,22 @@
 use std::{
     fs,
     io::{Read, Write},
-    path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
+    path::Path,
+    process::{Command, Stdio},
 };
 
-use tempfile::TempDir;
+use crate::{
+    common::{Server, finish, said, skip},
+    site::Site,
+};
 
-use crate::common::{Server, command, finish, free_address, said, skip};
-
-/// A lone node `a`, and the directory in which the commands run.
-struct Secured {
-    dir: TempDir,
-    address: String,
-}
-
-impl Secured {
-    fn new() -> Self {
-        Self { dir: tempfile::tempdir().unwrap(), address: free_address() }
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = command(&line.split(' ').collect::<Vec<_>>());
-        command.current_dir(&self.dir).env("SKIFF_NODES", &self.address);
-        command
-    }
-
-    fn run(&self, line: &str) -> Output {
-        finish(self.command(line))
-    }
-
-    #[track_caller]
-    fn ok(&self, line: &str) -> String {
-        let output = self.run(line);
-        assert!(output.status.success(), "{line}: {}", said(&output));
-        said(&output)
-    }
-
-    fn serve(&self, tls: &str) -> Server {
+impl Site {
+    fn serve_tls(&self, tls: &str) -> Server {
         let line =
             format!("serve --bootstrap --data-dir data --listen {} --tls {tls}", self.address);
         let mut server = Server::spawn(self.command(&line));
         server.hear("member of a cluster of 1");
         server
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
     }
 
     /// Sends a preamble through `openssl s_client`. Returns whether a welcome came back.
@@ -98,11 +68,11 @@ fn has_openssl() -> bool {
 
 #[test]
 fn each_role_runs_exactly_its_commands() {
-    let node = Secured::new();
+    let node = Site::new();
     node.ok("cert init certs --cluster orders --nodes a");
     node.ok("cert add certs --role read read");
     node.ok("cert add certs --role write write");
-    let mut server = node.serve("certs/a");
+    let mut server = node.serve_tls("certs/a");
     node.ok("put k v --tls certs/write --timeout 20s");
     let commands = [
         ("read", &["get k", "list", "status", "member list"][..]),
@@ -147,7 +117,7 @@ fn openssl_gets_a_welcome_only_with_a_valid_certificate() {
     if !has_openssl() {
         return;
     }
-    let node = Secured::new();
+    let node = Site::new();
     node.ok("cert init certs --nodes a");
     node.ok("cert init foreign --nodes a");
     node.ok("cert add certs --role read expired --valid-for 1s");
@@ -157,7 +127,7 @@ fn openssl_gets_a_welcome_only_with_a_valid_certificate() {
         fs::copy(node.path("certs/revoked").join(file), node.path("revoked").join(file)).unwrap();
     }
     node.ok("cert revoke certs revoked");
-    let _server = node.serve("certs/a");
+    let _server = node.serve_tls("certs/a");
     assert!(node.s_client(Some("certs/admin"), "-tls1_3"));
     assert!(!node.s_client(Some("certs/admin"), "-tls1_2"));
     std::thread::park_timeout(std::time::Duration::from_secs(2));
@@ -177,10 +147,10 @@ fn certificates_from_the_manuals_openssl_recipe_run_a_cluster() {
     let ecdsa = "ec -pkeyopt ec_paramgen_curve:P-256";
     assert!(recipe.contains(ecdsa));
     for key in [ecdsa, "rsa:2048", "ed25519"] {
-        let (node, mut bash) = (Secured::new(), Command::new("bash"));
+        let (node, mut bash) = (Site::new(), Command::new("bash"));
         bash.args(["-ec", &recipe.replace(ecdsa, key)]).current_dir(&node.dir);
         assert!(finish(bash).status.success());
-        let _server = node.serve("a");
+        let _server = node.serve_tls("a");
         node.ok("put k v --tls admin --timeout 20s");
         assert_eq!(node.ok("get k --raw --tls admin"), "v");
     }

@@ -1,7 +1,7 @@
 //! Counts the keys in a range.
 //!
-//! Each page of a list reports the number of all keys from its start, so counting them anew would
-//! make paging quadratic. A count is instead derived from that of the previous page.
+//! Each page of a list reports the number of all keys from its start, so recounting them would make
+//! paging quadratic. A count is instead derived from that of the previous page.
 
 use std::{collections::VecDeque, sync::Mutex};
 
@@ -142,7 +142,7 @@ mod tests {
                 let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
                 store.apply(Kind::Delete(delete).into(), At::default());
             }
-            // Counting each page anew would examine 125,000.
+            // Recounting for each page would examine 125,000.
             assert!(examined < 20_000, "{examined}");
         }
     }

@@ -20,7 +20,7 @@ use crate::{
     error::Error,
     proto::Rejection,
     service::{
-        Call, Caller, Format, Messages, Reply,
+        Call, Caller, FRAME_HEADER, Format, Messages, Reply,
         method::{METHODS, Method, explain_unsupported},
     },
 };
@@ -109,7 +109,6 @@ impl Decoder for Undecoded {
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        const FRAME_HEADER: usize = 5;
         self.0.consume(FRAME_HEADER + message.remaining());
         Ok(Some(message.copy_to_bytes(message.remaining())))
     }

@@ -1,6 +1,6 @@
 //! The node, as the services use it: commands, reads and response headers.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use skiff::{CommandError, Consistency, Index, Node, ReadError, Role};
 use tokio::{
@@ -30,16 +30,16 @@ pub(crate) fn short_id(id: u128) -> u64 {
     (xxh3_64(&id.to_le_bytes()) >> 1).max(1)
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Backend {
     pub(crate) node: Node<Store>,
     /// Set once the node has caught up with its cluster.
-    ids: Arc<SetOnce<Ids>>,
+    ids: SetOnce<Ids>,
 }
 
 impl Backend {
     pub(crate) fn new(node: Node<Store>) -> Self {
-        Self { node, ids: Arc::default() }
+        Self { node, ids: SetOnce::new() }
     }
 
     /// Starts serving clients.
@@ -71,6 +71,11 @@ impl Backend {
     pub(crate) fn header(&self, revision: i64) -> Option<ResponseHeader> {
         let Ids { cluster: cluster_id, member: member_id } = self.ids();
         Some(ResponseHeader { cluster_id, member_id, revision, raft_term: self.node.term() })
+    }
+
+    /// The header of a response that reads no keys.
+    pub(crate) async fn local_header(&self) -> Result<Option<ResponseHeader>, Error> {
+        Ok(self.header(self.local().await?.revision()))
     }
 
     pub(crate) fn timeout(&self) -> Duration {

@@ -70,7 +70,7 @@ impl Service {
 
     /// The store has no file to defragment: compaction frees its memory.
     pub(super) async fn defragment(&self) -> Result<HeaderResponse, Error> {
-        Ok(HeaderResponse { header: self.backend.header(self.backend.local().await?.revision()) })
+        Ok(HeaderResponse { header: self.backend.local_header().await? })
     }
 
     pub(super) async fn hash(&self) -> Result<HashResponse, Error> {
@@ -91,7 +91,7 @@ impl Service {
     pub(super) async fn snapshot(&self, output: Output) -> Result<Messages, Error> {
         let turn = Arc::clone(&self.downloads).try_acquire_owned();
         let turn = turn.map_err(|_| Error::TooManyRequests)?;
-        let header = self.backend.header(self.backend.local().await?.revision());
+        let header = self.backend.local_header().await?;
         let (node, (chunks, mut received)) = (self.backend.node.clone(), mpsc::channel(1));
         // A task, so that a download ends even if its stream is never polled again.
         let download = tokio::spawn(async move {

@@ -84,6 +84,6 @@ impl Service {
             }
             Err(_) => return Err(Error::Timeout),
         }
-        Ok(HeaderResponse { header: self.backend.header(self.backend.local().await?.revision()) })
+        Ok(HeaderResponse { header: self.backend.local_header().await? })
     }
 }

@@ -18,7 +18,7 @@ use super::memory::Memory;
 use crate::error::Error;
 
 /// A gRPC message follows a compression flag and a length.
-const FRAME_HEADER: usize = 5;
+pub(crate) const FRAME_HEADER: usize = 5;
 /// A larger response is encoded on a blocking thread, because the node may share the runtime.
 const INLINE_BYTES_MAX: usize = 256 << 10;
 /// Large responses that are built at the same time.

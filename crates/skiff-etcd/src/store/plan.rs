@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use super::{Record, Store};
+use super::{Record, Store, validate::requests};
 use crate::{
     key_range::KeyRange,
     proto::{
@@ -72,7 +72,7 @@ impl<'a> Plan<'a> {
         }
         self.branches.push(succeeds);
         let branch = if succeeds { &txn.success } else { &txn.failure };
-        for request in branch.iter().filter_map(|operation| operation.request.as_ref()) {
+        for request in requests(branch) {
             match request {
                 Request::RequestTxn(nested) => self.add(store, nested, work)?,
                 request => self.operations.push(request),

@@ -51,7 +51,7 @@ pub(crate) fn has_operation(txn: &TxnRequest, predicate: fn(&Request) -> bool) -
     })
 }
 
-fn requests(branch: &[RequestOp]) -> impl DoubleEndedIterator<Item = &Request> {
+pub(crate) fn requests(branch: &[RequestOp]) -> impl DoubleEndedIterator<Item = &Request> {
     branch.iter().filter_map(|operation| operation.request.as_ref())
 }
 

@@ -50,7 +50,7 @@ impl Site {
 #[test]
 fn each_role_may_make_its_own_calls() {
     let site = Site::with_certificates();
-    let (mut server, url) = site.serve("--dev --tls certs/a");
+    let (mut server, url) = site.serve_etcd("--dev --tls certs/a");
     let (reading, writing) = (
         format!(r#"{{"success":[{{"request_range":{KEY}}}]}}"#),
         format!(r#"{{"failure":[{{"request_txn":{{"success":[{{"request_put":{PUT}}}]}}}}]}}"#),
@@ -95,13 +95,13 @@ fn etcds_own_flags_work_and_keep_revocation() {
         }
         let options =
             format!("--dev {files} --trusted-ca-file certs/a/ca.crt {trust} --etcd-anonymous read");
-        let (_server, url) = site.serve(&options);
+        let (_server, url) = site.serve_etcd(&options);
         assert_eq!(site.code(&url, None, "kv/range", KEY), Some(0));
         assert_eq!(site.code(&url, None, "kv/put", PUT), Some(DENIED));
         site.revoke_writer(&url);
     }
     let site = Site::with_certificates();
-    let (_server, url) = site.serve(&format!("--dev {files}"));
+    let (_server, url) = site.serve_etcd(&format!("--dev {files}"));
     assert_eq!(site.code(&url, None, "kv/put", PUT), Some(0));
     site.fails(
         "serve --dev --check-config --etcd 127.0.0.1:0 --cert-file certs/a/tls.crt --key-file certs/read/tls.key",
@@ -114,7 +114,7 @@ fn etcds_own_flags_work_and_keep_revocation() {
 fn plaintext_ends_with_the_migration() {
     let site = Site::with_certificates();
     fs::write(site.path("certs/a/mode"), "dial").unwrap();
-    let (_server, plain) = site.serve("--dev --tls certs/a");
+    let (_server, plain) = site.serve_etcd("--dev --tls certs/a");
     assert_eq!(call(&plain, "cluster/member/list", "")["members"][0]["clientURLs"][0], plain);
     fs::remove_file(site.path("certs/a/mode")).unwrap();
     until(|| curl(&plain, "kv/range", KEY, &[]).is_none().then_some(()));
