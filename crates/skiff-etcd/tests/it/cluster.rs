@@ -2,7 +2,10 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use skiff::{Address, Builder, Node, Role, transport::MemoryNetwork};
+use skiff::{
+    Address, Builder, Node, Role,
+    transport::{Body, MemoryNetwork},
+};
 use skiff_etcd::{Config, Server, Store};
 use tokio::time::{Instant, sleep};
 
@@ -104,6 +107,14 @@ impl Cluster {
     /// Drops all messages from a member.
     pub(crate) fn silence(&self, member: &Member) {
         NAMES.iter().for_each(|other| self.network.lose(member.node.id(), other, |_| true));
+    }
+
+    /// Stops replication to a follower while `during` runs. Forwarded commands are still answered.
+    pub(crate) async fn lagging(&self, follower: &Member, during: impl Future<Output = ()>) {
+        let (from, to) = (self.leader().await.node.id(), follower.node.id());
+        self.network.lose(from, to, |envelope| matches!(envelope.body, Body::Raft { .. }));
+        during.await;
+        self.network.lose_nothing(from, to);
     }
 
     pub(crate) fn reconnect(&self, member: &Member) {

@@ -1,9 +1,13 @@
 //! Watch behaviour that depends on time, leaders or size. The differential test covers the rest.
 
-use std::time::{Duration, Instant};
+use std::{
+    pin::pin,
+    time::{Duration, Instant},
+};
 
 use skiff::transport::MemoryNetwork;
 use skiff_etcd::proto::{watch_request::RequestUnion, *};
+use tokio::time::timeout;
 use tonic::Code;
 
 use crate::{
@@ -76,7 +80,15 @@ async fn a_client_that_closes_its_half_still_gets_events() {
 #[tokio::test]
 async fn a_write_is_visible_on_the_follower_that_acknowledged_it() {
     let cluster = Cluster::new().await;
-    let client = &cluster.follower().await.client;
+    let follower = cluster.follower().await;
+    let client = &follower.client;
+    let mut write = pin!(client.put("k", ""));
+    let is_held_back = async {
+        let early = timeout(Duration::from_millis(500), &mut write).await;
+        assert!(early.is_err(), "the follower acknowledged a write that it has not applied");
+    };
+    cluster.lagging(follower, is_held_back).await;
+    assert_eq!(write.await, 2);
     for _ in 0..30 {
         let written = client.put("k", "").await;
         let local = client.range(RangeRequest { serializable: true, ..range("k") }).await.unwrap();

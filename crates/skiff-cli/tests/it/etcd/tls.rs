@@ -1,9 +1,9 @@
 //! TLS and roles on the etcd port.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use super::{KEY, PUT, Site, call, curl, until};
-use crate::common::path;
+use crate::common::{Server, path};
 
 const DENIED: i64 = 7;
 
@@ -81,6 +81,23 @@ fn each_role_may_make_its_own_calls() {
     assert_eq!(site.code(&url, None, "kv/range", KEY), None);
     assert_eq!(site.code(&url.replace("https", "http"), None, "kv/range", KEY), None);
     site.revoke_writer(&url);
+}
+
+#[test]
+fn revocation_ends_an_open_watch() {
+    let site = Site::with_certificates();
+    let (_server, url) = site.serve_etcd("--dev --tls certs/a");
+    until(|| (site.code(&url, Some("certs/read"), "kv/range", KEY) == Some(0)).then_some(()));
+    let mut curl = Command::new("curl");
+    curl.current_dir(&site.dir)
+        .args(["--silent", "--no-buffer", "--noproxy", "*", "--cacert", "certs/a/ca.crt"])
+        .args(["--cert", "certs/write/tls.crt", "--key", "certs/write/tls.key"])
+        .args(["--data", &format!(r#"{{"create_request":{KEY}}}"#), &format!("{url}/v3/watch")]);
+    let mut watcher = Server::spawn(curl);
+    watcher.hear(r#""created":true"#);
+    site.ok("cert revoke certs write");
+    assert!(!watcher.ended().success());
+    assert_eq!(site.code(&url, Some("certs/read"), "kv/range", KEY), Some(0));
 }
 
 #[test]
