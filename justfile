@@ -34,7 +34,7 @@ soak *args:
 
 # the scripts of the core, with their transcripts written anew: read the diff before you keep it
 golden:
-    UPDATE_GOLDENFILES=1 cargo test --package skiff-core
+    UPDATE_GOLDENFILES=1 cargo test --package skiff-tests --test core
     git diff --stat -- crates/skiff-core/tests
 
 # the tests that need mutants, then the search for every mutant (`--smoke`, `--only NAME`)

@@ -21,9 +21,6 @@ mod numbers;
 )]
 mod generated;
 
-#[cfg(test)]
-mod tests;
-
 pub use decode::decode;
 pub use encode::encode;
 pub use error::WireError;

@@ -37,6 +37,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("skiff-original", &["skiff-core"]),
     ("skiff-storage", &["skiff-core"]),
     ("skiff-core", &[]),
+    ("skiff-schemas", &[]),
+    ("skiff-tests", &[]),
     ("skiff-mutants", &[]),
 ];
 

@@ -6,7 +6,6 @@ mod client;
 mod cluster;
 mod concurrency;
 mod gateway;
-mod generated;
 mod limits;
 mod machine;
 mod maintenance;

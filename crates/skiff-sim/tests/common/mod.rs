@@ -28,7 +28,9 @@ pub(crate) fn quiet(seed: u64, nodes: usize) -> Plan {
 /// Runs a scenario on so many seeds; an eighth of them where the code is slow, in debug builds. None
 /// may fail. How many there were, and what all of them came across.
 pub(crate) fn met(seeds: u64, plan: impl Fn(u64) -> Plan) -> (u64, Reached) {
-    let seeds = if cfg!(debug_assertions) { seeds.div_ceil(8) } else { seeds };
+    let program = std::env::current_exe().expect("the test has a path");
+    let is_release = program.ancestors().nth(2).is_some_and(|profile| profile.ends_with("release"));
+    let seeds = if is_release { seeds } else { seeds.div_ceil(8) };
     let mut met = Reached::default();
     for seed in 0..seeds {
         let report = run(&plan(seed), &Registers);

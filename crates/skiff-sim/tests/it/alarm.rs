@@ -63,7 +63,7 @@ fn a_seed_is_the_same_everywhere() {
             format!("{:016x}", run(&Plan::of_seed(seed, limits), &Registers).hash)
         })
         .collect();
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/hashes.txt");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../skiff-sim/tests/hashes.txt");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(file, hashes.join("\n") + "\n").unwrap();
     }

@@ -7,7 +7,7 @@ use skiff_sim::{Plan, Registers, run};
 
 #[test]
 fn what_failed_once_passes() {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../skiff-sim/corpus");
     let mut files: Vec<_> =
         fs::read_dir(corpus).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();

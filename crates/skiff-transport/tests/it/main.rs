@@ -3,5 +3,5 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod adapter;
-mod generated;
 mod memory;
+mod wire;

@@ -136,13 +136,14 @@ fn message_tells_what_to_do() {
     chapter("A node stops", stops().iter().map(ToString::to_string).collect());
     chapter("A peer is turned away", refusals().iter().map(ToString::to_string).collect());
     chapter("A node waits", waits().iter().map(ToString::to_string).collect());
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/messages.txt");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../skiff-replica/tests/golden/messages.txt");
     if env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(&path, &text).expect("it can be written");
     }
     let golden = fs::read_to_string(&path).expect("it is there");
     for (said, read) in text.lines().zip(golden.lines()) {
-        assert_eq!(said, read, "to keep it: UPDATE_GOLDENFILES=1 cargo test -p skiff-replica");
+        assert_eq!(said, read, "to keep it: run the test with UPDATE_GOLDENFILES=1");
     }
     assert_eq!(text.len(), golden.len());
 }

@@ -12,7 +12,7 @@ const ROLES: [Role; 4] = [Role::Read, Role::Write, Role::Admin, Role::Peer];
 
 /// One example of each message in the protocol, by name.
 fn examples() -> impl Iterator<Item = (&'static str, Envelope)> {
-    include_str!("../../../../skiff-transport/src/wire/tests/golden.txt").lines().map(|line| {
+    include_str!("../../../../skiff-transport/tests/it/wire/golden.txt").lines().map(|line| {
         let (name, hex) = line.split_once(": ").unwrap();
         let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
         let decoded = wire::decode((0..hex.len()).step_by(2).map(byte).collect());

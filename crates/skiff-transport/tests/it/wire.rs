@@ -2,15 +2,21 @@
 
 mod golden;
 mod hostile;
+#[rustfmt::skip]
+#[allow(clippy::all, clippy::use_self, dead_code, unreachable_pub, reason = "generated")]
+#[path = "../../src/wire/generated.rs"]
+mod pb;
 mod samples;
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use prost::Message as _;
+use skiff_transport::{
+    Envelope,
+    wire::{decode, encode},
+};
 
 use self::samples::any_envelope;
-use super::{decode, encode, generated as pb};
-use crate::Envelope;
 
 fn encoded(envelope: &Envelope) -> Bytes {
     let mut out = BytesMut::new();

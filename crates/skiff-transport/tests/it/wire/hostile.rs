@@ -7,12 +7,12 @@ use prost::{
     encoding::{WireType, encode_key, encode_varint},
 };
 use skiff_core::{Entry, Index, LogTime, Message, Payload, Term};
-
-use super::{encoded, samples::any_envelope};
-use crate::{
+use skiff_transport::{
     Body, Envelope,
-    wire::{MAX_ENTRIES, MAX_HELLO, WireError, decode, generated as pb},
+    wire::{MAX_ENTRIES, MAX_HELLO, WireError, decode},
 };
+
+use super::{encoded, pb, samples::any_envelope};
 
 proptest! {
     #[test]

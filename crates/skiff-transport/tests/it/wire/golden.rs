@@ -9,15 +9,15 @@ use skiff_core::{
     Append, AppendOutcome, AppendReply, Entry, Index, LogTime, Membership, Message, Node, NodeId,
     Payload, Position, Round, Term,
 };
-
-use super::encoded;
-use crate::{
+use skiff_transport::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
     Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
     Refusal, Request, SessionAsk, SnapshotPiece, Standing, wire::decode,
 };
 
-const FILE: &str = "src/wire/tests/golden.txt";
+use super::encoded;
+
+const FILE: &str = "../skiff-transport/tests/it/wire/golden.txt";
 
 #[test]
 fn bytes_are_as_they_were() {

@@ -6,8 +6,7 @@ use skiff_core::{
     Append, AppendOutcome, AppendReply, Entry, Index, LogTime, Membership, Message, Node, NodeId,
     Payload, Position, Round, Term,
 };
-
-use crate::{
+use skiff_transport::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
     Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
     Refusal, Request, SessionAsk, SnapshotPiece, Standing,
