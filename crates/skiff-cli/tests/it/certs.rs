@@ -188,6 +188,17 @@ fn certificates_have_the_identity_and_usages_of_their_role() {
 }
 
 #[test]
+fn keys_are_p256() {
+    let site = Site::new();
+    for file in ["certs/a/ca.crt", "certs/a/tls.crt"] {
+        let pem = fs::read(site.path(file)).unwrap();
+        let (_, pem) = x509_parser::pem::parse_x509_pem(&pem).unwrap();
+        let bits = pem.parse_x509().unwrap().public_key().parsed().unwrap().key_size();
+        assert_eq!(bits, 256, "{file}");
+    }
+}
+
+#[test]
 #[cfg(unix)]
 fn keys_are_private_whatever_the_umask() {
     use std::os::unix::fs::PermissionsExt;

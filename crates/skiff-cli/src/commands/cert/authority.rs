@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    PublicKeyData, RevokedCertParams, SanType,
+    PKCS_ECDSA_P256_SHA256, PublicKeyData, RevokedCertParams, SanType,
 };
 use skiff::tls::{Identity, PEER_DNS_NAME, Role};
 use time::OffsetDateTime;
@@ -37,7 +37,7 @@ pub(super) struct Credentials {
 
 impl Authority {
     pub(super) fn generate(cluster: &str, lifetime: Duration) -> Result<Self> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         // Verifiers find a CA and its revocation list by subject, so each CA needs its own.
         let id = hex(key.public_key_raw().last_chunk::<4>().context("the public key is empty")?);
         let subject = subject(cluster, &id);
@@ -77,7 +77,7 @@ impl Authority {
             let hosts = [&[PEER_DNS_NAME.to_owned()], &holder.hosts[..]].concat();
             params.subject_alt_names.extend(CertificateParams::new(hosts)?.subject_alt_names);
         }
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let cert = params.signed_by(&key, &self.issuer)?;
         let serial = parse_x509_certificate(cert.der())?.1.serial.to_bytes_be();
         let (ca, not_before) = (self.ca.id.clone(), params.not_before.unix_timestamp());

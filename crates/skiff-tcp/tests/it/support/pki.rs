@@ -26,7 +26,7 @@ pub(crate) struct Holder {
 
 impl Ca {
     pub(crate) fn new(name: &str) -> Self {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let (mut params, key) = (CertificateParams::default(), new_key());
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -47,7 +47,7 @@ impl Ca {
             vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
         params.not_before = OffsetDateTime::now_utc() - Duration::hours(1);
         params.not_after = OffsetDateTime::now_utc() + Duration::seconds(seconds_left);
-        let (key, serial) = (KeyPair::generate().unwrap(), getrandom::u64().unwrap());
+        let (key, serial) = (new_key(), getrandom::u64().unwrap());
         params.serial_number = Some(serial.into());
         let cert = params.signed_by(&key, &self.issuer).unwrap().pem();
         Holder { cert, key: key.serialize_pem(), serial }
@@ -92,4 +92,8 @@ impl Holder {
         fs::write(dir.join("tls.crt"), &self.cert).unwrap();
         fs::write(dir.join("tls.key"), &self.key).unwrap();
     }
+}
+
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
 }
