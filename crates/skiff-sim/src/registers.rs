@@ -229,7 +229,7 @@ impl Workload for Registers {
     fn command(&self, seed: u64) -> Bytes {
         let mut command = seed.to_le_bytes().to_vec();
         if seed >> 32 == BULK {
-            command.resize(BULK_BYTES, 0);
+            command.extend_from_slice(&[0; BULK_BYTES - size_of::<u64>()]);
         }
         command.into()
     }

@@ -92,7 +92,8 @@ impl<D: Disk> Window<D> {
                 opened => opened?,
             },
         };
-        self.bytes.resize(len, 0);
+        // Unlike `resize`, this is fast in unoptimised builds too.
+        self.bytes = vec![0; len];
         let read = match disk::read_at(&file, &mut self.bytes, place.offset) {
             Err(error) if self.reads_around => {
                 self.failure.get_or_insert(error);

@@ -155,7 +155,7 @@ fn write(content: &mut Vec<u8>, at: u64, bytes: &[u8]) {
         return content.extend_from_slice(bytes);
     }
     if content.len() < at + bytes.len() {
-        content.resize(at + bytes.len(), 0);
+        content.extend_from_slice(&vec![0; at + bytes.len() - content.len()]);
     }
     content[at..at + bytes.len()].copy_from_slice(bytes);
 }
