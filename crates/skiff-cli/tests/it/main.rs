@@ -11,6 +11,8 @@ mod backups;
 #[cfg(target_os = "linux")]
 mod big_snapshots;
 mod certs;
+#[cfg(target_os = "linux")]
+mod ci;
 mod cluster;
 mod commands;
 mod compat;
