@@ -62,15 +62,16 @@ deny:
 typos:
     typos
 
-# the minimum Rust version, for Linux, macOS and Windows (after `.ci/tools`)
+# the minimum Rust version, for Linux, macOS and Windows
 msrv:
+    .ci/tools minimum-rust
     .ci/platforms
 
-# the public Rust API against the release (after `.ci/tools`)
+# the public Rust API against the releases
 semver:
-    source .ci/env && compat/semver
+    .ci/run --slice semver
 
-# a three-node cluster upgraded from the release, node by node, under checked load
+# a three-node cluster upgraded from each release, node by node, under checked load
 upgrade-test:
     compat/upgrade-test
 
@@ -86,6 +87,6 @@ notices:
 nostd:
     .ci/no-std
 
-# what is run before a change is taken
-ci:
-    .ci/run
+# the gate and the slices that fit into 45 minutes (`--gate`, `--slice NAME`, `--all`)
+ci *args:
+    .ci/run "$@"
