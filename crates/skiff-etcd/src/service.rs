@@ -57,7 +57,7 @@ const STREAM_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The most requests and open streams on one node.
 const CALLS_MAX: usize = 65_536;
 /// The time for a client to send a request that is not a stream.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// A larger request may have very many fields, and is decoded on a blocking thread.
 pub(crate) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// A response that examines more keys is built on a blocking thread.

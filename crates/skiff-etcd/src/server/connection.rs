@@ -27,7 +27,7 @@ use tokio::{
 use super::{
     Response, Security,
     batched::Batched,
-    gateway, grpc, probes,
+    gateway, grpc,
     tls::{Credential, Refusal},
     upload::Uploads,
 };
@@ -168,11 +168,5 @@ async fn route(
     if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         return Ok(grpc::handle(&shared, caller, request).await);
     }
-    Ok(Box::pin(async {
-        match probes::handle(&shared.service, request.uri()).await {
-            Some(response) => response,
-            None => gateway::handle(&shared, caller, request).await,
-        }
-    })
-    .await)
+    Ok(Box::pin(gateway::handle(&shared, caller, request)).await)
 }

@@ -19,7 +19,12 @@ use serde::de::IgnoredAny;
 use serde_json::{Deserializer, json};
 use tonic::{Code, Status};
 
-use super::{Response, connection::Shared, upload::Meter};
+use super::{
+    Response,
+    connection::Shared,
+    probes,
+    upload::{Meter, Upload},
+};
 use crate::{
     error::Error,
     proto::{DESCRIPTORS, Rejection},
@@ -36,11 +41,33 @@ fn descriptor(name: &str) -> MessageDescriptor {
     SCHEMA.get_message_by_name(name).expect("a test checks the methods against the schema")
 }
 
+/// Serves a request that is not a gRPC call. The response ends only after the request, unless that
+/// is a stream without a length, which its client may keep open until the response ends.
 pub(super) async fn handle(
     shared: &Shared,
     caller: Arc<Caller>,
     request: Request<Incoming>,
 ) -> Response {
+    let request = request.map(|body| shared.uploads.begin(body));
+    let upload = request.body().clone();
+    let is_duplex = find(request.uri().path()).is_ok_and(|spec| spec.method.has_request_stream());
+    let response = match probes::handle(&shared.service, request.uri()).await {
+        Some(response) => response,
+        None => call(shared, caller, request).await,
+    };
+    if !is_duplex || (upload.has_length && !response.status().is_success()) {
+        upload.discard().await;
+    } else if upload.has_length {
+        let end = async {
+            upload.discard().await;
+            None
+        };
+        return response.map(|body| body.with_trailers(end).boxed_unsync());
+    }
+    response
+}
+
+async fn call(shared: &Shared, caller: Arc<Caller>, request: Request<Upload>) -> Response {
     let spec = match find(request.uri().path()) {
         Ok(spec) => spec,
         Err(error) => return failure(None, error),
@@ -138,13 +165,13 @@ const fn http_status(code: Code) -> StatusCode {
 }
 
 /// The JSON objects of a request body, as protobuf messages. An empty body is one empty message.
-fn requests(shared: &Shared, spec: &Spec, body: Incoming) -> Messages {
+fn requests(shared: &Shared, spec: &Spec, body: Upload) -> Messages {
     let (chunks, meter) = shared.uploads.meter(spec.method, body);
     let (descriptor, limit) = (descriptor(spec.request), spec.method.request_bytes_max());
     let is_stream = spec.method.has_request_stream();
     let parser = Parser { descriptor, limit, meter, buffer: BytesMut::new(), is_first: true };
     let messages =
-        stream::try_unfold((parser, chunks.fuse()), move |(mut parser, mut chunks)| async move {
+        stream::try_unfold((parser, chunks), move |(mut parser, mut chunks)| async move {
             let mut may_be_complete = true;
             loop {
                 if may_be_complete && let Some(message) = parser.next(false)? {

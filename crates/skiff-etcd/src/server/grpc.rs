@@ -4,7 +4,7 @@ use std::{convert::Infallible, future::ready, sync::Arc};
 
 use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http_body_util::{BodyExt, Full, StreamBody};
+use http_body_util::{BodyDataStream, BodyExt, Full, StreamBody};
 use hyper::{
     HeaderMap, Request,
     body::{Frame, Incoming},
@@ -80,7 +80,7 @@ async fn call(
 }
 
 fn requests(shared: &Shared, method: Method, body: Incoming) -> Messages {
-    let (chunks, meter) = shared.uploads.meter(method, body);
+    let (chunks, meter) = shared.uploads.meter(method, BodyDataStream::new(body));
     let body = StreamBody::new(chunks.map_ok(Frame::data));
     let messages =
         Streaming::new_request(Undecoded(meter), body, None, Some(method.request_bytes_max()));

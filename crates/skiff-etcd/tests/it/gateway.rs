@@ -1,14 +1,15 @@
-//! The JSON gateway and the probes, over HTTP/1.1.
+//! The JSON gateway and the probes, over HTTP/1.1 unless a test says otherwise.
 
 use std::net::SocketAddr;
 
+use futures_util::FutureExt;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
 };
 
-use crate::cluster::Member;
+use crate::{cluster::Member, http2::Connection};
 
 /// A response whose head has been read.
 struct Response {
@@ -21,9 +22,8 @@ impl Response {
         let mut socket = BufReader::new(TcpStream::connect(address).await.unwrap());
         let length = body.len();
         let head = format!("{request} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n{headers}");
-        let _refused_early = socket
-            .write_all(format!("{head}Content-Length: {length}\r\n\r\n{body}").as_bytes())
-            .await;
+        let request = format!("{head}Content-Length: {length}\r\n\r\n{body}");
+        socket.write_all(request.as_bytes()).await.unwrap();
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             assert!(socket.read_line(&mut head).await.unwrap() > 0, "{head}");
@@ -140,6 +140,39 @@ async fn errors_have_a_code_and_the_matching_status() {
     assert_eq!(from_page.await.status, 403);
     assert_eq!(Response::of(address, "GET /v3/kv/range", "", "").await.status, 405);
     assert_eq!(client.put("k", "").await, 2);
+}
+
+#[tokio::test]
+async fn a_response_does_not_reset_a_request_that_is_still_being_sent() {
+    let address = Member::alone().await.address;
+    let connection = Connection::open(address).await;
+    for (method, path, status) in [
+        ("POST", "/v3/kv/nothing", 404),
+        ("PUT", "/v3/kv/put", 405),
+        ("PUT", "/v3/watch", 405),
+        ("POST", "/v3/watch", 200),
+        ("POST", "/version", 200),
+    ] {
+        let (response, mut body) = connection.begin(method, path, "content-length", "2").await;
+        body.send_data("x".into(), false).unwrap();
+        connection.round_trip().await;
+        let reset = std::future::poll_fn(|cx| body.poll_reset(cx)).now_or_never();
+        assert!(reset.is_none(), "{method} {path}: {reset:?}");
+        body.send_data("x".into(), true).unwrap();
+        assert_eq!(response.await.unwrap().status(), status);
+    }
+    // Over HTTP/1, with more than the sockets can buffer.
+    assert_eq!(post(address, "/v3/kv/put", " ".repeat(16 << 20)).await.status, 400);
+}
+
+#[tokio::test]
+async fn the_refusal_of_an_open_stream_does_not_wait_for_its_end() {
+    let connection = Connection::open(Member::alone().await.address).await;
+    let (response, _body) = connection.begin("POST", "/v3/watch", "origin", "null").await;
+    let (slow, _body) = connection.begin("POST", "/v3/kv/put", "origin", "null").await;
+    assert_eq!(response.await.unwrap().status(), 403);
+    connection.round_trip().await;
+    assert!(slow.now_or_never().is_none());
 }
 
 #[tokio::test]

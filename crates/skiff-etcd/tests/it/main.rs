@@ -6,6 +6,7 @@ mod client;
 mod cluster;
 mod concurrency;
 mod gateway;
+mod http2;
 mod limits;
 mod machine;
 mod maintenance;
