@@ -1,22 +1,50 @@
-//! Lets the small responses of a connection share a system call.
+//! Lets the small responses of a connection share a system call, and notices its end.
 //!
 //! If a socket supports vectored writes, h2 writes each frame of 256 bytes or more by itself. If it
 //! does not, h2 collects frames of up to 1 KiB, and writes a larger one in two parts.
 
 use std::{
     io,
+    mem::MaybeUninit,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
+use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// A socket without vectored writes. Its buffer joins the two parts of a larger frame.
-pub(super) struct Batched<S>(BufWriter<S>);
+/// The search for the end of the connection stops at this many unread bytes.
+const AHEAD_MAX: usize = 4 << 10;
 
-impl<S: AsyncWrite> Batched<S> {
+/// A socket without vectored writes. Its buffer joins the two parts of a larger frame.
+pub(super) struct Batched<S> {
+    socket: BufWriter<S>,
+    ahead: BytesMut,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Batched<S> {
     pub(super) fn new(socket: S) -> Self {
-        Self(BufWriter::new(socket))
+        Self { socket: BufWriter::new(socket), ahead: BytesMut::new() }
+    }
+
+    /// Fails if the client has disconnected. hyper stops reading once any byte follows the HTTP/1
+    /// request in flight, so an idle watch would keep its resources forever. It still flushes
+    /// whenever its task wakes.
+    fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        let mut space = [MaybeUninit::uninit(); AHEAD_MAX];
+        while self.ahead.len() < AHEAD_MAX {
+            let mut buffer = ReadBuf::uninit(&mut space);
+            if Pin::new(&mut self.socket).poll_read(cx, &mut buffer)?.is_pending() {
+                break;
+            }
+            if buffer.filled().is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            self.ahead.extend_from_slice(buffer.filled());
+            // The reader may be waiting for these bytes.
+            cx.waker().wake_by_ref();
+        }
+        Ok(())
     }
 }
 
@@ -26,24 +54,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Batched<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
+        if self.ahead.is_empty() {
+            return Pin::new(&mut self.socket).poll_read(cx, buffer);
+        }
+        let count = self.ahead.len().min(buffer.remaining());
+        buffer.put_slice(&self.ahead.split_to(count));
+        // An upload would otherwise proceed in small steps.
+        if buffer.remaining() > 0 {
+            let _may_be_pending = Pin::new(&mut self.socket).poll_read(cx, buffer)?;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Batched<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Batched<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
+        Pin::new(&mut self.socket).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
+        Poll::Ready(self.check_open(cx))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }
