@@ -54,6 +54,21 @@ pub struct Config {
     /// Once after each restore or recovery, adds this to the revision and compacts to it, so that
     /// clients discard their caches. Default: 0, which does neither.
     pub restore_bump: u64,
+    #[doc(hidden)]
+    pub limits: Limits,
+}
+
+/// The fixed limits of a node. Tests lower them; they are not part of the API.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Limits {
+    /// The most requests and open streams.
+    pub calls: usize,
+    /// The memory for requests that are being received or served.
+    pub request_bytes: usize,
+    /// The same for streams of requests.
+    pub stream_bytes: usize,
 }
 
 /// The history that automatic compaction keeps.
@@ -128,6 +143,7 @@ impl Config {
             retention: None,
             progress_interval: Duration::from_secs(600),
             restore_bump: 0,
+            limits: Limits { calls: 65_536, request_bytes: 256 << 20, stream_bytes: 128 << 20 },
         }
     }
 

@@ -15,7 +15,7 @@ mod store;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use self::{
-    config::{Config, ConfigError, Retention},
+    config::{Config, ConfigError, Limits, Retention},
     server::Server,
     snapshot_file::SnapshotFile,
     store::Store,

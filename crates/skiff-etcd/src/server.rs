@@ -16,8 +16,8 @@ use http_body_util::combinators::UnsyncBoxBody;
 use skiff::{Address, Node};
 use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
 
-use self::connection::Shared;
 pub(crate) use self::tls::Security;
+use self::{connection::Shared, upload::Uploads};
 use crate::{
     Config, ConfigError, Store,
     service::{Service, Settings},
@@ -99,12 +99,13 @@ impl Server {
             restore_bump: self.config.restore_bump,
             retention: self.config.retention,
             progress_interval: self.config.progress_interval,
+            calls_max: self.config.limits.calls,
         };
         let cluster = node.cluster().to_owned();
         let (service, (close, closing)) =
             (Service::new(node.clone(), settings), watch::channel(false));
-        let shared =
-            Shared::new(Arc::clone(&service), Arc::clone(&self.security), cluster, closing);
+        let (security, uploads) = (Arc::clone(&self.security), Uploads::new(self.config.limits));
+        let shared = Shared::new(Arc::clone(&service), uploads, security, cluster, closing);
         let mut connections = JoinSet::new();
         tokio::select! {
             () = service.run() => {}

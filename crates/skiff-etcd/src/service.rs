@@ -54,8 +54,6 @@ use crate::{
 pub(crate) const REQUEST_BYTES_MAX: usize = 3 << 19;
 /// The largest message on a stream of requests, whose buffer lasts as long as the stream.
 const STREAM_REQUEST_BYTES_MAX: usize = 64 << 10;
-/// The most requests and open streams on one node.
-const CALLS_MAX: usize = 65_536;
 /// The time for a client to send a request that is not a stream.
 pub(crate) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// A larger request may have very many fields, and is decoded on a blocking thread.
@@ -125,7 +123,7 @@ impl Service {
             renewals: Renewals::default(),
             counts: Arc::default(),
             resources: Resources::new(),
-            calls: Arc::new(Semaphore::new(CALLS_MAX)),
+            calls: Arc::new(Semaphore::new(settings.calls_max)),
             downloads: Arc::new(Semaphore::new(maintenance::DOWNLOADS_MAX)),
             settings,
         })

@@ -66,6 +66,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 impl Shared {
     pub(super) fn new(
         service: Arc<Service>,
+        uploads: Uploads,
         security: Arc<Security>,
         cluster: String,
         closing: watch::Receiver<bool>,
@@ -86,7 +87,7 @@ impl Shared {
             // A client may cancel all its calls at once.
             .max_pending_accept_reset_streams(STREAMS_MAX as usize)
             .max_send_buf_size(SEND_BUFFER_BYTES);
-        let (uploads, last_refusal) = (Uploads::new(), Mutex::default());
+        let last_refusal = Mutex::default();
         Arc::new(Self { service, uploads, security, cluster, closing, http, last_refusal })
     }
 

@@ -17,13 +17,12 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
+    Limits,
     error::Error,
     lock,
     service::{UPLOAD_TIMEOUT, method::Method},
 };
 
-const UNARY_LIMIT: usize = 256 << 20;
-const STREAM_LIMIT: usize = 128 << 20;
 /// A call may buffer this much without a reservation. The limit on calls bounds those.
 const FREE_BYTES: usize = 4 << 10;
 /// The most responses that wait for the end of their request. The limit on calls excludes those.
@@ -58,9 +57,9 @@ struct Usage {
 }
 
 impl Uploads {
-    pub(super) fn new() -> Self {
-        let [unary, streams] =
-            [UNARY_LIMIT, STREAM_LIMIT].map(|bytes| Arc::new(Semaphore::new(bytes)));
+    pub(super) fn new(limits: Limits) -> Self {
+        let [unary, streams] = [limits.request_bytes, limits.stream_bytes]
+            .map(|bytes| Arc::new(Semaphore::new(bytes)));
         Self { unary, streams, discards: Arc::new(Semaphore::new(DISCARDS_MAX)) }
     }
 

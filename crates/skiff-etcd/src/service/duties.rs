@@ -27,6 +27,7 @@ pub(crate) struct Settings {
     pub(crate) restore_bump: u64,
     pub(crate) retention: Option<Retention>,
     pub(crate) progress_interval: Duration,
+    pub(crate) calls_max: usize,
 }
 
 /// Opens the backend once the node has caught up, then runs until the node stops.

@@ -8,6 +8,7 @@ use h2::{
     client::{ResponseFuture, SendRequest},
 };
 use hyper::Request;
+use prost::Message;
 use tokio::{net::TcpStream, task::JoinHandle};
 
 pub(crate) type Call = (ResponseFuture, SendStream<Bytes>);
@@ -33,6 +34,17 @@ impl Connection {
         let request = Request::builder().method(method).uri(format!("http://h{path}"));
         let mut requests = self.requests.clone().ready().await.unwrap();
         requests.send_request(request.header(name, value).body(()).unwrap(), false).unwrap()
+    }
+
+    /// Begins a gRPC call, and sends its message except for the last `withheld` bytes.
+    pub(crate) async fn grpc(&self, path: &str, message: &impl Message, withheld: usize) -> Call {
+        let (response, mut body) =
+            self.begin("POST", path, "content-type", "application/grpc").await;
+        let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
+        let mut frame = [&[0], &length[..], &message.encode_to_vec()].concat();
+        frame.truncate(frame.len() - withheld);
+        body.send_data(frame.into(), false).unwrap();
+        (response, body)
     }
 
     /// Makes a call that involves the node, so that the server handles earlier frames first.

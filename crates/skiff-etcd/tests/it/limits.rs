@@ -8,13 +8,34 @@ use skiff_etcd::{
     Config, ConfigError, Retention, Server, Store,
     proto::{request_op::Request, watch_request::RequestUnion, *},
 };
-use tonic::Code;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+use tonic::{Code, Status};
 
 use crate::{
     client::{Client, Duplex, assert_error, revision},
     cluster::{Member, builder, until},
-    requests::{delete, put, range, txn, watch},
+    http2::Connection,
+    requests::{bytes, delete, put, range, txn, watch},
 };
+
+/// The memory for requests in the tests that lower it, and a size that fits into it only once.
+const MEMORY: usize = 64 << 10;
+const LARGE: usize = 40 << 10;
+
+/// Whether the server refused a call because of a limit. Any other error fails the test.
+#[track_caller]
+fn is_refused<T>(result: Result<T, Status>) -> bool {
+    let Err(status) = result else { return false };
+    assert_error(Err::<(), _>(status), Code::ResourceExhausted, "etcdserver: too many requests");
+    true
+}
+
+fn create(key: &str) -> WatchRequest {
+    WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch(key, 0))) }
+}
 
 #[tokio::test]
 async fn an_oversized_request_changes_nothing() {
@@ -170,6 +191,136 @@ async fn the_memory_of_watches_is_limited_and_returned() {
         !watcher.next().await.canceled
     })
     .await;
+}
+
+#[tokio::test]
+async fn calls_are_limited_and_returned_however_they_end() {
+    let Member { address, client, .. } =
+        Member::start(builder(), |config| config.limits.calls = 2).await;
+    let is_full = async || is_refused(client.range(range("k")).await);
+    let mut watcher = client.watch(watch("k", 0)).await;
+    let connection = Connection::open(address).await;
+    assert_eq!(connection.requests.current_max_send_streams(), 16_384);
+
+    let (response, mut body) = connection.grpc("/etcdserverpb.KV/Put", &put("k", "v"), 1).await;
+    connection.round_trip().await;
+    assert!(is_refused(client.try_put(put("k", "refused")).await));
+    let (probe, mut empty) = connection.begin("GET", "/readyz", "content-length", "0").await;
+    empty.send_data(bytes(""), true).unwrap();
+    assert_eq!(probe.await.unwrap().status(), 200);
+    body.send_data(bytes("v"), true).unwrap();
+    response.await.unwrap();
+    assert_eq!(watcher.revisions_through(2).await, [2]);
+    assert_eq!(client.get("k").await.kvs[0].version, 1);
+
+    let cancelled = client.watch(watch("k", 0)).await;
+    assert!(is_full().await);
+    drop(cancelled);
+    until(async || !is_full().await).await;
+
+    let (response, _body) = connection.grpc("/etcdserverpb.Watch/Watch", &create("k"), 0).await;
+    let _events = response.await.unwrap();
+    assert!(is_full().await);
+    drop(connection);
+    until(async || !is_full().await).await;
+
+    for surplus in ["", "\r\n"] {
+        let mut socket = TcpStream::connect(address).await.unwrap();
+        let body = r#"{"create_request":{"key":"aw=="}}"#;
+        let head = format!("POST /v3/watch HTTP/1.1\r\nContent-Length: {}", body.len());
+        socket.write_all(format!("{head}\r\n\r\n{body}{surplus}").as_bytes()).await.unwrap();
+        let mut response = Vec::new();
+        while !String::from_utf8_lossy(&response).contains("created") {
+            assert!(socket.read_buf(&mut response).await.unwrap() > 0);
+        }
+        assert!(is_full().await);
+        drop(socket);
+        until(async || !is_full().await).await;
+    }
+}
+
+#[tokio::test]
+async fn the_memory_of_requests_is_limited_and_returned() {
+    let Member { address, client, .. } =
+        Member::start(builder(), |config| config.limits.request_bytes = MEMORY).await;
+    let large = put("k", [0; LARGE]);
+    let is_full = async || is_refused(client.try_put(large.clone()).await);
+    assert!(!is_full().await && !is_full().await);
+    let lock = LockRequest { name: bytes([b'n'; LARGE]), lease: 0 };
+    client.call::<LockResponse>("v3lockpb.Lock/Lock", lock.clone()).await.unwrap();
+
+    for holder in ["a gRPC upload", "a JSON upload", "a call that waits"] {
+        let connection = Connection::open(address).await;
+        let _call = match holder {
+            "a gRPC upload" => connection.grpc("/etcdserverpb.KV/Put", &large, 1).await,
+            "a JSON upload" => {
+                let mut call = connection.begin("POST", "/v3/kv/put", "accept", "*/*").await;
+                call.1.send_data(bytes([b' '; LARGE]), false).unwrap();
+                call
+            }
+            _ => connection.grpc("/v3lockpb.Lock/Lock", &lock, 0).await,
+        };
+        // The first call can overtake the later frames of the upload.
+        for _ in 0..3 {
+            connection.round_trip().await;
+        }
+        let before = client.get("k").await.kvs;
+        assert!(is_full().await, "{holder}");
+        assert!(client.get("k").await.kvs == before, "{holder}");
+        client.put("small", [0; 1000]).await;
+        client.watch(watch(&"k".repeat(LARGE), 0)).await;
+        drop(connection);
+        until(async || !is_full().await).await;
+    }
+}
+
+#[tokio::test]
+async fn streams_have_their_own_memory_for_requests() {
+    let Member { address, client, .. } =
+        Member::start(builder(), |config| config.limits.stream_bytes = MEMORY).await;
+    let (path, large) = ("/etcdserverpb.Watch/Watch", create(&"k".repeat(LARGE)));
+    let is_full = async || {
+        let watcher = client.stream::<_, WatchResponse>("Watch/Watch", large.clone(), true);
+        is_refused(watcher.await.unwrap().try_next().await)
+    };
+    let connection = Connection::open(address).await;
+    let (response, _body) = connection.grpc(path, &large, 0).await;
+    let mut events = response.await.unwrap().into_body();
+    events.data().await.unwrap().unwrap();
+    assert!(is_full().await);
+
+    // In total, these messages exceed the limit.
+    let mut small = client.watch(watch("k", 0)).await;
+    for _ in 0..MEMORY / 2000 {
+        small.send(RequestUnion::CreateRequest(watch(&"k".repeat(3000), 0)));
+        assert!(small.next().await.created);
+    }
+    client.put("k", vec![0; 2 * MEMORY]).await;
+    assert_eq!(small.revisions_through(2).await, [2]);
+    drop(connection);
+    until(async || !is_full().await).await;
+}
+
+#[tokio::test]
+async fn snapshot_downloads_are_limited_and_returned() {
+    let Member { address, client, .. } = Member::alone().await;
+    // A download of this size cannot end before its client reads.
+    client.put("k", vec![0; 5 << 18]).await;
+    let is_full = async || {
+        is_refused(client.call::<SnapshotResponse>("Maintenance/Snapshot", Empty {}).await)
+    };
+    let (connection, mut unread) = (Connection::open(address).await, Vec::new());
+    for _ in 0..4 {
+        let (response, body) =
+            connection.grpc("/etcdserverpb.Maintenance/Snapshot", &Empty {}, 0).await;
+        let response = response.await.unwrap();
+        assert!(!response.headers().contains_key("grpc-status"), "{response:?}");
+        unread.push((response, body));
+    }
+    assert!(is_full().await);
+    client.put("other", "").await;
+    drop(connection);
+    until(async || !is_full().await).await;
 }
 
 #[tokio::test]
