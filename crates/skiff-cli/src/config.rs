@@ -31,6 +31,7 @@ use crate::{
     commands::serve::{Serve, etcd},
     error::Failure,
     logging::{Format, Logging},
+    output,
 };
 
 /// The merged options of `skiff serve`.
@@ -94,7 +95,7 @@ impl Config {
             let value = value.to_string_lossy();
             let value = match Kind::of(arg) {
                 Kind::Switch => value.into_owned(),
-                _ => serde_json::Value::from(value).to_string(),
+                _ => toml_string(&value),
             };
             Some(format!("{:<44} # {source}", format!("{} = {value}", key(arg))))
         };
@@ -209,6 +210,15 @@ fn with_serve_options(change: fn(Arg) -> Arg) -> Command {
         "serve" => command.mut_args(change),
         _ => command,
     })
+}
+
+/// Quotes `text`. It escapes all that the output would, because that uses Rust's syntax.
+fn toml_string(text: &str) -> String {
+    let one = |c: char| match c.to_string() {
+        plain if output::escaped(&plain) == plain => plain,
+        _ => format!("\\u{:04x}", u32::from(c)),
+    };
+    serde_json::Value::from(text).to_string().chars().map(one).collect()
 }
 
 /// All values of an option, separated by commas.
