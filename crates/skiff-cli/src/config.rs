@@ -120,6 +120,12 @@ impl Flags {
         Self(options::definition().get_arguments().filter_map(setting).collect())
     }
 
+    /// Only `--config`.
+    pub(crate) fn of_file(path: &Path) -> Self {
+        let setting = Setting { value: path.into(), source: Source::Flag("config".to_owned()) };
+        Self([("config".to_owned(), setting)].into())
+    }
+
     /// The log format in which to report an invalid configuration, as far as it can be read.
     pub(crate) fn log_format(&self) -> Format {
         let outside_file = |key: &str| {

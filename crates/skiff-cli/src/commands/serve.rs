@@ -3,7 +3,7 @@
 mod args;
 mod builder;
 mod changes;
-mod check;
+pub(crate) mod check;
 pub(crate) mod engine;
 pub(crate) mod etcd;
 mod http;

@@ -56,7 +56,7 @@ pub(crate) async fn serve<F: Future<Output = Response> + Send>(
                 .max_buf_size(MAX_HEADER_BYTES)
                 .serve_connection(TokioIo::new(stream), service);
             if let Ok(Err(error)) = timeout(MAX_CONNECTION_AGE, connection).await {
-                tracing::debug!(%error, "an HTTP connection failed");
+                tracing::debug!(target: "skiff::status_page::listener", %error, "an HTTP connection failed");
             }
             drop(permit);
         });

@@ -12,12 +12,28 @@ use super::{
     engine::{self, Engine},
 };
 use crate::{
-    config::Config,
+    config::{Config, Flags},
     error::{Exit, Failure},
     filesystem,
     machine::Machine,
-    parse,
+    output, parse,
 };
+
+/// Checks a configuration file without opening anything that it names, and returns the lines that
+/// `--check-config` prints. This is the entry point of the fuzz target.
+///
+/// # Errors
+///
+/// The exit code and the message, if the configuration is invalid.
+pub fn check_file(path: &Path) -> Result<Vec<String>, (u8, String)> {
+    let check = || -> Result<_, Failure> {
+        let config = Config::load(&Flags::of_file(path))?;
+        builder(&config, None, engine::memory()).build()?;
+        config.args.etcd.config(None, config.args.insecure)?;
+        Ok(config.describe().iter().map(|line| output::escaped(line)).collect())
+    };
+    check().map_err(|failure| (failure.exit as u8, failure.to_string()))
+}
 
 /// Loads the TLS directory, if one is configured.
 pub(super) fn load_tls(config: &Config) -> Result<Option<Tls>, Failure> {

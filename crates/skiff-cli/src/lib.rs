@@ -1,4 +1,6 @@
 //! The `skiff` program: a replicated key-value server, its client, and related tools.
+//!
+//! This library exists for the program and its fuzz target, and has no stable API.
 
 mod args;
 mod commands;
@@ -21,6 +23,8 @@ use std::{env, process::ExitCode, time::Duration};
 use tokio::runtime::Builder;
 
 use args::Command;
+#[doc(hidden)]
+pub use commands::serve::check::check_file;
 use commands::{
     admin, backup, bench, cert, completions, demo, doctor, init, keys, log, member, recover, serve,
     sim, snapshot, status,
@@ -32,7 +36,9 @@ use signals::ReloadRequests;
 /// How long to wait at exit for blocking tasks that cannot be cancelled.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn main() -> ExitCode {
+#[doc(hidden)]
+#[must_use]
+pub fn main() -> ExitCode {
     match run().and_then(|()| output::check_written()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
