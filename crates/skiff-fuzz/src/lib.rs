@@ -1,6 +1,8 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 
+pub mod config;
+pub mod etcd;
 mod folder;
 pub mod frames;
 pub mod handshake;
@@ -9,6 +11,7 @@ pub mod kv;
 pub mod log_bytes;
 pub mod log_damage;
 pub mod payload;
+pub mod pem;
 pub mod replica;
 mod said;
 pub mod snapshot;
@@ -37,6 +40,8 @@ macro_rules! targets {
 
 /// All fuzz targets.
 pub const TARGETS: &[Target] = targets! {
+    config: (16 << 20, 10_000),
+    etcd: (32 << 20, 10_000),
     frames: (8 << 20, 1_000),
     handshake: (8 << 10, 0),
     identity: (2 << 20, 1_000),
@@ -44,6 +49,7 @@ pub const TARGETS: &[Target] = targets! {
     log_bytes: (2 << 20, 1_000),
     log_damage: (12 << 20, 1_000),
     payload: (64 << 10, 1_000),
+    pem: (4 << 20, 1_000),
     replica: (8 << 20, 10_000),
     snapshot: (1 << 20, 1_000),
     step: (8 << 20, 10_000),

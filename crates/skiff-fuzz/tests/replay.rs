@@ -1,16 +1,21 @@
 //! What fuzzing keeps is replayed: the corpus and the regressions of each target, through the function
 //! that the fuzzer calls, with an eye on memory.
+//!
+//! `SKIFF_FUZZ_MUTATIONS` sets the number of mutated inputs per target, and `SKIFF_FUZZ_SEED` their
+//! seed.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::{
     collections::BTreeSet,
-    fs,
+    env, fs,
     hint::black_box,
+    panic::catch_unwind,
     path::{Path, PathBuf},
     thread,
 };
 
+use fastrand::Rng;
 use skiff_fuzz::{TARGETS, Target};
 
 /// Where inputs are kept, a folder for each target.
@@ -19,6 +24,16 @@ const KEPT: [&str; 2] = ["corpus", "regressions"];
 const LIMIT: u64 = 1 << 20;
 /// So many inputs are made up for each target.
 const MADE_UP: u64 = 200;
+/// These targets are slow and refuse random bytes at once, so they get only mutations.
+const TEXT_TARGETS: [&str; 3] = ["config", "etcd", "pem"];
+/// The default number of mutated inputs for each target.
+const MUTATIONS: u64 = 10;
+/// What a mutation may insert: boundary values, and the syntax of the text formats.
+#[rustfmt::skip]
+const TOKENS: &[&[u8]] = &[
+    b"0", b"-1", b"1e999", b"9223372036854775807", b"18446744073709551615", b"null", b"\r\n", b"\"",
+    b"\\u007f", b"\\u202e", b"\xff\xff\xff\xff\xff\xff\xff\xff\x7f", b"\0\0\0\0",
+];
 
 fn fuzz() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz")
@@ -47,16 +62,57 @@ fn check(target: &Target, input: &[u8], what: &str) {
 
 fn replay(name: &str) {
     let target = TARGETS.iter().find(|target| target.name == name).unwrap();
-    let mut replayed = 0;
+    let mut inputs = Vec::new();
     for kept in KEPT {
         for path in files(&fuzz().join(kept).join(name)) {
             println!("{}", path.display());
-            check(target, &fs::read(&path).unwrap(), &path.display().to_string());
-            replayed += 1;
+            let input = fs::read(&path).unwrap();
+            check(target, &input, &path.display().to_string());
+            inputs.push(input);
         }
     }
-    assert!(replayed > 0, "nothing is kept for {name}");
-    made_up(target);
+    assert!(!inputs.is_empty(), "nothing is kept for {name}");
+    if !TEXT_TARGETS.contains(&name) {
+        made_up(target);
+    }
+    mutated(target, &inputs);
+}
+
+/// Runs mutations of the saved inputs, the same ones for the same seed. Saves the first that fails.
+fn mutated(target: &Target, inputs: &[Vec<u8>]) {
+    let setting = |name, default| env::var(name).map_or(default, |text| text.parse().unwrap());
+    let seed = setting("SKIFF_FUZZ_SEED", 0);
+    let mut rng = Rng::with_seed(seed);
+    for number in 0..setting("SKIFF_FUZZ_MUTATIONS", MUTATIONS) {
+        let mut input = rng.choice(inputs).unwrap().clone();
+        for _ in 0..1 << rng.u8(..3) {
+            let other = rng.choice(inputs).unwrap();
+            mutate(&mut input, other, &mut rng);
+        }
+        if catch_unwind(|| check(target, &input, "a mutation")).is_err() {
+            let name = format!("{}-{seed}-{number}", target.name);
+            let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+            fs::write(&path, input).unwrap();
+            panic!("a mutated input failed; it is saved as {}", path.display());
+        }
+    }
+}
+
+/// Changes a byte, or replaces a span with nothing, a token or a span of `other`.
+fn mutate(input: &mut Vec<u8>, other: &[u8], rng: &mut Rng) {
+    let span = |rng: &mut Rng, length: usize| {
+        let (start, most) = (rng.usize(..=length), 1 << rng.u8(..9));
+        start..length.min(start + rng.usize(..most))
+    };
+    let at = span(rng, input.len());
+    match (rng.u8(..7), input.get_mut(at.start)) {
+        (0 | 1, Some(byte)) => *byte ^= 1 << rng.u8(..8),
+        (2, Some(byte)) => *byte = rng.u8(..),
+        (3, _) => drop(input.drain(at)),
+        (4, _) => drop(input.splice(at.start..at.start, rng.choice(TOKENS).unwrap().to_vec())),
+        (5, _) => drop(input.splice(at.start..at.start, other[span(rng, other.len())].to_vec())),
+        _ => drop(input.splice(at, other[span(rng, other.len())].to_vec())),
+    }
 }
 
 /// Bytes that look random, the same each time.
@@ -83,7 +139,7 @@ macro_rules! replays {
 }
 
 replays! {
-    frames handshake identity kv log_bytes log_damage payload replica snapshot step wire
+    config etcd frames handshake identity kv log_bytes log_damage payload pem replica snapshot step wire
 }
 
 #[test]

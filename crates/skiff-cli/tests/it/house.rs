@@ -15,7 +15,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "skiff-fuzz",
         &[
+            "skiff",
+            "skiff-cli",
             "skiff-core",
+            "skiff-etcd",
             "skiff-kv",
             "skiff-replica",
             "skiff-storage",
@@ -50,6 +53,7 @@ const TOKIO: &[(&str, DependencyKind)] = &[
     ("skiff-cli", DependencyKind::Development),
     ("skiff-etcd", DependencyKind::Normal),
     ("skiff-etcd", DependencyKind::Development),
+    ("skiff-fuzz", DependencyKind::Normal),
     ("skiff-kv", DependencyKind::Development),
     ("skiff-node", DependencyKind::Normal),
     ("skiff-redb", DependencyKind::Development),
