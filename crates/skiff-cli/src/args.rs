@@ -152,16 +152,6 @@ Example:
   skiff bench --durable --clients 1,64 --seconds 5 --json")]
     Bench(bench::Bench),
 
-    /// Simulate clusters with injected faults, checking invariants at every step
-    #[command(after_help = "\
-A seed determines the cluster, its settings, the faults and the client requests. Each failure prints
-the command that reproduces it. Exit code 5 if any run fails.
-
-Example:
-  skiff sim --seeds 2000 --nodes 5 --span 30s
-  skiff sim --minutes 30 --mode crash --save failures --shrink
-  skiff sim --seed 17 --trace
-  skiff sim --plan failures/seed-17.json --trace")]
     Sim(sim::Sim),
 
     /// List or change the members of a running cluster

@@ -39,7 +39,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 #[doc(hidden)]
 #[must_use]
 pub fn main() -> ExitCode {
-    match run().and_then(|()| output::check_written()) {
+    match run().and_then(|()| Ok(output::check_written()?)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             logging::fatal(&failure);

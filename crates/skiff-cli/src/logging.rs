@@ -1,6 +1,5 @@
 //! The log on stderr, and the status lines of `skiff serve` on stdout.
 
-mod filter;
 mod json;
 
 use std::{
@@ -9,7 +8,9 @@ use std::{
     sync::OnceLock,
 };
 
-use clap::{Args, ValueEnum};
+use clap::ValueEnum;
+use skiff_console::log_filter;
+pub(crate) use skiff_console::log_filter::{Logging, Profile, check_filter};
 use tracing::Level;
 use tracing_subscriber::{
     EnvFilter, Registry,
@@ -23,24 +24,15 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-pub(crate) use self::filter::{Profile, check_filter};
 use crate::{
     error::Failure,
     output::{self, escaped},
 };
 
-const DEFAULT_LOG: &str = "warn";
 /// The target of the messages of `skiff serve` itself.
 pub(crate) const TARGET: &str = "skiff::serve";
 
 static FORMAT: OnceLock<Format> = OnceLock::new();
-
-#[derive(Args, Debug)]
-pub(crate) struct Logging {
-    /// Log level for stderr: error, warn, info, debug, trace, or a filter such as skiff_tcp=debug
-    #[arg(long, global = true, env = "SKIFF_LOG", default_value = DEFAULT_LOG, value_name = "LEVEL")]
-    pub(crate) log: String,
-}
 
 /// The format of everything that `skiff serve` prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -60,7 +52,7 @@ pub(crate) struct FilterHandle(reload::Handle<EnvFilter, Registry>, Profile);
 
 impl FilterHandle {
     pub(crate) fn set(&self, filter: &str) -> Result<(), Failure> {
-        let filter = filter::parse(filter, self.1).map_err(Failure::usage)?;
+        let filter = log_filter::parse(filter, self.1).map_err(Failure::usage)?;
         self.0.reload(filter).map_err(Failure::failed)
     }
 }
@@ -83,7 +75,7 @@ pub(crate) fn set_format(format: Format) {
 /// Starts the log. It goes to stderr, so that results can be piped.
 pub(crate) fn init(filter: &str, profile: Profile) -> Result<FilterHandle, Failure> {
     let (filter, handle) =
-        reload::Layer::new(filter::parse(filter, profile).map_err(Failure::usage)?);
+        reload::Layer::new(log_filter::parse(filter, profile).map_err(Failure::usage)?);
     let registry = tracing_subscriber::registry().with(filter);
     if FORMAT.get() == Some(&Format::Json) {
         let layer = fmt::layer().fmt_fields(JsonFields::new()).event_format(json::Events);

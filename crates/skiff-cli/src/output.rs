@@ -1,181 +1,28 @@
-//! Results go to stdout, everything else to stderr. A closed pipe, as with `head`, is not an error.
-//! Control characters are escaped on a terminal.
+//! The shared output functions, and the formats that only this crate needs.
 
-mod escape;
 mod next_steps;
 mod progress;
 
-use std::{
-    fmt::Display,
-    io::{self, ErrorKind, IsTerminal, Write},
-    ops::Range,
-    sync::{
-        Mutex, OnceLock, PoisonError,
-        mpsc::{Receiver, SyncSender, sync_channel},
-    },
-    thread,
-    time::Duration,
-};
+use std::time::Duration;
 
-use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
-
-use self::escape::{escape, escape_json};
-pub(crate) use self::{
-    escape::{escaped, quoted},
-    next_steps::NextSteps,
-    progress::Progress,
+pub(crate) use skiff_console::output::{
+    BackgroundPrinter, LogWriter, check_written, error, escaped, line, note, quoted, raw, table,
+    value,
 };
+
+pub(crate) use self::{next_steps::NextSteps, progress::Progress};
 use crate::error::Failure;
+
+/// Prints a value to stdout as one line of JSON.
+pub(crate) fn json(object: &impl Serialize) -> Result<(), Failure> {
+    Ok(skiff_console::output::json(object)?)
+}
 
 /// Formats seconds since the Unix epoch as in RFC 3339, which ends with the year 9999.
 pub(crate) fn timestamp(seconds: i64) -> String {
     let since_epoch = Duration::from_secs(seconds.clamp(0, 253_402_300_799).unsigned_abs());
     humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + since_epoch).to_string()
-}
-
-/// Lines beyond this many are dropped while the reader is stalled.
-const MAX_QUEUED_LINES: usize = 4096;
-/// How long to wait at exit for queued output.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// The control characters that are harmless on a terminal.
-const LAYOUT: [char; 2] = ['\n', '\t'];
-
-#[derive(Clone, Copy)]
-enum Stream {
-    Stdout,
-    Stderr,
-}
-
-/// The first error from writing to stdout.
-static WRITE_ERROR: OnceLock<String> = OnceLock::new();
-
-/// The queue of each stream's printer thread, while a [`BackgroundPrinter`] exists.
-static PRINTERS: [Mutex<Option<SyncSender<Vec<u8>>>>; 2] = [const { Mutex::new(None) }; 2];
-
-/// Moves printing to background threads until dropped, so that a stalled reader (a full pipe, or a
-/// terminal paused with Ctrl-S) cannot block the caller.
-pub(crate) struct BackgroundPrinter {
-    finished: [Receiver<()>; 2],
-}
-
-impl BackgroundPrinter {
-    pub(crate) fn start() -> Result<Self, Failure> {
-        Ok(Self { finished: [spawn_printer(Stream::Stdout)?, spawn_printer(Stream::Stderr)?] })
-    }
-}
-
-impl Drop for BackgroundPrinter {
-    fn drop(&mut self) {
-        for (stream, finished) in [Stream::Stdout, Stream::Stderr].into_iter().zip(&self.finished) {
-            set_printer(stream, None);
-            if finished.recv_timeout(FLUSH_TIMEOUT).is_err() {
-                // The printer is stuck and later writes would block behind it, so discard them.
-                set_printer(stream, Some(sync_channel(0).0));
-            }
-        }
-    }
-}
-
-/// Starts the printer thread for `stream`. The receiver signals when the thread has finished.
-fn spawn_printer(stream: Stream) -> Result<Receiver<()>, Failure> {
-    let (lines, queue) = sync_channel::<Vec<u8>>(MAX_QUEUED_LINES);
-    let (finish, finished) = sync_channel(1);
-    thread::Builder::new().name("printer".to_owned()).spawn(move || {
-        queue.iter().for_each(|bytes| drop(write(stream, &bytes)));
-        let _ignored = finish.send(());
-    })?;
-    set_printer(stream, Some(lines));
-    Ok(finished)
-}
-
-fn set_printer(stream: Stream, lines: Option<SyncSender<Vec<u8>>>) {
-    *PRINTERS[stream as usize].lock().unwrap_or_else(PoisonError::into_inner) = lines;
-}
-
-fn print_text(stream: Stream, bytes: Vec<u8>) {
-    let is_terminal = match stream {
-        Stream::Stdout => io::stdout().is_terminal(),
-        Stream::Stderr => io::stderr().is_terminal(),
-    };
-    print(stream, if is_terminal { escape(&bytes, &LAYOUT).into_bytes() } else { bytes });
-}
-
-fn print(stream: Stream, bytes: Vec<u8>) {
-    let printer = PRINTERS[stream as usize].lock().unwrap_or_else(PoisonError::into_inner).clone();
-    match printer {
-        Some(printer) => {
-            let _dropped = printer.try_send(bytes);
-        }
-        None => match (stream, write(stream, &bytes)) {
-            (Stream::Stdout, Err(error)) if error.kind() != ErrorKind::BrokenPipe => {
-                WRITE_ERROR.get_or_init(|| error.to_string());
-            }
-            _ => {}
-        },
-    }
-}
-
-fn write(stream: Stream, bytes: &[u8]) -> io::Result<()> {
-    let all = |mut out: Box<dyn Write>| out.write_all(bytes).and_then(|()| out.flush());
-    match stream {
-        Stream::Stdout => all(Box::new(io::stdout().lock())),
-        Stream::Stderr => all(Box::new(io::stderr().lock())),
-    }
-}
-
-/// Fails if a write to stdout failed, so that scripts do not mistake partial output for complete.
-pub(crate) fn check_written() -> Result<(), Failure> {
-    let failed = |reason| Err(Failure::failed(format!("cannot write to stdout: {reason}")));
-    WRITE_ERROR.get().map_or(Ok(()), failed)
-}
-
-/// Prints a line to stdout.
-pub(crate) fn line(text: impl Display) {
-    print_text(Stream::Stdout, format!("{text}\n").into_bytes());
-}
-
-/// Prints bytes to stdout unchanged.
-pub(crate) fn raw(bytes: &[u8]) {
-    print(Stream::Stdout, bytes.to_vec());
-}
-
-/// Prints stored bytes to stdout: unchanged, unless stdout is a terminal.
-pub(crate) fn value(bytes: &[u8]) {
-    match io::stdout().is_terminal() {
-        true => raw(escape(bytes, &LAYOUT).as_bytes()),
-        false => raw(bytes),
-    }
-}
-
-/// Prints a value to stdout as one line of JSON.
-pub(crate) fn json(object: &impl Serialize) -> Result<(), Failure> {
-    line(escape_json(&serde_json::to_string(object).map_err(Failure::failed)?));
-    Ok(())
-}
-
-/// Prints a line to stderr.
-pub(crate) fn note(text: impl Display) {
-    print_text(Stream::Stderr, format!("{text}\n").into_bytes());
-}
-
-/// Prints the error that ends the program.
-pub(crate) fn error(reason: &impl Display) {
-    note(escape(format!("skiff: {reason}").as_bytes(), &LAYOUT));
-}
-
-/// A borderless table whose columns in `numeric` are right-aligned.
-pub(crate) fn table<const N: usize>(
-    header: [&str; N],
-    numeric: Range<usize>,
-    rows: impl Iterator<Item = [String; N]>,
-) -> Table {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(header).add_rows(rows);
-    for column in table.column_iter_mut().take(numeric.end).skip(numeric.start) {
-        column.set_cell_alignment(CellAlignment::Right);
-    }
-    table
 }
 
 /// Converts to fractional microseconds.
@@ -186,18 +33,4 @@ pub(crate) fn micros(duration: Duration) -> f64 {
 /// Converts to milliseconds, rounded to tenths.
 pub(crate) fn millis(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 1e4).round() / 10.0
-}
-
-/// The writer for `tracing`. It sends each line to stderr in one piece.
-pub(crate) struct LogWriter;
-
-impl Write for LogWriter {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        print(Stream::Stderr, line.to_vec());
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

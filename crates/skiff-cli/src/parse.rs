@@ -1,8 +1,9 @@
 //! Parsers for option values.
 
-pub(crate) mod duration;
 mod fraction;
 mod name;
 pub(crate) mod size;
+
+pub(crate) use skiff_console::duration;
 
 pub(crate) use self::{fraction::fraction, name::name};

@@ -11,35 +11,14 @@ const USAGE: &str = "\
 Usage: cargo run -p skiff-mutants -- COMMAND [ARGS]
 
 Commands:
-  run   Run the copy's `skiff` program with ARGS, such as `sim --mutants`
+  run   Run the copy's simulator with ARGS, such as `sim --mutants`
   test  Run the tests that need mutants; ARGS go to `cargo test`";
 
-const RUN: &str = "run --package skiff-cli";
-/// Selecting skiff-cli too gives the dependencies the same features as in [`RUN`], so that both
+const RUN: &str = "run --package skiff-console";
+/// Selecting skiff-console too gives the dependencies the same features as in [`RUN`], so that both
 /// commands use one build.
-const TEST: &str = "test --package skiff-cli --package skiff-sim --no-fail-fast \
+const TEST: &str = "test --package skiff-console --package skiff-sim --no-fail-fast \
                     --test explore_mutants --test crash_points_mutants --test leases";
-
-/// The program links these crates, but a simulation spends no time in them.
-const UNOPTIMISED: &[&str] = &[
-    "h2",
-    "hyper",
-    "hyper-util",
-    "prost-reflect",
-    "redb",
-    "rustls",
-    "rustls-webpki",
-    "skiff",
-    "skiff-cli",
-    "skiff-etcd",
-    "skiff-kv",
-    "skiff-redb",
-    "skiff-tcp",
-    "tokio",
-    "tonic",
-    "tracing-subscriber",
-    "x509-parser",
-];
 
 fn main() -> ExitCode {
     run().unwrap_or_else(|error| {
@@ -66,18 +45,8 @@ fn run() -> Result<ExitCode> {
 
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(action.split_whitespace()).arg("--release");
-    // `cargo run` sets these for this program, and ring is rebuilt whenever they change.
-    for (name, _) in env::vars_os() {
-        let text = name.to_string_lossy();
-        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
-            cargo.env_remove(&name);
-        }
-    }
-    for package in UNOPTIMISED {
-        cargo.arg(format!("--config=profile.release.package.{package}.opt-level=0"));
-    }
     cargo.arg("--manifest-path").arg(copy.join("Cargo.toml"));
-    // The copy's `skiff` must not replace the normal one. Only intermediate artifacts are shared,
+    // The copy's executable must not replace the normal one. Only intermediate artifacts are shared,
     // which saves compiling third-party crates again (with Cargo 1.91 or later).
     cargo.arg("--target-dir").arg(target.join("mutants/target"));
     if env::var_os("CARGO_BUILD_BUILD_DIR").is_none() {

@@ -1,25 +1,25 @@
-//! `skiff sim`: deterministic simulation of clusters, with fault injection and checkers.
+//! `skiff sim`, which is implemented in `skiff-console`.
 
-mod args;
-mod campaign;
-mod crash_points;
-mod explore;
-mod mutants;
-mod progress;
-mod single;
+#[cfg(feature = "sim")]
+pub(crate) use skiff_console::sim::Sim;
 
-pub(crate) use self::args::Sim;
 use crate::error::Failure;
 
+/// Simulate clusters (not included in this build)
+#[cfg(not(feature = "sim"))]
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Example:\n  cargo run --release --features sim -- sim")]
+pub(crate) struct Sim {
+    #[arg(hide = true, allow_hyphen_values = true)]
+    ignored: Vec<std::ffi::OsString>,
+}
+
+#[cfg(feature = "sim")]
 pub(crate) fn run(args: &Sim) -> Result<(), Failure> {
-    // The simulator catches panics and reports them as failures, so silence the default hook.
-    std::panic::set_hook(Box::new(|_| {}));
-    match (&args.plan, args.seed) {
-        _ if args.crash_points => crash_points::run(args),
-        _ if args.mutants => mutants::run(args),
-        _ if args.explore => explore::run(args),
-        (Some(file), _) => single::plan(args, file),
-        (None, Some(seed)) => single::seed(args, seed),
-        (None, None) => campaign::run(args),
-    }
+    skiff_console::sim::run(args).map_err(|failure| Failure::new(failure.exit, failure.message))
+}
+
+#[cfg(not(feature = "sim"))]
+pub(crate) fn run(_: &Sim) -> Result<(), Failure> {
+    Err(Failure::usage("this build has no simulator; build skiff-cli with `--features sim`"))
 }

@@ -11,7 +11,8 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
 /// The layers, from the top. To the right stands all that a crate may use of ours.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("skiff-cli", &["skiff", "skiff-etcd", "skiff-kv", "skiff-redb", "skiff-sim", "skiff-wal"]),
+    ("skiff-cli", &["skiff", "skiff-console", "skiff-etcd", "skiff-kv", "skiff-redb", "skiff-wal"]),
+    ("skiff-console", &["skiff-sim"]),
     (
         "skiff-fuzz",
         &[
@@ -70,6 +71,7 @@ const WITHOUT_RUNTIME: &[&str] = &[
     "skiff-wal",
     "skiff-replica",
     "skiff-sim",
+    "skiff-console",
 ];
 
 /// The top-level modules of `skiff-replica`, from the top. A module imports only from later rows.
@@ -171,10 +173,17 @@ fn only_the_upper_layers_name_tokio() {
 #[test]
 fn the_lower_layers_do_not_reach_tokio_through_others() {
     for crate_name in WITHOUT_RUNTIME {
-        let tree = tree(&["--package", crate_name, "--edges", "normal,build"]);
+        let tree = tree(&["--package", crate_name, "--all-features", "--edges", "normal,build"]);
         assert!(tree.contains(crate_name), "no tree of {crate_name}: {tree}");
         assert!(!names_in(&tree).contains("tokio"), "{crate_name} reaches tokio:\n{tree}");
     }
+}
+
+#[test]
+fn the_program_without_default_features_has_no_simulator() {
+    let tree = tree(&["--package", "skiff-cli", "--no-default-features", "--edges", "normal"]);
+    let names = names_in(&tree);
+    assert!(names.contains("skiff") && !names.contains("skiff-sim"), "{tree}");
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod cluster;
 mod commands;
 mod compat;
 mod config;
+mod console;
 mod doctor;
 mod door;
 #[cfg(target_os = "linux")]

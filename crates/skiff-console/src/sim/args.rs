@@ -4,10 +4,20 @@ use std::{path::PathBuf, thread, time::Duration};
 
 use clap::{Args, ValueEnum};
 
-use crate::parse::duration;
+use crate::duration;
 
+/// Simulate clusters with injected faults, checking invariants at every step
 #[derive(Args, Debug)]
-pub(crate) struct Sim {
+#[command(after_help = "\
+A seed determines the cluster, its settings, the faults and the client requests. Each failure prints
+the command that reproduces it. Exit code 5 if any run fails.
+
+Example:
+  skiff sim --seeds 2000 --nodes 5 --span 30s
+  skiff sim --minutes 30 --mode crash --save failures --shrink
+  skiff sim --seed 17 --trace
+  skiff sim --plan failures/seed-17.json --trace")]
+pub struct Sim {
     /// Number of seeds to run
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..), value_name = "COUNT")]
     pub(crate) seeds: u64,

@@ -3,16 +3,24 @@
 //! `EnvFilter` takes any unknown word for a target and then logs nothing else, so each directive is
 //! checked first.
 
+use clap::Args;
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
-use super::DEFAULT_LOG;
-
+const DEFAULT_LOG: &str = "warn";
 /// Admin requests are logged under this target, at the `info` level.
 const AUDIT_TARGET: &str = "skiff::audit";
 
+/// The `--log` option.
+#[derive(Args, Debug)]
+pub struct Logging {
+    /// Log level for stderr: error, warn, info, debug, trace, or a filter such as skiff_tcp=debug
+    #[arg(long, global = true, env = "SKIFF_LOG", default_value = DEFAULT_LOG, value_name = "LEVEL")]
+    pub log: String,
+}
+
 /// What a command logs unless the filter says otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Profile {
+pub enum Profile {
     /// Warnings and errors.
     Client,
     /// Also admin requests.
@@ -22,11 +30,12 @@ pub(crate) enum Profile {
 }
 
 /// Validates a filter for clap.
-pub(crate) fn check_filter(text: &str) -> Result<String, String> {
+pub fn check_filter(text: &str) -> Result<String, String> {
     parse(text, Profile::Server).map(|_| text.to_owned())
 }
 
-pub(super) fn parse(text: &str, profile: Profile) -> Result<EnvFilter, String> {
+/// Parses a filter, and adds the defaults of `profile`.
+pub fn parse(text: &str, profile: Profile) -> Result<EnvFilter, String> {
     let filter = directives(text, profile).and_then(|directives| {
         EnvFilter::try_new(directives.join(",")).map_err(|error| format!(" ({error})"))
     });
@@ -40,7 +49,7 @@ pub(super) fn parse(text: &str, profile: Profile) -> Result<EnvFilter, String> {
 }
 
 /// The directives in `EnvFilter`'s syntax, starting with the level for all other targets.
-fn directives(text: &str, profile: Profile) -> Result<Vec<String>, String> {
+pub fn directives(text: &str, profile: Profile) -> Result<Vec<String>, String> {
     let (mut general, mut directives) = (None, Vec::new());
     for directive in text.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
         match directive.rsplit_once('=').filter(|_| !directive.ends_with(']')) {
@@ -78,51 +87,5 @@ fn level(name: &str) -> Option<LevelFilter> {
         "warning" => Some(LevelFilter::WARN),
         "notice" | "information" => Some(LevelFilter::INFO),
         name => name.parse().ok(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn levels_are_understood_as_people_write_them() {
-        for (text, expected) in [
-            ("", "warn"),
-            (" \r", "warn"),
-            ("WARNING", "warn"),
-            ("Info\r", "info"),
-            ("fatal", "error"),
-            ("4", "debug"),
-            ("skiff_tcp", "warn,skiff_tcp"),
-            ("skiff_tcp=DEBUG", "warn,skiff_tcp=debug"),
-            ("skiff_tcp = Warning, info,", "info,skiff_tcp=warn"),
-            ("off,[node{term=2}]", "off,[node{term=2}]"),
-        ] {
-            assert_eq!(directives(text, Profile::Client).unwrap().join(","), expected);
-            assert!(check_filter(text).is_ok(), "{text}");
-        }
-    }
-
-    #[test]
-    fn unknown_words_are_refused() {
-        for text in ["verbose", "inf", "true", "6", "info,debgu", "skiff_tcp=loud", "a=", "[=info"]
-        {
-            assert!(check_filter(text).unwrap_err().contains(text), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_server_logs_admin_requests_by_default() {
-        let filter = |text| directives(text, Profile::Server).unwrap().join(",");
-        assert_eq!(filter(""), "warn,skiff::audit=info");
-        assert_eq!(filter("skiff::audit=off"), "warn,skiff::audit=off");
-        assert_eq!(filter("error"), "error");
-    }
-
-    #[test]
-    fn the_simulator_is_silent_by_default() {
-        let filter = |text| directives(text, Profile::Simulator).unwrap().join(",");
-        assert_eq!([filter(""), filter("warn"), filter("info")], ["off", "off", "info"]);
     }
 }

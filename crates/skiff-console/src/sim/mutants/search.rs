@@ -6,9 +6,8 @@ use serde::Serialize;
 use skiff_sim::mutants::{Hunt, Quarry, Row, TABLE};
 
 use crate::{
-    commands::sim::{Sim, progress},
-    error::Failure,
     output,
+    sim::{Failure, Sim, interrupted, progress},
 };
 
 /// A mutant counts as a survivor if this many seeds do not detect it.
@@ -35,7 +34,7 @@ struct Summary {
     survivors: Vec<&'static str>,
 }
 
-pub(in crate::commands::sim) fn run(args: &Sim) -> Result<(), Failure> {
+pub(in crate::sim) fn run(args: &Sim) -> Result<(), Failure> {
     let every = if args.smoke { SMOKE_EVERY } else { 1 };
     let name = args.only.as_deref().unwrap_or_default();
     let rows = TABLE.iter().filter(|row| row.name.contains(name)).enumerate();
@@ -49,7 +48,7 @@ pub(in crate::commands::sim) fn run(args: &Sim) -> Result<(), Failure> {
         )));
     }
     let hunt = Hunt { seeds_max: MAX_SEEDS, threads: args.threads() };
-    let stop = crate::signals::interrupted()?;
+    let stop = interrupted()?;
     let bar = progress::bar(Some(rows.len() as u64));
     let mut lines = Vec::new();
     if !args.json {

@@ -9,8 +9,8 @@ use std::{
 use serde::Serialize;
 use skiff_sim::{Plan, Registers, Report};
 
-use super::args::Sim;
-use crate::{error::Failure, output};
+use super::{Failure, args::Sim};
+use crate::output;
 
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
 

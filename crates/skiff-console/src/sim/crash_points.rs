@@ -6,8 +6,8 @@ use comfy_table::Table;
 use serde::Serialize;
 use skiff_sim::crash_points::{self, Case, CrashPoints, ScriptReport, UnknownCase};
 
-use super::{args::Sim, progress};
-use crate::{error::Failure, output};
+use super::{Failure, args::Sim, progress};
+use crate::output;
 
 /// The last line of `--json` output. The field names are a stable interface.
 #[derive(Serialize)]
@@ -23,7 +23,7 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
         return replay_case(case);
     }
     let points = if args.smoke { CrashPoints::SMOKE } else { CrashPoints::FULL };
-    let stop = crate::signals::interrupted()?;
+    let stop = super::interrupted()?;
     let bar = progress::bar(None);
     let started = Instant::now();
     let reports = points.run(args.threads(), |progress| {

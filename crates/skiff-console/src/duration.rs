@@ -7,7 +7,7 @@ const TOO_LONG: &str = "it is too long";
 const NOT_POSITIVE: &str = "it must be greater than zero";
 
 /// Parses a positive duration such as `500ms`, `1m30s` or `1h`. A plain number means seconds.
-pub(crate) fn parse(text: &str) -> Result<Duration, String> {
+pub fn parse(text: &str) -> Result<Duration, String> {
     let trimmed = text.trim();
     let duration = match plain_seconds(trimmed) {
         Some(seconds) if seconds.is_nan() => Err(FORMS),
@@ -68,46 +68,4 @@ fn check_range(duration: Duration) -> Result<Duration, &'static str> {
     // Deadlines are computed by addition, which panics on overflow.
     let deadline = duration.checked_mul(2).and_then(|twice| Instant::now().checked_add(twice));
     deadline.map(|_| duration).ok_or(TOO_LONG)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_are_read_as_people_write_them() {
-        for (text, millis) in [
-            ("500ms", 500),
-            ("3s", 3000),
-            ("2m", 120_000),
-            ("7", 7000),
-            ("0.5", 500),
-            (".5s", 500),
-            ("+2.s", 2000),
-            ("1e3ms", 1000),
-            ("1.5m", 90_000),
-            ("1h", 3_600_000),
-            ("1.5h", 5_400_000),
-            ("1m30s", 90_000),
-            (" 1 min 30 s\r", 90_000),
-            ("2000µs", 2),
-            ("30d", 30 * 86_400_000),
-        ] {
-            assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
-        }
-    }
-
-    #[test]
-    fn each_mistake_is_named() {
-        for (reason, texts) in [
-            (FORMS, &["", "s", "nan", "NaNs", "inf", "ten", "1m30", "1 30s", "1,5s", "1h-5m"][..]),
-            (NOT_POSITIVE, &["0", "0ms", "0h", "-0", "-1s", "-1h", "1e-12"]),
-            (TOO_LONG, &["1e400", "1e19", "99999999999999999999h", "18446744073709551615s1000ms"]),
-            ("ambiguous", &["5M"]),
-        ] {
-            for text in texts {
-                assert!(parse(text).unwrap_err().contains(reason), "{text}: {:?}", parse(text));
-            }
-        }
-    }
 }

@@ -7,8 +7,8 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use skiff_sim::explore::{Bounds, End, Violation, explore};
 
-use super::{args::Sim, progress};
-use crate::{error::Failure, output};
+use super::{Failure, args::Sim, progress};
+use crate::output;
 
 /// The result for one set of bounds. The field names are a stable JSON interface.
 #[derive(Serialize)]
@@ -36,7 +36,7 @@ struct Summary<'r> {
 
 pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     let all = if args.smoke { Bounds::smoke() } else { Bounds::full() };
-    let stop = crate::signals::interrupted()?;
+    let stop = super::interrupted()?;
     let bar = progress::bar(None);
     let mut lines = Vec::new();
     for bounds in &all {

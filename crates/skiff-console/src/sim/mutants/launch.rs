@@ -2,11 +2,11 @@
 
 use std::{env, io, path::Path, process::Command};
 
-use crate::{commands::sim::Sim, error::Failure};
+use crate::sim::{Failure, Sim};
 
 const COMMAND: &str = "cargo run --release --features mutants -- sim --mutants";
 
-pub(in crate::commands::sim) fn run(_: &Sim) -> Result<(), Failure> {
+pub(in crate::sim) fn run(_: &Sim) -> Result<(), Failure> {
     if !cfg!(feature = "mutants") {
         return Err(Failure::usage(format!(
             "this build contains no mutants; run them with:\n  {COMMAND}"
