@@ -27,7 +27,7 @@ pub use self::{
     spot::Spot,
 };
 use self::{crew::Crew, script::Script};
-use crate::failure::Failure;
+use crate::{failure::Failure, part::Part};
 
 /// Selects how many crash points and outcomes to try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,17 @@ impl CrashPoints {
         threads: usize,
         go_on: impl Fn(&Progress) -> bool + Sync,
     ) -> Vec<ScriptReport> {
-        self.run_scripts(&Script::all(), threads, go_on)
+        self.run_part(Part::WHOLE, threads, go_on)
+    }
+
+    /// Like [`run`](Self::run), for a share of the crash points. Each script is in the result.
+    pub fn run_part(
+        &self,
+        part: Part,
+        threads: usize,
+        go_on: impl Fn(&Progress) -> bool + Sync,
+    ) -> Vec<ScriptReport> {
+        Crew::new(self, &Script::all(), part).run(threads, &go_on)
     }
 
     /// Like [`run`](Self::run), for one script. Returns `None` if no script has this name.
@@ -64,16 +74,7 @@ impl CrashPoints {
         threads: usize,
         go_on: impl Fn(&Progress) -> bool + Sync,
     ) -> Option<ScriptReport> {
-        self.run_scripts(&[Script::named(script)?], threads, go_on).pop()
-    }
-
-    fn run_scripts(
-        &self,
-        scripts: &[Script],
-        threads: usize,
-        go_on: impl Fn(&Progress) -> bool + Sync,
-    ) -> Vec<ScriptReport> {
-        Crew::new(self, scripts).run(threads, &go_on)
+        Crew::new(self, &[Script::named(script)?], Part::WHOLE).run(threads, &go_on).pop()
     }
 }
 

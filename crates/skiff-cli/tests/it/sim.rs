@@ -73,6 +73,27 @@ fn what_is_short_of_a_run_is_refused() {
 }
 
 #[test]
+fn a_part_runs_only_its_share() {
+    let (code, said, _) = sim(&["--explore", "--smoke", "--part", "7/7", "--json"]);
+    assert_eq!((code, &last(&said)["bounds"]), (Some(0), &Value::Array(Vec::new())));
+
+    let (code, said, _) = sim(&["--crash-points", "--part", "1/1000000", "--json"]);
+    let object = last(&said);
+    let tried = object["scripts"].as_array().unwrap().iter().map(|script| script["tried"].as_u64());
+    assert_eq!((code, tried.sum()), (Some(0), Some(1)));
+}
+
+#[test]
+fn an_invalid_part_is_refused() {
+    for part in ["0/3", "4/3", "1/0", "3", "1/2/3", "a/b", ""] {
+        let (code, _, stderr) = sim(&["--explore", "--part", part]);
+        assert!(code == Some(2) && stderr.contains("K from 1 to N"), "{part}: {stderr}");
+    }
+    let (code, _, stderr) = sim(&["--part", "1/2"]);
+    assert!(code == Some(2) && stderr.contains("--explore"), "{stderr}");
+}
+
+#[test]
 #[ignore = "long simulation: .ci/run runs it"]
 fn power_cuts_and_orders_of_events_end_with_one_object() {
     let (code, said, _) = sim(&["--crash-points", "--smoke", "--json"]);

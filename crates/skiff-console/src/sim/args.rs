@@ -3,6 +3,7 @@
 use std::{path::PathBuf, thread, time::Duration};
 
 use clap::{Args, ValueEnum};
+use skiff_sim::Part;
 
 use crate::duration;
 
@@ -78,6 +79,15 @@ pub struct Sim {
     /// Run only a small subset of --mutants, --crash-points or --explore
     #[arg(long, requires = "kind")]
     pub(crate) smoke: bool,
+    /// Run only the Kth of N fixed shares of --mutants, --crash-points or --explore
+    #[arg(
+        long,
+        requires = "kind",
+        conflicts_with = "case",
+        default_value = "1/1",
+        value_name = "K/N"
+    )]
+    pub(crate) part: Part,
     /// Print the result as a JSON object, on the last line
     #[arg(long)]
     pub(crate) json: bool,

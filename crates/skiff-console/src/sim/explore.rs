@@ -39,7 +39,7 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     let stop = super::interrupted()?;
     let bar = progress::bar(None);
     let mut lines = Vec::new();
-    for bounds in &all {
+    for bounds in &args.part.select(all) {
         lines.push(search(bounds, args.threads(), &bar, &stop));
         if stop() {
             break;

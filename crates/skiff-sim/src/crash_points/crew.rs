@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{CrashPoints, FailedCase, Progress, ScriptReport, Spot, script::Script, trial::Trial};
-use crate::world::Counted;
+use crate::{part::Part, world::Counted};
 
 pub(super) struct Crew<'s> {
     extent: CrashPoints,
@@ -21,7 +21,7 @@ pub(super) struct Crew<'s> {
 
 impl<'s> Crew<'s> {
     /// Runs each script without a power cut.
-    pub(super) fn new(extent: &CrashPoints, scripts: &'s [Script]) -> Self {
+    pub(super) fn new(extent: &CrashPoints, scripts: &'s [Script], part: Part) -> Self {
         let (mut places, mut reports) = (Vec::new(), Vec::new());
         for (number, script) in scripts.iter().enumerate() {
             let played = script.play(None, None);
@@ -40,7 +40,7 @@ impl<'s> Crew<'s> {
             }
             reports.push(report);
         }
-        Self { extent: *extent, scripts, places, reports }
+        Self { extent: *extent, scripts, places: part.select(places), reports }
     }
 
     pub(super) fn run(

@@ -1,6 +1,9 @@
 //! Power cuts at some places of each script.
 
-use skiff_sim::crash_points::{Case, CrashPoints, ScriptReport, replay, scripts};
+use skiff_sim::{
+    Part,
+    crash_points::{Case, CrashPoints, ScriptReport, replay, scripts},
+};
 
 /// Fewer than the smoke run tries: nothing is optimized here.
 const FEW: CrashPoints = CrashPoints { every: 80, choices_max: 3, downs_max: 1 };
@@ -36,6 +39,17 @@ fn every_place_and_every_choice_in_the_smallest_script() {
 fn the_same_comes_out_on_any_number_of_threads() {
     let report = run_one("form", 1);
     assert_eq!(run_one("form", 3), report);
+}
+
+#[test]
+fn the_parts_together_contain_each_item_once() {
+    for count in 1..=12 {
+        let part = |number| format!("{number}/{count}").parse::<Part>().unwrap();
+        let shares = (1..=count).flat_map(|number| part(number).select((0..10).collect()));
+        let mut items: Vec<u8> = shares.collect();
+        items.sort_unstable();
+        assert!(items.into_iter().eq(0..10), "{count} parts");
+    }
 }
 
 #[test]

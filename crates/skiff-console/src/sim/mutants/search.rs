@@ -47,6 +47,7 @@ pub(in crate::sim) fn run(args: &Sim) -> Result<(), Failure> {
             all.join(", ")
         )));
     }
+    let rows = args.part.select(rows);
     let hunt = Hunt { seeds_max: MAX_SEEDS, threads: args.threads() };
     let stop = interrupted()?;
     let bar = progress::bar(Some(rows.len() as u64));
