@@ -78,6 +78,17 @@ impl CrashPoints {
     }
 }
 
+/// Tries every case of one script, up to the first crash point that fails.
+#[cfg(feature = "mutants")]
+pub(crate) fn run_until_failure(
+    script: &str,
+    threads: usize,
+    go_on: &(impl Fn() -> bool + Sync),
+) -> Option<ScriptReport> {
+    let scripts = [Script::named(script)?];
+    Crew::new(&CrashPoints::FULL, &scripts, Part::WHOLE).run_until_failure(threads, go_on).pop()
+}
+
 /// The names of the scripts.
 #[must_use]
 pub const fn scripts() -> &'static [&'static str] {

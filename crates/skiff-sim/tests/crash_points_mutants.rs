@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use skiff_sim::{
     crash_points::{CrashPoints, replay},
-    mutants::{Mutant, planted},
+    mutants::{Hunt, Mutant, named, planted},
 };
 
 /// Every place, with a few choices for each.
@@ -63,4 +63,16 @@ fn a_leader_that_counts_what_is_not_durable() {
 fn a_log_that_writes_to_acknowledged_pages() {
     is_seen(Mutant::BatchesSharePages, "alone");
     is_seen(Mutant::TailRewrittenWithoutCopy, "recycle");
+}
+
+#[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
+fn the_search_has_the_same_result_on_any_number_of_threads() {
+    let _one = PLANTING.lock().unwrap_or_else(PoisonError::into_inner);
+    for name in ["tail-rewritten-without-copy", "votes-for-shorter-log"] {
+        let search = |threads| Hunt { seeds_max: 100, threads }.run(named(name).unwrap(), || true);
+        let alone = search(1);
+        assert!(alone.seen.is_some(), "{name}");
+        assert_eq!(search(8), alone);
+    }
 }

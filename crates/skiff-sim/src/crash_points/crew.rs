@@ -48,6 +48,31 @@ impl<'s> Crew<'s> {
         threads: usize,
         go_on: &(impl Fn(&Progress) -> bool + Sync),
     ) -> Vec<ScriptReport> {
+        let trials = self.trials(threads, go_on);
+        self.finish(trials)
+    }
+
+    /// Stops at the first crash point that fails. Later ones that other threads had already begun
+    /// are not reported, so the result does not depend on timing.
+    #[cfg(feature = "mutants")]
+    pub(super) fn run_until_failure(
+        self,
+        threads: usize,
+        go_on: &(impl Fn() -> bool + Sync),
+    ) -> Vec<ScriptReport> {
+        let mut trials = self.trials(threads, &|progress| progress.failed == 0 && go_on());
+        if let Some(first) = trials.iter().position(|(_, trial)| !trial.failed.is_empty()) {
+            trials.truncate(first + 1);
+        }
+        self.finish(trials)
+    }
+
+    /// Tries the places until `go_on` returns `false`, and returns the trials in their order.
+    fn trials(
+        &self,
+        threads: usize,
+        go_on: &(impl Fn(&Progress) -> bool + Sync),
+    ) -> Vec<(usize, Trial)> {
         let (next, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
         let places = self.places.len() as u64;
         let shared = Mutex::new((Progress { places, ..Progress::default() }, Vec::new()));
@@ -73,7 +98,7 @@ impl<'s> Crew<'s> {
         });
         let (_, mut trials) = shared.into_inner().unwrap_or_else(PoisonError::into_inner);
         trials.sort_by_key(|(place, _)| *place);
-        self.finish(trials)
+        trials
     }
 
     fn finish(mut self, trials: Vec<(usize, Trial)>) -> Vec<ScriptReport> {

@@ -15,7 +15,7 @@ use skiff_replica::core::mutants::plant;
 use super::{Ground, Mutant, Row};
 use crate::{
     campaign::Campaign,
-    crash_points::{self, CrashPoints, log::scenes},
+    crash_points::{self, log::scenes},
     failure::Failure,
     plan::{Plan, SECOND},
     registers::Registers,
@@ -204,11 +204,8 @@ impl Hunt {
     ) -> Quarry {
         let mut quarry = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
         for script in scripts {
-            let report = planted(row.mutant, || {
-                let unseen = |progress: &crash_points::Progress| progress.failed == 0 && go_on();
-                CrashPoints::FULL.run_one(script, self.threads, unseen)
-            });
-            let Some(report) = report else { continue };
+            let search = || crash_points::run_until_failure(script, self.threads, go_on);
+            let Some(report) = planted(row.mutant, search) else { continue };
             quarry.tried += report.cases;
             if let Some(failed) = report.failures.into_iter().next() {
                 let case = failed.case.map(|case| case.to_string());
