@@ -48,6 +48,12 @@ fn a_log_that_recovers_badly() {
 
 #[test]
 #[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
+fn a_vote_that_leaves_before_it_is_durable() {
+    is_seen(Mutant::VoteReplyUngated, "rivals");
+}
+
+#[test]
+#[cfg_attr(not(feature = "overlay"), ignore = "run `cargo run -p skiff-mutants -- test`")]
 fn a_message_that_leaves_before_its_term_is_durable() {
     is_seen(Mutant::TermUngated, "form");
 }

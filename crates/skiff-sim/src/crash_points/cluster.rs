@@ -203,6 +203,28 @@ impl Cluster {
             .fault(FORMED + 10 * MS, Fault::Cut { cut, reset: true, nanos: 500 * MS })
     }
 
+    /// Nodes 1 and 2 campaign in the same term, and the request of node 2 to the old leader, node 0,
+    /// is delayed. If node 1 loses power after it stores the term and before it sends its request,
+    /// node 0 learns the term from a rejected heartbeat. It then votes in a term that it has
+    /// already stored.
+    pub(crate) fn rivals() -> Self {
+        let expects: &[Expected] = &[
+            ("a transfer", |reached| reached.transfers_done, 1),
+            ("a third leader", |reached| reached.leaders_elected, 3),
+        ];
+        let (at, to) = (FORMED + 100 * MS, Successor::Node(Who::Node(0)));
+        // Longer than a restart and a heartbeat interval, shorter than any election timeout.
+        let delay = 120 * MS;
+        // The clock jumps by the longest election timeout.
+        let time_out = |node| Fault::Leap { who: Who::Node(node), nanos: 300 * MS };
+        Self::new(3, at, at + delay + 20 * MS, expects)
+            .with(|knobs| (knobs.pre_vote, knobs.refuse_while_led) = (false, false))
+            .fault(FORMED, Fault::Transfer { ask: Who::Leader, to })
+            .fault(at, Fault::Clog { from: 2, to: 0, nanos: delay })
+            .fault(at, time_out(1))
+            .fault(at, time_out(2))
+    }
+
     /// Commands and reads, until the log goes on in another segment.
     pub(crate) fn replicate() -> Self {
         let expects: &[Expected] = &[("answers", |reached| reached.commands_answered, 12)];
