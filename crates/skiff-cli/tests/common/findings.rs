@@ -2,14 +2,9 @@
 
 #![allow(dead_code, reason = "shared by several test binaries")]
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
-
 use serde::Deserialize;
 
-use crate::common::{PATIENCE, said, skiff};
+use crate::common::{PATIENCE, Wait, said, skiff, such_that};
 
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Finding {
@@ -42,19 +37,14 @@ pub(crate) fn run(flags: &[&str]) -> Vec<Finding> {
     report.findings
 }
 
+#[track_caller]
 pub(crate) fn until(flags: &[&str], is_expected: impl Fn(&[Finding]) -> bool) -> Vec<Finding> {
-    let end = Instant::now() + 2 * PATIENCE;
-    loop {
-        let findings = run(flags);
-        if is_expected(&findings) {
-            return findings;
-        }
-        assert!(Instant::now() < end, "unexpected findings: {findings:#?}");
-        thread::park_timeout(Duration::from_millis(200));
-    }
+    let wait = Wait::within(2 * PATIENCE).max_pause_ms(200);
+    wait.eventually("the findings", || such_that(run(flags), |findings| is_expected(findings)))
 }
 
 /// Like [`until`], but ignores a slow or nearly full disk, which the test's host may really have.
+#[track_caller]
 pub(crate) fn induced(flags: &[&str], is_expected: impl Fn(&[Finding]) -> bool) -> Vec<Finding> {
     let keep = |findings: &[Finding]| -> Vec<Finding> {
         let is_induced = |one: &&Finding| !matches!(&*one.code, "disk-slow" | "disk-low");
@@ -64,10 +54,12 @@ pub(crate) fn induced(flags: &[&str], is_expected: impl Fn(&[Finding]) -> bool) 
 }
 
 /// Waits until there is one induced finding, which has this code.
+#[track_caller]
 pub(crate) fn only(flags: &[&str], code: &str) -> Finding {
     induced(flags, |findings| matches!(findings, [one] if one.code == code)).remove(0)
 }
 
+#[track_caller]
 pub(crate) fn healthy(flags: &[&str]) {
     induced(flags, <[Finding]>::is_empty);
 }

@@ -13,7 +13,7 @@ use skiff::{Client, Consistency};
 use skiff_kv::{Command, Kv, Query, Response};
 use tokio::runtime::Runtime;
 
-use crate::common::{Cluster, Server, free_address, path, said, skiff};
+use crate::common::{Cluster, Server, eventually, free_address, path, said, skiff, such_that};
 
 fn client(runtime: &Runtime, addresses: &[String]) -> Client<Kv> {
     let _inside = runtime.enter();
@@ -191,9 +191,7 @@ fn a_node_is_admitted_to_a_log_that_was_compacted_by_policy() {
     newcomer.hear("follows `a`");
     put(&runtime, &client, written);
     let last = status(&first).committed;
-    while status(&second).applied < last {
-        thread::park_timeout(Duration::from_millis(5));
-    }
+    eventually("replication", || such_that(status(&second).applied, |index| *index >= last));
     assert!(status(&second).first > 100, "it was not given what the log has given up");
     let output = skiff(&["get", "key-00000", "--local", "--nodes", &second]);
     assert_eq!(said(&output), "0\n");
@@ -203,11 +201,11 @@ fn a_node_is_admitted_to_a_log_that_was_compacted_by_policy() {
 #[cfg(unix)]
 #[test]
 fn an_interrupted_backup_leaves_nothing_behind() {
-    use std::{io::Read, process, time::Instant};
+    use std::{io::Read, process};
 
     use rustix::process::{Pid, Signal, kill_process};
 
-    use crate::common::{PATIENCE, SKIFF, end_of};
+    use crate::common::{SKIFF, end_of};
 
     let runtime = Runtime::new().unwrap();
     let folder = tempfile::tempdir().unwrap();
@@ -229,11 +227,7 @@ fn an_interrupted_backup_leaves_nothing_behind() {
     let mut backup = process::Command::new(SKIFF);
     backup.args(["backup", path(&file), "--nodes", &address]).stderr(process::Stdio::piped());
     let mut backup = backup.spawn().unwrap();
-    let end = Instant::now() + PATIENCE;
-    while !is_there() {
-        assert!(Instant::now() < end, "it does not begin");
-        thread::park_timeout(Duration::from_millis(5));
-    }
+    eventually("the unfinished file", is_there);
     let pid = Pid::from_raw(i32::try_from(backup.id()).unwrap()).unwrap();
     kill_process(pid, Signal::INT).unwrap();
     assert_eq!(end_of(&mut backup).unwrap().code(), Some(130));

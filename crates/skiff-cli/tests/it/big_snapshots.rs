@@ -9,7 +9,6 @@ mod cell;
 
 use std::{
     process::Command,
-    thread,
     time::{Duration, Instant},
 };
 
@@ -18,12 +17,11 @@ use skiff::{Client, Consistency};
 use skiff_kv::{Answer, Command as Change, Kv, Query};
 use tokio::{runtime::Runtime, task::JoinSet};
 
-use crate::common::{SKIFF, Server, free_address, path, say};
+use crate::common::{SKIFF, Server, Wait, free_address, path, say, such_that};
 
 const VALUE: usize = 64 << 10;
 /// So many are written at a time.
 const AT_ONCE: usize = 16;
-const GLANCE: Duration = Duration::from_millis(20);
 const MIB: u64 = 1 << 20;
 
 /// How much there is, and how much of memory each process may have.
@@ -155,17 +153,12 @@ fn transfer(size: &Size) {
     let mut others = ["n1", "n2"].map(|name| Node::new(&folder, name, size, &more));
     let began = Instant::now();
     others.iter_mut().for_each(Node::start);
-    let end = began + size.patience;
     for node in &others {
-        loop {
-            let status = runtime.block_on(asked.status(&node.address));
-            if status.is_ok_and(|status| status.applied >= taken.index.0) {
-                break;
-            }
-            let peaks = (leader.peak(), node.peak());
-            assert!(Instant::now() < end, "{} has no snapshot; {peaks:?}", node.name);
-            thread::park_timeout(GLANCE);
-        }
+        Wait::within(size.patience).eventually(&format!("a snapshot on {}", node.name), || {
+            let applied = runtime.block_on(asked.status(&node.address)).map(|it| it.applied);
+            let is_installed = applied.is_ok_and(|index| index >= taken.index.0);
+            such_that(("peaks", leader.peak(), node.peak()), |_| is_installed)
+        });
     }
     let sent = began.elapsed();
     // Both at once: the second began before the first was done.

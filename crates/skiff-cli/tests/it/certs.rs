@@ -6,14 +6,14 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Output},
     thread,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{SystemTime, UNIX_EPOCH},
 };
 
 use serde_json::{Value, json};
 use skiff::{Tls, tls::Role};
 use tempfile::TempDir;
 
-use crate::common::{PATIENCE, SKIFF, said, skip};
+use crate::common::{SKIFF, eventually, said, skip, such_that};
 
 const HOUR: i64 = 3600;
 const YEAR: i64 = 8766 * HOUR;
@@ -298,11 +298,7 @@ fn lifetimes_are_backdated_and_end_with_the_ca() {
 fn rotation_replaces_an_expired_ca() {
     let site = Site::empty();
     site.ok("init certs --nodes a --ca-valid-for 1s");
-    let deadline = Instant::now() + PATIENCE;
-    while site.show("certs/a")["state"] != "expired" {
-        assert!(Instant::now() < deadline);
-        thread::park_timeout(Duration::from_millis(100));
-    }
+    eventually("expiry", || such_that(site.show("certs/a"), |shown| shown["state"] == "expired"));
     site.refuses(1, "show certs", "expired at");
     site.refuses(1, "renew certs a", "skiff cert rotate-ca certs trust");
     for step in ["trust", "reissue", "drop"] {

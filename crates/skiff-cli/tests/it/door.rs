@@ -6,12 +6,13 @@ use std::{
     io::{Read, Write},
     net::TcpStream,
     path::Path,
-    time::Instant,
 };
 
 use skiff::{METRICS, Metric, MetricKind};
 
-use crate::common::{Cluster, PATIENCE, Server, free_address, path, said, skiff};
+use crate::common::{
+    Cluster, PATIENCE, Server, eventually, free_address, path, said, skiff, such_that,
+};
 
 /// What comes back for these bytes, until the other side closes or says nothing more.
 pub(crate) fn say(door: &str, request: &str) -> String {
@@ -55,16 +56,13 @@ pub(crate) fn values(text: &str, name: &str) -> BTreeMap<String, f64> {
 
 /// All metrics, once this one is at least as large: a node may hear a little later than its client what is
 /// committed.
+#[track_caller]
 fn metrics_with(door: &str, name: &str, least: f64) -> String {
-    let end = Instant::now() + PATIENCE;
-    loop {
+    eventually(&format!("{name} to reach {least}"), || {
         let (code, text) = ask(door, "GET", "/metrics");
         assert_eq!(code, 200, "{text}");
-        if values(&text, name).values().sum::<f64>() >= least {
-            return text;
-        }
-        assert!(Instant::now() < end, "{name} is below {least}: {text}");
-    }
+        such_that(text, |text| values(text, name).values().sum::<f64>() >= least)
+    })
 }
 
 #[test]

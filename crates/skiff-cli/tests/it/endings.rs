@@ -5,13 +5,13 @@ use std::{
     io::{BufRead, BufReader},
     path::Path,
     process::{Child, Command, Stdio},
-    thread,
-    time::Instant,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::common::{PATIENCE, SKIFF, Server, end_of, free_address, path, said, skiff};
+use crate::common::{
+    SKIFF, Server, end_of, eventually, free_address, path, said, skiff, such_that,
+};
 
 /// What a pipe holds.
 const PIPE: u64 = 64 << 10;
@@ -72,11 +72,7 @@ fn nodes_end_with_the_demonstration_even_if_that_is_killed() {
     let mut demo = demonstration(folder.path());
     demo.kill().unwrap();
     demo.wait().unwrap();
-    let end = Instant::now() + PATIENCE;
-    while !processes_of(folder.path()).is_empty() {
-        assert!(Instant::now() < end, "{:?}", processes_of(folder.path()));
-        thread::yield_now();
-    }
+    eventually("the nodes to exit", || such_that(processes_of(folder.path()), Vec::is_empty));
 }
 
 /// The log is kept by somebody who has stopped reading it: a pipe that is full, a terminal that stands still. The node

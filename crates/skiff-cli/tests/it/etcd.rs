@@ -8,14 +8,12 @@ use std::{
     net::TcpStream,
     path::{Path, PathBuf},
     process::Command,
-    thread,
-    time::{Duration, Instant},
 };
 
 use serde_json::Value;
 
 use crate::{
-    common::{Cluster, PATIENCE, Server, finish, free_address, path, said},
+    common::{Cluster, Server, eventually, finish, free_address, path, said},
     site::Site,
 };
 
@@ -32,18 +30,13 @@ fn curl(url: &str, method: &str, body: &str, options: &[String]) -> Option<Value
     serde_json::from_slice(&finish(curl).stdout).ok()
 }
 
-fn until<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(result) = attempt() {
-            return result;
-        }
-        assert!(Instant::now() < deadline, "the condition did not come true");
-        thread::park_timeout(Duration::from_millis(50));
-    }
+#[track_caller]
+fn until<T>(attempt: impl FnMut() -> Option<T>) -> T {
+    eventually("the gateway", attempt)
 }
 
 /// Repeats a call until it succeeds.
+#[track_caller]
 fn call(url: &str, method: &str, body: &str) -> Value {
     until(|| curl(url, method, body, &[]).filter(|response| response.get("header").is_some()))
 }

@@ -6,13 +6,12 @@ use std::{
     path::Path,
     process::{self, Command, Stdio},
     sync::atomic::{AtomicU8, Ordering},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::common::{SKIFF, said};
+use crate::common::{SKIFF, Wait, said};
 
 /// A whole page takes no longer.
 const PATIENCE: Duration = Duration::from_secs(50);
@@ -65,13 +64,7 @@ fn run(page: &str) {
         .process_group(0)
         .spawn()
         .unwrap();
-    let end = Instant::now() + PATIENCE;
-    let status = loop {
-        match shell.try_wait().unwrap() {
-            None if Instant::now() < end => thread::park_timeout(Duration::from_millis(20)),
-            status => break status,
-        }
-    };
+    let status = Wait::within(PATIENCE).poll(|| shell.try_wait().unwrap()).ok();
     for group in groups_in(folder.path(), shell.id()) {
         let _gone = kill_process_group(Pid::from_raw(group).unwrap(), Signal::KILL);
     }

@@ -44,6 +44,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("skiff-schemas", &[]),
     ("skiff-tests", &[]),
     ("skiff-mutants", &[]),
+    ("skiff-test-support", &[]),
 ];
 
 /// Who may name tokio in a manifest. `skiff-kv` and `skiff-redb` only run it in tests.
@@ -60,6 +61,7 @@ const TOKIO: &[(&str, DependencyKind)] = &[
     ("skiff-redb", DependencyKind::Development),
     ("skiff-tcp", DependencyKind::Normal),
     ("skiff-tcp", DependencyKind::Development),
+    ("skiff-test-support", DependencyKind::Normal),
 ];
 
 /// Crates that must not reach tokio through others either, nor threads through it.

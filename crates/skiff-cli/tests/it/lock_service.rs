@@ -19,7 +19,7 @@ use self::{
     http::request,
     service::Service,
 };
-use crate::common::{PATIENCE, dice::Dice, said, skiff};
+use crate::common::{eventually, rng, said, skiff};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -30,14 +30,14 @@ enum Fault {
 #[test]
 fn locks_and_feeds_stay_correct_under_kills_and_pauses() {
     let mut service = Service::start(3);
-    let (clients, mut dice) = (&Clients::new(&service.http), Dice::new());
-    let mut fork = || Dice::of(dice.below(u64::MAX));
+    let (clients, mut rng) = (&Clients::new(&service.http), rng());
+    let mut fork = || rng.fork();
     let mut feeds = thread::scope(|scope| {
         let stop = StopOnDrop(clients);
-        for (client, dice) in (0..6).map(|client| (client, fork())) {
-            scope.spawn(move || clients.compete(client, dice));
+        for (client, rng) in (0..6).map(|client| (client, fork())) {
+            scope.spawn(move || clients.compete(client, rng));
         }
-        let consumers = [fork(), fork(), fork()].map(|dice| scope.spawn(|| clients.consume(dice)));
+        let consumers = [fork(), fork(), fork()].map(|rng| scope.spawn(|| clients.consume(rng)));
         wait_for_grants(clients);
         for after_leader in [0, 1, 0] {
             for fault in [Fault::Kill, Fault::Pause] {
@@ -52,7 +52,7 @@ fn locks_and_feeds_stay_correct_under_kills_and_pauses() {
     abandon_a_lock(&mut service, clients);
 
     let release = json!({ "release": { "token": 0 } });
-    let last = wait_for("the last command", || clients.send(0, "last", &release)).index;
+    let last = eventually("the last command", || clients.send(0, "last", &release)).index;
     // Each node completes one consumer's feed, and delivers a whole feed of its own.
     feeds.resize(6, Vec::new());
     for (number, feed) in feeds.iter_mut().enumerate() {
@@ -74,7 +74,7 @@ fn inject(service: &mut Service, clients: &Clients, fault: Fault, after_leader: 
     println!("{fault:?} node {node}; node {leader} leads with token {token}");
     match fault {
         Fault::Kill => service.kill(node),
-        Fault::Pause => service.signal(node, Signal::STOP),
+        Fault::Pause => service.nodes.signal(node, Signal::STOP),
     }
     if node == leader {
         wait_for_successor(service, token);
@@ -84,7 +84,7 @@ fn inject(service: &mut Service, clients: &Clients, fault: Fault, after_leader: 
         Fault::Kill => service.restart(node),
         // The node finds this read when it resumes, and must not answer it from its old lease.
         Fault::Pause => {
-            drop(clients.inspect(node, "lock-0", || service.signal(node, Signal::CONT)))
+            drop(clients.inspect(node, "lock-0", || service.nodes.signal(node, Signal::CONT)))
         }
     }
     service.wait_until_serving(node);
@@ -96,32 +96,32 @@ fn abandon_a_lock(service: &mut Service, clients: &Clients) {
     const TTL_MS: u64 = 1_500;
     let acquire = json!({ "acquire": { "owner": "gone", "ttl_ms": TTL_MS } });
     let started = Instant::now();
-    let granted = wait_for("a grant", || clients.send(0, "abandoned", &acquire));
+    let granted = eventually("a grant", || clients.send(0, "abandoned", &acquire));
     assert_eq!(granted.holder.unwrap().owner, "gone");
     let (token, leader) = service.leader();
     service.kill(leader);
     wait_for_successor(service, token);
     let inspect = |node| clients.inspect(node, "abandoned", || ());
-    wait_for("the expiry", || inspect((leader + 1) % 3).filter(|seen| seen.holder.is_none()));
+    eventually("the expiry", || inspect((leader + 1) % 3).filter(|seen| seen.holder.is_none()));
     assert!(started.elapsed() >= Duration::from_millis(TTL_MS), "the lock expired early");
     service.restart(leader);
-    assert_eq!(wait_for("a read", || inspect(leader)).holder, None);
+    assert_eq!(eventually("a read", || inspect(leader)).holder, None);
 }
 
 fn wait_for_successor(service: &mut Service, token: u64) {
-    wait_for("a higher leadership token", || (service.leader().0 > token).then_some(()));
+    eventually("a higher leadership token", || (service.leader().0 > token).then_some(()));
 }
 
 fn wait_for_grants(clients: &Clients) {
     let before = clients.history().grants();
-    wait_for("new grants", || (clients.history().grants() >= before + 5).then_some(()));
+    eventually("new grants", || (clients.history().grants() >= before + 5).then_some(()));
 }
 
 #[test]
 fn bad_input_gets_a_client_error() {
     let service = Service::start(1);
     let call = |path: &str, body: Option<&Value>| {
-        let reply = wait_for(path, || request(&service.http[0], path, body));
+        let reply = eventually(path, || request(&service.http[0], path, body));
         (reply.status, reply.body)
     };
     let acquire = |owner, ttl: Value| Some(json!({ "acquire": { "owner": owner, "ttl_ms": ttl } }));
@@ -151,20 +151,9 @@ fn bad_input_gets_a_client_error() {
             });
         }
     });
-    let snapshot = skiff(&["snapshot", "take", "--nodes", &service.raft[0], "--timeout", "25s"]);
+    let snapshot =
+        skiff(&["snapshot", "take", "--nodes", &service.nodes.addresses[0], "--timeout", "25s"]);
     assert!(snapshot.status.success(), "{}", said(&snapshot));
     let (status, reason) = call("/feed/0", None);
     assert!(status == 410 && reason.contains("index 0 is compacted"), "{status}: {reason}");
-}
-
-#[track_caller]
-fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(value) = poll() {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
 }

@@ -11,135 +11,64 @@ use std::{
 
 use serde_json::Value;
 
-use crate::common::{self, Server, free_address, path, said, segments, skiff};
+use crate::common::{self, Cluster, eventually, free_address, name, segments, skiff, such_that};
 
-/// Nodes of one cluster, each started by hand.
-struct Nodes {
-    folder: tempfile::TempDir,
-    names: Vec<String>,
-    addresses: Vec<String>,
-    servers: Vec<Option<Server>>,
+/// One node that leads its own cluster.
+fn lone() -> Cluster {
+    let mut nodes = Cluster::of(1);
+    nodes.serve(0, &["--bootstrap"]);
+    nodes.server(0).hear("leads in term");
+    nodes
 }
 
-impl Nodes {
-    fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        Self { folder, names: Vec::new(), addresses: Vec::new(), servers: Vec::new() }
-    }
+/// Three nodes that store a value.
+fn formed() -> Cluster {
+    let nodes = Cluster::formed();
+    nodes.ok(&["put", "k", "v"]);
+    nodes
+}
 
-    /// A node more, not started. Returns its number.
-    fn add(&mut self) -> usize {
-        let number = self.names.len();
-        self.names.push(format!("n{number}"));
-        self.addresses.push(free_address());
-        self.servers.push(None);
-        number
-    }
+/// Starts another node, which waits to be invited.
+fn waiting(nodes: &mut Cluster) -> (usize, String) {
+    let node = nodes.add();
+    nodes.serve(node, &["--wait"]);
+    nodes.server(node).hear("listens on");
+    (node, nodes.addresses[node].clone())
+}
 
-    fn dir(&self, node: usize) -> PathBuf {
-        self.folder.path().join(&self.names[node])
-    }
+/// The name and role of each member, according to the leader.
+fn members(nodes: &Cluster) -> Vec<String> {
+    let members: Vec<Value> =
+        serde_json::from_str(&nodes.ok(&["member", "list", "--json"])).unwrap();
+    let word = |member: &Value, key: &str| member[key].as_str().unwrap().to_owned();
+    members.iter().map(|one| format!("{} {}", word(one, "name"), word(one, "role"))).collect()
+}
 
-    fn start(&mut self, node: usize, more: &[&str]) {
-        let (dir, address) = (self.dir(node), self.addresses[node].clone());
-        let args = ["--listen", &address, "--data-dir", path(&dir), "--id", &self.names[node]];
-        self.servers[node] = Some(Server::start(&[&args[..], more].concat()));
-    }
+#[track_caller]
+fn until_members(nodes: &Cluster, wanted: &[&str]) {
+    eventually(&format!("{wanted:?}"), || such_that(members(nodes), |members| members == wanted));
+}
 
-    fn kill(&mut self, node: usize) {
-        self.servers[node].take().unwrap().kill();
-    }
+fn leader(nodes: &Cluster) -> usize {
+    let table = nodes.ok(&["member", "list"]);
+    let line = table.lines().find(|line| line.trim_end().ends_with("leader"));
+    let id = line.unwrap_or_else(|| panic!("no leader: {table}")).split_whitespace().next();
+    (0..nodes.servers.len()).find(|node| id == Some(&name(*node))).unwrap()
+}
 
-    fn server(&mut self, node: usize) -> &mut Server {
-        self.servers[node].as_mut().unwrap()
-    }
+fn kill_follower(nodes: &mut Cluster) -> usize {
+    let follower = (leader(nodes) + 1) % 3;
+    nodes.kill(follower);
+    follower
+}
 
-    /// Runs a client command against all nodes that run.
-    fn run(&self, args: &[&str]) -> String {
-        let up = self.servers.iter().zip(&self.addresses).filter(|(server, _)| server.is_some());
-        let nodes: Vec<&str> = up.map(|(_, address)| address.as_str()).collect();
-        let output = skiff(&[args, &["--nodes", &nodes.join(","), "--timeout", "25s"]].concat());
-        assert!(output.status.success(), "{args:?}: {}", said(&output));
-        String::from_utf8(output.stdout).unwrap()
-    }
-
-    /// Names and roles, as the leader tells them.
-    fn members(&self) -> Vec<String> {
-        let text = self.run(&["member", "list", "--json"]);
-        let members: Value = serde_json::from_str(&text).unwrap();
-        let word = |member: &Value, key: &str| member[key].as_str().unwrap().to_owned();
-        let members = members.as_array().unwrap().iter();
-        members.map(|one| format!("{} {}", word(one, "name"), word(one, "role"))).collect()
-    }
-
-    /// Waits until the members are these.
-    fn until(&self, wanted: &[&str]) {
-        let end = std::time::Instant::now() + common::PATIENCE;
-        loop {
-            let members = self.members();
-            if members == wanted {
-                return;
-            }
-            assert!(std::time::Instant::now() < end, "{members:?} are not {wanted:?}");
-        }
-    }
-
-    fn leader(&self) -> usize {
-        let table = self.run(&["member", "list"]);
-        let line = table.lines().find(|line| line.trim_end().ends_with("leader"));
-        let name =
-            line.unwrap_or_else(|| panic!("nobody leads: {table}")).split_whitespace().next();
-        self.names.iter().position(|one| Some(one.as_str()) == name).unwrap()
-    }
-
-    /// One node, alone.
-    fn lone() -> Self {
-        let mut nodes = Self::new();
-        let first = nodes.add();
-        nodes.start(first, &["--bootstrap"]);
-        nodes.server(first).hear("leads in term");
-        nodes
-    }
-
-    /// Three that found their cluster together, and have a value.
-    fn formed() -> Self {
-        let mut nodes = Self::new();
-        let numbers = [nodes.add(), nodes.add(), nodes.add()];
-        numbers.iter().for_each(|node| nodes.start_with_peers(*node));
-        for node in numbers {
-            nodes.server(node).hear("member of a cluster of 3");
-        }
-        nodes.run(&["put", "k", "v"]);
-        nodes
-    }
-
-    fn start_with_peers(&mut self, node: usize) {
-        let all = self.addresses.join(",");
-        self.start(node, &["--peers", &all]);
-    }
-
-    fn kill_follower(&mut self) -> usize {
-        let follower = (self.leader() + 1) % 3;
-        self.kill(follower);
-        follower
-    }
-
-    /// Any two of three can do without the third, the one that was away among them.
-    fn assert_all_vote(&mut self) {
-        self.until(&["n0 voter", "n1 voter", "n2 voter"]);
-        let leader = self.leader();
-        self.kill(leader);
-        self.run(&["put", "k", "w"]);
-        assert_eq!(self.run(&["get", "k"]), "w\n");
-    }
-
-    /// A node more, which waits to be invited.
-    fn waiting(&mut self) -> (usize, String) {
-        let node = self.add();
-        self.start(node, &["--wait"]);
-        self.server(node).hear("listens on");
-        (node, self.addresses[node].clone())
-    }
+/// Kills the leader, so that a write needs the votes of both other nodes.
+#[track_caller]
+fn assert_all_vote(nodes: &mut Cluster) {
+    until_members(nodes, &["n0 voter", "n1 voter", "n2 voter"]);
+    nodes.kill(leader(nodes));
+    nodes.ok(&["put", "k", "w"]);
+    assert_eq!(nodes.ok(&["get", "k"]), "w\n");
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {
@@ -148,120 +77,119 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn one_grows_to_three_and_each_is_replaced_in_turn() {
-    let mut nodes = Nodes::lone();
-    nodes.run(&["put", "k", "v"]);
-    let (_, address) = nodes.waiting();
-    nodes.run(&["member", "add", &address]);
+    let mut nodes = lone();
+    nodes.ok(&["put", "k", "v"]);
+    let (_, address) = waiting(&mut nodes);
+    nodes.ok(&["member", "add", &address]);
     // Another asks by itself, of one that is not the founder.
     let third = nodes.add();
-    nodes.start(third, &["--peers", &address]);
-    nodes.until(&["n0 voter", "n1 voter", "n2 voter"]);
-    assert_eq!(nodes.run(&["get", "k"]), "v\n");
+    nodes.serve(third, &["--peers", &address]);
+    until_members(&nodes, &["n0 voter", "n1 voter", "n2 voter"]);
+    assert_eq!(nodes.ok(&["get", "k"]), "v\n");
     for old in 0..3 {
-        let (new, address) = nodes.waiting();
-        let name = nodes.names[old].clone();
-        nodes.run(&["member", "replace", &name, &address]);
+        let (new, address) = waiting(&mut nodes);
+        let name = name(old);
+        nodes.ok(&["member", "replace", &name, &address]);
         let key = format!("after-{old}");
-        nodes.run(&["put", &key, "v"]);
+        nodes.ok(&["put", &key, "v"]);
         assert_eq!(new, old + 3);
         nodes.server(old).hear("this node was removed from its cluster");
         nodes.kill(old);
     }
-    nodes.until(&["n3 voter", "n4 voter", "n5 voter"]);
-    assert_eq!(nodes.run(&["get", "after-0"]), "v\n");
+    until_members(&nodes, &["n3 voter", "n4 voter", "n5 voter"]);
+    assert_eq!(nodes.ok(&["get", "after-0"]), "v\n");
 }
 
 #[test]
 fn two_are_removed_down_to_one_and_it_grows_again() {
-    let mut nodes = Nodes::lone();
+    let mut nodes = lone();
     for _ in 0..2 {
-        let (_, address) = nodes.waiting();
-        nodes.run(&["member", "add", &address]);
+        let (_, address) = waiting(&mut nodes);
+        nodes.ok(&["member", "add", &address]);
     }
-    nodes.until(&["n0 voter", "n1 voter", "n2 voter"]);
-    let leader = nodes.leader();
+    until_members(&nodes, &["n0 voter", "n1 voter", "n2 voter"]);
+    let leader = leader(&nodes);
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     for other in &others {
-        let name = nodes.names[*other].clone();
-        nodes.run(&["member", "remove", &name]);
+        let name = name(*other);
+        nodes.ok(&["member", "remove", &name]);
         nodes.server(*other).hear("this node was removed from its cluster");
         common::wait_until_removed(&nodes.dir(*other));
     }
-    nodes.run(&["put", "k", "alone"]);
+    nodes.ok(&["put", "k", "alone"]);
     let address = nodes.addresses[leader].clone();
     for other in others {
         nodes.kill(other);
         // It stays out, until it is told to begin anew.
-        nodes.start(other, &["--peers", &address]);
+        nodes.serve(other, &["--peers", &address]);
         nodes.server(other).hear("--rejoin");
         assert!(!nodes.server(other).ended().success());
-        nodes.start(other, &["--peers", &address, "--rejoin"]);
+        nodes.serve(other, &["--peers", &address, "--rejoin"]);
         nodes.server(other).hear("follows");
         let kept = fs::read_dir(nodes.dir(other)).unwrap();
         let kept = kept.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         assert!(kept.into_iter().any(|name| name == "aside-1-IDENTITY"), "nothing is deleted");
     }
-    nodes.until(&["n0 voter", "n1 voter", "n2 voter"]);
-    assert_eq!(nodes.run(&["get", "k"]), "alone\n");
+    until_members(&nodes, &["n0 voter", "n1 voter", "n2 voter"]);
+    assert_eq!(nodes.ok(&["get", "k"]), "alone\n");
 }
 
 #[test]
 fn a_leader_that_is_removed_makes_place_for_another() {
-    let mut nodes = Nodes::lone();
+    let mut nodes = lone();
     for _ in 0..2 {
-        let (_, address) = nodes.waiting();
-        nodes.run(&["member", "add", &address]);
+        let (_, address) = waiting(&mut nodes);
+        nodes.ok(&["member", "add", &address]);
     }
-    nodes.until(&["n0 voter", "n1 voter", "n2 voter"]);
-    let leader = nodes.leader();
-    let name = nodes.names[leader].clone();
-    nodes.run(&["member", "remove", &name]);
+    until_members(&nodes, &["n0 voter", "n1 voter", "n2 voter"]);
+    let leader = leader(&nodes);
+    let name = name(leader);
+    nodes.ok(&["member", "remove", &name]);
     nodes.server(leader).hear("this node was removed from its cluster");
     nodes.kill(leader);
-    nodes.run(&["put", "k", "v"]);
-    assert_ne!(nodes.leader(), leader);
+    nodes.ok(&["put", "k", "v"]);
+    assert_ne!(self::leader(&nodes), leader);
 }
 
 #[test]
 fn a_wiped_node_that_is_started_as_before_takes_its_own_place() {
-    let mut nodes = Nodes::formed();
-    let wiped = nodes.kill_follower();
+    let mut nodes = formed();
+    let wiped = kill_follower(&mut nodes);
     fs::remove_dir_all(nodes.dir(wiped)).unwrap();
-    nodes.start_with_peers(wiped);
+    nodes.start(wiped);
     // The others wait a while, in case it is only another of its name.
     nodes.server(wiped).hear("the node replaces that member");
     nodes.server(wiped).hear("follows");
-    nodes.assert_all_vote();
+    assert_all_vote(&mut nodes);
 }
 
 /// Nobody is told: what it is started with is all that changes.
 #[test]
 fn a_node_that_is_started_at_another_address_keeps_its_place() {
-    let mut nodes = Nodes::formed();
-    let moved = nodes.kill_follower();
+    let mut nodes = formed();
+    let moved = kill_follower(&mut nodes);
     nodes.addresses[moved] = free_address();
-    nodes.start_with_peers(moved);
+    nodes.start(moved);
     nodes.server(moved).hear("follows");
-    let end = std::time::Instant::now() + common::PATIENCE;
-    while !nodes.run(&["member", "list"]).contains(&nodes.addresses[moved]) {
-        assert!(std::time::Instant::now() < end, "the others do not know where it is");
-    }
-    nodes.assert_all_vote();
+    eventually("the new address", || {
+        such_that(nodes.ok(&["member", "list"]), |list| list.contains(nodes.address(moved)))
+    });
+    assert_all_vote(&mut nodes);
 }
 
 /// Its log is gone, which nobody can mend. All else stays in the directory.
 #[test]
 fn a_node_that_lost_its_log_takes_its_own_place() {
-    let mut nodes = Nodes::formed();
-    let lost = nodes.kill_follower();
+    let mut nodes = formed();
+    let lost = kill_follower(&mut nodes);
     let dir = nodes.dir(lost);
     segments(&dir).iter().for_each(|file| fs::remove_file(file).unwrap());
-    nodes.start_with_peers(lost);
+    nodes.start(lost);
     nodes.server(lost).hear("this node's data is lost");
     nodes
         .server(lost)
         .hear("rejoining as a new node: the other members hold all committed entries");
-    nodes.assert_all_vote();
+    assert_all_vote(&mut nodes);
     let is_aside = |file: &PathBuf| file.to_str().unwrap().contains("aside-1-snapshot-");
     assert!(files(&dir).iter().any(is_aside), "{:?}", files(&dir));
 }
@@ -269,50 +197,44 @@ fn a_node_that_lost_its_log_takes_its_own_place() {
 /// A copy of its directory was put back, from before it was opened last. The same process goes on as a new node.
 #[test]
 fn a_node_whose_directory_is_an_old_copy_takes_its_own_place() {
-    let mut nodes = Nodes::formed();
-    let old = nodes.kill_follower();
+    let mut nodes = formed();
+    let old = kill_follower(&mut nodes);
     let dir = nodes.dir(old);
     let copies = files(&dir).into_iter().map(|file| (fs::read(&file).unwrap(), file));
     let copies: Vec<_> = copies.collect();
     for _ in 0..2 {
-        nodes.start_with_peers(old);
+        nodes.start(old);
         nodes.server(old).hear("follows");
         nodes.kill(old);
     }
     files(&dir).iter().for_each(|file| fs::remove_file(file).unwrap());
     copies.iter().for_each(|(bytes, file)| fs::write(file, bytes).unwrap());
-    nodes.start_with_peers(old);
+    nodes.start(old);
     nodes.server(old).hear("this node's data directory is stale");
     nodes.server(old).hear("rejoining as a new node: the other members hold all committed entries");
-    nodes.assert_all_vote();
+    assert_all_vote(&mut nodes);
 }
 
 #[test]
 fn a_change_goes_on_when_its_leader_is_killed_and_nobody_asks_again() {
-    let mut nodes = Nodes::lone();
+    let mut nodes = lone();
     for _ in 0..3 {
-        let (_, address) = nodes.waiting();
-        nodes.run(&["member", "add", &address]);
+        let (_, address) = waiting(&mut nodes);
+        nodes.ok(&["member", "add", &address]);
     }
-    nodes.until(&["n0 voter", "n1 voter", "n2 voter", "n3 voter"]);
-    let leader = nodes.leader();
+    until_members(&nodes, &["n0 voter", "n1 voter", "n2 voter", "n3 voter"]);
+    let leader = leader(&nodes);
     let gone = (leader + 1) % 4;
-    let (_, address) = nodes.waiting();
+    let (_, address) = waiting(&mut nodes);
     // The caller gives up at once: the node is on its way to be a voter.
-    let (name, at) = (nodes.names[gone].clone(), nodes.addresses[leader].clone());
+    let (name, at) = (name(gone), nodes.addresses[leader].clone());
     let args = ["member", "replace", &name, &address, "--nodes", &at, "--timeout", "30ms"];
     drop(skiff(&args));
     nodes.kill(leader);
-    nodes.run(&["put", "k", "v"]);
-    let end = std::time::Instant::now() + common::PATIENCE;
-    loop {
-        let members = nodes.members();
-        let settled = |one: &String| one.ends_with("voter");
-        let count = members.len();
-        if members.iter().all(settled) && count == 4 {
-            break;
-        }
-        assert!(std::time::Instant::now() < end, "the change hangs: {members:?}");
-    }
-    assert_eq!(nodes.run(&["get", "k"]), "v\n");
+    nodes.ok(&["put", "k", "v"]);
+    let is_voter = |member: &String| member.ends_with("voter");
+    eventually("the end of the change", || {
+        such_that(members(&nodes), |members| members.len() == 4 && members.iter().all(is_voter))
+    });
+    assert_eq!(nodes.ok(&["get", "k"]), "v\n");
 }

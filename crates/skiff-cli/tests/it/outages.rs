@@ -5,12 +5,10 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Output,
-    thread,
-    time::{Duration, Instant},
 };
 
 use crate::{
-    common::{Cluster, PATIENCE, Server, free_address, path, said, segments, skiff},
+    common::{Cluster, Server, eventually, free_address, path, said, segments, skiff},
     door,
 };
 
@@ -39,26 +37,17 @@ fn checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
         .collect()
 }
 
-#[track_caller]
-fn eventually(mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < end, "the condition never held");
-        thread::park_timeout(Duration::from_millis(50));
-    }
-}
-
 #[test]
 fn a_lost_quorum_is_recovered_and_the_old_members_are_fenced_out() {
     let mut cluster = Cluster::formed();
     let (dir, survivor) = (cluster.dir(0), cluster.addresses[0].clone());
     expect(&cluster.run(&["put", "k", "v"]), 0, "");
-    eventually(|| at(&survivor, &["get", "k", "--local"]).status.success());
+    eventually("a local read", || at(&survivor, &["get", "k", "--local"]).status.success());
     (0..3).for_each(|node| cluster.kill(node));
     cluster.start(0);
     cluster.servers[0].as_mut().unwrap().hear("listens on");
     for command in [&["get", "k", "--local"][..], &["snapshot", "take"]] {
-        eventually(|| {
+        eventually("the refusal", || {
             let output = skiff(&[command, &["--nodes", &survivor, "--timeout", "500ms"]].concat());
             expect(&output, 1, "");
             said(&output).contains("has not replayed its log")
@@ -179,9 +168,10 @@ fn a_second_instance_on_wiped_founders_fails_status_and_readiness() {
     drop(first);
     (0..2).for_each(|node| fs::remove_dir_all(cluster.dir(node)).unwrap());
     let _second = [0, 1].map(start);
-    eventually(|| door::ask(&http, "GET", "/readyz").0 == 200);
+    eventually("readiness", || door::ask(&http, "GET", "/readyz").0 == 200);
     let _survivor = start(2);
     eventually(
+        "the conflict",
         || matches!(door::ask(&http, "GET", "/readyz"), (503, why) if why.contains("lists its name or address")),
     );
     expect(&at(&founders, &["status"]), 1, "two instances");

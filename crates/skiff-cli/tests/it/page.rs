@@ -10,7 +10,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    common::{Cluster, PATIENCE, Server, free_address, path, said, skiff},
+    common::{Cluster, PATIENCE, Server, eventually, free_address, path, said, skiff, such_that},
     door::{ask, say, values},
 };
 
@@ -50,17 +50,11 @@ fn run(cluster: &Cluster, args: &[&str]) {
 /// Polls the report until it satisfies `condition`.
 #[track_caller]
 fn report_when(page: &str, mut condition: impl FnMut(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    eventually("the report", || {
         let (code, body) = ask(page, "GET", REPORT);
         assert_eq!(code, 200, "{body}");
-        let report = serde_json::from_str(&body).unwrap();
-        if condition(&report) {
-            return report;
-        }
-        assert!(Instant::now() < deadline, "{report:#}");
-        thread::park_timeout(Duration::from_millis(50));
-    }
+        such_that(serde_json::from_str(&body).unwrap(), &mut condition)
+    })
 }
 
 fn items<'a>(report: &'a Value, list: &str) -> impl Iterator<Item = &'a Value> {

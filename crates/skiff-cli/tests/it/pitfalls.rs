@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-use crate::common::{self, Cluster, Server, free_address, path, said, skiff};
+use crate::common::{Cluster, Server, eventually, free_address, path, said, skiff, such_that};
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
@@ -133,9 +133,6 @@ fn wiped_without_a_name() {
         cluster.servers[wiped].as_mut().unwrap().hear("the node replaces that member");
         put(&cluster, &format!("with-two-{wiped}"));
         cluster.servers[wiped].as_mut().unwrap().hear("follows");
-        let until = std::time::Instant::now() + common::PATIENCE;
-        while voters(&cluster) != ["3", "3", "3"] {
-            assert!(std::time::Instant::now() < until, "{:?}", voters(&cluster));
-        }
+        eventually("three voters", || such_that(voters(&cluster), |all| *all == ["3"; 3]));
     }
 }

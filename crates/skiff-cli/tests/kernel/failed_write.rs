@@ -59,7 +59,7 @@ fn a_write_without_room_is_not_acknowledged_and_the_node_goes_on() {
     if let Err(refused) = nodes.put(&history, "refused") {
         assert_eq!(refused.outcome(), Outcome::Unknown, "{refused}");
     }
-    let dir = path(nodes.dir(0)).to_owned();
+    let dir = path(&nodes.dir(0)).to_owned();
     let server = nodes.server(0);
     server.hear(&format!(
         "no space left for the log in {dir}; free some disk space, and the node resumes"
@@ -103,7 +103,7 @@ fn the_rest_of_a_short_write_is_written() {
         nodes.start(0);
         nodes.check(&history);
         nodes.kill(0);
-        let verified = skiff(&["log", "verify", path(nodes.dir(0))]);
+        let verified = skiff(&["log", "verify", path(&nodes.dir(0))]);
         assert!(verified.status.success(), "{}", said(&verified));
     }
 }
@@ -199,7 +199,7 @@ fn a_write_that_is_cut_off_stops_the_node_and_its_piece_is_never_taken() {
         nodes.put(&history, "after").unwrap();
         nodes.check(&history);
         nodes.kill(0);
-        let verified = skiff(&["log", "verify", path(nodes.dir(0))]);
+        let verified = skiff(&["log", "verify", path(&nodes.dir(0))]);
         assert!(verified.status.success(), "{}", said(&verified));
     }
 }

@@ -1,16 +1,13 @@
 //! A disk that is full: nothing is acknowledged, the node stays, and goes on as soon as there is room.
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::{fs, time::Duration};
 
 use rustix::process::{Pid, Signal, kill_process};
 use skiff::{Client, CommandError, Outcome};
 use skiff_kv::{Command, Kv};
 
 use crate::{
-    common::{PATIENCE, Server, free_address, path, said, skiff},
+    common::{PATIENCE, Server, eventually_async, free_address, path, said, skiff},
     history::History,
     means::works,
     mounted::{Ballast, Mounted, PAGE},
@@ -53,7 +50,7 @@ impl Small {
     }
 
     fn says_what_to_do(&mut self) {
-        let dir = path(self.nodes.dir(0)).to_owned();
+        let dir = path(&self.nodes.dir(0)).to_owned();
         let server = self.nodes.server(0);
         server.hear(&format!(
             "no space left for the log in {dir}; free some disk space, and the node resumes"
@@ -267,11 +264,7 @@ async fn fill_with_data(engine: &str, bytes: u64) {
     run(&["backup", path(&backup)]);
     assert!(fs::metadata(backup).unwrap().len() > u64::from(count) * 1_000_000);
     (2..count).for_each(|key| drop(run(&["delete", &key.to_string()])));
-    let end = Instant::now() + PATIENCE;
-    while let Err(error) = put(0).await {
-        assert!(Instant::now() < end, "{error}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually_async("free space", async || put(0).await).await;
     assert!(!server.all_said().concat().contains("leads in term 3"), "the node restarted");
 }
 
@@ -283,13 +276,13 @@ async fn small_writes_do_not_fill_a_volume_with_padding() {
     let store = skiff::disk::DiskPersistence::new(disk.path()).segment_size(1 << 20);
     let node = skiff::Node::builder().persistence(store).command_timeout(PATIENCE).bootstrap();
     let node = node.start().await.unwrap();
-    let end = Instant::now() + PATIENCE;
     for _ in 0..4_000 {
         // Space that a compaction frees counts from the next measurement.
-        while let Err(error) = node.command("x").await {
-            assert!(matches!(error, CommandError::Full { .. }) && Instant::now() < end, "{error}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let write = async || match node.command("x").await {
+            Err(error) if !matches!(error, CommandError::Full { .. }) => panic!("{error}"),
+            outcome => outcome,
+        };
+        eventually_async("free space", write).await;
     }
     node.stop().await.unwrap();
 }

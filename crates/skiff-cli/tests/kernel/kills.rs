@@ -3,7 +3,7 @@
 use std::{sync::Arc, thread, time::Duration};
 
 use crate::{
-    common::{dice::Dice, say},
+    common::{rng, say},
     history::History,
     load::Load,
     means::can_trace,
@@ -56,23 +56,23 @@ fn kill_9_before_late_writes_loses_nothing() {
 }
 
 fn survive(moments: u64) {
-    let mut dice = Dice::new();
+    let mut rng = rng();
     let history = Arc::new(History::new());
     let mut nodes = Nodes::formed(3);
     let load = Load::start(&nodes, &history, "key", WRITERS);
     let mut kills = 0;
     for _ in 0..moments {
-        history.wait_for_more(1 + dice.below(300));
+        history.wait_for_more(rng.u64(1..301));
         // What is acknowledged is acknowledged right after a sync. This is any moment.
-        thread::park_timeout(Duration::from_micros(dice.below(ROUND)));
+        thread::park_timeout(Duration::from_micros(rng.u64(..ROUND)));
         // One of them, or all at once.
-        let killed: Vec<usize> = match dice.below(5) {
-            node @ 0..3 => vec![usize::try_from(node).unwrap()],
+        let killed: Vec<usize> = match rng.usize(..5) {
+            node @ 0..3 => vec![node],
             _ => vec![0, 1, 2],
         };
         kills += killed.len();
         nodes.kill_at_once(&killed);
-        if killed.len() == 1 && dice.below(2) == 0 {
+        if killed.len() == 1 && rng.bool() {
             history.wait_for_more(50);
         }
         killed.iter().for_each(|node| nodes.start(*node));

@@ -8,7 +8,7 @@ fn a_second_process_is_refused_by_the_number_of_the_first_which_serves_on() {
     let mut nodes = Nodes::formed(1);
     let first = nodes.server(0).pid();
     let mut others = Nodes::new(1);
-    others.keep_in(0, nodes.dir(0).to_owned());
+    others.keep_in(0, nodes.dir(0));
     others.start(0);
     let second = others.server(0);
     second.hear(&format!("is in use by process {first}; each node needs a directory of its own"));

@@ -1,50 +1,41 @@
-//! Nodes with addresses and a client of their own.
+//! A cluster with a client, and checks of the data that its nodes hold.
 
 use std::{
     collections::BTreeMap,
     fs,
-    path::{Path, PathBuf},
-    process::Command,
-    thread,
+    ops::{Deref, DerefMut},
+    path::PathBuf,
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
 use skiff::{Client, CommandError, Consistency, Status};
 use skiff_kv::{Answer, Kv, MAX_PAGE, Query};
 use tokio::runtime::{self, Runtime};
 
 use crate::{
-    common::{PATIENCE, SKIFF, Server, free_address, path},
+    common::{Cluster, PATIENCE, Program, SKIFF, Skiff, eventually, such_that},
     history::History,
 };
 
 /// How long one write may take where it may fail.
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(2);
-/// Between two looks at something that takes its time.
-const GLANCE: Duration = Duration::from_millis(5);
 
 /// One node by itself, or several that form a cluster.
 pub(crate) struct Nodes {
-    pub(crate) servers: Vec<Option<Server>>,
-    addresses: Vec<String>,
-    dirs: Vec<PathBuf>,
+    cluster: Cluster,
     client: Client<Kv>,
     runtime: Runtime,
-    _folder: tempfile::TempDir,
 }
 
 impl Nodes {
     /// Not started yet.
     pub(crate) fn new(count: usize) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let addresses: Vec<String> = (0..count).map(|_| free_address()).collect();
-        let dirs = (0..count).map(|node| folder.path().join(format!("n{node}"))).collect();
+        let cluster = Cluster::of(count);
         let runtime = runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.unwrap();
-        let client = runtime.block_on(async { Client::new("skiff", addresses.clone()).unwrap() });
-        let servers = (0..count).map(|_| None).collect();
-        Self { servers, addresses, dirs, client, runtime, _folder: folder }
+        let addresses = cluster.addresses.clone();
+        let client = runtime.block_on(async { Client::new("skiff", addresses).unwrap() });
+        Self { cluster, client, runtime }
     }
 
     /// Started, and one of them leads.
@@ -55,66 +46,22 @@ impl Nodes {
         nodes
     }
 
-    /// Keeps the data of a node that is not started yet in another place.
-    pub(crate) fn keep_in(&mut self, node: usize, dir: PathBuf) {
-        self.dirs[node] = dir;
-    }
-
-    pub(crate) fn address(&self, node: usize) -> &str {
-        &self.addresses[node]
-    }
-
-    pub(crate) fn dir(&self, node: usize) -> &Path {
-        &self.dirs[node]
-    }
-
     /// The first file of a node's log, by the name that the system has for it.
     pub(crate) fn segment(&self, node: usize) -> PathBuf {
-        self.dirs[node].join("log-00000000000000000001")
+        self.dir(node).join("log-00000000000000000001")
     }
 
     /// The program and its arguments for a node.
     pub(crate) fn program(&self, node: usize) -> Vec<String> {
-        let id = format!("n{node}");
-        let dir = path(&self.dirs[node]);
-        let mut program =
-            vec![SKIFF, "serve", "--listen", &self.addresses[node], "--data-dir", dir, "--id", &id];
-        let peers = self.addresses.join(",");
-        if self.addresses.len() == 1 {
-            program.push("--bootstrap");
-        } else {
-            program.extend(["--peers", &peers]);
-        }
-        program.into_iter().map(str::to_owned).collect()
+        let peers = self.nodes();
+        let bootstrap: &[&str] =
+            if self.addresses.len() == 1 { &["--bootstrap"] } else { &["--peers", &peers] };
+        [vec![SKIFF.to_owned()], self.serve_args(node, bootstrap)].concat()
     }
 
     pub(crate) fn start(&mut self, node: usize) {
-        let program = self.program(node);
-        let mut command = Command::new(&program[0]);
-        command.args(&program[1..]);
+        let command = Skiff::command(&self.program(node)[1..]);
         self.start_as(node, command);
-    }
-
-    /// Starts a node by a command that becomes its program.
-    pub(crate) fn start_as(&mut self, node: usize, command: Command) {
-        self.servers[node] = Some(Server::spawn(command));
-    }
-
-    pub(crate) fn server(&mut self, node: usize) -> &mut Server {
-        self.servers[node].as_mut().unwrap()
-    }
-
-    pub(crate) fn kill(&mut self, node: usize) {
-        self.servers[node].take().unwrap().kill();
-    }
-
-    /// `kill -9` for all of them before any is waited for.
-    pub(crate) fn kill_at_once(&mut self, nodes: &[usize]) {
-        for node in nodes {
-            let pid = Pid::from_raw(i32::try_from(self.server(*node).pid()).unwrap()).unwrap();
-            kill_process(pid, Signal::KILL).unwrap();
-        }
-        nodes.iter().for_each(|node| self.kill(*node));
     }
 
     pub(crate) fn client(&self, timeout: Duration) -> Client<Kv> {
@@ -153,31 +100,20 @@ impl Nodes {
     }
 
     /// Waits until so many of them have ended by themselves; which.
+    #[track_caller]
     pub(crate) fn wait_until_ended(&mut self, count: usize) -> Vec<usize> {
-        let end = Instant::now() + PATIENCE;
-        loop {
+        eventually(&format!("{count} nodes to exit"), || {
             let all = 0..self.addresses.len();
             let ended: Vec<usize> = all.filter(|node| !self.server(*node).runs()).collect();
-            if ended.len() >= count {
-                return ended;
-            }
-            assert!(Instant::now() < end, "only {ended:?} have ended");
-            thread::park_timeout(GLANCE);
-        }
+            such_that(ended, |ended| ended.len() >= count)
+        })
     }
 
     /// Waits until one of them leads, with a majority; which.
     pub(crate) fn leader(&self) -> usize {
         self.read_what_is_agreed();
-        let end = Instant::now() + PATIENCE;
-        loop {
-            let leads = |node: &usize| self.status(*node).is_some_and(|it| it.state == "leader");
-            if let Some(leader) = (0..self.addresses.len()).find(leads) {
-                return leader;
-            }
-            assert!(Instant::now() < end, "none of them leads");
-            thread::park_timeout(GLANCE);
-        }
+        let leads = |node: &usize| self.status(*node).is_some_and(|it| it.state == "leader");
+        eventually("a leader", || self.running().find(leads))
     }
 
     /// A read that the leader answers once a majority has confirmed it.
@@ -199,8 +135,7 @@ impl Nodes {
         let before = history.now();
         // Whoever leads now has committed all that was acknowledged until here.
         self.read_what_is_agreed();
-        let started: Vec<usize> =
-            (0..self.addresses.len()).filter(|node| self.servers[*node].is_some()).collect();
+        let started: Vec<usize> = self.running().collect();
         let committed = started.iter().filter_map(|node| self.status(*node));
         let committed = committed.map(|status| status.committed).max().unwrap();
         for node in started {
@@ -230,12 +165,24 @@ impl Nodes {
     }
 
     fn wait_until_applied(&mut self, node: usize, index: u64) {
-        let end = Instant::now() + PATIENCE;
-        while self.status(node).is_none_or(|status| status.applied < index) {
-            assert!(self.server(node).runs(), "node {node} has ended");
-            assert!(Instant::now() < end, "node {node} does not get as far as entry {index}");
-            thread::park_timeout(GLANCE);
-        }
+        eventually(&format!("node {node} to apply entry {index}"), || {
+            self.server(node).assert_runs();
+            such_that(self.status(node).map(|it| it.applied), |applied| *applied >= Some(index))
+        });
+    }
+}
+
+impl Deref for Nodes {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Nodes {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
     }
 }
 

@@ -6,15 +6,13 @@ use std::{
     io::{BufRead, BufReader},
     path::{Path, PathBuf},
     process::{Child, ChildStderr, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
 use crate::{
-    common::{PATIENCE, path, skip},
+    common::{eventually, path, skip},
     nodes::Nodes,
 };
 
@@ -80,12 +78,10 @@ impl Trace {
     /// The calls of each thread, once the process `pid` has ended.
     pub(crate) fn threads(&self, pid: u32) -> Vec<Vec<Call>> {
         let main = self.folder.path().join(format!("thread.{pid}"));
-        let end = Instant::now() + PATIENCE;
         // The first thread is the last to be told of.
-        while !fs::read_to_string(&main).is_ok_and(|text| text.contains("+++ ")) {
-            assert!(Instant::now() < end, "strace does not say that process {pid} has ended");
-            thread::park_timeout(Duration::from_millis(5));
-        }
+        eventually(&format!("strace to report the exit of process {pid}"), || {
+            fs::read_to_string(&main).is_ok_and(|text| text.contains("+++ "))
+        });
         let threads = fs::read_dir(self.folder.path()).unwrap();
         let texts = threads.map(|file| fs::read(file.unwrap().path()).unwrap());
         let calls = |text: Vec<u8>| {

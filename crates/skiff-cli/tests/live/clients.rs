@@ -9,12 +9,13 @@ use std::{
     time::Duration,
 };
 
+use fastrand::Rng;
 use skiff::{Client, CommandError, Consistency, Outcome, Tls};
 use skiff_kv::{Answer, Command, Kv, Query, Response};
 use tokio::{runtime::Handle, task::JoinSet};
 
 use crate::{
-    common::{PATIENCE, dice::Dice},
+    common::PATIENCE,
     history::{End, History},
     store::{Act, Op, Told},
 };
@@ -82,7 +83,10 @@ impl Clients {
         });
         let mut tasks = JoinSet::new();
         for (number, way) in (0..count).zip(Way::ALL.into_iter().cycle()) {
-            tasks.spawn_on(call_on_and_on(Arc::clone(&shared), Dice::of(number), way), runtime);
+            tasks.spawn_on(
+                call_on_and_on(Arc::clone(&shared), Rng::with_seed(number), way),
+                runtime,
+            );
         }
         Self { tasks, stop, runtime: runtime.clone() }
     }
@@ -98,7 +102,7 @@ impl Clients {
     }
 }
 
-async fn call_on_and_on(shared: Arc<Shared>, mut dice: Dice, way: Way) {
+async fn call_on_and_on(shared: Arc<Shared>, mut rng: Rng, way: Way) {
     let mut known = Vec::new();
     let mut all = None;
     while !shared.stop.load(Ordering::Relaxed) {
@@ -115,14 +119,14 @@ async fn call_on_and_on(shared: Arc<Shared>, mut dice: Dice, way: Way) {
         let any = &one.clone().with_timeout(shared.patience);
         let number = shared.calls.fetch_add(1, Ordering::Relaxed);
         let generation = number / (KEYS * CALLS_A_KEY);
-        let key = format!("{}-{generation}", dice.below(KEYS));
+        let key = format!("{}-{generation}", rng.u64(..KEYS));
         let invoked = shared.history.now();
-        let (act, end) = match dice.below(10) {
+        let (act, end) = match rng.u64(..10) {
             0..5 => {
                 (Act::Put(number + 1), change(any, way, Command::put(&key, text(number + 1))).await)
             }
             5 | 6 => {
-                let expected = (dice.below(4) > 0).then(|| dice.below(number + 1) + 1);
+                let expected = (rng.u64(..4) > 0).then(|| rng.u64(1..=number + 1));
                 let command = Command::CompareAndSet {
                     key: key.clone(),
                     expected: expected.map(|value| text(value).into()),
@@ -133,7 +137,7 @@ async fn call_on_and_on(shared: Arc<Shared>, mut dice: Dice, way: Way) {
             7 => (Act::Get, get(any, None, &key).await),
             // A read through one node only, be it a follower, or one that was away.
             _ => {
-                let at = usize::try_from(dice.below(known.len() as u64)).unwrap();
+                let at = rng.usize(..known.len());
                 (Act::Get, get(one, Some(&known[at]), &key).await)
             }
         };

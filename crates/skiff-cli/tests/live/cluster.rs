@@ -5,11 +5,10 @@ use std::{
     path::PathBuf,
     process,
     sync::{Arc, Mutex},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use skiff::{ChangeError, Client, Consistency, MemberChange, Status, Tls};
 use skiff_kv::{Answer, Command, Kv, Query};
 use tokio::{
@@ -20,13 +19,12 @@ use tokio::{
 use crate::{
     clients::{ATTEMPT, Clients, UNHURRIED, client, get},
     clocks::WallClocks,
-    common::{PATIENCE, SKIFF, Server, free_address, path},
+    common::{self, PATIENCE, SKIFF, Server, Wait, eventually, free_address, name, such_that},
     history::{End, History},
     proxy::Network,
     store::{Act, Op},
 };
 
-const GLANCE: Duration = Duration::from_millis(5);
 const CLIENTS: u64 = 6;
 /// How large the values are that make a log long, and how many of them are written at a time.
 const BULK: usize = 64 << 10;
@@ -35,11 +33,14 @@ const AT_ONCE: usize = 16;
 pub(crate) struct Cluster {
     pub(crate) history: Arc<History>,
     pub(crate) network: Network,
-    nodes: Vec<Node>,
+    /// The first `founders` nodes bootstrap the cluster. The others wait to be invited.
+    nodes: common::Cluster,
+    founders: usize,
+    /// The address of each node's proxy, which the node advertises.
+    public: Vec<String>,
     /// Those that clients are to ask.
     asked: Arc<Mutex<Vec<String>>>,
     runtime: Runtime,
-    folder: tempfile::TempDir,
     /// The binary that nodes are started with.
     pub(crate) program: PathBuf,
     /// What each node is started with besides.
@@ -48,17 +49,6 @@ pub(crate) struct Cluster {
     clocks: Option<WallClocks>,
     /// The credentials of new clients.
     pub(crate) tls: Option<Tls>,
-}
-
-struct Node {
-    server: Option<Server>,
-    /// Where it listens.
-    at: String,
-    /// Where the others reach it.
-    public: String,
-    dir: PathBuf,
-    /// Whether it waits to be invited, and names nobody.
-    waits: bool,
 }
 
 impl Cluster {
@@ -93,35 +83,35 @@ impl Cluster {
         let mut cluster = Self {
             history: Arc::new(History::new()),
             network: Network::new(runtime.handle()),
-            nodes: Vec::new(),
+            nodes: common::Cluster::of(0),
+            founders: count,
+            public: Vec::new(),
             asked: Arc::default(),
             runtime,
-            folder: tempfile::tempdir().unwrap(),
             program,
             options,
             clocks,
             tls: None,
         };
-        (0..count).for_each(|_| cluster.make_place(false));
+        for _ in 0..count {
+            let node = cluster.add_proxied();
+            cluster.ask(node);
+        }
         (0..count).for_each(|node| cluster.start(node));
         cluster.leader();
         cluster
     }
 
-    fn make_place(&mut self, waits: bool) {
-        let (node, at, public) = (self.nodes.len(), free_address(), free_address());
-        self.network.stand_before(node, &at, &public);
-        if !waits {
-            self.asked.lock().unwrap().push(at.clone());
-        }
-        let dir = self.folder.path().join(format!("n{node}"));
-        self.nodes.push(Node { server: None, at, public, dir, waits });
+    fn add_proxied(&mut self) -> usize {
+        let (node, public) = (self.nodes.add(), free_address());
+        self.network.stand_before(node, self.nodes.address(node), &public);
+        self.public.push(public);
+        node
     }
 
     /// Starts a node more, which waits to be invited; which.
     pub(crate) fn add(&mut self) -> usize {
-        let node = self.nodes.len();
-        self.make_place(true);
+        let node = self.add_proxied();
         self.start(node);
         self.server(node).hear("listens on");
         node
@@ -129,20 +119,20 @@ impl Cluster {
 
     /// From now on clients ask this node too.
     pub(crate) fn ask(&self, node: usize) {
-        self.asked.lock().unwrap().push(self.nodes[node].at.clone());
+        self.asked.lock().unwrap().push(self.address(node).to_owned());
     }
 
     /// From now on clients do not ask this node.
     pub(crate) fn ask_no_more(&self, node: usize) {
-        self.asked.lock().unwrap().retain(|at| *at != self.nodes[node].at);
+        self.asked.lock().unwrap().retain(|at| at != self.address(node));
     }
 
     pub(crate) fn invite(&self, node: usize) -> MemberChange {
-        MemberChange::AddVoter { address: self.nodes[node].public.clone() }
+        MemberChange::AddVoter { address: self.public[node].clone() }
     }
 
     pub(crate) fn replace(&self, node: usize, new: usize) -> MemberChange {
-        MemberChange::Replace { name: name(node), address: self.nodes[new].public.clone() }
+        MemberChange::Replace { name: name(node), address: self.public[new].clone() }
     }
 
     pub(crate) fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
@@ -179,48 +169,40 @@ impl Cluster {
 
     /// Where the others reach the nodes that founded it.
     pub(crate) fn founders(&self) -> Vec<&str> {
-        self.nodes.iter().filter(|node| !node.waits).map(|node| &*node.public).collect()
+        self.public[..self.founders].iter().map(String::as_str).collect()
     }
 
     pub(crate) fn server(&mut self, node: usize) -> &mut Server {
-        self.nodes[node].server.as_mut().unwrap()
+        self.nodes.server(node)
     }
 
     /// Waits until one leads by whose word these are the members, voters all of them.
+    #[track_caller]
     pub(crate) fn until_voters(&self, wanted: &[usize]) {
-        let end = Instant::now() + PATIENCE;
-        let mut wanted: Vec<String> = wanted.iter().map(|node| name(*node)).collect();
+        let mut wanted: Vec<String> = wanted.iter().map(|node| name(*node) + " voter").collect();
         wanted.sort();
-        loop {
-            let status = self.status(self.leader()).unwrap_or_default();
-            let settled = status.members.iter().all(|member| member.role == "voter");
-            let mut names: Vec<String> = status.members.into_iter().map(|one| one.name).collect();
-            names.sort();
-            if settled && names == wanted {
-                return;
-            }
-            assert!(Instant::now() < end, "{names:?} are not {wanted:?}, voters all of them");
-            thread::park_timeout(GLANCE);
-        }
+        eventually(&format!("{wanted:?}"), || {
+            let members = self.status(self.leader()).unwrap_or_default().members;
+            let mut members: Vec<String> =
+                members.iter().map(|one| format!("{} {}", one.name, one.role)).collect();
+            members.sort();
+            such_that(members, |members| *members == wanted)
+        });
     }
 
     /// Empties the directory of a node that does not run.
     pub(crate) fn wipe(&self, node: usize) {
-        assert!(self.nodes[node].server.is_none(), "it runs");
-        fs::remove_dir_all(&self.nodes[node].dir).unwrap();
+        assert!(self.nodes.servers[node].is_none(), "it runs");
+        fs::remove_dir_all(self.nodes.dir(node)).unwrap();
     }
 
     /// Lets a node stop as it wants to.
     pub(crate) fn stop(&mut self, node: usize) {
         self.signal(node, Signal::TERM);
-        let mut server = self.nodes[node].server.take().unwrap();
+        let mut server = self.nodes.servers[node].take().unwrap();
         server.hear("stopped");
         assert!(server.ended().success());
         self.network.set_pid(node, None);
-    }
-
-    fn running(&self) -> impl Iterator<Item = usize> {
-        (0..self.nodes.len()).filter(|node| self.nodes[*node].server.is_some())
     }
 
     pub(crate) fn clients(&self) -> Clients {
@@ -243,41 +225,34 @@ impl Cluster {
     }
 
     pub(crate) fn start(&mut self, node: usize) {
-        let peers = self.founders();
-        let Node { at, public, dir, waits, .. } = &self.nodes[node];
         let mut command = process::Command::new(&self.program);
-        command.args(["serve", "--listen", at, "--advertise", public, "--data-dir", path(dir)]);
-        command.args(["--id", &name(node)]).args((self.options)(node));
-        if *waits {
-            command.arg("--wait");
+        command.args(self.nodes.serve_args(node, (self.options)(node)));
+        command.args(["--advertise", &self.public[node]]);
+        if node < self.founders {
+            command.args(["--peers", &self.founders().join(",")]);
         } else {
-            command.args(["--peers", &peers.join(",")]);
+            command.arg("--wait");
         }
         if let Some(clocks) = &self.clocks {
             clocks.give(node, &mut command);
         }
-        let server = Server::spawn(command);
-        self.network.set_pid(node, Some(server.pid()));
-        self.nodes[node].server = Some(server);
+        self.nodes.start_as(node, command);
+        self.network.set_pid(node, Some(self.nodes.server(node).pid()));
     }
 
     /// `kill -9` for all of them before any is waited for.
     pub(crate) fn kill(&mut self, nodes: &[usize]) {
-        nodes.iter().for_each(|node| self.signal(*node, Signal::KILL));
-        for node in nodes {
-            self.nodes[*node].server.take().unwrap().kill();
-            self.network.set_pid(*node, None);
-        }
+        self.nodes.kill_at_once(nodes);
+        nodes.iter().for_each(|node| self.network.set_pid(*node, None));
     }
 
     pub(crate) fn signal(&self, node: usize, signal: Signal) {
-        let pid = self.nodes[node].server.as_ref().unwrap().pid();
-        kill_process(Pid::from_raw(i32::try_from(pid).unwrap()).unwrap(), signal).unwrap();
+        self.nodes.signal(node, signal);
     }
 
     /// How much memory a node's process has at the moment, in bytes.
     pub(crate) fn resident(&self, node: usize) -> usize {
-        let pid = self.nodes[node].server.as_ref().unwrap().pid();
+        let pid = self.nodes.servers[node].as_ref().unwrap().pid();
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
         line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
@@ -291,7 +266,7 @@ impl Cluster {
     }
 
     pub(crate) fn address(&self, node: usize) -> &str {
-        &self.nodes[node].at
+        self.nodes.address(node)
     }
 
     pub(crate) fn clocks(&self) -> &WallClocks {
@@ -312,15 +287,10 @@ impl Cluster {
     }
 
     fn leader_among(&self, may: impl Fn(&usize) -> bool) -> usize {
-        let end = Instant::now() + PATIENCE;
-        loop {
-            let leads = |node: &usize| self.status(*node).is_some_and(|it| it.state == "leader");
-            if let Some(leader) = self.running().filter(&may).find(leads) {
-                return leader;
-            }
-            assert!(Instant::now() < end, "none of them leads");
-            thread::park_timeout(GLANCE);
-        }
+        let leads = |node: &usize| self.status(*node).is_some_and(|it| it.state == "leader");
+        // Tests resume or reconnect the old leader right after the election.
+        let wait = Wait::within(PATIENCE).max_pause_ms(5);
+        wait.eventually("a leader", || self.nodes.running().filter(&may).find(leads))
     }
 
     pub(crate) fn run<T>(&self, it: impl Future<Output = T>) -> T {
@@ -335,12 +305,12 @@ impl Cluster {
     /// A patient client that is told of this node only.
     pub(crate) fn client_of(&self, node: usize) -> Client<Kv> {
         let _inside = self.runtime.enter();
-        client(vec![self.nodes[node].at.clone()], self.tls.as_ref()).with_timeout(PATIENCE)
+        client(vec![self.address(node).to_owned()], self.tls.as_ref()).with_timeout(PATIENCE)
     }
 
     /// How a node stands, if it answers in time.
     pub(crate) fn status(&self, node: usize) -> Option<Status> {
-        self.nodes[node].server.as_ref()?;
+        self.nodes.servers[node].as_ref()?;
         self.runtime.block_on(self.client().with_timeout(ATTEMPT).status(self.address(node))).ok()
     }
 
@@ -350,14 +320,12 @@ impl Cluster {
         clients.stop();
         self.leader();
         let committed = |node| self.status(node).map(|status| status.committed);
-        let all = || self.running();
+        let all = || self.nodes.running();
         let wanted = all().filter_map(committed).max().unwrap();
-        let end = Instant::now() + PATIENCE;
         for node in all() {
-            while self.status(node).is_none_or(|status| status.applied < wanted) {
-                assert!(Instant::now() < end, "node {node} does not get as far as {wanted}");
-                thread::park_timeout(GLANCE);
-            }
+            eventually(&format!("node {node} to apply entry {wanted}"), || {
+                such_that(self.status(node).map(|it| it.applied), |index| *index >= Some(wanted))
+            });
         }
         let digest = |node: usize| {
             let (client, at) = (self.client(), self.address(node));
@@ -375,8 +343,4 @@ impl Cluster {
         }
         self.history.judge(what);
     }
-}
-
-pub(crate) fn name(node: usize) -> String {
-    format!("n{node}")
 }

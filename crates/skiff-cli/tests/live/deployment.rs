@@ -7,7 +7,6 @@ use std::{
     process::{Command, Output},
     sync::{Arc, Mutex},
     thread,
-    time::{Duration, Instant},
 };
 
 use skiff::{Client, Status, Tls, transport::TlsStatus};
@@ -16,7 +15,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::{
     clients::{Clients, UNHURRIED, get},
-    common::{PATIENCE, SKIFF, finish, said, say, skip},
+    common::{PATIENCE, SKIFF, eventually, finish, said, say, skip, such_that},
     history::{End, History},
     store::{Act, Op},
 };
@@ -191,15 +190,9 @@ impl Lab {
 
     #[track_caller]
     fn until(&self, admin: &Client<Kv>, host: &str, is_done: impl Fn(&Status) -> bool) -> Status {
-        let (address, end) = (format!("{host}.example.com:7001"), Instant::now() + PATIENCE);
-        loop {
-            let status = self.runtime.block_on(admin.status(&address)).unwrap();
-            if is_done(&status) {
-                return status;
-            }
-            assert!(Instant::now() < end, "{status:#?}");
-            thread::park_timeout(Duration::from_millis(50));
-        }
+        let address = format!("{host}.example.com:7001");
+        let status = || self.runtime.block_on(admin.status(&address)).unwrap();
+        eventually("the status", || such_that(status(), &is_done))
     }
 
     #[track_caller]

@@ -1,7 +1,7 @@
 //! Nodes whose store is a database on disk, killed under load: it goes on from its last mark, or from before
 //! what a kill took away, and each command counts once.
 
-use crate::{cluster::Cluster, common::dice::Dice};
+use crate::{cluster::Cluster, common::rng};
 
 /// A mark every few hundred commands, snapshots often, and little of the log behind them: so that a start
 /// finds the database before, at and behind a mark, and now and then behind the log.
@@ -45,16 +45,16 @@ fn nodes_of_both_engines_killed_a_hundred_times() {
 
 /// One node at a time, or all of them, and so often.
 fn killed(times: u64, what: &str, options: fn(usize) -> &'static [&'static str]) {
-    let mut dice = Dice::new();
+    let mut rng = rng();
     let mut cluster = Cluster::formed_with(3, options);
     let clients = cluster.clients();
     for time in 0..times {
-        cluster.history.wait_for_more(100 + dice.below(300));
-        let one = usize::try_from(dice.below(3)).unwrap();
+        cluster.history.wait_for_more(rng.u64(100..400));
+        let one = rng.usize(..3);
         let all = time % 4 == 3;
         let nodes = if all { vec![0, 1, 2] } else { vec![one] };
         cluster.kill(&nodes);
-        cluster.history.wait_for_more(if all { 0 } else { dice.below(200) });
+        cluster.history.wait_for_more(if all { 0 } else { rng.u64(..200) });
         nodes.iter().for_each(|node| cluster.start(*node));
     }
     cluster.history.wait_for_more(300);

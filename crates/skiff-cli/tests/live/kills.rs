@@ -1,6 +1,6 @@
 //! All nodes killed at once, again and again.
 
-use crate::{cluster::Cluster, common::dice::Dice};
+use crate::{cluster::Cluster, common::rng};
 
 #[test]
 fn all_nodes_killed_at_once_three_times() {
@@ -14,11 +14,11 @@ fn all_nodes_killed_at_once_twenty_times() {
 }
 
 fn all_at_once(times: u64) {
-    let mut dice = Dice::new();
+    let mut rng = rng();
     let mut cluster = Cluster::formed(3);
     let clients = cluster.clients();
     for _ in 0..times {
-        cluster.history.wait_for_more(100 + dice.below(200));
+        cluster.history.wait_for_more(rng.u64(100..300));
         cluster.kill(&[0, 1, 2]);
         (0..3).for_each(|node| cluster.start(node));
     }

@@ -1,13 +1,13 @@
 //! Members that come and go under load.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::Signal;
 use skiff::MemberChange;
 
 use crate::{
-    cluster::{Cluster, name},
-    common::{PATIENCE, say},
+    cluster::Cluster,
+    common::{Wait, eventually, name, say, such_that},
 };
 
 #[test]
@@ -172,29 +172,21 @@ fn kill_in_mid_change(times: usize) {
 /// Whether most of these come to hold a change that is not at its end, before the leader that hears nobody
 /// leaves its office. What fewer hold may be lost with the next election.
 fn is_half_done(cluster: &Cluster, others: &[usize]) -> bool {
-    let end = Instant::now() + Duration::from_secs(1);
-    while Instant::now() < end {
-        let leaves = |node: &usize| {
-            let members = cluster.status(*node).unwrap_or_default().members;
-            members.iter().any(|member| member.role == "leaving")
-        };
-        if others.iter().copied().filter(leaves).count() > others.len() / 2 {
-            return true;
-        }
-    }
-    false
+    let leaves = |node: &&usize| {
+        let members = cluster.status(**node).unwrap_or_default().members;
+        members.iter().any(|member| member.role == "leaving")
+    };
+    let wait = Wait::within(Duration::from_secs(1)).max_pause_ms(2);
+    wait.poll(|| others.iter().filter(leaves).count() > others.len() / 2).is_ok()
 }
 
 /// Waits until no change is under way; how many members there are.
 fn settled(cluster: &Cluster) -> usize {
-    let end = Instant::now() + PATIENCE;
-    loop {
+    let members = eventually("the end of the change", || {
         let members = cluster.status(cluster.leader()).unwrap_or_default().members;
-        if !members.is_empty() && members.iter().all(|member| member.role == "voter") {
-            return members.len();
-        }
-        assert!(Instant::now() < end, "the change hangs: {members:?}");
-    }
+        such_that(members, |all| !all.is_empty() && all.iter().all(|one| one.role == "voter"))
+    });
+    members.len()
 }
 
 /// A call to a peer that accepts and never reads held up everybody, also once it was removed.

@@ -1,18 +1,13 @@
 //! A plaintext cluster moves to TLS under load, as `docs/tls.md` describes.
 
-use std::{
-    fs,
-    sync::OnceLock,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, sync::OnceLock};
 
 use skiff::{Tls, transport::TlsStatus};
 
 use crate::{
     clocks::PATIENT,
-    cluster::{Cluster, name},
-    common::{PATIENCE, path, said, skiff},
+    cluster::Cluster,
+    common::{eventually, name, path, said, skiff, such_that},
 };
 
 /// Each node's options from the restart on.
@@ -65,12 +60,8 @@ fn a_migration_to_tls_fails_no_call() {
 
 #[track_caller]
 fn until(cluster: &Cluster, is_done: impl Fn(&TlsStatus) -> bool) {
-    let end = Instant::now() + PATIENCE;
     for node in 0..3 {
         let tls = || cluster.status(node).and_then(|status| status.tls);
-        while !tls().is_some_and(|tls| is_done(&tls)) {
-            assert!(Instant::now() < end, "{:#?}", tls());
-            thread::park_timeout(Duration::from_millis(50));
-        }
+        eventually("the TLS status", || such_that(tls(), |tls| tls.as_ref().is_some_and(&is_done)));
     }
 }

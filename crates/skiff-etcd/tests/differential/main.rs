@@ -23,7 +23,6 @@ mod watch;
 use std::{
     env,
     fmt::Debug,
-    io::{Write, stderr},
     time::{Duration, Instant},
 };
 
@@ -40,10 +39,7 @@ type Checked<T = ()> = Result<T, String>;
 #[tokio::test]
 async fn skiff_responds_as_etcd_does() {
     let Some(binary) = servers::find_etcd() else {
-        assert!(env::var_os("CI").is_none(), "etcd is not on PATH; install it or set ETCD_BIN");
-        // The test harness captures `eprintln!`.
-        stderr().write_all(b"skipped: etcd is not on PATH, and ETCD_BIN is not set\n").unwrap();
-        return;
+        return skiff_test_support::skip("etcd is not on PATH, and ETCD_BIN is not set");
     };
     let seed = setting("DIFFERENTIAL_SEED", DEFAULT_SEED);
     let requests = setting("DIFFERENTIAL_REQUESTS", DEFAULT_REQUESTS);

@@ -2,23 +2,21 @@
 
 use std::{
     env,
-    fs::{self, File},
     net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    process::Command,
+    time::Duration,
 };
 
 use skiff::{Address, Node, transport::MemoryNetwork};
 use skiff_etcd::{Config, Server, Store};
+use skiff_test_support::Wait;
 use tempfile::TempDir;
-use tokio::time::sleep;
 
 use crate::{TIMEOUT, api::Client};
 
 /// Another process may take a port between its selection and its use.
 const START_ATTEMPTS: usize = 3;
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) fn find_etcd() -> Option<PathBuf> {
     env::var_os("ETCD_BIN").map(PathBuf::from).or_else(|| {
@@ -93,8 +91,8 @@ async fn start_cluster() -> Vec<Client> {
 
 /// A server in a temporary directory. Dropping it kills the server.
 struct Process {
-    child: Child,
-    dir: TempDir,
+    _server: skiff_test_support::Server,
+    _dir: TempDir,
 }
 
 impl Process {
@@ -106,45 +104,22 @@ impl Process {
         for _ in 0..START_ATTEMPTS {
             let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
             let [address, peer] = listeners.map(|listener| listener.local_addr().unwrap());
-            let mut process = Self::spawn(binary, &arguments(address, peer));
-            let (client, began) = (Client::new(address), Instant::now());
-            while process.child.try_wait().unwrap().is_none() && began.elapsed() < TIMEOUT {
-                if client.barrier().await.is_ok() {
-                    return (process, client);
-                }
-                sleep(POLL_INTERVAL).await;
+            let dir = TempDir::new().unwrap();
+            let program = binary.canonicalize();
+            let mut command = Command::new(
+                program.unwrap_or_else(|error| panic!("cannot run {}: {error}", binary.display())),
+            );
+            // Both servers read options from the environment.
+            command.args(arguments(address, peer).split(' ')).env_clear().current_dir(&dir);
+            let (mut server, client) =
+                (skiff_test_support::Server::spawn(command), Client::new(address));
+            let has_settled = async || !server.runs() || client.barrier().await.is_ok();
+            Wait::within(TIMEOUT).eventually_async("a server to start", has_settled).await;
+            if server.runs() {
+                return (Self { _server: server, _dir: dir }, client);
             }
-            output = process.output();
+            output = server.output().join("\n");
         }
         panic!("{} did not start:\n{output}", binary.display());
-    }
-
-    fn spawn(binary: &Path, arguments: &str) -> Self {
-        let fail = |error| -> ! { panic!("cannot run {}: {error}", binary.display()) };
-        let dir = TempDir::new().unwrap();
-        let log = File::create(dir.path().join("log")).unwrap();
-        // Both servers read options from the environment.
-        let child = Command::new(binary.canonicalize().unwrap_or_else(|error| fail(error)))
-            .args(arguments.split(' '))
-            .env_clear()
-            .current_dir(&dir)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn();
-        Self { child: child.unwrap_or_else(|error| fail(error)), dir }
-    }
-
-    fn output(&self) -> String {
-        fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        if let Ok(Some(status)) = self.child.try_wait() {
-            println!("a server ended with {status}:\n{}", self.output());
-        }
-        let _already_ended = self.child.kill().and_then(|()| self.child.wait());
     }
 }

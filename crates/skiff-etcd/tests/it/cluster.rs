@@ -7,7 +7,7 @@ use skiff::{
     transport::{Body, MemoryNetwork},
 };
 use skiff_etcd::{Config, Server, Store};
-use tokio::time::{Instant, sleep};
+use skiff_test_support::Wait;
 
 use crate::client::{Client, TIMEOUT};
 
@@ -30,12 +30,9 @@ pub(crate) fn builder() -> Builder<Store> {
     builder.command_timeout(TIMEOUT).stall_timeout(None)
 }
 
-pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition().await {
-        assert!(Instant::now() < deadline, "the condition did not come true");
-        sleep(Duration::from_millis(10)).await;
-    }
+#[track_caller]
+pub(crate) fn until(condition: impl AsyncFnMut() -> bool) -> impl Future<Output = ()> {
+    Wait::within(TIMEOUT).eventually_async("the condition", condition)
 }
 
 impl Member {

@@ -14,6 +14,7 @@ use std::{
 use bytes::Bytes;
 use skiff_core::NodeId;
 use skiff_tcp::TcpTransport;
+use skiff_test_support::eventually;
 use skiff_transport::{Answer, Ask, Body, Envelope, NotSent, Request, Signal};
 
 use crate::support::{BULK, CONTROL, LANES, Node, SNAPSHOTS, bulk, heartbeat, lock, number, piece};
@@ -226,9 +227,7 @@ fn what_is_said_first_arrives_first() {
         let passed = bulk_gate.passed.load(Ordering::SeqCst);
         assert_eq!(connection.send(heartbeat(1)), Ok(()));
         assert_eq!(connection.send(bulk(2, 1000)), Ok(()));
-        while bulk_gate.passed.load(Ordering::SeqCst) < passed + 1000 {
-            thread::yield_now();
-        }
+        eventually("the bulk message", || bulk_gate.passed.load(Ordering::SeqCst) >= passed + 1000);
         control.set(false);
         let heard = b.wait("both", |told| {
             let heard: Vec<u64> = told.iter().filter_map(number).collect();

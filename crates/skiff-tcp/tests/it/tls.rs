@@ -6,12 +6,7 @@ mod refusals;
 mod roles;
 mod rotation;
 
-use std::{
-    net::TcpStream,
-    sync::Arc,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{net::TcpStream, sync::Arc};
 
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
@@ -22,6 +17,7 @@ use skiff_tcp::{
     TcpTransport,
     tls::{PEER_DNS_NAME, Role, Tls},
 };
+use skiff_test_support::{eventually, such_that};
 use skiff_transport::{Body, Envelope, Hello, Standing, Transport};
 
 use crate::support::{
@@ -49,27 +45,14 @@ fn hello(cluster: &str, name: &str, standing: Standing) -> Envelope {
     envelope(Body::Hello(Box::new(hello)))
 }
 
-#[track_caller]
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < DEADLINE, "timed out waiting for {what}");
-        sleep(Duration::from_millis(5));
-    }
-}
-
 /// Waits until the transport reports a TLS failure that contains `reason`.
 #[track_caller]
 fn reports(node: &Node, reason: &str) {
-    let began = Instant::now();
-    loop {
-        let errors = node.transport.connection_errors();
-        if errors.iter().any(|error| error.tls && error.reason.contains(reason)) {
-            return;
-        }
-        assert!(began.elapsed() < DEADLINE, "no {reason:?} in {errors:?}");
-        sleep(Duration::from_millis(5));
-    }
+    eventually(reason, || {
+        such_that(node.transport.connection_errors(), |errors| {
+            errors.iter().any(|error| error.tls && error.reason.contains(reason))
+        })
+    });
 }
 
 #[allow(deprecated, reason = "the provider that the transport uses")]

@@ -6,6 +6,7 @@ use std::{
 };
 
 use skiff_storage::{Done, Persistence, StoreError};
+use skiff_test_support::eventually;
 use skiff_wal::{DiskPersistence, disk::sim::SimDisk};
 
 use crate::common::*;
@@ -26,13 +27,10 @@ fn a_store_can_be_dropped_by_the_one_it_tells() {
     drop(guard);
     assert!(told.recv().unwrap());
     // The writer ends by itself now, and gives the folder back.
-    let mut store = loop {
-        match persistence.open(&opening()) {
-            Ok(store) => break store,
-            Err(StoreError::Locked { .. }) => thread::yield_now(),
-            Err(error) => panic!("{error}"),
-        }
-    };
+    let mut store = eventually("the lock", || match persistence.open(&opening()) {
+        outcome @ (Ok(_) | Err(StoreError::Locked { .. })) => outcome,
+        Err(error) => panic!("{error}"),
+    });
     assert_eq!(store.log.load().unwrap().last.index.0, 1);
 }
 

@@ -3,16 +3,11 @@
 // Windows does not let the directory or its lock file be moved or deleted.
 #![cfg(unix)]
 
-use std::{
-    fs,
-    path::PathBuf,
-    sync::mpsc,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, path::PathBuf, sync::mpsc};
 
 use skiff_core::{Index, Position, Write};
 use skiff_storage::{Done, Identity, Persistence, SnapshotMeta, Standing, Store, StoreError};
+use skiff_test_support::eventually;
 use skiff_wal::DiskPersistence;
 use tempfile::TempDir;
 
@@ -68,14 +63,6 @@ fn assert_detached(result: Result<(), StoreError>, reason: &str) {
     assert!(error.to_string().contains(reason), "{error}");
 }
 
-fn wait_until(mut is_done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !is_done() {
-        assert!(Instant::now() < deadline);
-        thread::park_timeout(Duration::from_millis(20));
-    }
-}
-
 #[test]
 fn deleting_the_lock_file_admits_no_second_writer() {
     let member = Member::new();
@@ -101,7 +88,7 @@ fn a_replaced_directory_is_noticed_without_a_call() {
     let mut member = Member::new();
     fs::rename(&member.dir, &member.elsewhere).unwrap();
     fs::create_dir(&member.dir).unwrap();
-    wait_until(|| member.write(vote(1, 7)).is_err());
+    eventually("a failed write", || member.write(vote(1, 7)).is_err());
     member.assert_refuses("directory");
     fs::rename(&member.elsewhere, &member.dir).unwrap();
     member.check_present().unwrap();
@@ -136,7 +123,7 @@ fn a_truncated_or_replaced_segment_is_noticed() {
 fn a_deleted_spare_segment_is_not_written_to() {
     let mut member = Member::new();
     (3..7).for_each(|index| member.write(append(1, index, index + 1)).unwrap());
-    wait_until(|| fs::remove_file(member.dir.join(segment(3))).is_ok());
+    eventually("the third segment", || fs::remove_file(member.dir.join(segment(3))));
     (7..10).for_each(|index| member.write(append(1, index, index + 1)).unwrap());
     drop(member.store);
     let mut store = DiskPersistence::new(&member.dir).open(&opening()).unwrap();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use skiff::{At, Builder, Node, Snapshots, StateMachine, Status, transport::MemoryNetwork};
+use skiff_test_support::{Attempt, Wait};
 
 /// Adds up.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -32,6 +33,15 @@ pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
         Ok(value) => value,
         Err(_) => panic!("waited in vain: {what}"),
     }
+}
+
+/// Polls each millisecond, because tests act at the moment of an election or a lease's end.
+#[track_caller]
+pub fn eventually<A: Attempt>(
+    what: &str,
+    attempt: impl AsyncFnMut() -> A,
+) -> impl Future<Output = A::Value> {
+    Wait::within(PATIENCE).max_pause_ms(1).eventually_async(what, attempt)
 }
 
 /// Nodes of these names on one network, each told of all others.
@@ -62,15 +72,16 @@ pub async fn three(network: &MemoryNetwork) -> Vec<Node<Counter>> {
 }
 
 /// The node that leads.
-pub async fn leader(nodes: &[Node<Counter>]) -> Node<Counter> {
-    loop {
+pub async fn leader<M: Snapshots>(nodes: &[Node<M>]) -> Node<M> {
+    let leader = async || {
         for node in nodes {
             if node.status().await.state == "leader" {
-                return node.clone();
+                return Some(node.clone());
             }
         }
-        tokio::task::yield_now().await;
-    }
+        None
+    };
+    eventually("a leader", leader).await
 }
 
 /// Waits until the node's status is as wanted.

@@ -1,8 +1,9 @@
 //! Addresses and names are checked before anything is written.
 
 use skiff::{Client, KeepsNothing, Node, OptionsError, StartError};
+use skiff_test_support::free_address;
 
-use crate::{address::free_address, common::soon};
+use crate::common::soon;
 
 #[tokio::test]
 async fn mistakes_leave_the_directory_untouched() {

@@ -20,9 +20,8 @@ use skiff::{
     At, Builder, LogTime, Node, Queries, Role, StateMachine, storage::MemoryPersistence,
     transport::MemoryNetwork,
 };
-use tokio::time::sleep;
 
-use crate::common::soon;
+use crate::common::{eventually, soon};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -130,17 +129,14 @@ impl Cluster {
 
     /// The positions of the newest leader and of the two other nodes.
     async fn roles(&self) -> [usize; 3] {
-        loop {
-            let leaders = (0..3).filter(|at| self.nodes[*at].role() == Role::Leader);
-            if let Some(at) = leaders.max_by_key(|at| self.nodes[*at].term()) {
-                return [at, (at + 1) % 3, (at + 2) % 3];
-            }
-            sleep(ms(5)).await;
-        }
+        let leaders = || (0..3).filter(|at| self.nodes[*at].role() == Role::Leader);
+        let newest = async || leaders().max_by_key(|at| self.nodes[*at].term());
+        let at = eventually("a leader", newest).await;
+        [at, (at + 1) % 3, (at + 2) % 3]
     }
 
     async fn by_role(&self) -> [Node<Clockwork>; 3] {
-        soon("a leader", self.roles()).await.map(|at| self.nodes[at].clone())
+        self.roles().await.map(|at| self.nodes[at].clone())
     }
 
     /// Closes the node's connections.
@@ -155,13 +151,4 @@ impl Cluster {
     fn others(&self, node: &Node<Clockwork>) -> impl Iterator<Item = &'static str> {
         NAMES.into_iter().filter(move |name| *name != node.id())
     }
-}
-
-async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    soon(what, async {
-        while !holds() {
-            sleep(ms(1)).await;
-        }
-    })
-    .await;
 }

@@ -3,9 +3,8 @@
 
 use std::{
     env, fs,
-    io::{BufRead, BufReader},
     path::Path,
-    process::{Child, Command, Stdio},
+    process::Command,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -14,9 +13,10 @@ use std::{
 };
 
 use skiff::{At, Client, Consistency, Queries, StateMachine};
+use skiff_test_support::{Cluster, rng};
 use tokio::sync::watch;
 
-use crate::{address::free_address, program};
+use crate::program;
 
 /// So many nodes are killed by the short form, and by the long one unless this says otherwise.
 const ROUNDS: &str = "SKIFF_DURABLE_ROUNDS";
@@ -46,72 +46,10 @@ impl Queries for Counter {
     }
 }
 
-/// The processes of a cluster.
-struct Cluster {
-    program: std::path::PathBuf,
-    folder: tempfile::TempDir,
-    addresses: Vec<String>,
-    nodes: Vec<Option<Child>>,
-}
-
-impl Cluster {
-    fn of_three() -> Self {
-        let (program, folder) = (program::example("durable_counter"), tempfile::tempdir().unwrap());
-        let addresses = (0..3).map(|_| free_address()).collect();
-        let mut cluster = Self { program, folder, addresses, nodes: vec![None, None, None] };
-        (0..3).for_each(|node| cluster.start(node));
-        cluster
-    }
-
-    fn start(&mut self, node: usize) {
-        let own = self.folder.path().join(node.to_string());
-        fs::create_dir_all(&own).unwrap();
-        let said = fs::File::options().create(true).append(true).open(own.join("said")).unwrap();
-        let mut command = Command::new(&self.program);
-        command.arg(&self.addresses[node]).arg(&own).args(&self.addresses);
-        command.stdin(Stdio::null()).stdout(said.try_clone().unwrap()).stderr(said);
-        self.nodes[node] = Some(command.spawn().unwrap());
-    }
-
-    /// Kills a node, without a warning.
-    fn kill(&mut self, node: usize) {
-        let Some(mut child) = self.nodes[node].take() else { return };
-        if let Some(status) = child.try_wait().unwrap() {
-            panic!("node {node} ended by itself: {status}\n{}", self.said(node));
-        }
-        child.kill().unwrap();
-        child.wait().unwrap();
-    }
-
-    fn said(&self, node: usize) -> String {
-        let said = self.folder.path().join(node.to_string()).join("said");
-        let lines = BufReader::new(fs::File::open(said).unwrap()).lines();
-        lines.map_while(Result::ok).collect::<Vec<_>>().join("\n")
-    }
-
-    /// What all nodes have said.
-    fn all_said(&self) -> String {
-        (0..3).map(|node| format!("node {node}:\n{}\n", self.said(node))).collect()
-    }
-
-    fn client(&self) -> Client<Counter> {
-        let client = Client::new("skiff", self.addresses.clone()).unwrap();
-        client.with_timeout(Duration::from_secs(60))
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for child in self.nodes.iter_mut().flatten() {
-            let _ended = child.kill();
-            let _ended = child.wait();
-        }
-    }
-}
-
-/// A number below `most`.
-fn below(most: u64) -> u64 {
-    getrandom::u64().unwrap() % most
+fn start(cluster: &mut Cluster, node: usize) {
+    let mut command = Command::new(program::example("durable_counter"));
+    command.arg(cluster.address(node)).arg(cluster.dir(node)).args(&cluster.addresses);
+    cluster.start_as(node, command);
 }
 
 /// Adds one again and again until told to stop; what it was answered.
@@ -123,24 +61,26 @@ async fn add(client: Client<Counter>, ends: Arc<AtomicBool>, told: watch::Sender
 }
 
 async fn killed_again_and_again(rounds: u64) {
-    let mut cluster = Cluster::of_three();
-    let client = cluster.client().exactly_once(Duration::from_secs(600));
+    let (mut cluster, mut rng) = (Cluster::of(3), rng());
+    (0..3).for_each(|node| start(&mut cluster, node));
+    let client = Client::<Counter>::new("skiff", cluster.addresses.clone()).unwrap();
+    let client =
+        client.with_timeout(Duration::from_secs(60)).exactly_once(Duration::from_secs(600));
     let ends = Arc::new(AtomicBool::new(false));
-    let first = client.command(1).await;
-    assert_eq!(first.unwrap_or_else(|error| panic!("{error}\n{}", cluster.all_said())), 1);
+    assert_eq!(client.command(1).await.unwrap(), 1);
     let (told, mut grows) = watch::channel(vec![1]);
     let adding = (0..CLIENTS)
         .map(|_| tokio::spawn(add(client.clone(), Arc::clone(&ends), told.clone())))
         .collect::<Vec<_>>();
     for round in 0..rounds {
         // Each time so much must have been done before, so that there is something to lose.
-        let wanted = grows.borrow().len() + usize::try_from(below(300)).unwrap();
+        let wanted = grows.borrow().len() + rng.usize(..300);
         grows.wait_for(|told| told.len() >= wanted).await.unwrap();
         // Now and then all of them at once.
-        let killed: Vec<usize> =
-            if round % 4 == 3 { vec![0, 1, 2] } else { vec![usize::try_from(below(3)).unwrap()] };
-        killed.iter().for_each(|node| cluster.kill(*node));
-        killed.iter().for_each(|node| cluster.start(*node));
+        let killed: Vec<usize> = if round % 4 == 3 { vec![0, 1, 2] } else { vec![rng.usize(..3)] };
+        killed.iter().for_each(|node| cluster.server(*node).assert_runs());
+        cluster.kill_at_once(&killed);
+        killed.iter().for_each(|node| start(&mut cluster, *node));
     }
     ends.store(true, Ordering::Relaxed);
     for one in adding {

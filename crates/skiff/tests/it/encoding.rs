@@ -15,7 +15,7 @@ use skiff::{
     transport::MemoryNetwork,
 };
 
-use crate::common::soon;
+use crate::common::{eventually, soon};
 
 /// A number that can be decoded but not encoded if it is odd.
 #[derive(Debug, PartialEq, Eq)]
@@ -155,12 +155,7 @@ async fn responses_that_make_decoding_panic_are_lost() {
         "{error}"
     );
     // A panic can take so long to be told that another leads afterwards.
-    let served = async {
-        while follower.command(4_u64).await != Ok(Spiked(4)) {
-            tokio::task::yield_now().await;
-        }
-    };
-    soon("a response", served).await;
+    eventually("a response", async || follower.command(4_u64).await == Ok(Spiked(4))).await;
 }
 
 static DECODES: AtomicUsize = AtomicUsize::new(0);

@@ -7,6 +7,7 @@ use skiff::{
     At, Client, Node, Outcome, Snapshots, StateMachine,
     transport::{Accepted, Connection, Local, Transport, TransportError},
 };
+use skiff_test_support::free_address;
 
 use crate::common::soon;
 
@@ -64,7 +65,7 @@ async fn a_command_too_large_to_travel_is_refused_at_once() {
 /// A node and a patient client of it, between whom no frame is longer than 64 KiB.
 async fn with_short_frames<M: Snapshots>(machine: M) -> (Node<M>, Client<M>) {
     let tcp = || skiff::tcp::TcpTransport::builder().max_frame(64 << 10).build().unwrap();
-    let address = crate::address::free_address();
+    let address = free_address();
     let node = Node::builder().state_machine(machine).id("a").bootstrap();
     let node = node.transport(Listening(tcp(), address.clone())).start().await.unwrap();
     soon("ready", node.ready()).await.unwrap();

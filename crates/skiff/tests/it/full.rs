@@ -14,7 +14,7 @@ use skiff::{
     },
 };
 
-use crate::common::{Counter, soon};
+use crate::common::{Counter, eventually, soon};
 
 /// A store in memory on a disk that is as full as it is told to be.
 #[derive(Clone, Default)]
@@ -142,12 +142,5 @@ async fn a_refused_write_makes_the_node_look_and_is_told_once() {
     .await;
     soon("ready", node.ready()).await.unwrap();
     // What was in the refused write has taken effect.
-    let value = soon("a response", async {
-        loop {
-            if let Ok(value) = node.command(1).await {
-                break value;
-            }
-        }
-    });
-    assert_eq!(value.await, 2);
+    assert_eq!(eventually("a response", async || node.command(1).await).await, 2);
 }

@@ -8,12 +8,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use skiff::{At, Builder, Consistency, Event, Node, NodeError, StateMachine, tcp::TcpTransport};
+use skiff_test_support::{eventually_async, free_address};
 use tokio::{runtime::Runtime, task::JoinSet};
 
-use crate::{
-    address::free_address,
-    common::{soon, until},
-};
+use crate::common::{soon, until};
 
 /// Well above the election timeout of these clusters.
 const LONG: Duration = Duration::from_millis(1200);
@@ -89,13 +87,14 @@ impl Cluster {
             runtime.block_on(configure(builder).start()).unwrap()
         };
         let nodes: Vec<_> = [&busy, &quiet, &quiet].into_iter().enumerate().map(start).collect();
-        busy.block_on(soon("n0 leads", async {
-            while nodes.iter().any(|node| node.leader().is_none_or(|leader| leader.name != "n0")) {
-                for node in nodes.iter().filter(|node| node.state() == "leader") {
-                    let _retried = node.transfer_leadership(Some("n0")).await;
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
+        busy.block_on(eventually_async("n0 to lead", async || {
+            if nodes.iter().all(|node| node.leader().is_some_and(|leader| leader.name == "n0")) {
+                return true;
             }
+            for node in nodes.iter().filter(|node| node.state() == "leader") {
+                let _retried = node.transfer_leadership(Some("n0")).await;
+            }
+            false
         }));
         Self { nodes, runtime: busy, _quiet: quiet }
     }
@@ -208,9 +207,7 @@ fn a_tcp_transport_built_by_the_application_moves_to_the_thread_of_its_node() {
         let address = transport.open(local, handler).unwrap().unwrap();
         let dialled = transport.connect(&address).unwrap();
         dialled.listen(Inbox::new(drop));
-        while accepted.try_recv().is_err() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        eventually_async("a connection", async || accepted.try_recv().is_ok()).await;
     }));
 }
 

@@ -2,8 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-#[path = "../common/address.rs"]
-mod address;
 #[path = "../common/mod.rs"]
 mod common;
 #[path = "../../../skiff-tcp/tests/it/support/pki.rs"]

@@ -12,12 +12,10 @@ use skiff::{
     CommandError, Consistency, Node, Outcome,
     transport::{Body, Envelope, MemoryNetwork},
 };
+use skiff_test_support::free_address;
 use tokio::task::JoinSet;
 
-use crate::{
-    address::free_address,
-    common::{leader, soon, start, three},
-};
+use crate::common::{leader, soon, start, three};
 
 #[tokio::test(start_paused = true)]
 async fn submitted_commands_run_in_order_even_if_their_results_are_dropped() {

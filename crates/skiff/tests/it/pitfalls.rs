@@ -13,7 +13,7 @@ use skiff::{
     storage::MemoryPersistence, transport::MemoryNetwork,
 };
 
-use crate::common::{Counter, leader, soon, start, three, until};
+use crate::common::{Counter, eventually, leader, soon, start, three, until};
 
 /// Answers were given twice or never, or shifted to the next caller, once operations were aborted. Here a hundred
 /// leaders follow each other, most since the last one was asked to hand over, some since they were cut off.
@@ -67,28 +67,16 @@ async fn depose(network: &MemoryNetwork, nodes: &[Node<Counter>]) {
 
 /// Has the leader hand over to another.
 async fn hand_over(nodes: &[Node<Counter>]) {
-    soon("another leader", async {
-        while leader(nodes).await.transfer_leadership(None).await.is_err() {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
+    eventually("a transfer", async || leader(nodes).await.transfer_leadership(None).await).await;
 }
 
 /// A linearizable read that is tried again until a leader serves it.
 async fn read(nodes: &[Node<Counter>]) -> i64 {
-    soon("a read", async {
-        loop {
-            match nodes[0].read(Consistency::Linearizable, |machine| machine.value).await {
-                Ok(value) => return value,
-                Err(ReadError::NotLeader { .. } | ReadError::Timeout) => {
-                    tokio::task::yield_now().await;
-                }
-                Err(error) => panic!("{error}"),
-            }
-        }
-    })
-    .await
+    let read = async || match nodes[0].read(Consistency::Linearizable, |it| it.value).await {
+        outcome @ (Ok(_) | Err(ReadError::NotLeader { .. } | ReadError::Timeout)) => outcome,
+        Err(error) => panic!("{error}"),
+    };
+    eventually("a read", read).await
 }
 
 /// The loop waited for a listener that waited for the loop. Here one never reads, and one gives a command for each

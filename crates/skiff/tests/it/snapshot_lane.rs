@@ -11,12 +11,13 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use skiff::{At, Consistency, Event, Events, Node, StateMachine};
+use skiff_test_support::free_address;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
 };
 
-use crate::common::{soon, until};
+use crate::common::{leader, soon, until};
 
 /// Keeps blocks of bytes by number, so that it is large soon.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -101,7 +102,7 @@ async fn addresses(count: usize, counted: &Arc<Counted>) -> Addresses {
     let (mut listen, mut public) = (Vec::new(), Vec::new());
     for _ in 0..count {
         let before = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        listen.push(crate::address::free_address());
+        listen.push(free_address());
         public.push(before.local_addr().unwrap().to_string());
         tokio::spawn(proxy(before, listen.last().unwrap().clone(), Arc::clone(counted)));
     }
@@ -161,18 +162,7 @@ async fn two_members_get_a_snapshot_at_once_and_a_cut_sends_little_again() {
     for node in nodes.split_off(3) {
         node.stop().await.unwrap();
     }
-    let leader = loop {
-        let mut leads = None;
-        for node in &nodes {
-            if node.status().await.state == "leader" {
-                leads = Some(node.clone());
-            }
-        }
-        if let Some(leader) = leads {
-            break leader;
-        }
-        tokio::task::yield_now().await;
-    };
+    let leader = leader(&nodes).await;
     fill(&leader, 0..205).await;
     until(&leader, |status| status.first > 150).await;
     let size = leader.snapshot().await.unwrap().size;

@@ -79,7 +79,7 @@ impl Snapshots for Slow {
 
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
         self.gate.pass(Place::View, || {
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
             Ok(())
         })?;
         let (value, gate) = (self.value, Arc::clone(&self.gate));
@@ -119,14 +119,9 @@ async fn three(network: &MemoryNetwork, timeout: u64) -> Vec<(Node<Slow>, Arc<Ga
 }
 
 async fn leader(nodes: &[(Node<Slow>, Arc<Gate>)]) -> (Node<Slow>, Arc<Gate>) {
-    loop {
-        for (node, gate) in nodes {
-            if node.status().await.state == "leader" {
-                return (node.clone(), Arc::clone(gate));
-            }
-        }
-        tokio::task::yield_now().await;
-    }
+    let handles: Vec<_> = nodes.iter().map(|(node, _)| node.clone()).collect();
+    let leader = common::leader(&handles).await;
+    nodes.iter().find(|(node, _)| node.id() == leader.id()).unwrap().clone()
 }
 
 async fn heard(told: mpsc::Receiver<()>) {

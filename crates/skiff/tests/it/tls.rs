@@ -11,9 +11,9 @@ use std::{
 use skiff::{
     Builder, Client, Consistency, MemberChange, Node, Outcome, StartError, Tls, tls::Mode,
 };
+use skiff_test_support::free_address;
 
 use crate::{
-    address::free_address,
     common::{Counter, PATIENCE, leader, soon, until},
     pki::Ca,
     relay::Relay,

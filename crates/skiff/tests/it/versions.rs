@@ -8,7 +8,7 @@ use skiff::{
     transport::MemoryNetwork,
 };
 
-use crate::common::{PATIENCE, soon, until};
+use crate::common::{PATIENCE, eventually, soon, until};
 
 /// Commands are an amount and a bonus. Version 0 ignores the bonus.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -50,10 +50,7 @@ async fn a_command_is_refused_while_a_member_is_older() {
     let client = Client::<Account<1>>::over(cluster.0.transport(), "skiff", NAMES).unwrap();
     let client = client.with_timeout(PATIENCE);
     for leader in ["a", "b"] {
-        soon("a transfer", async {
-            while client.transfer_leadership(Some(leader)).await.is_err() {}
-        })
-        .await;
+        eventually("a transfer", async || client.transfer_leadership(Some(leader)).await).await;
         let results = [
             b.command((1, 100)).await,
             c.session().await.unwrap().command((1, 100)).await,

@@ -4,14 +4,12 @@ use std::{
     fs,
     io::{Read, Write},
     process::Stdio,
-    thread,
-    time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Shell;
-use crate::common::{PATIENCE, Server, end_of};
+use crate::common::{Server, end_of, eventually};
 
 /// Starts a node whose backup, also stored in the file `backup`, exceeds a chunk and a pipe buffer.
 fn backed_up() -> (Shell, Server) {
@@ -103,11 +101,7 @@ fn a_signal_undoes_a_stalled_restore() {
     let mut restore = restore.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let backup = fs::read(shell.path("backup")).unwrap();
     restore.stdin.as_mut().unwrap().write_all(&backup[..500_000]).unwrap();
-    let end = Instant::now() + PATIENCE;
-    while !shell.path("r/IDENTITY").exists() {
-        assert!(Instant::now() < end, "the restore did not start");
-        thread::park_timeout(Duration::from_millis(5));
-    }
+    eventually("the restore to start", || shell.path("r/IDENTITY").exists());
     kill_process(Pid::from_child(&restore), Signal::TERM).unwrap();
     assert_eq!(end_of(&mut restore).unwrap().code(), Some(130));
     assert!(!shell.path("r").exists());

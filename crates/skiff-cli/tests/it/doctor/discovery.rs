@@ -1,6 +1,6 @@
 //! `skiff status` finds all members from any one.
 
-use std::{net::SocketAddr, thread, time::Instant};
+use std::net::SocketAddr;
 
 use serde_json::Value;
 use tokio::{
@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{findings::only, follower, run};
-use crate::common::{Cluster, PATIENCE, free_address};
+use crate::common::{Cluster, eventually, free_address, such_that};
 
 /// Gives `target` a second address, as a load balancer does.
 pub(super) fn relay(runtime: &Runtime, address: &str, target: &str) {
@@ -26,16 +26,10 @@ pub(super) fn relay(runtime: &Runtime, address: &str, target: &str) {
 }
 
 /// Waits until `skiff status` prints a text that satisfies `is_expected`.
+#[track_caller]
 pub(super) fn status_until(flags: &[&str], is_expected: impl Fn(&str) -> bool) -> String {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        let text = run(&[&["status"], flags].concat());
-        if is_expected(&text) {
-            return text;
-        }
-        assert!(Instant::now() < end, "{text}");
-        thread::park_timeout(std::time::Duration::from_millis(100));
-    }
+    let status = || run(&[&["status"], flags].concat());
+    eventually("the status", || such_that(status(), |text| is_expected(text)))
 }
 
 /// The cells of the main table's rows.

@@ -6,7 +6,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ use skiff::{
 use tokio::runtime::Runtime;
 
 use super::findings::{healthy, only};
-use crate::common::{PATIENCE, free_address};
+use crate::common::{PATIENCE, eventually_async, free_address};
 
 const SOUND: u8 = 0;
 const STICKS: u8 = 1;
@@ -118,12 +118,15 @@ fn a_diverged_replica_is_named_after_it_has_stopped_and_until_it_is_replaced() {
     let diverged = cluster.start::<DIVERGES>(2, |builder| builder);
     healthy(&cluster.flags());
     cluster.runtime.block_on(async {
-        let end = Instant::now() + PATIENCE;
-        while diverged.state() != "idle" {
-            assert!(Instant::now() < end, "no comparison took place");
+        eventually_async("the diverged node to stop", async || {
+            if diverged.state() == "idle" {
+                return true;
+            }
             let _may_lose_its_leader = cluster.sound[0].command(1_u64).await;
             let _likewise = cluster.sound[0].compare().await;
-        }
+            false
+        })
+        .await;
         diverged.stopped().await.unwrap_err();
     });
     let finding = only(&cluster.flags(), "replica-diverged");

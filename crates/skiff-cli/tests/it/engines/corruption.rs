@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use super::{FILE, Nodes, ask};
+use super::{FILE, ask, formed, holds, options};
 use crate::common::{Server, free_address, path, said, skiff};
 
 const BALANCE: &str = "1000000";
@@ -44,27 +44,27 @@ fn follow_remedy(server: &mut Server, file: &Path) {
 
 #[test]
 fn only_the_corrupt_node_stops_and_the_remedy_restores_it() {
-    let mut nodes = Nodes::formed(["redb"; 3]);
+    let mut nodes = formed(["redb"; 3]);
     let file = nodes.dir(0).join(FILE);
-    nodes.run(&["put", "balance", BALANCE]);
-    let expected = nodes.holds(0);
+    nodes.ok(&["put", "balance", BALANCE]);
+    let expected = holds(&nodes, 0);
     for while_running in [false, true] {
         checkpoint(&nodes.addresses[0]);
         if while_running {
-            nodes.run(&["transfer", "--to", "n1"]);
+            nodes.ok(&["transfer", "--to", "n1"]);
             flip(&file);
             skiff(&["compare", "--nodes", &nodes.addresses[1]]);
         } else {
             nodes.kill(0);
             flip(&file);
-            nodes.start(0, "redb", &[]);
+            nodes.start_with(0, &options("redb"));
         }
         follow_remedy(nodes.server(0), &file);
-        nodes.start(0, "redb", &[]);
-        assert_eq!(nodes.run(&["get", "balance"]).trim(), BALANCE);
-        assert!((0..3).all(|node| nodes.holds(node) == expected));
+        nodes.start_with(0, &options("redb"));
+        assert_eq!(nodes.ok(&["get", "balance"]).trim(), BALANCE);
+        assert!((0..3).all(|node| holds(&nodes, node) == expected));
     }
-    nodes.run(&["compare"]);
+    nodes.ok(&["compare"]);
 }
 
 #[test]

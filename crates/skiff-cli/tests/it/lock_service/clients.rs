@@ -9,14 +9,14 @@ use std::{
     time::Duration,
 };
 
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::{
     history::{Applied, History, Observation},
     http::{Pending, Reply, request},
-    wait_for,
 };
-use crate::common::dice::Dice;
+use crate::common::eventually;
 
 /// Limits the load, so that the nodes of other tests get their share of the CPU.
 const THINK_TIME: Duration = Duration::from_millis(10);
@@ -46,35 +46,34 @@ impl Clients {
     }
 
     /// Acquires locks, and renews, releases or abandons them, each time through a random node.
-    pub(super) fn compete(&self, client: u64, mut dice: Dice) {
+    pub(super) fn compete(&self, client: u64, mut rng: Rng) {
         let mut round = 0;
         while !self.is_stopped.load(SeqCst) {
             round += 1;
-            let (name, owner) = (format!("lock-{}", dice.below(3)), format!("{client}-{round}"));
-            let acquire = json!({ "acquire": { "owner": owner, "ttl_ms": 20 + dice.below(200) } });
-            let holder = self.retry(&mut dice, &name, &acquire).and_then(|seen| seen.holder);
+            let (name, owner) = (format!("lock-{}", rng.u64(..3)), format!("{client}-{round}"));
+            let acquire = json!({ "acquire": { "owner": owner, "ttl_ms": rng.u64(20..220) } });
+            let holder = self.retry(&mut rng, &name, &acquire).and_then(|seen| seen.holder);
             let Some(lock) = holder.filter(|lock| lock.owner == owner) else {
-                self.inspect(self.any_node(&mut dice), &name, || ());
+                self.inspect(self.any_node(&mut rng), &name, || ());
                 continue;
             };
-            for _ in 0..dice.below(3) {
+            for _ in 0..rng.u64(..3) {
                 // Some renewals come too late.
-                thread::sleep(Duration::from_millis(dice.below(100)));
-                let renew =
-                    json!({ "renew": { "token": lock.token, "ttl_ms": 1 + dice.below(99) } });
-                self.retry(&mut dice, &name, &renew);
+                thread::sleep(Duration::from_millis(rng.u64(..100)));
+                let renew = json!({ "renew": { "token": lock.token, "ttl_ms": rng.u64(1..100) } });
+                self.retry(&mut rng, &name, &renew);
             }
-            if dice.below(3) > 0 {
-                self.retry(&mut dice, &name, &json!({ "release": { "token": lock.token } }));
+            if rng.u64(..3) > 0 {
+                self.retry(&mut rng, &name, &json!({ "release": { "token": lock.token } }));
             }
         }
     }
 
     /// Follows the feed, and moves to a random node after a few commands or a failure.
-    pub(super) fn consume(&self, mut dice: Dice) -> Vec<Applied> {
+    pub(super) fn consume(&self, mut rng: Rng) -> Vec<Applied> {
         let mut feed = Vec::new();
         while !self.is_stopped.load(SeqCst) {
-            let (node, count) = (self.any_node(&mut dice), 1 + dice.below(20));
+            let (node, count) = (self.any_node(&mut rng), rng.u64(1..21));
             let last = feed.last().map_or(0, |applied: &Applied| applied.index);
             self.resume(node, &mut feed, last + count);
             thread::sleep(THINK_TIME);
@@ -84,7 +83,7 @@ impl Clients {
 
     /// Extends `feed` from one node up to the command at index `last`.
     pub(super) fn complete(&self, node: usize, feed: &mut Vec<Applied>, last: u64) {
-        wait_for("the end of the feed", || self.resume(node, feed, last));
+        eventually("the end of the feed", || self.resume(node, feed, last));
         feed.retain(|applied| applied.index <= last);
     }
 
@@ -114,10 +113,10 @@ impl Clients {
         Some(seen)
     }
 
-    fn retry(&self, dice: &mut Dice, name: &str, action: &Value) -> Option<Observation> {
+    fn retry(&self, rng: &mut Rng, name: &str, action: &Value) -> Option<Observation> {
         while !self.is_stopped.load(SeqCst) {
             thread::sleep(THINK_TIME);
-            if let Some(seen) = self.send(self.any_node(dice), name, action) {
+            if let Some(seen) = self.send(self.any_node(rng), name, action) {
                 return Some(seen);
             }
         }
@@ -145,7 +144,7 @@ impl Clients {
         Some(())
     }
 
-    fn any_node(&self, dice: &mut Dice) -> usize {
-        usize::try_from(dice.below(self.http.len() as u64)).unwrap()
+    fn any_node(&self, rng: &mut Rng) -> usize {
+        rng.usize(..self.http.len())
     }
 }

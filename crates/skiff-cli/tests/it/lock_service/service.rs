@@ -2,60 +2,52 @@
 
 use std::process::Command;
 
-use rustix::process::Signal;
-
-use super::{http::request, program::PROGRAM, wait_for};
-use crate::common::{Server, free_address};
+use super::{http::request, program::PROGRAM};
+use crate::common::{Cluster, eventually, free_address};
 
 pub(super) struct Service {
     pub(super) http: Vec<String>,
-    pub(super) raft: Vec<String>,
-    servers: Vec<Server>,
+    pub(super) nodes: Cluster,
     /// The node and the leadership tokens of each process that was killed.
     ended: Vec<(usize, Vec<u64>)>,
-    dir: tempfile::TempDir,
 }
 
 impl Service {
-    pub(super) fn start(nodes: usize) -> Self {
-        let addresses = || (0..nodes).map(|_| free_address()).collect();
-        let (http, raft, dir) = (addresses(), addresses(), tempfile::tempdir().unwrap());
-        let mut service = Self { http, raft, servers: Vec::new(), ended: Vec::new(), dir };
-        service.servers = (0..nodes).map(|node| service.spawn(node)).collect();
-        (0..nodes).for_each(|node| service.wait_until_serving(node));
+    pub(super) fn start(count: usize) -> Self {
+        let http = (0..count).map(|_| free_address()).collect();
+        let mut service = Self { http, nodes: Cluster::of(count), ended: Vec::new() };
+        (0..count).for_each(|node| service.spawn(node));
+        (0..count).for_each(|node| service.wait_until_serving(node));
         service
     }
 
     pub(super) fn kill(&mut self, node: usize) {
-        assert!(self.servers[node].runs(), "{:?}", self.servers[node].output());
-        self.servers[node].kill();
+        self.nodes.server(node).assert_runs();
+        self.nodes.server(node).kill();
     }
 
     pub(super) fn restart(&mut self, node: usize) {
-        self.ended.push((node, tokens(&self.servers[node].output())));
-        self.servers[node] = self.spawn(node);
-    }
-
-    pub(super) fn signal(&self, node: usize, signal: Signal) {
-        self.servers[node].signal(signal);
+        self.ended.push((node, tokens(&self.nodes.server(node).output())));
+        self.spawn(node);
     }
 
     pub(super) fn wait_until_serving(&mut self, node: usize) {
-        wait_for("a read", || {
-            assert!(self.servers[node].runs(), "{:?}", self.servers[node].output());
+        eventually("a read", || {
+            self.nodes.server(node).assert_runs();
             request(&self.http[node], "/locks/any", None).filter(|reply| reply.status == 200)
         });
     }
 
     /// The highest leadership token so far, and its node.
     pub(super) fn leader(&mut self) -> (u64, usize) {
-        wait_for("a leader", || self.leaderships().into_iter().max())
+        eventually("a leader", || self.leaderships().into_iter().max())
     }
 
     /// Every leadership token so far, with its node. Checks that each node's tokens increase, also
     /// across restarts, and that no two nodes had the same.
     pub(super) fn leaderships(&mut self) -> Vec<(u64, usize)> {
-        let running = self.servers.iter_mut().map(|server| tokens(&server.all_said())).enumerate();
+        let running = self.nodes.servers.iter_mut().flatten();
+        let running = running.map(|server| tokens(&server.all_said())).enumerate();
         let mut all: Vec<(u64, usize)> = Vec::new();
         for (node, tokens) in self.ended.iter().cloned().chain(running) {
             for token in tokens {
@@ -67,11 +59,11 @@ impl Service {
         all
     }
 
-    fn spawn(&self, node: usize) -> Server {
-        let mut command = Command::new(&*PROGRAM);
-        command.arg(&self.http[node]).arg(self.dir.path().join(node.to_string()));
-        command.args(&self.raft[node..]).args(&self.raft[..node]);
-        Server::spawn(command)
+    fn spawn(&mut self, node: usize) {
+        let (mut command, raft) = (Command::new(&*PROGRAM), &self.nodes.addresses);
+        command.arg(&self.http[node]).arg(self.nodes.dir(node));
+        command.args(&raft[node..]).args(&raft[..node]);
+        self.nodes.start_as(node, command);
     }
 }
 

@@ -1,5 +1,7 @@
 //! Directories that cannot be written, are in use, or hold anything.
 
+use fastrand::Rng;
+
 use super::*;
 
 #[test]
@@ -52,16 +54,8 @@ fn a_directory_in_use_is_shown_while_it_is_written() {
     );
 }
 
-/// A number that looks random; the next one for each call.
-fn random(state: &mut u64) -> usize {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    usize::try_from((mixed ^ (mixed >> 31)) >> 33).unwrap()
-}
-
 /// Does something to a file of the directory.
-fn spoil(dir: &Path, state: &mut u64) {
+fn spoil(dir: &Path, rng: &mut Rng) {
     let mut files: Vec<PathBuf> = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -71,16 +65,16 @@ fn spoil(dir: &Path, state: &mut u64) {
     if files.is_empty() {
         return;
     }
-    let file = &files[random(state) % files.len()];
+    let file = &files[rng.usize(..files.len())];
     let mut bytes = fs::read(file).unwrap();
-    let at = random(state) % (bytes.len() + 1);
-    match random(state) % 7 {
+    let at = rng.usize(..=bytes.len());
+    match rng.u8(..7) {
         0 | 1 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 0x10),
         2 => bytes.iter_mut().skip(at).take(512).for_each(|byte| *byte = 0),
         3 => bytes.truncate(at),
         4 => return fs::remove_file(file).unwrap(),
         5 => {
-            let other = &files[random(state) % files.len()];
+            let other = &files[rng.usize(..files.len())];
             bytes = fs::read(other).unwrap();
             fs::write(other, fs::read(file).unwrap()).unwrap();
         }
@@ -108,8 +102,8 @@ fn nothing_is_changed_and_nothing_panics_whatever_stands_there() {
         for file in fs::read_dir(from.dir()).unwrap().map(|file| file.unwrap().path()) {
             fs::copy(&file, folder.path().join(file.file_name().unwrap())).unwrap();
         }
-        let mut state = case;
-        (0..=case % 4).for_each(|_| spoil(folder.path(), &mut state));
+        let mut rng = Rng::with_seed(case);
+        (0..=case % 4).for_each(|_| spoil(folder.path(), &mut rng));
         for code in look_in_every_way(folder.path()) {
             seen[usize::try_from(code).unwrap()] += 1;
         }

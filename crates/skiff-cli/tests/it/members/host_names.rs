@@ -1,10 +1,10 @@
 //! Host names stay names. Each process sees a private `/etc/hosts` with loopback addresses.
 
-use std::{fs, net::SocketAddrV4, process::Command, time::Instant};
+use std::{fs, net::SocketAddrV4, process::Command};
 
 use serde_json::Value;
 
-use crate::common::{PATIENCE, SKIFF, Server, free_address, path, said, skip};
+use crate::common::{SKIFF, Server, eventually, free_address, path, said, skip, such_that};
 
 const HOSTS: [&str; 6] = ["a", "b", "c", "d", "b2", "d2"];
 
@@ -77,16 +77,14 @@ impl Network {
         said(&output)
     }
 
+    #[track_caller]
     fn until_members_are_at(&self, hosts: [&str; 3]) {
-        let (wanted, end) = (hosts.map(|host| self.address(host)), Instant::now() + PATIENCE);
-        loop {
+        let wanted = hosts.map(|host| self.address(host));
+        eventually(&format!("{wanted:?}"), || {
             let list = self.run(&["member", "list", "--json"]);
             let members: Vec<Value> = serde_json::from_str(&list).unwrap();
-            if members.iter().map(|member| &member["address"]).eq(&wanted) {
-                return;
-            }
-            assert!(Instant::now() < end, "{list} is not {wanted:?}");
-        }
+            such_that(members, |all| all.iter().map(|member| &member["address"]).eq(&wanted))
+        });
     }
 }
 
@@ -110,11 +108,8 @@ fn a_cluster_follows_its_host_names_to_new_ip_addresses() {
     // each other by.
     drop(a);
     let both = format!("{},{}", network.address("b"), network.address("d"));
-    let end = Instant::now() + PATIENCE;
-    let put = ["put", "k", "w", "--nodes", &both];
-    while !network.command(&put).output().unwrap().status.success() {
-        assert!(Instant::now() < end, "`b` and `d` elect no leader");
-    }
+    let put = || network.command(&["put", "k", "w", "--nodes", &both]).output().unwrap();
+    eventually("`b` or `d` to lead", || such_that(put(), |output| output.status.success()));
     drop((b, d));
     let _servers = [("a", "a"), ("b", "b2"), ("d", "d2")].map(|(id, at)| network.start(id, at));
     network.until_members_are_at(["a", "b2", "d2"]);

@@ -1,6 +1,6 @@
 //! Promotion, arguments, warnings and the stale mark.
 
-use std::{path::Path, time::Instant};
+use std::path::Path;
 
 use skiff::{
     Node, Standing, Tls,
@@ -10,8 +10,8 @@ use skiff::{
 };
 use skiff_kv::Kv;
 
-use super::Nodes;
-use crate::common::{PATIENCE, free_address, path, said, skiff};
+use super::{formed, leader, lone, members, until_members, waiting};
+use crate::common::{Cluster, eventually, free_address, name, path, said, skiff, such_that};
 
 fn open(dir: &Path, name: &str) -> Store {
     let (cluster, name) = ("skiff".to_owned(), Some(name.to_owned()));
@@ -21,11 +21,11 @@ fn open(dir: &Path, name: &str) -> Store {
 
 #[test]
 fn a_promoted_learner_stays_a_voter_after_a_restart_with_its_old_flags() {
-    let mut nodes = Nodes::lone();
+    let mut nodes = lone();
     let (learner, leader) = (nodes.add(), nodes.addresses[0].clone());
     let flags = ["--peers", &leader, "--learner"];
-    nodes.start(learner, &flags);
-    nodes.until(&["n0 voter", "n1 learner"]);
+    nodes.serve(learner, &flags);
+    until_members(&nodes, &["n0 voter", "n1 learner"]);
     nodes.server(learner).hear("follows");
     let promote = |name| skiff(&["member", "promote", name, "--nodes", &leader, "--timeout", "4s"]);
 
@@ -34,60 +34,60 @@ fn a_promoted_learner_stays_a_voter_after_a_restart_with_its_old_flags() {
     assert!(said(&unknown).contains("no member is named `n7`; the members are `n0`, `n1`"));
 
     nodes.kill(learner);
-    let end = Instant::now() + PATIENCE;
-    while nodes.run(&["status", "--json"]).replace(' ', "").contains(r#""connected":true"#) {
-        assert!(Instant::now() < end, "the leader did not notice the closed connection");
-    }
+    eventually("the leader to notice the closed connection", || {
+        let status = nodes.ok(&["status", "--json"]).replace(' ', "");
+        such_that(status, |status| !status.contains(r#""connected":true"#))
+    });
     let down = promote("n1");
     assert_eq!(down.status.code(), Some(1));
     assert!(said(&down).contains("is not connected to `n0`"), "{}", said(&down));
-    assert_eq!(nodes.members(), ["n0 voter", "n1 learner"]);
+    assert_eq!(members(&nodes), ["n0 voter", "n1 learner"]);
 
-    nodes.start(learner, &flags);
+    nodes.serve(learner, &flags);
     nodes.server(learner).hear("follows");
     for _ in 0..2 {
-        assert_eq!(nodes.run(&["member", "promote", "n1"]), "`n1` is now a voter\n");
+        assert_eq!(nodes.ok(&["member", "promote", "n1"]), "`n1` is now a voter\n");
     }
     nodes.kill(learner);
-    nodes.start(learner, &flags);
+    nodes.serve(learner, &flags);
     // The write needs both voters.
-    nodes.run(&["put", "k", "v"]);
-    assert_eq!(nodes.members(), ["n0 voter", "n1 voter"]);
+    nodes.ok(&["put", "k", "v"]);
+    assert_eq!(members(&nodes), ["n0 voter", "n1 voter"]);
 }
 
 #[test]
 fn a_demoted_leader_stays_a_learner_until_it_is_promoted() {
-    let mut nodes = Nodes::formed();
-    let demoted = nodes.leader();
-    let name = nodes.names[demoted].clone();
+    let mut nodes = formed();
+    let demoted = leader(&nodes);
+    let name = name(demoted);
     let (all, other) = (nodes.addresses.join(","), &nodes.addresses[(demoted + 1) % 3]);
     let add = skiff(&["member", "add", other, "--learner", "--nodes", &all, "--timeout", "25s"]);
     assert!(said(&add).contains("use `skiff member demote NAME"), "{}", said(&add));
-    assert_eq!(nodes.run(&["member", "demote", &name]), format!("`{name}` is now a learner\n"));
-    let again = nodes.run(&["member", "demote", &name, "--json"]);
+    assert_eq!(nodes.ok(&["member", "demote", &name]), format!("`{name}` is now a learner\n"));
+    let again = nodes.ok(&["member", "demote", &name, "--json"]);
     assert_eq!(again, format!("{{\"name\":\"{name}\",\"role\":\"learner\"}}\n"));
 
     nodes.kill(demoted);
-    nodes.start_with_peers(demoted);
+    nodes.start(demoted);
     nodes.server(demoted).hear("follows");
-    nodes.run(&["put", "k", "w"]);
-    assert!(nodes.members().contains(&format!("{name} learner")), "{:?}", nodes.members());
+    nodes.ok(&["put", "k", "w"]);
+    assert!(members(&nodes).contains(&format!("{name} learner")), "{:?}", members(&nodes));
 
-    let promoted = nodes.run(&["member", "promote", &name, "--json"]);
+    let promoted = nodes.ok(&["member", "promote", &name, "--json"]);
     assert_eq!(promoted, format!("{{\"name\":\"{name}\",\"role\":\"voter\"}}\n"));
-    nodes.until(&["n0 voter", "n1 voter", "n2 voter"]);
+    until_members(&nodes, &["n0 voter", "n1 voter", "n2 voter"]);
 }
 
 #[test]
 fn the_last_voter_and_an_unknown_name_cannot_be_demoted() {
-    let nodes = Nodes::lone();
+    let nodes = lone();
     for (name, reason) in [("n0", "voter"), ("n7", "no member is named `n7`")] {
         let output =
             skiff(&["member", "demote", name, "--nodes", &nodes.addresses[0], "--timeout", "25s"]);
         assert_eq!(output.status.code(), Some(1), "{}", said(&output));
         assert!(said(&output).contains(reason), "{}", said(&output));
     }
-    assert_eq!(nodes.members(), ["n0 voter"]);
+    assert_eq!(members(&nodes), ["n0 voter"]);
 }
 
 #[test]
@@ -112,15 +112,14 @@ fn an_unusable_address_is_a_usage_error() {
 
 #[test]
 fn control_characters_in_a_stored_name_are_escaped() {
-    let mut nodes = Nodes::new();
-    let node = nodes.add();
+    let (mut nodes, node) = (Cluster::of(1), 0);
     let (dir, address) = (nodes.dir(node), nodes.addresses[node].clone());
     drop(open(&dir, "it's\r\n\u{1b}[2J"));
     let args = ["--listen", &address, "--data-dir", path(&dir), "--bootstrap"];
     nodes.servers[node] = Some(crate::common::Server::start(&args));
     nodes.server(node).hear("leads in term");
     let unknown = |command| said(&skiff(&["member", command, "x", "--nodes", &address]));
-    for text in [nodes.run(&["member", "list"]), unknown("remove"), unknown("promote")] {
+    for text in [nodes.ok(&["member", "list"]), unknown("remove"), unknown("promote")] {
         assert!(text.contains(r"s\r\n\u{1b}[2J"), "{text:?}");
         assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
     }
@@ -128,13 +127,13 @@ fn control_characters_in_a_stored_name_are_escaped() {
 
 #[test]
 fn an_outdated_peer_list_is_reported() {
-    let mut nodes = Nodes::formed();
-    let (_, added) = nodes.waiting();
-    nodes.run(&["member", "replace", "n2", &added]);
+    let mut nodes = formed();
+    let (_, added) = waiting(&mut nodes);
+    nodes.ok(&["member", "replace", "n2", &added]);
     nodes.kill(2);
     nodes.kill(1);
     let original = nodes.addresses[..3].join(",");
-    nodes.start(1, &["--peers", &original]);
+    nodes.serve(1, &["--peers", &original]);
     let warning = nodes.server(1).hear("differs from the stored membership");
     let removed = &nodes.addresses[2];
     let expected = format!("not members: {removed}; members but not listed: `n3` at {added}");
@@ -143,14 +142,14 @@ fn an_outdated_peer_list_is_reported() {
 
 #[test]
 fn a_cluster_that_is_wrongly_marked_as_stale_returns_once_the_marks_are_cleared() {
-    let mut nodes = Nodes::formed();
+    let mut nodes = formed();
     for node in 0..3 {
         nodes.kill(node);
-        let mut store = open(&nodes.dir(node), &nodes.names[node]);
+        let mut store = open(&nodes.dir(node), &name(node));
         let marked = Identity { standing: Standing::Lost, ..store.identity.clone() };
         store.log.identify(&marked).unwrap();
     }
-    (0..3).for_each(|node| nodes.start_with_peers(node));
+    (0..3).for_each(|node| nodes.start(node));
     for node in 0..3 {
         let dir = nodes.dir(node);
         let clear = ["recover", path(&dir), "--clear-lost-mark", "--yes"];
@@ -164,9 +163,9 @@ fn a_cluster_that_is_wrongly_marked_as_stale_returns_once_the_marks_are_cleared(
         assert!(said(&unconfirmed).contains("may lose acknowledged writes"));
         assert!(said(&skiff(&clear)).contains("cleared the stale-copy mark"));
     }
-    (0..3).for_each(|node| nodes.start_with_peers(node));
-    assert_eq!(nodes.run(&["get", "k"]), "v\n");
-    nodes.until(&["n0 voter", "n1 voter", "n2 voter"]);
+    (0..3).for_each(|node| nodes.start(node));
+    assert_eq!(nodes.ok(&["get", "k"]), "v\n");
+    until_members(&nodes, &["n0 voter", "n1 voter", "n2 voter"]);
 }
 
 #[test]

@@ -1,14 +1,9 @@
 //! The end of the log is destroyed after `kill -9`.
 
-use std::{
-    fs,
-    path::Path,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path};
 
 use super::{key, value};
-use crate::common::{Cluster, PATIENCE, Server, free_address, path, said, segments, skiff};
+use crate::common::{Cluster, Server, eventually, free_address, path, said, segments, skiff};
 
 const PAGE: usize = 4_096;
 const KEYS: usize = 8;
@@ -31,11 +26,10 @@ fn wait_until_recorded(dir: &Path) {
     let number = |bytes: &[u8], at: usize| u64::from_le_bytes(*bytes[at..].first_chunk().unwrap());
     let segment = fs::read(&segments(dir)[0]).unwrap();
     let batch = number(&segment, last_page(&segment) + 64);
-    let deadline = Instant::now() + PATIENCE;
-    while fs::read(dir.join("SYNCED")).unwrap().chunks(PAGE).all(|slot| number(slot, 32) < batch) {
-        assert!(Instant::now() < deadline, "batch {batch} was not recorded");
-        thread::park_timeout(Duration::from_millis(10));
-    }
+    eventually(&format!("batch {batch} to be recorded"), || {
+        let slots = fs::read(dir.join("SYNCED")).unwrap();
+        slots.chunks(PAGE).any(|slot| number(slot, 32) >= batch)
+    });
 }
 
 #[test]

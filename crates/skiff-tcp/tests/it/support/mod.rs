@@ -18,6 +18,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use skiff_core::{Append, Entry, Index, LogTime, Message, NodeId, Payload, Position, Round, Term};
 use skiff_tcp::{TcpBuilder, TcpCounters, TcpTransport};
+use skiff_test_support::{eventually, such_that};
 use skiff_transport::{
     Accepted, Body, Connection, Envelope, Inbox, Local, Signal, SnapshotPiece, Transport, wire,
 };
@@ -138,12 +139,11 @@ impl Node {
     }
 
     /// Waits until the counters are as expected.
+    #[track_caller]
     pub(crate) fn wait_counted(&self, is: impl Fn(TcpCounters) -> bool) {
-        let began = Instant::now();
-        while !is(self.transport.counters()) {
-            assert!(began.elapsed() < DEADLINE, "counted {:?}", self.transport.counters());
-            std::thread::yield_now();
-        }
+        eventually("the counters", || {
+            such_that(self.transport.counters(), |counters| is(*counters))
+        });
     }
 
     /// Another node dials this one and is heard: whatever was done to this one, it goes on.

@@ -57,7 +57,7 @@ impl Runs {
 
     /// Waits until the run with this number is the only one left.
     async fn only(&self, number: usize) -> Run {
-        eventually("one run", || {
+        eventually("one run", async || {
             self.all().iter().map(|run| run.has_ended).eq((1..=number).map(|at| at < number))
         })
         .await;
@@ -101,7 +101,7 @@ async fn a_removed_leader_ends_its_task() {
     let task = runs.spawn(&leader);
     runs.only(1).await;
     leader.leave().await.unwrap();
-    eventually("the end", || runs.all()[0].has_ended && leader.role() == Role::Idle).await;
+    eventually("the end", async || runs.all()[0].has_ended && leader.role() == Role::Idle).await;
     leader.stop().await.unwrap();
     assert!(matches!(task.await.unwrap(), Err(NodeError::Stopped)));
 }

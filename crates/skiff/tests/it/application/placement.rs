@@ -10,7 +10,7 @@ use crate::common::soon;
 async fn the_healthy_voter_with_the_highest_priority_leads() {
     let mut cluster = Cluster::start(|at, builder| builder.priority([0, 5, 9][at])).await;
     let leads = async |cluster: &Cluster, at: usize| {
-        eventually("the transfer", || cluster.nodes[at].role() == Role::Leader).await;
+        eventually("the transfer", async || cluster.nodes[at].role() == Role::Leader).await;
         let term = cluster.nodes[at].term();
         sleep(ms(10_000)).await;
         assert_eq!((cluster.nodes[at].role(), cluster.nodes[at].term()), (Role::Leader, term));
@@ -36,7 +36,7 @@ async fn a_demoted_voter_counts_towards_no_quorum_until_it_is_promoted() {
     cluster.restart(&[demoted]).await;
     let [leader, demoted, other] = [leader, demoted, other].map(|at| &cluster.nodes[at]);
     let (_, index) = demoted.command_indexed(Op::Add(1)).await.unwrap();
-    eventually("replication", || demoted.applied() >= index).await;
+    eventually("replication", async || demoted.applied() >= index).await;
     assert_eq!((demoted.role(), leader.status().await.voters), (Role::Learner, 2));
     cluster.isolate(other);
     leader.command(Op::Add(1)).await.unwrap_err();
@@ -70,12 +70,12 @@ async fn an_impossible_demotion_is_refused() {
 async fn a_preferred_voter_that_keeps_stepping_down_is_tried_ever_less_often() {
     let cluster = Cluster::start(|at, builder| builder.priority([0, 0, 1][at])).await;
     let (preferred, mut waits) = (&cluster.nodes[2], Vec::new());
-    eventually("the transfer", || preferred.role() == Role::Leader).await;
+    eventually("the transfer", async || preferred.role() == Role::Leader).await;
     for _ in 0..4 {
         sleep(ms(700)).await;
         preferred.transfer_leadership(Some("a")).await.unwrap();
         let left_at = tokio::time::Instant::now();
-        eventually("the transfer", || preferred.role() == Role::Leader).await;
+        eventually("the transfer", async || preferred.role() == Role::Leader).await;
         waits.push(left_at.elapsed());
     }
     assert!(waits[3] > 4 * waits[0], "{waits:?}");

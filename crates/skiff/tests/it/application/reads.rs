@@ -32,7 +32,8 @@ async fn a_lease_needs_no_quorum_and_ends_before_the_next_election() {
         sleep(ms(1)).await;
     }
     assert!(cut_at.elapsed() > ms(80));
-    eventually("an election", || one.role() == Role::Leader || other.role() == Role::Leader).await;
+    eventually("an election", async || one.role() == Role::Leader || other.role() == Role::Leader)
+        .await;
     one.command(Op::Add(1)).await.unwrap();
     assert!(total(&leader, Consistency::Lease).await.is_err());
 }
@@ -59,7 +60,7 @@ async fn only_voters_with_leases_enabled_count() {
     })
     .await;
     let leader = &cluster.nodes[0];
-    eventually("the transfer", || leader.role() == Role::Leader).await;
+    eventually("the transfer", async || leader.role() == Role::Leader).await;
     sleep(ms(1_000)).await;
     assert_eq!(total(leader, Consistency::Lease).await, Ok(0));
     let error = total(&cluster.nodes[1], Consistency::Lease).await.unwrap_err();

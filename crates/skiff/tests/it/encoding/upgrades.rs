@@ -13,7 +13,7 @@ use skiff::{
     storage::MemoryPersistence,
 };
 
-use crate::common::{PATIENCE, soon};
+use crate::common::{PATIENCE, eventually, soon};
 
 type Content = (Option<Value>, Option<SocketAddr>);
 
@@ -143,12 +143,7 @@ async fn content(node: &Node<Register>) -> Option<Content> {
 }
 
 async fn reaches(node: &Node<Register>, expected: Content) {
-    soon("the content", async {
-        while content(node).await.as_ref() != Some(&expected) {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    eventually("the content", async || content(node).await.as_ref() == Some(&expected)).await;
 }
 
 #[tokio::test]

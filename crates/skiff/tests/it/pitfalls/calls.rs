@@ -7,7 +7,7 @@ use skiff::{
     transport::{Body, MemoryNetwork},
 };
 
-use crate::common::{Counter, leader, soon, start, three, until};
+use crate::common::{Counter, eventually, leader, soon, start, three, until};
 
 /// One error stood for "nobody leads", "too much" and all the rest, and callers did the wrong thing.
 #[tokio::test]
@@ -76,15 +76,7 @@ async fn read_not_dropped_silently() {
     for node in nodes.iter().filter(|node| node.id() != old.id()) {
         network.cut(old.id(), node.id());
     }
-    let elected = async {
-        loop {
-            let new = leader(&nodes).await;
-            if new.id() != old.id() {
-                return new;
-            }
-            tokio::task::yield_now().await;
-        }
-    };
+    let other = async || Some(leader(&nodes).await).filter(|new| new.id() != old.id());
     let asking = |node: Node<Counter>| async move {
         let mut answers = Vec::new();
         while answers.len() < 200 {
@@ -94,7 +86,7 @@ async fn read_not_dropped_silently() {
         answers
     };
     let reads: Vec<_> = nodes.iter().map(|node| tokio::spawn(asking(node.clone()))).collect();
-    let new = soon("another leader", elected).await;
+    let new = eventually("another leader", other).await;
     for (node, read) in nodes.iter().zip(reads) {
         let answers = soon("all answers", read).await.unwrap();
         let late = answers.iter().any(|answer| matches!(answer, Err(ReadError::Timeout)));

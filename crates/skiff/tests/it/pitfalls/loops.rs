@@ -14,6 +14,7 @@ use skiff::{
     storage::MemoryPersistence,
     transport::{Body, Envelope, MemoryNetwork},
 };
+use skiff_test_support::free_address;
 use tokio::{runtime, sync::watch};
 
 use super::Shared;
@@ -153,7 +154,7 @@ async fn full_executor_keeps_heartbeats() {
 /// reads; then nobody does; then it is back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hung_call_isolated() {
-    let addresses: Vec<String> = (0..3).map(|_| crate::address::free_address()).collect();
+    let addresses: Vec<String> = (0..3).map(|_| free_address()).collect();
     let stores: Vec<_> = (0..3).map(|_| Arc::new(MemoryPersistence::new())).collect();
     let begin = |at: usize| {
         let builder = Node::builder().state_machine(Counter::default()).id(format!("n{at}"));

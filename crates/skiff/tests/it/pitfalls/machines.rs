@@ -13,7 +13,7 @@ use skiff::{
 };
 
 use super::Shared;
-use crate::common::{soon, until};
+use crate::common::{eventually, soon, until};
 
 /// Notes the index of each command, and does not return while its gate is shut.
 #[derive(Clone, Default)]
@@ -78,17 +78,15 @@ async fn three(network: &MemoryNetwork) -> Vec<(Node<Recorder>, Recorder)> {
 
 /// A command that is tried until a leader takes it.
 async fn command(nodes: &[(Node<Recorder>, Recorder)], command: u64) {
-    let trying = async {
-        loop {
-            for (node, _) in nodes {
-                if node.command(command).await.is_ok() {
-                    return;
-                }
+    let is_taken = async || {
+        for (node, _) in nodes {
+            if node.command(command).await.is_ok() {
+                return true;
             }
-            tokio::task::yield_now().await;
         }
+        false
     };
-    soon("a leader that takes it", trying).await;
+    eventually("a leader to take the command", is_taken).await;
 }
 
 /// What answered callers failed and left the mark of what was applied behind, and the batch was applied

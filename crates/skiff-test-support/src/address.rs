@@ -8,7 +8,7 @@ use std::{
 
 /// Returns an address that no other test uses. The port is below the ephemeral range, so no
 /// outgoing connection takes it while a node restarts, and above the ports that the guides name.
-pub(crate) fn free_address() -> String {
+pub fn free_address() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let [_, high, middle, low] = process::id().to_be_bytes();
     let mut candidates = (0..1_000).map(|_| {

@@ -1,0 +1,40 @@
+//! Behaviour that differs between CI and a developer's machine.
+
+use std::{
+    env,
+    io::{self, Write as _},
+    thread,
+};
+
+use fastrand::Rng;
+
+const SEED: &str = "SKIFF_TEST_SEED";
+const SEED_IN_CI: u64 = 1;
+
+/// A generator seeded from `SKIFF_TEST_SEED`. Without it, the seed is fixed in CI and random
+/// elsewhere. A seed repeats a test's choices, but not the timing of its processes.
+pub fn rng() -> Rng {
+    let seed = match env::var(SEED) {
+        Ok(seed) => seed.parse().expect("SKIFF_TEST_SEED must be a number"),
+        Err(_) if is_ci() => SEED_IN_CI,
+        Err(_) => fastrand::u64(..),
+    };
+    say(&format!("{}: {SEED}={seed}", thread::current().name().unwrap_or_default()));
+    Rng::with_seed(seed)
+}
+
+/// Reports that a test cannot run on this machine. In CI that is a failure.
+#[track_caller]
+pub fn skip(reason: &str) {
+    assert!(!is_ci(), "tests may not be skipped when CI is set: {reason}");
+    say(&format!("skipped: {}: {reason}", thread::current().name().unwrap_or_default()));
+}
+
+/// Prints a line that the test runner does not capture.
+pub fn say(line: &str) {
+    io::stderr().write_all(format!("{line}\n").as_bytes()).unwrap();
+}
+
+fn is_ci() -> bool {
+    env::var_os("CI").is_some_and(|value| !value.is_empty())
+}

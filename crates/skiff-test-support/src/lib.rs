@@ -1,0 +1,17 @@
+//! Processes, clusters and polling for the integration tests of the other crates.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod address;
+mod cluster;
+mod environment;
+mod process;
+mod wait;
+
+pub use self::{
+    address::free_address,
+    cluster::{Cluster, name},
+    environment::{rng, say, skip},
+    process::{Program, Server, end_of, finish, path, said},
+    wait::{Attempt, PATIENCE, Wait, eventually, eventually_async, such_that},
+};
