@@ -11,14 +11,16 @@ const USAGE: &str = "\
 Usage: cargo run -p skiff-mutants -- COMMAND [ARGS]
 
 Commands:
-  run   Run the copy's simulator with ARGS, such as `sim --mutants`
-  test  Run the tests that need mutants; ARGS go to `cargo test`";
+  run     Run the copy's simulator with ARGS, such as `sim --mutants`
+  test    Run the tests that need mutants; ARGS go to `cargo test`
+  clippy  Lint the code that only the copy compiles; ARGS go to `cargo clippy`";
 
 const RUN: &str = "run --package skiff-console";
 /// Selecting skiff-console too gives the dependencies the same features as in [`RUN`], so that both
 /// commands use one build.
 const TEST: &str = "test --package skiff-console --package skiff-sim --no-fail-fast \
                     --test explore_mutants --test crash_points_mutants --test leases";
+const CLIPPY: &str = "clippy --package skiff-console --package skiff-sim --no-deps --all-targets";
 
 fn main() -> ExitCode {
     run().unwrap_or_else(|error| {
@@ -32,6 +34,7 @@ fn run() -> Result<ExitCode> {
     let (action, separator) = match args.next() {
         Some(command) if command == "run" => (RUN, Some("--")),
         Some(command) if command == "test" => (TEST, None),
+        Some(command) if command == "clippy" => (CLIPPY, None),
         _ => {
             eprintln!("{USAGE}");
             return Ok(ExitCode::from(2));

@@ -5,6 +5,7 @@
 mod address;
 mod cluster;
 mod environment;
+mod example;
 mod process;
 mod wait;
 
@@ -12,6 +13,7 @@ pub use self::{
     address::free_address,
     cluster::{Cluster, name},
     environment::{rng, say, skip},
+    example::example,
     process::{Program, Server, end_of, finish, path, said},
     wait::{Attempt, PATIENCE, Wait, eventually, eventually_async, such_that},
 };

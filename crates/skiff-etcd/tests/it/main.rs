@@ -5,6 +5,7 @@
 mod client;
 mod cluster;
 mod concurrency;
+mod differential;
 mod gateway;
 mod http2;
 mod limits;

@@ -4,8 +4,6 @@
 
 #[path = "../common/mod.rs"]
 mod common;
-#[path = "../../../skiff/tests/common/program.rs"]
-mod program;
 
 mod alarm;
 mod corpus;

@@ -12,8 +12,6 @@ use serde::{Deserialize, Serialize};
 use skiff_replica::{At, LogTime, StateMachine};
 use skiff_sim::{Cause, Check, Dice, Finding};
 
-use crate::program;
-
 fn number(dice: &mut Dice) -> u64 {
     dice.below(50)
 }
@@ -324,7 +322,7 @@ fn what_only_a_cluster_shows_is_found_with_its_seed() {
 /// `docs/state-machines.md` refers its readers to this test.
 #[test]
 fn the_example_finds_what_it_says() {
-    let output = Command::new(program::example("check_a_machine")).output().unwrap();
+    let output = Command::new(skiff_test_support::example("check_a_machine")).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success() && text.contains("Words: passed"), "{text}");
     assert!(!text.contains("no problem found"), "{text}");

@@ -16,8 +16,6 @@ use skiff::{At, Client, Consistency, Queries, StateMachine};
 use skiff_test_support::{Cluster, rng};
 use tokio::sync::watch;
 
-use crate::program;
-
 /// So many nodes are killed by the short form, and by the long one unless this says otherwise.
 const ROUNDS: &str = "SKIFF_DURABLE_ROUNDS";
 const SHORT: u64 = 12;
@@ -47,7 +45,7 @@ impl Queries for Counter {
 }
 
 fn start(cluster: &mut Cluster, node: usize) {
-    let mut command = Command::new(program::example("durable_counter"));
+    let mut command = Command::new(skiff_test_support::example("durable_counter"));
     command.arg(cluster.address(node)).arg(cluster.dir(node)).args(&cluster.addresses);
     cluster.start_as(node, command);
 }

@@ -2,8 +2,6 @@
 
 use std::process::Command;
 
-use crate::program;
-
 const EXAMPLE: &str = include_str!("../../examples/three_nodes.rs");
 const README: &str = include_str!("../../../../README.md");
 
@@ -21,7 +19,7 @@ fn the_readme_names_its_two_commands() {
 
 /// Runs an example to its end; what it printed.
 fn run(name: &str) -> String {
-    let program = program::example(name);
+    let program = skiff_test_support::example(name);
     let output = Command::new(program).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));

@@ -6,8 +6,6 @@
 mod common;
 #[path = "../../../skiff-tcp/tests/it/support/pki.rs"]
 mod pki;
-#[path = "../common/program.rs"]
-mod program;
 #[path = "../../../skiff-tcp/tests/it/support/relay.rs"]
 mod relay;
 

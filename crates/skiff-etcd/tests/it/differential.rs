@@ -10,8 +10,6 @@
 //!
 //! The requests depend only on the seed, so a longer run starts with those of a shorter one.
 
-#![allow(clippy::unwrap_used, reason = "a failure of the setup fails the test")]
-
 mod api;
 mod coverage;
 mod exemptions;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use skiff_etcd::proto::{TxnResponse, response_op::Response as Outcome};
 
-use crate::api::{METHODS, Reply, Request, Response};
+use super::api::{METHODS, Reply, Request, Response};
 
 const EXPECTED: &[&str] = &[
     "error: \"leader\" field must be provided",

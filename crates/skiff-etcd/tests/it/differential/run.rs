@@ -5,7 +5,7 @@ use std::mem;
 use bytes::Bytes;
 use skiff_etcd::proto::{request_op::Request as Operation, *};
 
-use crate::{
+use super::{
     Checked,
     api::{Reply, Request, Response},
     compare,

@@ -22,7 +22,7 @@ use tokio::{
 };
 use tonic::Status;
 
-use crate::{Checked, TIMEOUT, api::Client, compare, coverage::Coverage, exemptions, show};
+use super::{Checked, TIMEOUT, api::Client, compare, coverage::Coverage, exemptions, show};
 
 /// The ID of a response that belongs to no single watch.
 const NO_WATCH: i64 = -1;

@@ -46,7 +46,7 @@ use skiff_etcd::proto::{
 };
 use tonic::Code;
 
-use crate::api::{Reply, Request, Response};
+use super::api::{Reply, Request, Response};
 
 /// Go sorts this many items by insertion, which is stable.
 const STABLE_SORT_MAX: i64 = 12;

@@ -12,7 +12,7 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-use crate::TIMEOUT;
+use super::TIMEOUT;
 
 /// A response, or the code and text of an error.
 pub(crate) type Reply = Result<Response, (Code, String)>;

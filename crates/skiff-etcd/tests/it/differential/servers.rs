@@ -13,7 +13,7 @@ use skiff_etcd::{Config, Server, Store};
 use skiff_test_support::Wait;
 use tempfile::TempDir;
 
-use crate::{TIMEOUT, api::Client};
+use super::{TIMEOUT, api::Client};
 
 /// Another process may take a port between its selection and its use.
 const START_ATTEMPTS: usize = 3;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use skiff_etcd::proto::{compare::TargetUnion, request_op::Request as Operation, *};
 
-use crate::exemptions;
+use super::exemptions;
 
 /// The number of keys that a wide phase starts with, and their range.
 pub(crate) const WIDE_KEYS: usize = 300;
