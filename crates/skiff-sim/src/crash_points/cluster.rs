@@ -204,20 +204,19 @@ impl Cluster {
     }
 
     /// Nodes 1 and 2 campaign in the same term, and the request of node 2 to the old leader, node 0,
-    /// is delayed. If node 1 loses power after it stores the term and before it sends its request,
-    /// node 0 learns the term from a rejected heartbeat. It then votes in a term that it has
-    /// already stored.
+    /// is delayed. If node 1 loses power before it sends its request, node 0 learns the term when
+    /// node 3 rejects a heartbeat. It then votes in a term that it has already stored.
     pub(crate) fn rivals() -> Self {
         let expects: &[Expected] = &[
             ("a transfer", |reached| reached.transfers_done, 1),
             ("a third leader", |reached| reached.leaders_elected, 3),
         ];
         let (at, to) = (FORMED + 100 * MS, Successor::Node(Who::Node(0)));
-        // Longer than a restart and a heartbeat interval, shorter than any election timeout.
-        let delay = 120 * MS;
+        // Longer than the heartbeat interval, shorter than any election timeout.
+        let delay = 80 * MS;
         // The clock jumps by the longest election timeout.
         let time_out = |node| Fault::Leap { who: Who::Node(node), nanos: 300 * MS };
-        Self::new(3, at, at + delay + 20 * MS, expects)
+        Self::new(4, at, at + delay + 10 * MS, expects)
             .with(|knobs| (knobs.pre_vote, knobs.refuse_while_led) = (false, false))
             .fault(FORMED, Fault::Transfer { ask: Who::Leader, to })
             .fault(at, Fault::Clog { from: 2, to: 0, nanos: delay })
