@@ -6,43 +6,69 @@ const fs = require('node:fs');
 const os = require('node:os');
 const path = require('node:path');
 const { test } = require('node:test');
+const ts = require('typescript');
 
 const { start } = require('./support/nodes');
 const addresses = require('./support/ports');
+const { RELEASES, TYPED_RELEASES, fixture } = require('./support/releases');
 
-const FIXTURE = path.join(__dirname, '../../../compat/fixtures/node.tar.gz');
 const IDS = ['a', 'b', 'c'];
 
-test('data directories written by the release open with every value', async (t) => {
-  const cwd = fs.mkdtempSync(path.join(os.tmpdir(), 'skiff-raft-'));
-  process.once('exit', () => fs.rmSync(cwd, { recursive: true }));
-  execFileSync('tar', ['-xzf', FIXTURE], { cwd });
-  const peers = await addresses(3);
-  const states = IDS.map(() => []);
-  const restored = [];
-  const nodes = IDS.map((id, at) =>
-    start(t, {
-      id,
-      peers,
-      listen: peers[at],
-      dataDir: path.join(cwd, id),
-      forwardCommands: true,
-      commandTimeout: 30_000,
-      apply: (command) => states[at].push(command),
-      snapshot: () => states[at],
-      restore: (state) => {
-        states[at] = state;
-        restored[at] = state.length;
-      },
-    }),
-  );
-  const written = Array.from({ length: 40 }, (_, number) => ({ number, list: ['größe', null, 0.5] }));
-  for (const [at, node] of nodes.entries()) {
-    await node.ready();
-    assert.deepStrictEqual(await node.read(() => states[at]), written);
-    const { members } = await node.status();
-    assert.deepStrictEqual(members.map(({ name, role }) => `${name} ${role}`).sort(), ['a voter', 'b voter', 'c voter']);
+for (const release of RELEASES) {
+  test(`data directories written by ${release} open with every value`, async (t) => {
+    const cwd = fs.mkdtempSync(path.join(os.tmpdir(), 'skiff-raft-'));
+    process.once('exit', () => fs.rmSync(cwd, { recursive: true }));
+    execFileSync('tar', ['-xzf', fixture(release, 'node.tar.gz')], { cwd });
+    const peers = await addresses(3);
+    const states = IDS.map(() => []);
+    const restored = [];
+    const nodes = IDS.map((id, at) =>
+      start(t, {
+        id,
+        peers,
+        listen: peers[at],
+        dataDir: path.join(cwd, id),
+        forwardCommands: true,
+        commandTimeout: 30_000,
+        apply: (command) => states[at].push(command),
+        snapshot: () => states[at],
+        restore: (state) => {
+          states[at] = state;
+          restored[at] = state.length;
+        },
+      }),
+    );
+    const written = Array.from({ length: 40 }, (_, number) => ({ number, list: ['größe', null, 0.5] }));
+    for (const [at, node] of nodes.entries()) {
+      await node.ready();
+      assert.deepStrictEqual(await node.read(() => states[at]), written);
+      const { members } = await node.status();
+      assert.deepStrictEqual(members.map(({ name, role }) => `${name} ${role}`).sort(), ['a voter', 'b voter', 'c voter']);
+    }
+    assert.strictEqual(restored[0], 20, 'the snapshot was read');
+    assert.strictEqual(await nodes[0].command('new'), 41);
+  });
+}
+
+/** Lists each declared name with those that enclose it, as in `Node.Options.timer`. */
+const declaredIn = (file) => {
+  const names = new Set();
+  const visit = (node, prefix) => {
+    if (ts.isParameter(node) || ts.isTypeParameterDeclaration(node)) return;
+    const name = node.name ? `${prefix}.${node.name.getText()}` : prefix;
+    names.add(name);
+    ts.forEachChild(node, (child) => visit(child, name));
+  };
+  visit(ts.createSourceFile(file, fs.readFileSync(file, 'utf8'), ts.ScriptTarget.Latest, true), '');
+  return names;
+};
+
+// readme.test.js compares the types, which would not notice that an optional member is gone.
+test('every method, option, field and event that a release declares is still declared', () => {
+  const current = declaredIn(path.join(__dirname, '../index.d.ts'));
+  assert(current.has('.Node.Options.timer'));
+  for (const release of TYPED_RELEASES) {
+    const missing = [...declaredIn(fixture(release, 'index.d.ts'))].filter((name) => !current.has(name));
+    assert.deepStrictEqual(missing, [], `removed since ${release}`);
   }
-  assert.strictEqual(restored[0], 20, 'the snapshot was read');
-  assert.strictEqual(await nodes[0].command('new'), 41);
 });

@@ -10,8 +10,7 @@ const Node = require('..');
 const { backup, directory, machine, ready, single } = require('./support/native');
 const { heard, start } = require('./support/nodes');
 const addresses = require('./support/ports');
-
-const FIXTURE = path.join(__dirname, '../../../compat/fixtures/node.tar.gz');
+const { RELEASES, fixture } = require('./support/releases');
 
 const list = () => machine([], (state, command) => [...state, command]);
 const contents = (node) => node.read(node.options.snapshot);
@@ -50,17 +49,19 @@ test('recover refuses options that are not an object', async () => {
   await assert.rejects(Node.recover(directory(), true), /options must be an object, not true/);
 });
 
-test('a backup written by the release is restored', async (t) => {
-  const cwd = directory();
-  execFileSync('tar', ['-xzf', FIXTURE, './backup'], { cwd });
-  const options = { dataDir: directory(), ...list() };
-  const { restore } = await import('../index.mjs');
-  const { id } = await restore(path.join(cwd, 'backup'), options);
-  const node = await ready(t, options);
-  assert.strictEqual(node.id, id);
-  const written = Array.from({ length: 20 }, (_, number) => ({ number, list: ['größe', null, 0.5] }));
-  assert.deepStrictEqual(await contents(node), written);
-});
+for (const release of RELEASES) {
+  test(`a backup written by ${release} is restored`, async (t) => {
+    const cwd = directory();
+    execFileSync('tar', ['-xzf', fixture(release, 'node.tar.gz'), './backup'], { cwd });
+    const options = { dataDir: directory(), ...list() };
+    const { restore } = await import('../index.mjs');
+    const { id } = await restore(path.join(cwd, 'backup'), options);
+    const node = await ready(t, options);
+    assert.strictEqual(node.id, id);
+    const written = Array.from({ length: 20 }, (_, number) => ({ number, list: ['größe', null, 0.5] }));
+    assert.deepStrictEqual(await contents(node), written);
+  });
+}
 
 test('backup and restore overwrite nothing, and refuse bad input', async (t) => {
   const node = await single(t, list());
@@ -76,24 +77,26 @@ test('backup and restore overwrite nothing, and refuse bad input', async (t) => 
   assert.deepStrictEqual(fs.readdirSync(dataDir), []);
 });
 
-test('one survivor of three is recovered with its snapshot and log', async (t) => {
-  const cwd = directory();
-  execFileSync('tar', ['-xzf', FIXTURE, './a'], { cwd });
-  const dataDir = path.join(cwd, 'a');
-  const files = fs.readdirSync(dataDir);
-  const plan = await Node.recover(dataDir, { dryRun: true });
-  assert.deepStrictEqual(plan.fencedOut.map(({ name }) => name), ['b', 'c']);
-  assert.match(plan.summary, /may be lost/);
-  await assert.rejects(Node.recover(dataDir, { dryrun: true }), /options\.dryrun is unknown/);
-  await assert.rejects(Node.recover(dataDir, { skip: [1] }), { code: 'ERECOVER' });
-  assert.deepStrictEqual(fs.readdirSync(dataDir), files);
-  const { originals } = await Node.recover(dataDir);
-  assert(fs.readdirSync(dataDir).some((name) => name.startsWith(originals)));
-  const node = await ready(t, { dataDir, forbidBootstrap: true, ...list() });
-  await node.command({ number: 40 });
-  assert.deepStrictEqual((await contents(node)).map(({ number }) => number), [...Array(41).keys()]);
-  await assert.rejects(Node.recover(dataDir), { code: 'ERECOVER' });
-});
+for (const release of RELEASES) {
+  test(`one survivor of three nodes of ${release} is recovered with its snapshot and log`, async (t) => {
+    const cwd = directory();
+    execFileSync('tar', ['-xzf', fixture(release, 'node.tar.gz'), './a'], { cwd });
+    const dataDir = path.join(cwd, 'a');
+    const files = fs.readdirSync(dataDir);
+    const plan = await Node.recover(dataDir, { dryRun: true });
+    assert.deepStrictEqual(plan.fencedOut.map(({ name }) => name), ['b', 'c']);
+    assert.match(plan.summary, /may be lost/);
+    await assert.rejects(Node.recover(dataDir, { dryrun: true }), /options\.dryrun is unknown/);
+    await assert.rejects(Node.recover(dataDir, { skip: [1] }), { code: 'ERECOVER' });
+    assert.deepStrictEqual(fs.readdirSync(dataDir), files);
+    const { originals } = await Node.recover(dataDir);
+    assert(fs.readdirSync(dataDir).some((name) => name.startsWith(originals)));
+    const node = await ready(t, { dataDir, forbidBootstrap: true, ...list() });
+    await node.command({ number: 40 });
+    assert.deepStrictEqual((await contents(node)).map(({ number }) => number), [...Array(41).keys()]);
+    await assert.rejects(Node.recover(dataDir), { code: 'ERECOVER' });
+  });
+}
 
 test('recovery skips a command that apply cannot get past', async (t) => {
   const dataDir = directory();

@@ -1,8 +1,13 @@
-//! Data written by the release still opens, and its interface is still there. See `compat/README.md`.
+//! Data written by the releases opens, and their interfaces are kept. See `compat/README.md`.
 
+mod certs;
+mod etcd;
+mod etcd_log;
 mod interface;
 mod ledger;
+mod plan;
 mod scenario;
+mod timers;
 mod write;
 
 use std::{
@@ -24,49 +29,56 @@ use crate::common::{free_address, path, said, skiff};
 
 #[tokio::test]
 async fn directories_of_the_memory_engine_open() {
-    directories_open(Kind::Memory).await;
+    for release in releases() {
+        directories_open(release, Kind::Memory).await;
+    }
 }
 
 #[tokio::test]
 async fn directories_of_the_redb_engine_open() {
-    directories_open(Kind::Redb).await;
+    for release in releases() {
+        directories_open(release, Kind::Redb).await;
+    }
 }
 
 #[tokio::test]
 async fn directories_of_a_serde_machine_open() {
-    directories_open(Kind::Serde).await;
+    for release in releases() {
+        directories_open(release, Kind::Serde).await;
+    }
 }
 
 #[tokio::test]
 async fn backups_restore() {
-    for kind in [Kind::Memory, Kind::Redb, Kind::Serde] {
-        let (root, address) = (unpack(kind), free_address());
-        let (backup, dir) = (root.path().join("backup"), root.path().join("r"));
-        if kind == Kind::Serde {
-            let restore = Restore { name: "r".into(), address: address.clone(), cluster: None };
-            skiff::backup::restore::<Ledger>(&backup, &dir, &restore).unwrap();
-        } else {
-            let (backup, dir) = (path(&backup), path(&dir));
-            let output =
-                skiff(&["restore", backup, "--data-dir", dir, "--id", "r", "--listen", &address]);
-            assert!(output.status.success(), "{}", said(&output));
+    for release in releases() {
+        for kind in [Kind::Memory, Kind::Redb, Kind::Serde] {
+            let (root, address) = (unpack(release, &kind.name()), free_address());
+            if kind == Kind::Serde {
+                let (backup, dir) = (root.path().join("backup"), root.path().join("r"));
+                let restore = Restore { name: "r".into(), address: address.clone(), cluster: None };
+                skiff::backup::restore::<Ledger>(&backup, &dir, &restore).unwrap();
+            } else {
+                restore(root.path(), &address);
+            }
+            let _server = kind.serve(root.path(), "r", &address, "");
+            assert_holds(kind, &address, IN_BACKUP).await;
         }
-        let _server = kind.serve(root.path(), "r", &address, "");
-        assert_holds(kind, &address, IN_BACKUP).await;
     }
 }
 
 #[test]
 fn flags_metrics_and_status_fields_are_kept() {
-    let released = fs::read_to_string(fixture("interface.txt")).unwrap();
-    assert!(released.lines().any(|line| line == "skiff serve --engine value redb"));
     let current = interface::describe();
-    let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
-    assert!(missing.is_empty(), "removed or changed since the release: {missing:#?}");
+    for release in releases() {
+        let released = fs::read_to_string(fixture(release, "interface.txt")).unwrap();
+        assert!(released.lines().any(|line| line == "skiff serve --engine value redb"));
+        let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
+        assert!(missing.is_empty(), "removed or changed since {release}: {missing:#?}");
+    }
 }
 
-async fn directories_open(kind: Kind) {
-    let (root, addresses) = (unpack(kind), NAMES.map(|_| free_address()));
+async fn directories_open(release: &str, kind: Kind) {
+    let (root, addresses) = (unpack(release, &kind.name()), NAMES.map(|_| free_address()));
     let sessions = fs::read_to_string(root.path().join("sessions")).unwrap();
     let sessions: [u64; 2] = serde_json::from_str(&sessions).unwrap();
     // The second start opens what this build has appended to the release's files.
@@ -74,8 +86,7 @@ async fn directories_open(kind: Kind) {
         let mut servers = Vec::new();
         for (name, address) in NAMES.iter().zip(&addresses) {
             // Checked offline as well, because peers would repair an unreadable directory.
-            let verified = skiff(&["log", "verify", path(&root.path().join(name))]);
-            assert!(verified.status.success(), "{}", said(&verified));
+            run(&["log", "verify", path(&root.path().join(name))]);
             servers.push(kind.serve(root.path(), name, address, &addresses.join(",")));
         }
         for (session, number) in sessions.into_iter().zip(IN_SESSIONS) {
@@ -123,13 +134,37 @@ async fn assert_holds(kind: Kind, address: &str, count: u8) {
     assert_eq!(found, Answer::Page { pairs: pairs.into_iter().collect(), more: false });
 }
 
-fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat/fixtures").join(name)
+/// The names of the releases, oldest first.
+fn releases() -> impl Iterator<Item = &'static str> {
+    include_str!("../../../../compat/RELEASES").lines().map(|commit| &commit[..7])
 }
 
-fn unpack(kind: Kind) -> TempDir {
-    let (root, archive) = (TempDir::new().unwrap(), fixture(&format!("{}.tar.gz", kind.name())));
+/// The releases that have the etcd API, timers, certificates and the special values of plans.
+fn later_releases() -> impl Iterator<Item = &'static str> {
+    releases().skip(1)
+}
+
+fn fixture(release: &str, name: &str) -> PathBuf {
+    println!("opening {name} of {release}");
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat/fixtures").join(release).join(name)
+}
+
+fn unpack(release: &str, name: &str) -> TempDir {
+    let (root, archive) = (TempDir::new().unwrap(), fixture(release, &format!("{name}.tar.gz")));
     let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(&root).status();
     assert!(tar.unwrap().success());
     root
+}
+
+/// Restores the file `backup` in `root` as the node `r`.
+fn restore(root: &Path, address: &str) {
+    let (backup, dir) = (root.join("backup"), root.join("r"));
+    run(&["restore", path(&backup), "--data-dir", path(&dir), "--id", "r", "--listen", address]);
+}
+
+/// Runs a command of the program that must succeed.
+#[track_caller]
+fn run(args: &[&str]) {
+    let output = skiff(args);
+    assert!(output.status.success(), "{args:?}: {}", said(&output));
 }

@@ -2,6 +2,8 @@
 
 use std::{
     env,
+    io::{self, BufRead as _, BufReader, Write as _},
+    net::TcpStream,
     path::Path,
     process,
     time::{Duration, Instant},
@@ -118,6 +120,17 @@ pub(super) fn kv_command(number: u8) -> Command {
 
 pub(super) fn client<M>(address: &str) -> Client<M> {
     Client::new("skiff", [address]).unwrap().with_timeout(PATIENCE)
+}
+
+/// Sends a request and returns the body of the response. HTTP/1.0 has no chunked encoding.
+pub(super) fn http(address: &str, request: &str, body: &str) -> io::Result<BufReader<TcpStream>> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    let head = format!("{request} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}", body.len());
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+    let mut response = BufReader::new(stream);
+    while response.read_line(&mut String::new())? > "\r\n".len() {}
+    Ok(response)
 }
 
 /// Sends a session request until a node accepts it. `Client` cannot resume another's session.

@@ -1,4 +1,5 @@
-//! Writes the fixtures. `compat/write-fixtures` compiles this file against the release.
+//! Writes the fixtures that every release has. `compat/write-fixtures` compiles the tests of
+//! `compat` against a release, and runs those named `write_fixture`.
 
 use std::{
     env, fs,
@@ -9,20 +10,24 @@ use std::{
 use skiff::{SessionAsk, Status};
 
 use super::{
-    interface,
+    interface, run,
     scenario::{COMMANDS, IN_BACKUP, IN_SESSIONS, Kind, NAMES, Opaque, client, in_session},
 };
-use crate::common::{PATIENCE, free_address, path, said, skiff};
+use crate::common::{PATIENCE, free_address, path};
 
 #[tokio::test]
 #[ignore = "run by compat/write-fixtures"]
-async fn fixtures() {
-    let out = PathBuf::from(env::var_os("FIXTURE_OUT").unwrap());
+async fn write_fixture() {
     let facts: String = interface::describe().into_iter().map(|fact| fact + "\n").collect();
-    fs::write(out.join("interface.txt"), facts).unwrap();
+    fs::write(output("interface.txt"), facts).unwrap();
     for kind in [Kind::Memory, Kind::Redb, Kind::Serde, Kind::Node] {
-        write_cluster(kind, &out.join(kind.name())).await;
+        write_cluster(kind, &output(&kind.name())).await;
     }
+}
+
+/// The path of a new fixture. The script archives it if it is a directory.
+pub(super) fn output(name: &str) -> PathBuf {
+    Path::new(&env::var_os("FIXTURE_OUT").unwrap()).join(name)
 }
 
 /// Grows a cluster from one node to three, with a snapshot in between, and kills all nodes.
@@ -38,8 +43,7 @@ async fn write_cluster(kind: Kind, root: &Path) {
             wait_for(&addresses[node], |status| status.is_ready() && status.voter).await;
         }
         if number == IN_BACKUP {
-            let output = skiff(&["backup", path(&root.join("backup")), "--nodes", first]);
-            assert!(output.status.success(), "{}", said(&output));
+            run(&["backup", path(&root.join("backup")), "--nodes", first]);
             for address in &addresses[..2] {
                 client.snapshot(address).await.unwrap();
             }

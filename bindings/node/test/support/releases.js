@@ -1,0 +1,15 @@
+'use strict';
+
+// The releases and their fixtures. See compat/README.md.
+
+const fs = require('node:fs');
+const path = require('node:path');
+
+const COMPAT = path.join(__dirname, '../../../../compat');
+const RELEASES = fs.readFileSync(path.join(COMPAT, 'RELEASES'), 'utf8').trim().split('\n').map((commit) => commit.slice(0, 7));
+// The releases whose `index.d.ts` is a fixture. released.cts covers the types of the first.
+const TYPED_RELEASES = RELEASES.slice(1);
+
+const fixture = (release, name) => path.join(COMPAT, 'fixtures', release, name);
+
+module.exports = { RELEASES, TYPED_RELEASES, fixture };
