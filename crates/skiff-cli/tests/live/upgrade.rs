@@ -3,25 +3,30 @@
 #[path = "../common/findings.rs"]
 mod findings;
 
-use std::{env, process::Command};
+use std::{env, ffi::OsStr, process::Command, time::Instant};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::{
     cluster::Cluster,
-    common::{SKIFF, said},
+    common::{PATIENCE, SKIFF, Server, free_address, said, say},
 };
+
+/// The log is short, so a restarted node needs a snapshot from the leader.
+const REDB: &[&str] = &[
+    "--engine=redb",
+    "--snapshot-after=100",
+    "--log-keep=10,1MiB",
+    "--min-election-timeout-ms=2000",
+    "--max-election-timeout-ms=3000",
+];
 
 #[test]
 #[ignore = "needs the released program: `just upgrade-test`"]
 fn a_rolling_upgrade_from_the_release_fails_no_call() {
     let released = env::var_os("SKIFF_RELEASED").expect("the path of the released program");
-    // The log is short, so a restarted node needs a snapshot from the leader.
-    const REDB: &[&str] = &[
-        "--engine=redb",
-        "--snapshot-after=100",
-        "--log-keep=10,1MiB",
-        "--min-election-timeout-ms=2000",
-        "--max-election-timeout-ms=3000",
-    ];
     let options = |node| if node == 1 { REDB } else { &REDB[1..] };
     let mut cluster = Cluster::formed_from(released.clone().into(), 3, options, None);
     let clients = cluster.patient_clients();
@@ -34,20 +39,131 @@ fn a_rolling_upgrade_from_the_release_fails_no_call() {
             cluster.program = released.clone().into();
             restart_behind(&mut cluster, 2);
             cluster.transfer(2);
-            let finding = findings::only(&["--nodes", cluster.address(2)], "mixed-versions");
-            assert!(finding.problem.contains("an older release on "), "{finding:?}");
-            assert!(finding.remedy.contains("`n2`") && !finding.remedy.contains("`n0`"));
+            assert_doctor_names_older_node(&cluster);
         }
         // The released client compares the state machines of both versions.
-        let compare = ["compare", "--nodes", cluster.address(node), "--timeout", "20s"];
-        let output = Command::new(&released).args(compare).output().unwrap();
-        assert!(output.status.success(), "{}", said(&output));
+        run(&released, &["compare", "--nodes", cluster.address(node)]);
     }
     findings::healthy(&["--nodes", cluster.address(0)]);
     cluster.history.wait_for_more(200);
     let failed = cluster.history.failed();
     cluster.judge(clients, "three nodes upgraded one by one");
     assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.last());
+}
+
+#[test]
+#[ignore = "needs the released program: `just upgrade-test`"]
+fn a_rolling_upgrade_of_an_etcd_cluster_keeps_its_nodes_equal() {
+    let released = env::var_os("SKIFF_RELEASED").expect("the path of the released program");
+    if !said(&Command::new(&released).args(["serve", "-h"]).output().unwrap()).contains("--etcd") {
+        return say("this release has no etcd API");
+    }
+    let mut cluster = Etcd {
+        root: TempDir::new().unwrap(),
+        peers: [(); 3].map(|()| free_address()),
+        clients: [(); 3].map(|()| free_address()),
+        servers: [None, None, None],
+        revision: 1,
+    };
+    (0..3).for_each(|node| cluster.start(node, &released));
+    cluster.write(3);
+    // As above, the released `n2` catches up from each upgraded leader, and then leads.
+    let current = OsStr::new(SKIFF);
+    for (node, program) in
+        [(0, current), (2, &released), (1, current), (2, &released), (2, current)]
+    {
+        let mut server = cluster.servers[node].take().unwrap();
+        server.signal(Signal::TERM);
+        assert!(server.ended().success());
+        cluster.write(7);
+        cluster.start(node, program);
+        cluster.write(3);
+        let peers = cluster.peers.join(",");
+        run(&released, &["transfer", "--to", &format!("n{node}"), "--nodes", &peers]);
+        cluster.write(3);
+        run(&released, &["compare", "--nodes", &peers]);
+    }
+}
+
+struct Etcd {
+    root: TempDir,
+    peers: [String; 3],
+    clients: [String; 3],
+    servers: [Option<Server>; 3],
+    /// The revision that the acknowledged writes lead to.
+    revision: u64,
+}
+
+impl Etcd {
+    fn start(&mut self, node: usize, program: &OsStr) {
+        let (mut serve, name) = (Command::new(program), format!("n{node}"));
+        serve.args(["serve", "--id", &name, "--data-dir", &name, "--listen", &self.peers[node]]);
+        serve.args(["--peers", &self.peers.join(","), "--etcd", &self.clients[node]]);
+        serve.arg("--snapshot-after=20").args(&REDB[2..]).current_dir(&self.root);
+        self.servers[node].insert(Server::spawn(serve)).hear("serving etcd clients");
+    }
+
+    /// Commits five commands in each round, through each running node in turn. None may fail.
+    fn write(&mut self, rounds: usize) {
+        let running: Vec<usize> = (0..3).filter(|node| self.servers[*node].is_some()).collect();
+        for &node in running.iter().cycle().take(rounds) {
+            // A read waits for a node that has just started.
+            let end = Instant::now() + PATIENCE;
+            while self.call(node, "kv/range", json!({ "key": "keyA" })).get("header").is_none() {
+                assert!(Instant::now() < end, "n{node} does not serve");
+            }
+            let id = self.revision;
+            let unchanged = json!({ "key": "keyA", "target": "MOD", "mod_revision": id + 1 });
+            let leased = json!({ "request_put": { "key": "keyB", "lease": id } });
+            for (method, request, revisions) in [
+                ("kv/put", json!({ "key": "keyA", "value": "val1" }), 1),
+                ("lease/grant", json!({ "ID": id, "TTL": 3600 }), 0),
+                ("kv/txn", json!({ "compare": [unchanged], "success": [leased] }), 1),
+                ("kv/compaction", json!({ "revision": id + 1 }), 0),
+                ("lease/revoke", json!({ "ID": id }), 1),
+            ] {
+                self.revision += revisions;
+                let response = self.call(node, method, request);
+                assert_eq!(response["header"]["revision"], self.revision.to_string(), "{response}");
+            }
+        }
+    }
+
+    fn call(&self, node: usize, method: &str, request: Value) -> Value {
+        let url = format!("http://{}/v3/{method}", self.clients[node]);
+        let curl = [
+            "--silent",
+            "--noproxy",
+            "*",
+            "--max-time",
+            "30",
+            "--data",
+            &request.to_string(),
+            &url,
+        ];
+        serde_json::from_slice(&Command::new("curl").args(curl).output().unwrap().stdout).unwrap()
+    }
+}
+
+fn run(program: &OsStr, args: &[&str]) {
+    let output = Command::new(program).args(args).args(["--timeout", "20s"]).output().unwrap();
+    assert!(output.status.success(), "{args:?}: {}", said(&output));
+}
+
+/// `n0` is upgraded and `n2` is not. The doctor must report that, unless their versions are equal.
+fn assert_doctor_names_older_node(cluster: &Cluster) {
+    let [new, old] = [0, 2].map(|node| {
+        let status = cluster.run(cluster.client_of(node).status(cluster.address(node))).unwrap();
+        let own = status.members.iter().find(|member| member.node == status.node).unwrap();
+        (own.machine_version, status.feature_level, status.version)
+    });
+    let flags = ["--nodes", cluster.address(2)];
+    if new == old {
+        return findings::healthy(&flags);
+    }
+    let finding = findings::only(&flags, "mixed-versions");
+    assert_eq!(finding.problem.contains("an older release on "), old.2.is_none(), "{finding:?}");
+    assert!(finding.remedy.contains("`n2`") && !finding.remedy.contains("`n0`"));
 }
 
 /// Stops a node until the others have compacted their logs, and waits for it to catch up.
