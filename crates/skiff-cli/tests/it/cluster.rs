@@ -64,7 +64,7 @@ fn puts_are_tried_until_they_are_done_while_leaders_are_killed() {
         };
         cluster.kill(node);
         cluster.start(node);
-        cluster.servers[node].as_mut().unwrap().hear("in term");
+        cluster.server(node).hear("in term");
     }
     writer.join().unwrap();
 }

@@ -21,14 +21,6 @@ use skiff_kv::{Command, Kv};
 use self::findings::{healthy, induced, only};
 use crate::common::{Cluster, PATIENCE, Server, free_address, path, said, skiff};
 
-/// Starts a node of the cluster with further options.
-fn start(cluster: &mut Cluster, node: usize, options: &[&str]) {
-    let (dir, id, nodes) = (cluster.dir(node), format!("n{node}"), cluster.nodes());
-    let own = ["--listen", &cluster.addresses[node], "--data-dir", path(&dir), "--id", &id];
-    cluster.servers[node] =
-        Some(Server::start(&[&own[..], &["--peers", &nodes], options].concat()));
-}
-
 /// Runs a command that must succeed, and returns its output.
 fn run(args: &[&str]) -> String {
     let output = skiff(args);
@@ -131,7 +123,7 @@ fn nodes_that_wait_for_a_peer_have_not_formed_a_cluster() {
 fn a_member_that_receives_a_slow_snapshot_lags() {
     let options = ["--snapshot-after=10", "--log-keep=1,1KiB", "--snapshot-rate=64KiB"];
     let mut cluster = Cluster::new();
-    (0..3).for_each(|node| start(&mut cluster, node, &options));
+    (0..3).for_each(|node| cluster.start_with(node, &options));
     let slow = follower(&cluster);
     cluster.kill(slow);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -140,7 +132,7 @@ fn a_member_that_receives_a_slow_snapshot_lags() {
             client.command_once(Command::put(key.to_string(), vec![7; 100_000])).await.unwrap();
         }
     });
-    start(&mut cluster, slow, &options);
+    cluster.start_with(slow, &options);
     let finding = only(&["--nodes", &cluster.addresses[slow]], "member-lagging");
     assert_eq!(finding.node, Some(format!("n{slow}")));
     assert!(finding.problem.contains("entries behind the leader"), "{finding:?}");

@@ -10,9 +10,7 @@ use std::{
 
 use skiff::{METRICS, Metric, MetricKind};
 
-use crate::common::{
-    Cluster, PATIENCE, Server, eventually, free_address, path, said, skiff, such_that,
-};
+use crate::common::{Cluster, PATIENCE, Server, eventually, free_address, said, skiff, such_that};
 
 /// What comes back for these bytes, until the other side closes or says nothing more.
 pub(crate) fn say(door: &str, request: &str) -> String {
@@ -33,18 +31,9 @@ pub(crate) fn ask(door: &str, method: &str, path: &str) -> (u16, String) {
 
 /// Three nodes, of which the first has a door.
 fn cluster() -> (Cluster, String) {
-    let mut cluster = Cluster::new();
     let door = free_address();
-    let (dir, nodes) = (cluster.dir(0), cluster.nodes());
-    let args = ["--listen", &cluster.addresses[0], "--data-dir", path(&dir), "--peers", &nodes];
-    let args = [&args[..], &["--id", "n0", "--metrics", &door]].concat();
-    cluster.servers[0] = Some(Server::start(&args));
-    cluster.start(1);
-    cluster.start(2);
-    for server in cluster.servers.iter_mut().flatten() {
-        server.hear("member of a cluster of 3");
-    }
-    (cluster, door)
+    let options = |node| if node == 0 { vec!["--metrics", door.as_str()] } else { Vec::new() };
+    (Cluster::formed_with(options), door)
 }
 
 /// The values of a metric, by its labels.

@@ -66,7 +66,7 @@ fn assert_mends(mut cluster: Cluster, damaged: &[usize]) {
     }
     (0..3).for_each(|node| cluster.start(node));
     for node in damaged {
-        let server = cluster.servers[*node].as_mut().unwrap();
+        let server = cluster.server(*node);
         server.hear("are corrupt and will be repaired from other members");
         server.hear("repaired the log");
     }

@@ -45,7 +45,7 @@ fn a_lost_quorum_is_recovered_and_the_old_members_are_fenced_out() {
     eventually("a local read", || at(&survivor, &["get", "k", "--local"]).status.success());
     (0..3).for_each(|node| cluster.kill(node));
     cluster.start(0);
-    cluster.servers[0].as_mut().unwrap().hear("listens on");
+    cluster.server(0).hear("listens on");
     for command in [&["get", "k", "--local"][..], &["snapshot", "take"]] {
         eventually("the refusal", || {
             let output = skiff(&[command, &["--nodes", &survivor, "--timeout", "500ms"]].concat());
@@ -67,7 +67,7 @@ fn a_lost_quorum_is_recovered_and_the_old_members_are_fenced_out() {
     assert!(before.values().all(|original| after.values().any(|kept| kept == original)));
 
     (0..3).for_each(|node| cluster.start(node));
-    cluster.servers[1].as_mut().unwrap().hear("was recovered from this node's instance");
+    cluster.server(1).hear("was recovered from this node's instance");
     expect(&at(&survivor, &["put", "k", "w"]), 0, "replaced v");
     expect(&at(&survivor, &["status"]), 0, "leads 1 voter");
     expect(&cluster.run(&["status"]), 1, "two instances");

@@ -228,7 +228,7 @@ fn a_node_with_tls_surveys_with_its_own_certificate() {
         ];
         cluster.servers[node] = Some(Server::start(args.as_flattened()));
     }
-    cluster.servers[0].as_mut().unwrap().hear("serving /metrics");
+    cluster.server(0).hear("serving /metrics");
     let report = report_when(&page, |report| {
         items(report, "members").filter(|member| member["tls"]["mode"] == "require").count() == 3
     });

@@ -51,7 +51,7 @@ fn cloned_directory() {
     ]);
     let lives_at = cluster.addresses[1].clone();
     for node in [0, 2] {
-        let line = cluster.servers[node].as_mut().unwrap().hear("stop the one that runs on a copy");
+        let line = cluster.server(node).hear("stop the one that runs on a copy");
         assert!(line.contains(&address) && line.contains(&lives_at), "{line}");
     }
     clone.hear("stop the one that runs on a copy");
@@ -98,11 +98,11 @@ fn two_of_three_wiped() {
     let third = cluster.addresses[0].clone();
     for node in [1, 2] {
         let waits = format!("no response from {third}");
-        cluster.servers[node].as_mut().unwrap().hear(&waits);
+        cluster.server(node).hear(&waits);
     }
     cluster.start(0);
     for node in [1, 2] {
-        cluster.servers[node].as_mut().unwrap().hear("belongs to instance");
+        cluster.server(node).hear("belongs to instance");
     }
     assert!(!in_a_second(&cluster, &["get", "key"]), "there is no quorum");
     let dump = said(&skiff(&["log", "dump", path(&cluster.dir(0))]));
@@ -130,9 +130,9 @@ fn wiped_without_a_name() {
         cluster.kill(wiped);
         fs::remove_dir_all(cluster.dir(wiped)).unwrap();
         start(&mut cluster, wiped);
-        cluster.servers[wiped].as_mut().unwrap().hear("the node replaces that member");
+        cluster.server(wiped).hear("the node replaces that member");
         put(&cluster, &format!("with-two-{wiped}"));
-        cluster.servers[wiped].as_mut().unwrap().hear("follows");
+        cluster.server(wiped).hear("follows");
         eventually("three voters", || such_that(voters(&cluster), |all| *all == ["3"; 3]));
     }
 }

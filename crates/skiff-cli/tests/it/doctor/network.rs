@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 use super::{
     discovery::status_until,
     findings::{healthy, induced, only},
-    run, start,
+    run,
 };
 use crate::common::{Cluster, Server, free_address, path};
 
@@ -17,7 +17,7 @@ fn an_unreachable_advertised_address_is_named_and_is_no_outage() {
     let (mut cluster, wrong) = (Cluster::new(), free_address());
     cluster.start(0);
     cluster.start(1);
-    start(&mut cluster, 2, &["--advertise", &wrong]);
+    cluster.start_with(2, &["--advertise", &wrong]);
     // The nodes are connected through their peer lists, and would stay so until one moves.
     for nodes in [cluster.addresses[0].clone(), cluster.nodes()] {
         let finding = only(&["--nodes", &nodes], "address-unreachable");

@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 use super::{
     discovery::status_until,
     findings::{healthy, only},
-    run, start,
+    run,
 };
 use crate::{
     common::{Cluster, PATIENCE, free_address, path},
@@ -32,7 +32,7 @@ impl Secure {
         run(&["cert", "add", &certs, "--role", "read", "monitor"]);
         for node in 0..3 {
             let options = ["--tls", &format!("{certs}/n{node}"), "--metrics", &http];
-            start(&mut cluster, node, &options[..if node == 0 { 4 } else { 2 }]);
+            cluster.start_with(node, &options[..if node == 0 { 4 } else { 2 }]);
         }
         let secure = Self { cluster, reader: format!("{certs}/monitor"), certs, http };
         healthy(&secure.flags());

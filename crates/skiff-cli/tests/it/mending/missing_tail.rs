@@ -73,7 +73,7 @@ fn a_node_whose_tail_is_missing_does_not_outvote_the_intact_copy() {
     fs::write(&file, bytes).unwrap();
 
     (1..3).for_each(|node| cluster.start(node));
-    cluster.servers[1].as_mut().unwrap().hear("the tail of the log");
+    cluster.server(1).hear("the tail of the log");
     let put = skiff(&["put", "late", "value", "--nodes", &cluster.nodes(), "--timeout=1s"]);
     assert!(!put.status.success(), "{}", said(&put));
     cluster.start(0);
