@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 #![no_std]
+#![allow(clippy::disallowed_macros, reason = "the dev profile enables this crate's assertions")]
 
 extern crate alloc;
 

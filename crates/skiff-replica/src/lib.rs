@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
+#![allow(clippy::disallowed_macros, reason = "the dev profile enables this crate's assertions")]
 
 mod apply;
 mod bootstrap;
