@@ -33,8 +33,8 @@ pub fn eventually_async<A: Attempt>(
 /// # Errors
 ///
 /// Returns the value as the error if `holds` rejects it.
-pub fn such_that<T>(value: T, holds: impl FnOnce(&T) -> bool) -> Result<T, T> {
-    if holds(&value) { Ok(value) } else { Err(value) }
+pub fn such_that<T>(value: T, holds: impl FnOnce(&T) -> bool) -> Result<T, Box<T>> {
+    if holds(&value) { Ok(value) } else { Err(Box::new(value)) }
 }
 
 /// The limits of a wait. Each pause is as long as the wait so far, up to a maximum, so a short

@@ -276,13 +276,18 @@ async fn small_writes_do_not_fill_a_volume_with_padding() {
     let store = skiff::disk::DiskPersistence::new(disk.path()).segment_size(1 << 20);
     let node = skiff::Node::builder().persistence(store).command_timeout(PATIENCE).bootstrap();
     let node = node.start().await.unwrap();
-    for _ in 0..4_000 {
-        // Space that a compaction frees counts from the next measurement.
-        let write = async || match node.command("x").await {
-            Err(error) if !matches!(error, CommandError::Full { .. }) => panic!("{error}"),
-            outcome => outcome,
-        };
-        eventually_async("free space", write).await;
-    }
+    let mut written = 0;
+    // Space that a compaction frees counts from the next measurement.
+    let write_all = async || {
+        while written < 4_000 {
+            match node.command("x").await {
+                Ok(_) => written += 1,
+                Err(error @ CommandError::Full { .. }) => return Err(error),
+                Err(error) => panic!("{error}"),
+            }
+        }
+        Ok(())
+    };
+    eventually_async("free space", write_all).await;
     node.stop().await.unwrap();
 }

@@ -4,8 +4,10 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+#[cfg(feature = "tls")]
 #[path = "../../../skiff-tcp/tests/it/support/pki.rs"]
 mod pki;
+#[cfg(feature = "tls")]
 #[path = "../../../skiff-tcp/tests/it/support/relay.rs"]
 mod relay;
 
@@ -39,5 +41,6 @@ mod snapshot_lane;
 mod snapshot_pitfalls;
 mod snapshots;
 mod store_faults;
+#[cfg(feature = "tls")]
 mod tls;
 mod versions;

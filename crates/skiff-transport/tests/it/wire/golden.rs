@@ -11,11 +11,11 @@ use skiff_core::{
 };
 use skiff_transport::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
-    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
-    Refusal, Request, SessionAsk, SnapshotPiece, Standing, wire::decode,
+    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal,
+    Request, SessionAsk, SnapshotPiece, Standing, wire::decode,
 };
 
-use super::encoded;
+use super::{encoded, samples::profile};
 
 const FILE: &str = "../skiff-transport/tests/it/wire/golden.txt";
 
@@ -131,7 +131,7 @@ fn envelopes() -> Vec<(&'static str, Envelope)> {
         ("hello with what is committed", hello_with_commit()),
         ("hello with one that has moved", hello_with_moved()),
         ("progress", envelope(Body::Progress { applied: Index(7), is_reply: true })),
-        ("profile", envelope(Body::Profile(Profile { lease_promise: 150_000_000, priority: 2 }))),
+        ("profile", envelope(profile(150_000_000, 2))),
         ("request demotion", request(Ask::Demote { name: "b".into() })),
         ("request indexed command", request(Ask::IndexedCommand(Bytes::from_static(b"put")))),
         ("request query at an index", request(query(Consistency::AtLeast(Index(7))))),

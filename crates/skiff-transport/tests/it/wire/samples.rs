@@ -8,8 +8,8 @@ use skiff_core::{
 };
 use skiff_transport::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
-    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
-    Refusal, Request, SessionAsk, SnapshotPiece, Standing,
+    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal,
+    Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 pub(super) fn any_envelope() -> BoxedStrategy<Envelope> {
@@ -60,7 +60,7 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => text().prop_map(|reason| Body::OldCopy { reason }),
         1 => any::<(u64, bool)>()
             .prop_map(|(index, is_reply)| Body::Progress { applied: Index(index), is_reply }),
-        1 => any::<(u64, u32)>().prop_map(|(lease_promise, priority)| Body::Profile(Profile { lease_promise, priority })),
+        1 => any::<(u64, u32)>().prop_map(|(lease_promise, priority)| profile(lease_promise, priority)),
 1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
         1 => any_offer().prop_map(|it| Body::Offer(Box::new(it))),
         1 => any_piece().prop_map(|it| Body::Piece(Box::new(it))),
@@ -369,4 +369,10 @@ fn any_refusal() -> BoxedStrategy<Refusal> {
             position,
         })
         .boxed()
+}
+
+pub(super) fn profile(lease_promise: u64, priority: u32) -> Body {
+    let mut profile = skiff_transport::Profile::default();
+    (profile.lease_promise, profile.priority) = (lease_promise, priority);
+    Body::Profile(profile)
 }
