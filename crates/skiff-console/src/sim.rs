@@ -38,5 +38,7 @@ fn interrupted() -> Result<impl Fn() -> bool + Sync, Failure> {
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&flag))?;
     }
+    #[cfg(windows)]
+    signal_hook::flag::register(signal_hook::consts::SIGBREAK, Arc::clone(&flag))?;
     Ok(move || flag.load(Ordering::Relaxed))
 }
