@@ -44,9 +44,9 @@ fn assert_run(args: &[&str], variables: &[(&str, &str)], code: i32, summary: &st
 }
 
 #[test]
-fn the_commit_selects_the_first_slice() {
+fn the_commit_selects_the_second_slice() {
     assert_run(&[], &[], 0, "gate passed, a passed, b passed, c passed");
-    assert_run(&[], &[("COMMIT", "0000000bff")], 0, "gate passed, c passed, a passed, b passed");
+    assert_run(&[], &[("COMMIT", "0000000bff")], 0, "gate passed, a passed, c passed, b passed");
 }
 
 #[test]
