@@ -6,6 +6,7 @@ use std::{
     collections::BTreeSet,
     fs,
     sync::{Arc, Mutex},
+    time::Instant,
 };
 
 use tokio::{
@@ -59,8 +60,8 @@ impl Network {
             loop {
                 let (from, address) = listener.accept().await.unwrap();
                 let ports = (address.port(), listener.local_addr().unwrap().port());
-                let dialler =
-                    Arc::new(Dialler { ports, pids: Arc::clone(&pids), node: OnceCell::new() });
+                let (accepted, pids) = (Instant::now(), Arc::clone(&pids));
+                let dialler = Arc::new(Dialler { ports, accepted, pids, node: OnceCell::new() });
                 // A node that does not run: the connection ends, as one that is refused.
                 let Ok(to) = TcpStream::connect(&at).await else { continue };
                 // As the nodes do: or small messages would wait here for some 40 ms.
@@ -108,6 +109,7 @@ async fn carry(
 /// something is cut, and holds up no other connection.
 struct Dialler {
     ports: (u16, u16),
+    accepted: Instant,
     pids: Arc<Mutex<Vec<Option<u32>>>>,
     node: OnceCell<Option<usize>>,
 }
@@ -117,19 +119,28 @@ impl Dialler {
     async fn node(&self) -> Option<usize> {
         let find = async || {
             let ((from, to), pids) = (self.ports, self.pids.lock().unwrap().clone());
-            spawn_blocking(move || owner(from, to, &pids)).await.ok()?
+            let accepted = self.accepted;
+            spawn_blocking(move || owner(&sockets_since(accepted), from, to, &pids)).await.ok()?
         };
         *self.node.get_or_init(find).await
     }
 }
 
+/// The kernel's table of sockets, read at `time` or later. Connections share each slow read.
+fn sockets_since(time: Instant) -> Arc<str> {
+    static LATEST: Mutex<Option<(Instant, Arc<str>)>> = Mutex::new(None);
+    let mut latest = LATEST.lock().unwrap();
+    latest.take_if(|(read, _)| *read <= time);
+    let read = || (Instant::now(), fs::read_to_string("/proc/net/tcp").unwrap().into());
+    Arc::clone(&latest.get_or_insert_with(read).1)
+}
+
 /// The node whose process connected from one port of this machine to another.
-fn owner(from: u16, to: u16, pids: &[Option<u32>]) -> Option<usize> {
+fn owner(table: &str, from: u16, to: u16, pids: &[Option<u32>]) -> Option<usize> {
     let port = |address: &str| {
         let port = address.split(':').nth(1)?;
         u16::from_str_radix(port, 16).ok()
     };
-    let table = fs::read_to_string("/proc/net/tcp").unwrap();
     let inode = table.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
         let ends = (port(fields.next()?)?, port(fields.next()?)?);
