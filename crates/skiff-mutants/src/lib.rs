@@ -193,8 +193,9 @@ fn files(root: &Path, path: &Path) -> Result<BTreeSet<PathBuf>> {
     let mut found = BTreeSet::new();
     for entry in fs::read_dir(&full).with_context(|| format!("cannot list {}", full.display()))? {
         let entry = entry?;
+        let is_output = entry.file_name() == "target" || entry.file_name() == "node_modules";
         // An editor's lock file may be a dangling symbolic link.
-        if entry.file_name() != "target" && entry.path().exists() {
+        if !is_output && entry.path().exists() {
             found.extend(files(root, &path.join(entry.file_name()))?);
         }
     }
