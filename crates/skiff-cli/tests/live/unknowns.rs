@@ -50,7 +50,8 @@ struct Tally {
 }
 
 fn kill_leaders(times: u64) {
-    let mut cluster = Cluster::formed(3);
+    // Without snapshots, each restart would replay all earlier rounds.
+    let mut cluster = Cluster::formed_with(3, |_| &["--snapshot-after", "2000"]);
     let clients = cluster.clients();
     let node = cluster.run(member(&cluster.founders()));
     let (tally, mut seen) = watch::channel(Tally::default());
