@@ -40,6 +40,7 @@ impl Scenario {
         Self { name: "isolated-reader", make: isolated_reader },
         Self { name: "timers", make: timers },
         Self { name: "interrupted-demotion", make: interrupted_demotion },
+        Self { name: "deaf-candidate", make: deaf_candidate },
     ];
 
     /// Looks up a scenario by name.
@@ -157,6 +158,12 @@ fn interrupted_demotion(mut draft: Draft) -> Draft {
         Cut::Isolate(LEADER),
         LONG,
     )
+}
+
+/// Without pre-vote, a follower that stops receiving messages campaigns in ever higher terms.
+fn deaf_candidate(mut draft: Draft) -> Draft {
+    (draft.plan.knobs.pre_vote, draft.plan.ailment) = (false, Ailment::Deaf(Who::Node(2)));
+    draft
 }
 
 /// A plan under construction.
