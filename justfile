@@ -69,7 +69,8 @@ msrv:
 
 # the public Rust API against the releases
 semver:
-    .ci/run --slice semver
+    .ci/tools semver-checks
+    source .ci/env && compat/semver
 
 # a three-node cluster upgraded from each release, node by node, under checked load
 upgrade-test:
