@@ -259,7 +259,8 @@ impl<D: Disk> Inspection<D> {
                 return Err(StoreError::Lost { path: self.disk.path(""), reason });
             }
         };
-        if kept.identity.boot == 0 {
+        // Opening would create an empty log, after it has finished a pending quarantine.
+        if kept.identity.boot == 0 || kept.aside > 0 {
             return Ok(None);
         }
         let watermark = self.watermark.unwrap_or_else(|| Watermark::of(kept));
