@@ -6,6 +6,12 @@ class Network {
   constructor(faults = {}) {
     this.faults = { lost: 0, repeated: 0, delay: 0, ...faults };
     this.connections = new Map();
+    this.seed = 1;
+  }
+
+  random() {
+    this.seed = (this.seed * 48271) % 2147483647;
+    return this.seed / 2147483647;
   }
 
   // The transport of the node `from`.
@@ -21,10 +27,10 @@ class Network {
 
   carry(deliver) {
     const { lost, repeated, delay } = this.faults;
-    if (Math.random() < lost) return;
-    const times = Math.random() < repeated ? 2 : 1;
+    if (this.random() < lost) return;
+    const times = this.random() < repeated ? 2 : 1;
     for (let at = 0; at < times; at++) {
-      if (delay > 0) setTimeout(deliver, Math.random() * delay);
+      if (delay > 0) setTimeout(deliver, this.random() * delay);
       else setImmediate(deliver);
     }
   }
