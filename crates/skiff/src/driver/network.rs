@@ -4,11 +4,11 @@ mod backlog;
 mod client_queues;
 mod forwarding;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use metrics::Counter;
 use skiff_replica::{
-    Input, Instant, LinkId, Outcome, Refused, Replica, Token,
+    Index, Input, Instant, LinkId, Outcome, Refused, Replica, Token,
     core::NodeId,
     transport::{Answer, Body, Connection, Envelope, Inbox, NotSent, Signal, Transport},
 };
@@ -31,6 +31,8 @@ pub(super) trait LocalNode {
     fn sender(&self) -> (NodeId, u64);
     /// Whether a caller still waits for the forwarded request with this token.
     fn is_pending(&self, token: Token) -> bool;
+    /// From the applied index to the commit index.
+    fn apply_backlog(&self) -> Range<Index>;
 }
 
 impl LocalNode for Replica {
@@ -44,6 +46,11 @@ impl LocalNode for Replica {
 
     fn is_pending(&self, token: Token) -> bool {
         self.can_cancel(token)
+    }
+
+    fn apply_backlog(&self) -> Range<Index> {
+        let status = self.raft().map(|raft| raft.status());
+        status.map(|status| status.applied..status.committed).unwrap_or_default()
     }
 }
 
@@ -199,7 +206,7 @@ impl Network {
         let (links, backlog) = (&self.links, &self.backlog);
         let queued =
             |link| backlog.bytes_of(link) + links.get(&link).map_or(0, |one| one.queued_bytes());
-        for link in self.clients.measure(now, queued) {
+        for link in self.clients.measure(now, node.apply_backlog(), queued) {
             self.evict(link, node);
         }
     }
@@ -331,6 +338,9 @@ mod tests {
         }
         fn is_pending(&self, token: Token) -> bool {
             token == Token(1)
+        }
+        fn apply_backlog(&self) -> Range<Index> {
+            Range::default()
         }
     }
 

@@ -9,10 +9,11 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, VecDeque},
+    ops::Range,
 };
 
 use skiff_replica::{
-    Instant, LinkId, Outcome, Refused,
+    Index, Instant, LinkId, Outcome, Refused,
     transport::{Ask, Body, Envelope},
 };
 
@@ -31,7 +32,8 @@ const WAITING_MAX: usize = 4096;
 /// A client is slow once answers have been unsent for this long.
 const SLOW_AFTER: u64 = 1_000 * MILLISECOND;
 /// Reservations lapse after this long without an answer, so that requests that wait for a leader
-/// do not block others.
+/// do not block others. They last while the state machine applies the entries committed by then,
+/// or its backlog would admit ever more requests.
 const RESERVATION_LIFETIME: u64 = 250 * MILLISECOND;
 /// Interval between measurements while no request waits.
 const IDLE_INTERVAL: u64 = 50 * MILLISECOND;
@@ -61,6 +63,8 @@ struct Client {
     behind_since: Option<Instant>,
     /// The time of the last admission or answer.
     active_at: Instant,
+    /// The applied index at which the reservations lapse, once their lifetime is over.
+    lapse_index: Option<Index>,
     pace: Pace,
 }
 
@@ -202,6 +206,7 @@ impl ClientQueues {
     pub(crate) fn measure(
         &mut self,
         now: Instant,
+        apply_backlog: Range<Index>,
         unsent: impl Fn(LinkId) -> usize,
     ) -> Vec<LinkId> {
         (self.measured_at, self.may_admit) = (now, true);
@@ -209,7 +214,13 @@ impl ClientQueues {
         for (link, client) in &mut self.clients {
             self.usage.update(client, |client| {
                 client.unsent = unsent(*link);
-                if now.since(client.active_at) >= RESERVATION_LIFETIME {
+                let is_idle = now.since(client.active_at) >= RESERVATION_LIFETIME;
+                client.lapse_index =
+                    is_idle.then(|| client.lapse_index.unwrap_or(apply_backlog.end));
+                if client
+                    .lapse_index
+                    .is_some_and(|index| index <= apply_backlog.start || apply_backlog.is_empty())
+                {
                     client.in_flight = 0;
                 }
             });
@@ -283,4 +294,29 @@ impl ClientQueues {
 
 fn size_of(request: &Envelope) -> usize {
     REQUEST_OVERHEAD + request.content_len()
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_replica::{core::NodeId, transport::Request};
+
+    use super::*;
+
+    #[test]
+    fn a_reservation_lasts_while_the_state_machine_works_off_its_backlog() {
+        let mut queues = ClientQueues::new(FIRST_ESTIMATE);
+        for link in [1, 2] {
+            let request = Request { id: 1, timeout_ms: 60_000, hops: 0, ask: Ask::Time };
+            let (from, body) = (NodeId(0), Body::Request(Box::new(request)));
+            let envelope = Envelope { group: 0, from, to: from, boot: 0, body };
+            let decision = queues.received(LinkId::Accepted(link), envelope, Instant(0));
+            assert_eq!(decision.is_some(), link == 1);
+        }
+        for (round, applied, committed, admitted) in [(1, 3, 10, 0), (2, 9, 20, 0), (3, 10, 30, 1)]
+        {
+            let now = Instant(round * RESERVATION_LIFETIME);
+            queues.measure(now, Index(applied)..Index(committed), |_| 0);
+            assert_eq!(queues.admit(now).len(), admitted);
+        }
+    }
 }
