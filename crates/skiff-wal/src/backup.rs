@@ -11,8 +11,11 @@ mod staging;
 mod survivor;
 
 use std::{
-    fmt, io,
+    fmt,
+    fs::{self, File, Metadata},
+    io,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use bytes::Bytes;
@@ -27,6 +30,7 @@ pub use self::{
 };
 use crate::{
     disk::{self, Disk, DiskFile, files::FileDisk},
+    platform,
     snapshot::{
         content::Content,
         head::{self, Head},
@@ -51,11 +55,13 @@ pub struct BackupWriter<D: Disk = FileDisk> {
     /// What it is called until then.
     unfinished: String,
     is_placed: bool,
+    /// Shows other processes that the temporary file is in use.
+    lock: Option<File>,
 }
 
 impl BackupWriter {
     /// Starts a backup at `path` of the snapshot described by `info`, for the cluster named
-    /// `cluster`.
+    /// `cluster`. On Linux, removes the temporary files that killed backups to `path` have left.
     ///
     /// # Errors
     ///
@@ -65,7 +71,27 @@ impl BackupWriter {
         // Another backup may be on its way to the same place.
         let own = getrandom::u32().map_err(|error| StoreError::Other(error.to_string()))?;
         let unfinished = format!("{name}.{own:08x}{UNFINISHED}");
-        Self::begin(disk, (&name, unfinished), cluster, info)
+        remove_abandoned(&disk, &name);
+        let mut writer = Self::begin(disk, (&name, unfinished), cluster, info)?;
+        writer.lock = platform::try_lock_file(&writer.unfinished());
+        Ok(writer)
+    }
+}
+
+fn remove_abandoned(disk: &FileDisk, name: &str) {
+    let is_temporary = |other: &&String| {
+        let random = other.strip_prefix(name).and_then(|rest| rest.strip_suffix(UNFINISHED));
+        let digits = random.and_then(|random| random.strip_prefix('.')).unwrap_or_default();
+        digits.len() == 8 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+    };
+    for other in disk.list().unwrap_or_default().iter().filter(is_temporary) {
+        let path = disk.path(other);
+        // The writer of a new, empty file may not have locked it yet.
+        let is_old = |at: SystemTime| at.elapsed().is_ok_and(|age| age.as_secs() >= 60);
+        let is_started = |file: Metadata| file.len() > 0 || file.modified().is_ok_and(is_old);
+        if fs::metadata(&path).is_ok_and(is_started) && platform::try_lock_file(&path).is_some() {
+            let _left_for_the_next_backup = disk.remove(other);
+        }
     }
 }
 
@@ -96,6 +122,7 @@ impl<D: Disk> BackupWriter<D> {
             content: Content::new(file, head),
             unfinished,
             is_placed: false,
+            lock: None,
         })
     }
 

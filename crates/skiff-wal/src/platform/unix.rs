@@ -13,8 +13,8 @@ use std::{
 
 use rustix::{
     fs::{
-        AtFlags, CWD, Dir, FlockOperation, Mode, OFlags, flock, fstat, fstatvfs, openat, renameat,
-        statat, unlinkat,
+        AtFlags, CWD, Dir, FlockOperation, Mode, OFlags, flock, fstat, openat, renameat, statat,
+        unlinkat,
     },
     io::{Errno, retry_on_intr},
 };
@@ -111,8 +111,12 @@ impl Directory {
     }
 
     pub(crate) fn space(&self) -> io::Result<Space> {
-        let found = fstatvfs(&self.0)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+        #[cfg(not(target_vendor = "apple"))]
+        let (size, found) = rustix::fs::fstatvfs(&self.0).map(|it| (it.f_frsize, it))?;
+        // `fstatvfs` counts blocks in 32 bits there.
+        #[cfg(target_vendor = "apple")]
+        let (size, found) = rustix::fs::fstatfs(&self.0).map(|it| (u64::from(it.f_bsize), it))?;
+        let bytes = |blocks: u64| blocks.saturating_mul(size);
         Ok(Space { free: bytes(found.f_bavail), total: bytes(found.f_blocks) })
     }
 }
@@ -142,6 +146,15 @@ impl Drop for Lock {
 
 pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {
     open_at(CWD, path, flags(access))
+}
+
+/// Opens and locks a file. `None` if that fails for any reason, such as another holder.
+pub(crate) fn try_lock_file(path: &Path) -> Option<File> {
+    let file = open_at(CWD, path, OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK).ok()?;
+    // On SMB a lock is mandatory, and would block the writes through other descriptors.
+    let kind = i128::from(rustix::fs::fstatfs(&file).ok()?.f_type) & 0xffff_ffff;
+    let is_advisory = cfg!(target_os = "linux") && ![0xff53_4d42, 0xfe53_4d42].contains(&kind);
+    (is_advisory && flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok()).then_some(file)
 }
 
 pub(crate) fn read_at(file: &File, into: &mut [u8], at: u64) -> io::Result<usize> {

@@ -111,6 +111,11 @@ pub(crate) fn open_file(path: &Path, access: Access) -> io::Result<File> {
     File::options().read(true).write(writes).create(creates).truncate(creates).open(path)
 }
 
+/// Always `None`: a lock would block the writes through other handles.
+pub(crate) const fn try_lock_file(_: &Path) -> Option<File> {
+    None
+}
+
 pub(crate) fn read_at(file: &File, into: &mut [u8], at: u64) -> io::Result<usize> {
     file.seek_read(into, at)
 }
