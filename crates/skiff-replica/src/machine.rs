@@ -59,6 +59,11 @@ pub trait StateMachine: Send + Sync + 'static {
     /// types guarantee a round trip for every value.
     const VERIFY_RESPONSES: bool = true;
 
+    /// Whether the holder of a client certificate may send commands. Set it to `false` if a front
+    /// end on each node decides which commands its clients may cause. It applies to the TLS of the
+    /// default transport.
+    const CLIENT_COMMANDS: bool = true;
+
     /// Migrates a serde state restored from a snapshot of the older version `from`. A type that
     /// implements [`Snapshots`] itself receives the version in [`Snapshots::restore`] instead.
     ///

@@ -11,6 +11,7 @@ use std::{
 
 use skiff_transport::Inbox;
 use tokio::{
+    net::lookup_host,
     sync::oneshot,
     time::{sleep, timeout},
 };
@@ -25,9 +26,11 @@ use crate::{
     transport::Shared,
 };
 
-/// How long a name may take to be resolved. The system's own lookup cannot be cancelled and holds a
-/// thread, so it is not restarted often.
-const RESOLVE: Duration = Duration::from_secs(5);
+/// A lookup that takes longer is reported, but its result is still used.
+const SLOW_LOOKUP: Duration = Duration::from_secs(2);
+/// The system's resolver tries up to three servers twice, for five seconds each. Its lookup cannot
+/// be cancelled and holds a thread.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The least time after which a client opens two more sockets, in plaintext and with TLS.
 const FALLBACK_DELAY: Duration = Duration::from_millis(50);
@@ -98,7 +101,7 @@ async fn connect(state: &State) -> io::Result<Arc<Link>> {
     // A client has no heartbeats to protect, and one socket passes through a load balancer.
     let flags = Flags { single: !state.shared.is_node(), renewal: false };
     let dialler = Dialler { shared: &state.shared, id: u128::from_ne_bytes(id), flags };
-    Ok(Link::new(dialler.id, dialler.dial(&state.peer).await?))
+    Ok(Link::new(dialler.id, dialler.dial(state).await?))
 }
 
 /// Replaces the link's sockets whenever either side has new credentials. The old sockets stay in
@@ -109,7 +112,7 @@ async fn renew_on_request(state: &State, link: &Link) -> Infallible {
     let mut backoff = Backoff::new(RENEWAL_BACKOFF);
     loop {
         link.renewal_requested().await;
-        match dialler.dial(&state.peer).await.and_then(|sockets| link.renew(sockets, true)) {
+        match dialler.dial(state).await.and_then(|sockets| link.renew(sockets, true)) {
             Ok(()) => {
                 count(&state.shared.tally.renewed);
                 state.set_error(None);
@@ -123,6 +126,20 @@ async fn renew_on_request(state: &State, link: &Link) -> Infallible {
     }
 }
 
+async fn resolve(state: &State) -> io::Result<impl Iterator<Item = SocketAddr>> {
+    let mut lookup = pin!(timeout(LOOKUP_TIMEOUT, lookup_host(state.peer.clone())));
+    let found = match timeout(SLOW_LOOKUP, &mut lookup).await {
+        Ok(found) => found,
+        Err(_) => {
+            let reason = "the DNS lookup is slow; check the name servers of this host";
+            report(state, &io::Error::other(reason), "cannot connect yet");
+            lookup.await
+        }
+    };
+    let found = found.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    found.map_err(|error| io::Error::new(error.kind(), format!("the DNS lookup failed: {error}")))
+}
+
 struct Dialler<'a> {
     shared: &'a Shared,
     id: u128,
@@ -131,11 +148,8 @@ struct Dialler<'a> {
 
 impl Dialler<'_> {
     /// Tries each address that the name stands for now.
-    async fn dial(&self, peer: &str) -> io::Result<Vec<Arc<Socket>>> {
-        let addresses = match timeout(RESOLVE, tokio::net::lookup_host(peer)).await {
-            Ok(addresses) => addresses?,
-            Err(_) => return Err(io::Error::new(io::ErrorKind::TimedOut, "host lookup timed out")),
-        };
+    async fn dial(&self, state: &State) -> io::Result<Vec<Arc<Socket>>> {
+        let addresses = resolve(state).await?;
         let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no addresses");
         for address in addresses {
             match self.dial_one(address).await {

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use skiff_transport::{
-    Answer, Body, Envelope, Hello, Inbox, Refusal, Request, Signal, Standing, wire::WireError,
+    Answer, Ask, Body, Envelope, Hello, Inbox, Refusal, Request, Signal, Standing, wire::WireError,
 };
 
 use crate::{
@@ -66,6 +66,12 @@ impl Inbound {
         sent.and_then(Result::ok).ok_or(Ended::Stalled)
     }
 
+    fn is_forbidden_command(&self, ask: &Ask, socket: &Socket) -> bool {
+        !self.state.shared.settings.client_commands
+            && matches!(ask, Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_))
+            && socket.proof().is_some_and(|proof| proof.is_client())
+    }
+
     fn audit(&self, request: &Request, socket: &Socket) {
         let is_reading = || self.is_reading_backup.swap(true, Ordering::Relaxed);
         if let Some(request) = audit::describe(request, is_reading) {
@@ -101,6 +107,11 @@ impl Receiver for Inbound {
         }
         let has_tls = self.state.shared.tls.is_some();
         match &envelope.body {
+            Body::Request(request) if self.is_forbidden_command(&request.ask, socket) => {
+                let reason = "permission denied: this cluster takes commands only from its nodes; \
+                              use its front end, such as the etcd port";
+                return self.deny(&envelope, reason.to_owned());
+            }
             Body::Hello(hello) => {
                 if hello.standing == Standing::Client {
                     self.require_client_place()?;

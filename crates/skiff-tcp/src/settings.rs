@@ -18,6 +18,7 @@ pub(crate) struct Settings {
     pub(crate) idle_timeout: Duration,
     pub(crate) backoff: (Duration, Duration),
     pub(crate) tls: Option<Tls>,
+    pub(crate) client_commands: bool,
     pub(crate) insecure: bool,
     pub(crate) advertise: Option<String>,
 }
@@ -34,6 +35,7 @@ impl Default for Settings {
             idle_timeout: Duration::from_secs(2),
             backoff: (Duration::from_millis(20), Duration::from_millis(250)),
             tls: None,
+            client_commands: true,
             insecure: false,
             advertise: None,
         }
@@ -115,6 +117,12 @@ impl TcpBuilder {
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.settings.tls = Some(tls);
+        self
+    }
+
+    /// Sets whether the holder of a client certificate may send commands. Default: `true`.
+    pub const fn client_commands(mut self, allowed: bool) -> Self {
+        self.settings.client_commands = allowed;
         self
     }
 

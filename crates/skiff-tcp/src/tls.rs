@@ -1,5 +1,6 @@
 //! Mutual TLS: identities, roles and reloadable credentials. `docs/tls.md` is the guide.
 
+mod algorithms;
 mod authorize;
 mod budget;
 mod certificate;
@@ -11,6 +12,7 @@ mod identity;
 mod pem;
 mod session;
 mod supervisor;
+mod trust;
 
 use std::{
     fmt,
@@ -24,10 +26,12 @@ use tokio::sync::watch;
 use self::credentials::Credentials;
 pub(crate) use self::{certificate::Proof, endpoint::Endpoint, session::Session};
 pub use self::{
+    certificate::explain_unsupported,
     der::Der,
     error::TlsError,
     identity::{Identity, IdentityError, PEER_DNS_NAME, Role},
     pem::{Mode, Pem},
+    trust::Trust,
 };
 
 /// The TLS credentials of a node or client: its certificate and key, and the CAs that it trusts.
@@ -185,9 +189,10 @@ impl Tls {
             return Err(TlsError::IdentityChanged { old, new });
         }
         let (identity, TlsStatus { mode, certificate, .. }) = (self.identity(), &new.status);
+        let expires = certificate::date(new.status.first_to_expire().not_after);
         tracing::info!(
             target: crate::audit::TARGET, %identity, mode, issuer = certificate.issuer,
-            expires = certificate::date(certificate.not_after), "TLS credentials reloaded"
+            expires, "TLS credentials reloaded"
         );
         self.0.current.send_replace(Arc::new(new));
         Ok(true)

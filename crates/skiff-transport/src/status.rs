@@ -19,6 +19,21 @@ pub struct TlsStatus {
     pub reload_error: Option<String>,
     /// The open connections, members first. Equal entries are merged, and at most 64 are listed.
     pub links: Vec<LinkStatus>,
+    /// The CAs on the path from the node's certificate to its root, in that order.
+    pub issuers: Vec<CertificateStatus>,
+    /// The listed authorities that are not trusted, because they or their issuers are revoked.
+    pub revoked_authorities: Vec<CertificateStatus>,
+}
+
+impl TlsStatus {
+    /// The certificate that limits the node's validity: its own, or one of its
+    /// [issuers](Self::issuers).
+    #[must_use]
+    pub fn first_to_expire(&self) -> &CertificateStatus {
+        let earliest = self.issuers.iter().min_by_key(|issuer| issuer.not_after);
+        let issuer = earliest.filter(|issuer| issuer.not_after < self.certificate.not_after);
+        issuer.unwrap_or(&self.certificate)
+    }
 }
 
 /// A summary of a certificate.

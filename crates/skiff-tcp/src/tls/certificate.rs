@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, UNIX_EPOCH},
 };
@@ -15,7 +15,10 @@ use rustls::{
 use skiff_transport::{CertificateStatus, Envelope};
 use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
-use super::{Identity, Mode, PEER_DNS_NAME, Role, authorize::authorize, credentials::Credentials};
+use super::{
+    Identity, Mode, PEER_DNS_NAME, Role, algorithms::unsupported_signature, authorize::authorize,
+    credentials::Credentials,
+};
 use crate::inbound::Verdict;
 
 pub(super) type Chain = Arc<[CertificateDer<'static>]>;
@@ -35,6 +38,8 @@ pub(crate) struct Proof {
     verified_at: UnixTime,
     /// The generation of the credentials that last verified the chain.
     generation: AtomicU64,
+    /// How many trusted CAs had expired when the chain was last checked against them.
+    expired_cas: AtomicUsize,
 }
 
 impl Proof {
@@ -58,13 +63,15 @@ impl Proof {
                 "the remote certificate {identity} is a client's and cannot serve"
             ));
         }
-        let others = chain.iter().filter_map(|der| summarize(der).ok());
+        let others = chain.iter().filter_map(|der| Some(summarize(&parse(der).ok()?)));
         let (starts, expires) = others.fold((i64::MIN, i64::MAX), |(starts, expires), one| {
             (starts.max(one.not_before), expires.min(one.not_after))
         });
         // The chain may have become valid only during the handshake.
         let starts = Duration::from_secs(starts.try_into().unwrap_or(0));
         let verified_at = began.max(UnixTime::since_unix_epoch(starts).min(UnixTime::now()));
+        let trusted = own.trust.check(chain, is_server, verified_at);
+        trusted.map_err(|reason| format!("the remote certificate {reason}"))?;
         Ok(Self {
             identity,
             summary,
@@ -74,6 +81,7 @@ impl Proof {
             is_server,
             verified_at,
             generation: AtomicU64::new(own.generation),
+            expired_cas: AtomicUsize::new(own.trust.expired_count(seconds(verified_at))),
         })
     }
 
@@ -106,9 +114,15 @@ impl Proof {
         if self.is_client() && self.expires < now {
             return Err(format!("the certificate {uri} expired at {}", date(self.expires)));
         }
+        let expired = own.trust.expired_count(now);
+        if self.is_client() && self.expired_cas.load(Ordering::Relaxed) != expired {
+            let trusted = own.trust.check(&self.chain, false, UnixTime::now());
+            trusted.map_err(|reason| format!("the certificate {uri} {reason}"))?;
+            self.expired_cas.store(expired, Ordering::Relaxed);
+        }
         if self.needs_verification(own) {
             own.verify(&self.chain, self.is_server, self.verified_at)
-                .map_err(|error| format!("the certificate {uri} {}", rejection(&error)))?;
+                .map_err(|reason| format!("the certificate {uri} {reason}"))?;
             self.generation.store(own.generation, Ordering::Relaxed);
         }
         Ok(())
@@ -124,25 +138,28 @@ pub(super) fn describe_holder(
         format!("it is not an X.509 version 3 certificate with extensions ({error})")
     })?;
     let uris: Vec<&str> = parsed.valid_uri_names().collect();
+    let details = parse(der)?;
     let [uri] = uris[..] else {
+        if details.is_ca() {
+            return Err("it begins with a CA's certificate; the holder's must come first".into());
+        }
         return Err(format!(
             "it has {} URI names, and needs exactly one: skiff://CLUSTER/ROLE/NAME",
             uris.len()
         ));
     };
     let identity = uri.parse::<Identity>().map_err(|error| error.to_string())?;
-    let mut summary = summarize(der)?;
+    let mut summary = summarize(&details);
     summary.subject = identity.to_string();
     Ok((identity, summary))
 }
 
-pub(super) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
+pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
     let parsed = X509Certificate::from_der(der).map(|(_, parsed)| parsed);
     parsed.map_err(|error| format!("a certificate is malformed ({error})"))
 }
 
-pub(super) fn summarize(der: &CertificateDer<'_>) -> Result<CertificateStatus, String> {
-    let parsed = parse(der)?;
+pub(super) fn summarize(parsed: &X509Certificate<'_>) -> CertificateStatus {
     let printable = |name: String| name.replace(char::is_control, "\u{fffd}");
     let mut summary = CertificateStatus::default();
     summary.subject = printable(parsed.subject().to_string());
@@ -150,7 +167,7 @@ pub(super) fn summarize(der: &CertificateDer<'_>) -> Result<CertificateStatus, S
     summary.serial = parsed.serial.to_str_radix(16);
     summary.not_before = parsed.validity().not_before.timestamp();
     summary.not_after = parsed.validity().not_after.timestamp();
-    Ok(summary)
+    summary
 }
 
 /// The current time in seconds since the Unix epoch.
@@ -158,7 +175,7 @@ pub(super) fn now() -> i64 {
     seconds(UnixTime::now())
 }
 
-fn seconds(time: UnixTime) -> i64 {
+pub(super) fn seconds(time: UnixTime) -> i64 {
     time.as_secs().try_into().unwrap_or(i64::MAX)
 }
 
@@ -175,7 +192,8 @@ pub(super) fn rejection(error: &Error) -> String {
     let Error::InvalidCertificate(error) = error else { return format!("is unusable: {error}") };
     match error {
         E::ExpiredContext { not_after, .. } => {
-            format!("expired at {}; renew it with `skiff cert renew`", date(seconds(*not_after)))
+            let at = date(seconds(*not_after));
+            format!("or one of its issuers expired at {at}; `skiff cert show TLS_DIR` tells which")
         }
         E::NotValidYetContext { not_before, time } => format!(
             "is not valid before {}, and the local clock shows {}",
@@ -198,6 +216,39 @@ pub(super) fn rejection(error: &Error) -> String {
             "lacks an extended key usage: a client needs clientAuth, a node also serverAuth"
                 .to_owned()
         }
-        other => format!("is unusable: {other}"),
+        other => unsupported(other).unwrap_or_else(|| format!("is unusable: {other}")),
     }
+}
+
+/// Completes the sentence "the certificate ...", if a rustls error has no readable message of its
+/// own and is due to an unsupported algorithm, version or use of a certificate.
+#[must_use]
+pub fn explain_unsupported(error: &(dyn std::error::Error + 'static)) -> Option<String> {
+    let Error::InvalidCertificate(error) = error.downcast_ref()? else { return None };
+    unsupported(error)
+}
+
+fn unsupported(error: &CertificateError) -> Option<String> {
+    use CertificateError as E;
+    Some(match error {
+        E::UnsupportedSignatureAlgorithmContext { signature_algorithm_id, .. } => {
+            unsupported_signature(signature_algorithm_id, &[])
+        }
+        E::UnsupportedSignatureAlgorithmForPublicKeyContext {
+            signature_algorithm_id,
+            public_key_algorithm_id,
+        } => unsupported_signature(signature_algorithm_id, public_key_algorithm_id),
+        E::Other(other) => match other.0.downcast_ref()? {
+            webpki::Error::CaUsedAsEndEntity => {
+                "is a CA's (`CA:TRUE`), which cannot identify a holder; have a CA issue one with \
+                 `CA:FALSE`"
+            }
+            webpki::Error::UnsupportedCertVersion => {
+                "is not X.509 version 3; issue it again with an extension, such as `CA:FALSE`"
+            }
+            _ => return None,
+        }
+        .to_owned(),
+        _ => return None,
+    })
 }

@@ -3,7 +3,7 @@
 use std::{fmt, path::Path, sync::Arc};
 
 use rustls::{
-    ClientConfig, Error, RootCertStore, ServerConfig,
+    ClientConfig, RootCertStore, ServerConfig,
     client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier},
     pki_types::{
         CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime,
@@ -13,13 +13,14 @@ use rustls::{
     version::TLS13,
 };
 use skiff_transport::TlsStatus;
-use x509_parser::{prelude::FromDer, revocation_list::CertificateRevocationList};
 
 use super::{
-    Der, Identity, PEER_DNS_NAME, Pem, Role, TlsError,
-    certificate::{self, Chain},
+    Der, Identity, PEER_DNS_NAME, Pem, Role, TlsError, Trust,
+    algorithms::{load_key, provider},
+    certificate::{self, Chain, date, rejection},
     der::to_vecs,
     pem::{CA, CERT, CRL, KEY, sections},
+    trust::{expired_issuer, has_signed_list, parse_lists},
 };
 
 pub(super) struct Credentials {
@@ -30,34 +31,29 @@ pub(super) struct Credentials {
     pub(super) identity: Identity,
     pub(super) chain: Chain,
     pub(super) status: TlsStatus,
+    pub(super) trust: Trust,
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
     clients: Arc<dyn ClientCertVerifier>,
     servers: Arc<WebPkiServerVerifier>,
 }
 
-/// The file at fault, and the reason.
-type Invalid = (&'static str, String);
-
-fn invalid<E: ToString>(file: &'static str) -> impl Fn(E) -> Invalid {
-    move |reason| (file, reason.to_string())
+fn invalid<E: ToString>(file: &'static str) -> impl Fn(E) -> TlsError {
+    move |reason| TlsError::invalid(file, reason)
 }
 
 impl Credentials {
     pub(super) fn load(pem: Pem, dir: Option<&Path>, generation: u64) -> Result<Self, TlsError> {
-        Self::build(pem, generation).map_err(|(file, reason)| TlsError::Invalid {
-            path: dir.map_or_else(|| file.into(), |dir| dir.join(file)),
-            reason,
+        Self::build(pem, generation).map_err(|mut error| {
+            if let (TlsError::Invalid { path, .. }, Some(dir)) = (&mut error, dir) {
+                *path = dir.join(&path);
+            }
+            error
         })
     }
 
-    fn build(pem: Pem, generation: u64) -> Result<Self, Invalid> {
-        // rustls's process-wide default provider panics in a program that links two.
-        #[allow(
-            deprecated,
-            reason = "ring lacks post-quantum key exchange, but builds without CMake"
-        )]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+    fn build(pem: Pem, generation: u64) -> Result<Self, TlsError> {
+        let provider = Arc::new(provider());
         let authorities: Vec<CertificateDer<'_>> =
             sections(&pem.ca, "certificate").map_err(invalid(CA))?;
         let chain: Vec<CertificateDer<'_>> =
@@ -76,21 +72,21 @@ impl Credentials {
         };
 
         let (identity, own) = certificate::describe_holder(&chain).map_err(invalid(CERT))?;
-        let key = CertifiedKey::from_der(chain.clone(), key, &provider).map_err(|error| {
-            let reason = match error {
-                Error::InconsistentKeys(_) => "the key does not belong to the certificate in tls.crt",
-                _ => "the key is malformed, or not ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits",
-            };
-            (KEY, reason.to_owned())
-        })?;
+        let key = CertifiedKey::new(chain.clone(), load_key(&key).map_err(invalid(KEY))?);
+        let mismatch = "the key does not belong to the certificate in tls.crt";
+        key.keys_match().map_err(|_| TlsError::invalid(KEY, mismatch))?;
         let key = Arc::new(SingleCertAndKey::from(key));
 
+        let trust = Trust::new(&der)?;
         let (mut roots, mut status) = (RootCertStore::empty(), TlsStatus::default());
-        for authority in &authorities {
-            status.authorities.push(certificate::summarize(authority).map_err(invalid(CA))?);
-            roots.add(authority.clone()).map_err(invalid(CA))?;
+        for anchor in trust.anchors() {
+            let parsed = certificate::parse(anchor).map_err(invalid(CA))?;
+            status.authorities.push(certificate::summarize(&parsed));
+            roots.add(anchor.into()).map_err(invalid(CA))?;
         }
-        status.revoked = count_revoked(&crls, &authorities).map_err(invalid(CRL))?;
+        status.revoked = count_revoked(&der.crls, &trust).map_err(invalid(CRL))?;
+        status.revoked_authorities.clone_from(&trust.revoked);
+        status.issuers = der.path().into_iter().skip(1).collect();
         (status.mode, status.certificate) = (pem.mode.to_string(), own);
 
         let roots = Arc::new(roots);
@@ -123,38 +119,55 @@ impl Credentials {
             identity,
             chain,
             status,
+            trust,
             client,
             server,
             clients,
             servers,
         };
-        new.verify_own().map_err(|error| {
-            (CERT, format!("the certificate {} {}", new.identity, certificate::rejection(&error)))
-        })?;
+        new.verify_own()?;
         Ok(new)
     }
 
-    fn verify_own(&self) -> Result<(), Error> {
-        self.verify(&self.chain, false, UnixTime::now())?;
-        match self.identity.role {
-            Role::Peer => self.verify(&self.chain, true, UnixTime::now()),
-            _ => Ok(()),
+    fn verify_own(&self) -> Result<(), TlsError> {
+        let (at, own) = (UnixTime::now(), &self.status.certificate);
+        let verified =
+            self.verify(&self.chain, false, at).and_then(|()| match self.identity.role {
+                Role::Peer => self.verify(&self.chain, true, at),
+                _ => Ok(()),
+            });
+        let Err(mut reason) = verified else { return Ok(()) };
+        let (now, first) = (certificate::seconds(at), self.status.first_to_expire());
+        if own.not_after < now {
+            reason =
+                format!("expired at {}; renew it with `skiff cert renew`", date(own.not_after));
+        } else if first.not_after < now {
+            reason = expired_issuer(first);
         }
+        let is_early = self.status.issuers.iter().chain([own]).any(|one| now < one.not_before);
+        Err(TlsError::Invalid {
+            path: CERT.into(),
+            reason: format!("the certificate {} {reason}", self.identity),
+            depends_on_clock: is_early || first.not_after < now,
+        })
     }
 
-    /// Verifies a server's or a client's chain as a handshake at time `at` would.
+    /// Verifies a server's or a client's chain as a handshake at time `at` would. The error
+    /// completes the sentence "the certificate ...".
     pub(super) fn verify(
         &self,
         chain: &[CertificateDer<'_>],
         is_server: bool,
         at: UnixTime,
-    ) -> Result<(), Error> {
-        let (leaf, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        if is_server {
+    ) -> Result<(), String> {
+        let (leaf, intermediates) = chain.split_first().ok_or("is missing")?;
+        let verified = if is_server {
             self.servers.verify_server_cert(leaf, intermediates, &peer_name(), &[], at).map(drop)
         } else {
             self.clients.verify_client_cert(leaf, intermediates, at).map(drop)
-        }
+        };
+        verified.map_err(|error| rejection(&error))?;
+        self.trust.check(chain, is_server, at)
     }
 }
 
@@ -170,26 +183,20 @@ pub(super) fn peer_name() -> ServerName<'static> {
 
 /// Counts the revoked certificates. Unless there is no list at all, each CA needs exactly one: the
 /// verifier rejects every certificate of a CA without a list, and consults only the first of two.
-fn count_revoked(
-    crls: &[CertificateRevocationListDer<'_>],
-    authorities: &[CertificateDer<'_>],
-) -> Result<usize, String> {
-    let mut lists: Vec<CertificateRevocationList<'_>> = Vec::new();
-    for crl in crls {
-        let (_, list) = CertificateRevocationList::from_der(crl)
-            .map_err(|error| format!("a revocation list is malformed ({error})"))?;
-        if lists.iter().any(|other| other.issuer().as_raw() == list.issuer().as_raw()) {
+fn count_revoked(crls: &[Vec<u8>], trust: &Trust) -> Result<usize, String> {
+    let lists = parse_lists(crls)?;
+    for (at, list) in lists.iter().enumerate() {
+        if lists[..at].iter().any(|other| other.issuer().as_raw() == list.issuer().as_raw()) {
             let issuer = list.issuer().to_string();
             return Err(format!(
                 "it has two lists from {issuer:?}; keep only the newer one, and give each CA its \
                  own name"
             ));
         }
-        lists.push(list);
     }
-    for authority in authorities.iter().filter(|_| !crls.is_empty()) {
+    for authority in trust.anchors().filter(|_| !crls.is_empty()) {
         let authority = certificate::parse(authority)?;
-        if !lists.iter().any(|list| list.issuer().as_raw() == authority.subject().as_raw()) {
+        if !lists.iter().any(|list| has_signed_list(&authority, list)) {
             let name = authority.subject().to_string();
             return Err(format!(
                 "it has no list from the trusted CA {name:?}; copy the current ca/crl.pem of `skiff cert`, or add an empty list"

@@ -8,6 +8,7 @@ use rustls::pki_types::{
 
 use super::{
     TlsError,
+    algorithms::load_key,
     pem::{read_file, sections},
 };
 
@@ -31,11 +32,12 @@ impl Der {
     ///
     /// # Errors
     ///
-    /// If a file is missing or malformed. The contents are not verified.
+    /// If a file is missing or malformed, or the key is unsupported. The chain is not verified.
     pub fn read_certificate(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
         let chain = to_vecs(&read::<CertificateDer<'_>>(certificate, "certificate")?);
-        let key = read::<PrivateKeyDer<'_>>(key, "private key")?.swap_remove(0);
-        Ok(Self { chain, key: key.secret_der().to_vec(), ..Self::default() })
+        let parsed = read::<PrivateKeyDer<'_>>(key, "private key")?.swap_remove(0);
+        load_key(&parsed).map_err(|reason| TlsError::invalid(key, reason))?;
+        Ok(Self { chain, key: parsed.secret_der().to_vec(), ..Self::default() })
     }
 
     /// Reads [`authorities`](Self::authorities) from a PEM file. Blocks on file I/O.
@@ -73,5 +75,5 @@ pub(super) fn to_vecs(items: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
 fn read<T: PemObject>(path: &Path, kind: &str) -> Result<Vec<T>, TlsError> {
     let missing = || TlsError::Read { path: path.to_owned(), reason: "the file is missing".into() };
     sections(&read_file(path)?.ok_or_else(missing)?, kind)
-        .map_err(|reason| TlsError::Invalid { path: path.to_owned(), reason })
+        .map_err(|reason| TlsError::invalid(path, reason))
 }

@@ -25,6 +25,8 @@ pub enum TlsError {
         path: PathBuf,
         /// The cause and the remedy.
         reason: String,
+        /// Whether the certificate is outside its validity period, which a wrong clock can cause.
+        depends_on_clock: bool,
     },
     /// A new certificate has another identity.
     #[error(
@@ -54,4 +56,10 @@ pub enum TlsError {
         /// The directory.
         dir: PathBuf,
     },
+}
+
+impl TlsError {
+    pub(super) fn invalid(path: impl Into<PathBuf>, reason: impl ToString) -> Self {
+        Self::Invalid { path: path.into(), reason: reason.to_string(), depends_on_clock: false }
+    }
 }

@@ -3,6 +3,7 @@
 use std::{
     fmt, fs,
     io::{self, Read},
+    mem,
     path::Path,
     str::FromStr,
 };
@@ -55,7 +56,7 @@ impl FromStr for Mode {
     type Err = TlsError;
 
     fn from_str(text: &str) -> Result<Self, TlsError> {
-        parse_mode(text).map_err(|reason| TlsError::Invalid { path: MODE.into(), reason })
+        parse_mode(text).map_err(|reason| TlsError::invalid(MODE, reason))
     }
 }
 
@@ -118,7 +119,7 @@ impl Pem {
         pem.crl = read_file(&dir.join(CRL))?;
         if let Some(bytes) = read_file(&dir.join(MODE))? {
             pem.mode = parse_mode(&decode(&bytes))
-                .map_err(|reason| TlsError::Invalid { path: dir.join(MODE), reason })?;
+                .map_err(|reason| TlsError::invalid(dir.join(MODE), reason))?;
         }
         Ok(pem)
     }
@@ -172,10 +173,16 @@ fn decode(bytes: &[u8]) -> String {
 /// quote their input, which may be a key, and are therefore not passed on.
 pub(super) fn sections<T: PemObject>(bytes: &[u8], kind: &str) -> Result<Vec<T>, String> {
     // Files that were concatenated without a final newline have two markers on one line.
-    let text = decode(bytes).replace("----------BEGIN", "-----\n-----BEGIN");
-    let text: String = text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect();
+    let decoded = decode(bytes).replace("----------BEGIN", "-----\r-----BEGIN");
+    let text: String = decoded.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect();
     if text.contains("ENCRYPTED PRIVATE KEY-----") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err("the key is encrypted; decrypt it with `openssl pkey`".to_owned());
+    }
+    check_markers(&decoded)?;
+    let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    if is_utf16 && bytes.windows(10).any(|window| window == b"-----BEGIN") {
+        let line = decoded.split('\n').count();
+        return Err(format!("line {line} is not UTF-16 like the rest; save the file as UTF-8"));
     }
     match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(found) if found.is_empty() => {
@@ -187,4 +194,37 @@ pub(super) fn sections<T: PemObject>(bytes: &[u8], kind: &str) -> Result<Vec<T>,
         }
         Err(_) => Err("a PEM section is malformed; copy the file again".to_owned()),
     }
+}
+
+/// Refuses a section that the parser would skip as a comment.
+fn check_markers(text: &str) -> Result<(), String> {
+    let lines = (1..).zip(text.split('\n'));
+    let lines = lines.flat_map(|(number, line)| line.split('\r').map(move |part| (number, part)));
+    let mut is_open = false;
+    for (number, line) in lines.map(|(number, line)| (number, line.trim())) {
+        let label = |marker| line.strip_prefix(marker)?.strip_suffix("-----");
+        let visible = line.replace('\0', "");
+        let resembles_marker = ["--BEGIN ", "--END "].iter().any(|part| visible.contains(part));
+        let problem = match (label("-----BEGIN "), label("-----END ")) {
+            (Some("TRUSTED CERTIFICATE" | "X509 CERTIFICATE" | "PKCS7"), _) => {
+                "begins an unsupported kind of section; convert it to a plain `CERTIFICATE`"
+            }
+            (Some(_), _) if mem::replace(&mut is_open, true) => {
+                "begins a section before the previous one has ended; copy that one again"
+            }
+            (_, Some(_)) if !mem::take(&mut is_open) => {
+                "ends a section that has no `-----BEGIN` line; copy that section again"
+            }
+            (None, None) if resembles_marker && line.contains('\0') => {
+                "is UTF-16 in a file that is not; save the file as UTF-8"
+            }
+            (None, None) if resembles_marker && !line.starts_with('#') => {
+                "is a malformed marker; `-----BEGIN` and `-----END` need five dashes on each side, \
+                 and a line of their own"
+            }
+            _ => continue,
+        };
+        return Err(format!("line {number} {problem}"));
+    }
+    Ok(())
 }

@@ -46,7 +46,7 @@ impl Session {
         own: &Credentials,
         turns: Option<&Semaphore>,
     ) -> io::Result<Self> {
-        let (began, own_expiry) = (UnixTime::now(), own.status.certificate.not_after);
+        let (began, own_expiry) = (UnixTime::now(), own.status.first_to_expire().not_after);
         let mut state = State { connection, unconfirmed: 0, sent_bytes: 0 };
         loop {
             state.flush_all(stream).await?;

@@ -1,8 +1,13 @@
 //! Reloads the credentials, and applies them to the open connections.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
-use skiff_transport::{CertificateStatus, LinkStatus, Standing};
+use skiff_transport::{CertificateStatus, LinkStatus, Standing, TlsStatus};
 use tokio::{
     task::{spawn_blocking, yield_now},
     time::{Instant, sleep, timeout},
@@ -142,8 +147,9 @@ fn summarize(links: BTreeMap<LinkStatus, usize>) -> Vec<LinkStatus> {
 
 /// Returns whether there was anything to warn of.
 fn warn_of_expiry(own: &Credentials) -> bool {
-    let all = own.status.authorities.iter().chain([&own.status.certificate]);
-    let expiring: Vec<_> = all.filter(|one| one.is_expiring(certificate::now())).collect();
+    let TlsStatus { authorities, issuers, certificate, .. } = &own.status;
+    let all = authorities.iter().chain(issuers).chain([certificate]);
+    let expiring: BTreeSet<_> = all.filter(|one| one.is_expiring(certificate::now())).collect();
     for CertificateStatus { subject, not_after, .. } in &expiring {
         tracing::warn!(
             certificate = subject,

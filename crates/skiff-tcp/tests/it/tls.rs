@@ -1,5 +1,6 @@
 //! Mutual TLS over real sockets.
 
+mod chains;
 mod conformance;
 mod files;
 mod refusals;

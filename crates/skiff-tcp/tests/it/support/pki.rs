@@ -15,6 +15,7 @@ use time::{Duration, OffsetDateTime};
 pub(crate) struct Ca {
     pub(crate) pem: String,
     issuer: Issuer<'static, KeyPair>,
+    serial: u64,
 }
 
 #[derive(Clone)]
@@ -26,11 +27,29 @@ pub(crate) struct Holder {
 
 impl Ca {
     pub(crate) fn new(name: &str) -> Self {
+        Self::below(None, name, 24 * 3600)
+    }
+
+    /// An intermediate CA, or a root without a `parent`.
+    pub(crate) fn below(parent: Option<&Self>, name: &str, seconds_left: i64) -> Self {
         let (mut params, key) = (CertificateParams::default(), new_key());
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        Self { pem: params.self_signed(&key).unwrap().pem(), issuer: Issuer::new(params, key) }
+        params.not_before = OffsetDateTime::now_utc() - Duration::hours(1);
+        params.not_after = OffsetDateTime::now_utc() + Duration::seconds(seconds_left);
+        let serial = getrandom::u64().unwrap();
+        params.serial_number = Some(serial.into());
+        let signed = match parent {
+            Some(parent) => params.signed_by(&key, &parent.issuer),
+            None => params.self_signed(&key),
+        };
+        Self { pem: signed.unwrap().pem(), issuer: Issuer::new(params, key), serial }
+    }
+
+    /// The CA's own certificate, for its parent's list.
+    pub(crate) fn holder(&self) -> Holder {
+        Holder { cert: self.pem.clone(), key: String::new(), serial: self.serial }
     }
 
     /// Issues a certificate of cluster `orders`. `path` is `ROLE/NAME`.

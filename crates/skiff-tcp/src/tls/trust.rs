@@ -1,0 +1,252 @@
+//! Applies revocation and expiry to the trusted CAs. A TLS library applies them only to the
+//! certificates below a trust anchor, and every CA in the file is one.
+
+use std::{cell::Cell, collections::BTreeSet};
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use skiff_transport::CertificateStatus;
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath, anchor_from_trusted_cert};
+use x509_parser::{
+    certificate::X509Certificate, error::X509Error, prelude::FromDer,
+    revocation_list::CertificateRevocationList,
+};
+
+use super::{
+    Der, TlsError,
+    algorithms::provider,
+    certificate::{date, parse, seconds, summarize},
+    pem::{CA, CRL},
+};
+
+/// The CAs and revocation lists of a [`Der`], for an application that serves its own protocol. Give
+/// the [anchors](Self::anchors) to the TLS library, and [check](Self::check_client) each chain that
+/// it accepts.
+#[derive(Clone, Debug, Default)]
+pub struct Trust {
+    anchors: Vec<Anchor>,
+    lists: Vec<List>,
+    pub(super) revoked: Vec<CertificateStatus>,
+}
+
+#[derive(Clone, Debug)]
+struct Anchor {
+    der: CertificateDer<'static>,
+    /// The CA itself, or the listed issuer that expires before it.
+    first_to_expire: CertificateStatus,
+}
+
+#[derive(Clone, Debug)]
+struct List {
+    der: Vec<u8>,
+    issuer: Vec<u8>,
+    serials: BTreeSet<Vec<u8>>,
+}
+
+impl Trust {
+    /// Drops each CA that a list revokes, and each listed CA below such a one.
+    ///
+    /// # Errors
+    ///
+    /// If a certificate or list is malformed, a list has the name of a listed CA but the signature
+    /// of none, or all CAs are revoked.
+    pub fn new(der: &Der) -> Result<Self, TlsError> {
+        let listed = der.authorities.iter().map(|der| parse(der)).collect::<Result<Vec<_>, _>>();
+        let listed = listed.map_err(|reason| TlsError::invalid(CA, reason))?;
+        let lists = parse_lists(&der.crls).map_err(|reason| TlsError::invalid(CRL, reason))?;
+        for list in &lists {
+            let is_named = listed.iter().any(|ca| ca.subject().as_raw() == list.issuer().as_raw());
+            if is_named && !listed.iter().any(|ca| has_signed_list(ca, list)) {
+                let name = list.issuer().to_string();
+                let reason = format!(
+                    "no trusted CA has signed the list from {name:?}; copy the current list of \
+                     that CA, with a supported signature"
+                );
+                return Err(TlsError::invalid(CRL, reason));
+            }
+        }
+        let lists = der.crls.iter().zip(&lists).map(|(der, list)| List {
+            der: der.clone(),
+            issuer: list.issuer().as_raw().to_vec(),
+            serials: list
+                .iter_revoked_certificates()
+                .map(|one| one.serial().to_bytes_be())
+                .collect(),
+        });
+        let mut trust = Self { lists: lists.collect(), ..Self::default() };
+        for (der, ca) in der.authorities.iter().zip(&listed) {
+            let path = path(ca, &listed);
+            if path.windows(2).any(|pair| trust.is_revoked(pair[0], pair[1])) {
+                trust.revoked.push(summarize(ca));
+                continue;
+            }
+            let first = path.into_iter().min_by_key(|one| one.validity().not_after).unwrap_or(ca);
+            trust
+                .anchors
+                .push(Anchor { der: der.clone().into(), first_to_expire: summarize(first) });
+        }
+        if trust.anchors.is_empty() && !listed.is_empty() {
+            return Err(TlsError::invalid(CA, "every CA in it is revoked; add a current one"));
+        }
+        Ok(trust)
+    }
+
+    /// The certificates of the CAs, in DER.
+    pub fn anchors(&self) -> impl Iterator<Item = &[u8]> {
+        self.anchors.iter().map(|anchor| &*anchor.der)
+    }
+
+    /// The listed CAs that are revoked.
+    #[must_use]
+    pub fn revoked(&self) -> &[CertificateStatus] {
+        &self.revoked
+    }
+
+    /// Checks that a client's chain leads to a CA without an expired or revoked certificate. An
+    /// issuer need not have a list.
+    ///
+    /// # Errors
+    ///
+    /// The end of the sentence "the certificate ...".
+    pub fn check_client(&self, chain: &[impl AsRef<[u8]>]) -> Result<(), String> {
+        let chain: Vec<_> = chain.iter().map(|der| der.as_ref().into()).collect();
+        self.verify(&chain, false, UnixTime::now())
+    }
+
+    pub(super) fn expired_count(&self, now: i64) -> usize {
+        self.anchors.iter().filter(|one| one.first_to_expire.not_after < now).count()
+    }
+
+    /// Completes the check of a chain that rustls has verified with the anchors and the lists.
+    pub(super) fn check(
+        &self,
+        chain: &[CertificateDer<'_>],
+        is_server: bool,
+        at: UnixTime,
+    ) -> Result<(), String> {
+        if self.expired_count(seconds(at)) == 0 {
+            Ok(())
+        } else {
+            self.verify(chain, is_server, at)
+        }
+    }
+
+    /// A chain can have several paths, and one of them must pass all checks.
+    fn verify(
+        &self,
+        chain: &[CertificateDer<'_>],
+        is_server: bool,
+        at: UnixTime,
+    ) -> Result<(), String> {
+        let unusable = |error| format!("is unusable: {error}");
+        let (own, intermediates) = chain.split_first().ok_or("is missing")?;
+        let anchors = self.anchors.iter().map(|one| anchor_from_trusted_cert(&one.der));
+        let anchors = anchors.collect::<Result<Vec<_>, _>>().map_err(unusable)?;
+        let reason = Cell::new(None);
+        let check_path = |path: &VerifiedPath<'_>| {
+            let used = anchors.iter().zip(&self.anchors).filter(|(one, _)| *one == path.anchor());
+            let used = used.map(|(_, one)| one).max_by_key(|one| one.first_to_expire.not_after);
+            let anchor = used.ok_or(webpki::Error::UnknownIssuer)?;
+            let mut all = vec![own.clone()];
+            all.extend(path.intermediate_certificates().map(|one| one.der()));
+            let all = all.iter().chain([&anchor.der]).map(|der| parse(der));
+            let all = all.collect::<Result<Vec<_>, _>>().map_err(|_| webpki::Error::BadDer)?;
+            reason.set(Some(if all.windows(2).any(|pair| self.is_revoked(&pair[0], &pair[1])) {
+                "is revoked".to_owned()
+            } else if anchor.first_to_expire.not_after < seconds(at) {
+                expired_issuer(&anchor.first_to_expire)
+            } else {
+                return Ok(());
+            }));
+            Err(webpki::Error::UnknownIssuer)
+        };
+        let usage = if is_server { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
+        let algorithms = provider().signature_verification_algorithms.all;
+        let leaf = EndEntityCert::try_from(own).map_err(unusable)?;
+        let path = leaf.verify_for_usage(
+            algorithms,
+            &anchors,
+            intermediates,
+            at,
+            usage,
+            None,
+            Some(&check_path),
+        );
+        path.map(drop).map_err(|error| reason.take().unwrap_or_else(|| unusable(error)))
+    }
+
+    /// A list counts unless its signature shows that it is from another CA with the same name.
+    fn is_revoked(&self, own: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
+        let is_foreign = |list: &List| {
+            CertificateRevocationList::from_der(&list.der).is_ok_and(|(_, list)| {
+                list.verify_signature(issuer.public_key())
+                    == Err(X509Error::SignatureVerificationError)
+            })
+        };
+        self.lists.iter().any(|list| {
+            list.issuer == own.issuer().as_raw()
+                && list.serials.contains(&own.serial.to_bytes_be())
+                && !is_foreign(list)
+        })
+    }
+}
+
+impl Der {
+    /// Describes the holder's certificate, and then the CAs on the path to its root, from the
+    /// [chain](Self::chain) and the [authorities](Self::authorities).
+    #[must_use]
+    pub fn path(&self) -> Vec<CertificateStatus> {
+        let [chain, listed] = [&self.chain, &self.authorities]
+            .map(|all| all.iter().filter_map(|der| parse(der).ok()).collect::<Vec<_>>());
+        let all = [&chain[..], &listed].concat();
+        let mut found = chain.first().map(|own| path(own, &all)).unwrap_or_default();
+        // Above a listed CA, the rest of the chain is not used.
+        if let Some(at) = found.iter().position(|one| listed.contains(one)) {
+            found.splice(at.., path(found[at], &listed));
+        }
+        found.into_iter().map(summarize).collect()
+    }
+}
+
+/// Completes the sentence "the certificate ...".
+pub(super) fn expired_issuer(ca: &CertificateStatus) -> String {
+    format!(
+        "depends on the CA {:?}, which expired at {}; replace that CA's certificate",
+        ca.subject,
+        date(ca.not_after)
+    )
+}
+
+pub(super) fn parse_lists(crls: &[Vec<u8>]) -> Result<Vec<CertificateRevocationList<'_>>, String> {
+    let lists = crls.iter().map(|der| CertificateRevocationList::from_der(der).map(|(_, it)| it));
+    let lists = lists.collect::<Result<_, _>>();
+    lists.map_err(|error| format!("a revocation list is malformed ({error})"))
+}
+
+/// Two CAs can have one name, so only the signature tells.
+pub(super) fn has_signed_list(
+    ca: &X509Certificate<'_>,
+    list: &CertificateRevocationList<'_>,
+) -> bool {
+    ca.subject().as_raw() == list.issuer().as_raw()
+        && list.verify_signature(ca.public_key()).is_ok()
+}
+
+/// `first` and its issuers among `others`, up to a root. Of two certificates for one CA, the path
+/// has the one that expires later.
+fn path<'a, 'd>(
+    first: &'a X509Certificate<'d>,
+    others: &'a [X509Certificate<'d>],
+) -> Vec<&'a X509Certificate<'d>> {
+    let (mut path, mut last) = (vec![first], first);
+    loop {
+        let is_issuer = |other: &&X509Certificate<'_>| {
+            other.subject().as_raw() == last.issuer().as_raw()
+                && path.iter().all(|known| known.public_key().raw != other.public_key().raw)
+                && last.verify_signature(Some(other.public_key())).is_ok()
+        };
+        let issuer = others.iter().filter(is_issuer).max_by_key(|one| one.validity().not_after);
+        let Some(issuer) = issuer else { return path };
+        path.push(issuer);
+        last = issuer;
+    }
+}
