@@ -21,6 +21,22 @@ groups:
           severity: critical
         annotations:
           summary: "No node of {{ $labels.job }} reports that it is the leader"
+      - alert: SkiffRequestsRefused
+        expr: skiff_condition{impact!="warning"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }} refuses requests: {{ $labels.code }}"
+      - alert: SkiffLimitApproaching
+        # The TLS rules below cover the excluded codes.
+        expr: >-
+          skiff_condition{impact="warning",code!~"certificate-expiring|ca-expiring|tls-reload-failed"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} may soon refuse requests: {{ $labels.code }}"
       - alert: SkiffNoFaultTolerance
         # One or two voters never tolerate a failure.
         expr: max by (job) (skiff_tolerated_failures == 0 and skiff_voters >= 3)

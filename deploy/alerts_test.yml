@@ -22,6 +22,28 @@ tests:
             exp_annotations:
               summary: a:9464 does not answer scrapes
 
+  - name: a quota is nearly reached, and then reached
+    interval: 1m
+    input_series:
+      - series: 'skiff_condition{node="a",code="etcd-quota-low",impact="warning"}'
+        values: 1x6 0x3
+      - series: 'skiff_condition{node="a",code="etcd-quota-reached",impact="degraded"}'
+        values: 0x6 1x3
+    alert_rule_test:
+      - { eval_time: 6m, alertname: SkiffRequestsRefused, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: SkiffLimitApproaching
+        exp_alerts:
+          - exp_labels: { node: a, code: etcd-quota-low, impact: warning, severity: warning }
+            exp_annotations:
+              summary: "a may soon refuse requests: etcd-quota-low"
+      - eval_time: 9m
+        alertname: SkiffRequestsRefused
+        exp_alerts:
+          - exp_labels: { node: a, code: etcd-quota-reached, impact: degraded, severity: critical }
+            exp_annotations:
+              summary: "a refuses requests: etcd-quota-reached"
+
   - name: a failover is not an outage, but a lost quorum is
     interval: 1m
     input_series:

@@ -272,6 +272,10 @@ impl Driver {
             Message::Timer(timer) => self.replica.set_timer(*timer),
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),
+            Message::Conditions(source, conditions) => {
+                self.telemetry.report(source, conditions);
+                self.publish_status();
+            }
             Message::Accepted(connection) => self.network.accept(connection),
         }
     }
@@ -474,7 +478,7 @@ impl Driver {
     }
 
     fn status(&mut self) -> Status {
-        Status {
+        let status = Status {
             uptime_ms: Some(self.now.since(self.started_at) / MILLISECOND),
             data_bytes: self.storage.data_bytes(),
             recent_write: self.storage.write_times().recent(self.now),
@@ -483,7 +487,8 @@ impl Driver {
             tls: self.network.transport().tls_status(),
             connection_errors: self.network.transport().connection_errors(),
             ..self.telemetry.describe(&self.replica)
-        }
+        };
+        Status { conditions: self.telemetry.conditions(&status), ..status }
     }
 
     fn publish_status(&mut self) {

@@ -4,6 +4,7 @@
 pub mod backup;
 pub mod client;
 mod clock;
+mod condition;
 mod driver;
 mod error;
 mod node;
@@ -19,6 +20,7 @@ mod view_stream;
 
 pub use bytes::Bytes;
 pub use client::Client;
+pub use condition::{Condition, Impact};
 pub use error::{NodeError, StartError};
 pub use node::{
     Builder, Changes, Events, Feed, FeedError, FeedItem, Idle, IntoAddress, Leadership, Node, Role,

@@ -30,8 +30,9 @@ pub use self::{
     submitted::Submitted,
 };
 use crate::{
+    Condition, Consistency, Impact,
     driver::{
-        mailbox::{AdminReply, Mode, Request},
+        mailbox::{AdminReply, Message, Mode, Request},
         reply,
         shutdown::stop_timeout,
     },
@@ -311,6 +312,31 @@ impl<M: Snapshots> Node<M> {
             Ok(status) => status,
             Err(_) => self.shared.status.borrow().clone(),
         }
+    }
+
+    /// Adds the application's conditions to the [status](Status::conditions), and so to the probes,
+    /// the metrics and `skiff doctor`. They replace the earlier ones from the same `source`.
+    pub fn report(&self, source: &'static str, conditions: Vec<Condition>) {
+        self.shared.mailbox.put(Message::Conditions(source, conditions));
+    }
+
+    /// The readiness probe: makes a linearizable read, and returns the node's conditions.
+    ///
+    /// # Errors
+    ///
+    /// The reason, if a condition is [unready](Impact::Unready) or the read fails within `timeout`.
+    pub async fn probe(&self, timeout: Duration) -> Result<Vec<Condition>, String> {
+        let read = self.read_within(Consistency::Linearizable, timeout, |_| ());
+        let probe = async {
+            let conditions = self.status().await.conditions;
+            if let Some(first) = conditions.first().filter(|one| one.impact == Impact::Unready) {
+                return Err(first.to_string());
+            }
+            read.await.map_err(|error| format!("linearizable read failed: {error}"))?;
+            Ok(conditions)
+        };
+        let probed = tokio::time::timeout(timeout, probe).await;
+        probed.unwrap_or_else(|_| Err(format!("linearizable read timed out after {timeout:?}")))
     }
 
     /// Watches the status. The watch yields the current status at once, then every change of state,

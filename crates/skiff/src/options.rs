@@ -134,6 +134,8 @@ pub struct Options {
     pub lease_reads: Option<f64>,
     /// See [`Builder::priority`](crate::Builder::priority).
     pub priority: u32,
+    /// See [`Builder::max_connections`](crate::Builder::max_connections).
+    pub max_connections: Option<usize>,
     /// See [`Builder::tls`](crate::Builder::tls).
     #[cfg(feature = "tls")]
     pub tls: Option<crate::Tls>,
@@ -185,6 +187,7 @@ impl Default for Options {
             stall_timeout: Some(Duration::from_secs(5)),
             lease_reads: None,
             priority: 0,
+            max_connections: None,
             #[cfg(feature = "tls")]
             tls: None,
         }

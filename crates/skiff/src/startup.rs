@@ -181,7 +181,7 @@ impl Startup {
         let identity = store.identity.clone();
         let transport = match transport {
             Some(transport) => transport,
-            None => default_transport(&options)?,
+            None => default_transport(&options, machine_type.client_commands)?,
         };
         let payload_max = options.check_envelope_size(transport.envelope_max())?;
         // With a paused clock, the callers' timeouts would not wait for a node in real time.
@@ -336,9 +336,16 @@ async fn open(
     })??)
 }
 
-fn default_transport(options: &Options) -> Result<Arc<dyn Transport>, StartError> {
+fn default_transport(
+    options: &Options,
+    client_commands: bool,
+) -> Result<Arc<dyn Transport>, StartError> {
     if options.listen.is_some() {
-        let mut tcp = TcpTransport::builder().insecure(options.insecure);
+        let mut tcp =
+            TcpTransport::builder().insecure(options.insecure).client_commands(client_commands);
+        if let Some(count) = options.max_connections {
+            tcp = tcp.connections(count);
+        }
         if let Some(address) = &options.advertise {
             tcp = tcp.advertise(address);
         }

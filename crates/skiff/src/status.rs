@@ -6,6 +6,8 @@ use skiff_replica::{
     transport::{ConnectionError, TlsStatus},
 };
 
+use crate::Condition;
+
 /// A node's status, from [`Node::status`](crate::Node::status) and
 /// [`Node::watch`](crate::Node::watch). The field names are also its JSON keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +129,9 @@ pub struct Status {
     pub priority: u32,
     /// The milliseconds left of this leader's [lease](crate::Builder::lease_reads), if it holds one.
     pub lease_ms: Option<u64>,
+    /// Why the node refuses some requests or soon will, most severe first. It includes those that
+    /// the application [reports](crate::Node::report).
+    pub conditions: Vec<Condition>,
 }
 
 /// One write to the log, including its sync.

@@ -4,6 +4,8 @@ mod divergence;
 mod logging;
 mod metrics;
 
+use std::{cmp::Reverse, collections::BTreeMap};
+
 use skiff_replica::{Event, Replica, Standing, State};
 use tokio::sync::{broadcast, watch};
 
@@ -13,13 +15,15 @@ pub(crate) use self::{
     logging::node_span,
     metrics::{NodeMetrics, RequestCounters, Since},
 };
-use crate::status::Status;
+use crate::{Condition, condition, status::Status};
 
 pub(crate) struct Telemetry {
     metrics: NodeMetrics,
     events: broadcast::Sender<Event>,
     status: watch::Sender<Status>,
     divergence: Option<Divergence>,
+    /// The application's conditions, by source.
+    reported: BTreeMap<&'static str, Vec<Condition>>,
 }
 
 impl Telemetry {
@@ -28,7 +32,7 @@ impl Telemetry {
         events: broadcast::Sender<Event>,
         status: watch::Sender<Status>,
     ) -> Self {
-        Self { metrics, events, status, divergence: None }
+        Self { metrics, events, status, divergence: None, reported: BTreeMap::new() }
     }
 
     pub(crate) const fn metrics(&mut self) -> &mut NodeMetrics {
@@ -52,6 +56,22 @@ impl Telemetry {
         let status = Status::of(replica);
         self.divergence = self.divergence.take().and_then(|found| found.unresolved(&status));
         Status { divergence: self.divergence.as_ref().map(Divergence::comparison), ..status }
+    }
+
+    /// Replaces the conditions from one source, and logs those with a new code.
+    pub(crate) fn report(&mut self, source: &'static str, conditions: Vec<Condition>) {
+        let known = self.reported.entry(source).or_default();
+        for new in conditions.iter().filter(|new| known.iter().all(|old| old.code != new.code)) {
+            tracing::warn!(node = self.status.borrow().id, code = new.code, "{new}");
+        }
+        *known = conditions;
+    }
+
+    pub(crate) fn conditions(&self, status: &Status) -> Vec<Condition> {
+        let mut conditions = condition::derive(status);
+        conditions.extend(self.reported.values().flatten().cloned());
+        conditions.sort_by_key(|condition| Reverse(condition.impact));
+        conditions
     }
 
     /// Logs an event, counts it and sends it to the subscribers.

@@ -119,6 +119,8 @@ pub(crate) enum Message {
     Accepted(Arc<dyn Connection>),
     /// Why the store's files are gone; `None` if they are in place.
     Detached(Option<String>),
+    /// The application's conditions from one source.
+    Conditions(&'static str, Vec<crate::Condition>),
     Timer(Box<Timer>),
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),

@@ -375,6 +375,13 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// Limits the incoming [connections](crate::tcp::TcpBuilder::connections) of peers and clients,
+    /// which leaves open files for the application. Default: 4,096.
+    pub const fn max_connections(mut self, count: usize) -> Self {
+        self.options.max_connections = Some(count);
+        self
+    }
+
     /// Whether a follower forwards commands to the leader. Default: `false`; the follower fails
     /// them with `ENOTLEADER` and names the leader.
     pub const fn forward_commands(mut self, forward: bool) -> Self {

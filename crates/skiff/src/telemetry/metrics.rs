@@ -8,7 +8,10 @@ use std::{
 use metrics::{Counter, Gauge, Histogram, IntoF64, Unit};
 use skiff_replica::{Event, Index, Outcome, State};
 
-use crate::status::{PeerStatus, Status};
+use crate::{
+    Condition, Impact,
+    status::{PeerStatus, Status},
+};
 
 /// The description of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +61,8 @@ pub const METRICS: &[Metric] = &[
     metric(G, "skiff_term", None, &[], "Current term"),
     metric(G, "skiff_state", None, &["state"],
         "1 for the node's current state, 0 for the other states"),
+    metric(G, "skiff_condition", None, &["code", "impact"],
+        "1 while the node has the condition, otherwise 0"),
     metric(G, "skiff_voters", None, &[], "Number of voters"),
     metric(G, "skiff_tolerated_failures", None, &[],
         "Further voter failures that leave a quorum; leader only"),
@@ -80,9 +85,9 @@ pub const METRICS: &[Metric] = &[
     metric(G, "skiff_sessions", None, &[], "Sessions, including expired ones not yet removed"),
     metric(G, "skiff_session_bytes", BYTES, &[], "Size of the cached session responses"),
     metric(G, "skiff_tls_certificate_not_before_seconds", SECONDS, &[],
-        "Unix time from which the node's certificate is valid"),
+        "Unix time from which the first certificate of the node's chain to expire is valid"),
     metric(G, "skiff_tls_certificate_not_after_seconds", SECONDS, &[],
-        "Unix time at which the node's certificate expires"),
+        "Unix time at which the first certificate of the node's chain expires"),
     metric(G, "skiff_tls_ca_not_before_seconds", SECONDS, &[],
         "Unix time from which the trusted CA that expires first is valid"),
     metric(G, "skiff_tls_ca_not_after_seconds", SECONDS, &[],
@@ -130,6 +135,7 @@ pub(crate) struct NodeMetrics {
     gauges: BTreeMap<&'static str, Gauge>,
     states: [(State, Gauge, Counter); 4],
     peers: BTreeMap<String, BTreeMap<&'static str, Gauge>>,
+    conditions: BTreeMap<(String, Impact), Gauge>,
     transport: BTreeMap<&'static str, Counter>,
     leader_changes: Counter,
     election_timeouts: Counter,
@@ -213,6 +219,12 @@ impl RequestCounters {
     }
 }
 
+fn condition_gauge(node: &str, code: &str, impact: Impact) -> ((String, Impact), Gauge) {
+    let labels = [("node", node), ("code", code), ("impact", impact.as_str())];
+    let labels = labels.map(|(name, value)| (name, value.to_owned()));
+    ((code.to_owned(), impact), metrics::gauge!("skiff_condition", &labels))
+}
+
 impl NodeMetrics {
     pub(crate) fn new(node: &str) -> Self {
         METRICS.iter().for_each(describe);
@@ -235,6 +247,8 @@ impl NodeMetrics {
             gauges,
             states,
             peers: BTreeMap::new(),
+            // One series exists from the start, so that the metric does.
+            conditions: [condition_gauge(node, "disk-full", Impact::Degraded)].into(),
             transport: BTreeMap::new(),
             leader_changes: counter("skiff_leader_changes_total"),
             election_timeouts: counter("skiff_election_timeouts_total"),
@@ -309,9 +323,10 @@ impl NodeMetrics {
             is.set(u32::from(state.as_str() == status.state));
         }
         self.refused.absolute(status.refused);
+        self.measure_conditions(&status.conditions);
         let known = |value: Option<u64>| value.map_or(f64::NAN, number);
         let tls = status.tls.as_ref();
-        let own = tls.map(|tls| &tls.certificate);
+        let own = tls.map(|tls| tls.first_to_expire());
         let ca = tls.and_then(|tls| tls.authorities.iter().min_by_key(|ca| ca.not_after));
         let time = |at: Option<i64>| known(at.map(|at| u64::try_from(at).unwrap_or(0)));
         let flag = |is_set: bool| f64::from(u8::from(is_set));
@@ -363,6 +378,18 @@ impl NodeMetrics {
                 metrics::counter!("skiff_transport_total", "node" => node.clone(), "what" => *what)
             });
             counter.absolute(*count);
+        }
+    }
+
+    fn measure_conditions(&mut self, conditions: &[Condition]) {
+        for Condition { code, impact, .. } in conditions {
+            if !self.conditions.contains_key(&(code.clone(), *impact)) {
+                self.conditions.extend([condition_gauge(&self.node, code, *impact)]);
+            }
+        }
+        for ((code, impact), gauge) in &self.conditions {
+            let holds = conditions.iter().any(|one| one.code == *code && one.impact == *impact);
+            gauge.set(u32::from(holds));
         }
     }
 

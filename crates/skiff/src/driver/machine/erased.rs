@@ -39,13 +39,19 @@ pub(crate) type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 pub(crate) struct MachineType {
     pub(crate) own_thread: bool,
     pub(crate) is_durable: bool,
+    pub(crate) client_commands: bool,
     /// [`Settings::new`] for this type.
     pub(crate) settings: fn(Config, u64, u128) -> Settings,
 }
 
 impl MachineType {
     pub(crate) fn of<M: Snapshots>() -> Self {
-        Self { own_thread: M::OWN_THREAD, is_durable: M::KEEPS_MARKS, settings: Settings::new::<M> }
+        Self {
+            own_thread: M::OWN_THREAD,
+            is_durable: M::KEEPS_MARKS,
+            client_commands: M::CLIENT_COMMANDS,
+            settings: Settings::new::<M>,
+        }
     }
 }
 
