@@ -24,8 +24,10 @@ pub struct Config {
     /// The address to listen on. One that is not a loopback address needs TLS or
     /// [`insecure`](Self::insecure).
     pub listen: Address,
-    /// The URLs at which clients reach this node, for the member list. Default: the listen address,
-    /// with the node's own host in place of a wildcard.
+    /// Further addresses to listen on.
+    pub also_listen: Vec<Address>,
+    /// The URLs at which clients reach this node, for the member list. Default: a listen address,
+    /// outside loopback if possible, with the node's own host in place of a wildcard.
     pub advertise: Vec<String>,
     /// Allows plaintext connections on an address that is not a loopback address.
     pub insecure: bool,
@@ -131,6 +133,7 @@ impl Config {
     pub const fn new(listen: Address) -> Self {
         Self {
             listen,
+            also_listen: Vec::new(),
             advertise: Vec::new(),
             insecure: false,
             tls: None,
@@ -156,19 +159,31 @@ impl Config {
         self.resolve().await.map(drop)
     }
 
-    pub(crate) async fn resolve(&self) -> Result<(SocketAddr, Security), ConfigError> {
-        self.check_values()?;
-        let found = lookup_host(self.listen.as_str()).await.and_then(|mut all| {
-            all.next().ok_or_else(|| io::Error::other("the host name has no address"))
-        });
-        let address = found.map_err(|source| self.listen_error(source))?;
-        let security = Security::load(self, address.ip().is_loopback() || self.insecure)?;
-        self.advertised_urls(security.scheme())?;
-        Ok((address, security))
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &Address> {
+        [&self.listen].into_iter().chain(&self.also_listen)
     }
 
-    pub(crate) fn listen_error(&self, source: io::Error) -> ConfigError {
-        ConfigError::Listen { address: self.listen.clone(), source }
+    pub(crate) async fn resolve(&self) -> Result<(Vec<SocketAddr>, Security), ConfigError> {
+        self.check_values()?;
+        let (mut resolved, mut exposed) = (Vec::new(), None);
+        for address in self.addresses() {
+            let found = lookup_host(address.as_str()).await.and_then(|mut all| {
+                all.next().ok_or_else(|| io::Error::other("the host name has no address"))
+            });
+            let found =
+                found.map_err(|source| ConfigError::Listen { address: address.clone(), source })?;
+            if found.port() != 0 && resolved.contains(&found) {
+                let reason = format!("the etcd address {found} is listed twice; list it once");
+                return Err(ConfigError::invalid(reason));
+            }
+            if !found.ip().is_loopback() && !self.insecure {
+                exposed.get_or_insert(address);
+            }
+            resolved.push(found);
+        }
+        let security = Security::load(self, exposed)?;
+        self.advertised_urls(security.scheme())?;
+        Ok((resolved, security))
     }
 
     fn check_values(&self) -> Result<(), ConfigError> {

@@ -13,6 +13,8 @@ pub(crate) enum Error {
     NoLeader,
     /// The request may have taken effect.
     Timeout,
+    /// The node stops serving. The request had an effect, but a repetition continues from there.
+    Resumable,
     Stopped,
     TooManyRequests,
     PermissionDenied,
@@ -65,7 +67,9 @@ impl From<Error> for Status {
         let (code, message) = match error {
             Error::Rejected(rejection) => describe(rejection),
             Error::NoLeader => (Code::Unavailable, "etcdserver: no leader"),
-            Error::Timeout => (Code::Unavailable, "etcdserver: request timed out"),
+            Error::Timeout | Error::Resumable => {
+                (Code::Unavailable, "etcdserver: request timed out")
+            }
             Error::Stopped => (Code::Unavailable, "etcdserver: server stopped"),
             Error::TooManyRequests => (Code::ResourceExhausted, "etcdserver: too many requests"),
             Error::PermissionDenied => (Code::PermissionDenied, "etcdserver: permission denied"),

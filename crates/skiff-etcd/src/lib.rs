@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use self::{
     config::{Config, ConfigError, Limits, Retention},
-    server::Server,
+    server::{Probe, Server},
     snapshot_file::SnapshotFile,
     store::Store,
 };

@@ -9,30 +9,43 @@ mod probes;
 mod tls;
 mod upload;
 
-use std::{convert::Infallible, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    future::pending,
+    net::SocketAddr,
+    pin::pin,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use skiff::{Address, Node};
 use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
 
+pub use self::probes::Probe;
 pub(crate) use self::tls::Security;
 use self::{connection::Shared, upload::Uploads};
 use crate::{
-    Config, ConfigError, Store,
+    Config, ConfigError, Store, lock,
     service::{Service, Settings},
 };
 
 /// The time for connections to send their last responses after the node has stopped.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for calls in flight to finish before a shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Response = hyper::Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 /// A listener for etcd clients.
 #[derive(Debug)]
 pub struct Server {
-    listener: TcpListener,
+    listeners: Vec<TcpListener>,
     address: SocketAddr,
+    /// One for each listener.
+    addresses: Vec<SocketAddr>,
+    service: Mutex<Weak<Service>>,
     security: Arc<Security>,
     config: Config,
 }
@@ -46,18 +59,23 @@ impl Server {
     /// If an option or a TLS file is invalid, other hosts could connect without TLS and
     /// [`Config::insecure`] is not set, or the address cannot be bound.
     pub async fn bind(config: Config) -> Result<Self, ConfigError> {
-        let (address, security) = config.resolve().await?;
-        if security.is_open_by_default() && !address.ip().is_loopback() {
-            tracing::warn!(target: crate::LOG_TARGET, %address,
-                "etcd clients are not authenticated, so anyone who connects has the admin role; set `--trusted-ca-file` or `--etcd-anonymous`");
+        let (resolved, security) = config.resolve().await?;
+        let (mut listeners, mut addresses) = (Vec::new(), Vec::new());
+        for (given, address) in config.addresses().zip(resolved) {
+            if security.is_open_by_default() && !address.ip().is_loopback() {
+                tracing::warn!(target: crate::LOG_TARGET, %address,
+                    "etcd clients are not authenticated, so anyone who connects has the admin role; set `--trusted-ca-file` or `--etcd-anonymous`");
+            }
+            let failed = |source| ConfigError::Listen { address: given.clone(), source };
+            let listener = TcpListener::bind(address).await.map_err(failed)?;
+            addresses.push(listener.local_addr().map_err(failed)?);
+            listeners.push(listener);
         }
-        let failed = |error| config.listen_error(error);
-        let listener = TcpListener::bind(address).await.map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
-        Ok(Self { listener, address, security: Arc::new(security), config })
+        let (service, security) = (Mutex::default(), Arc::new(security));
+        Ok(Self { listeners, address: addresses[0], addresses, service, security, config })
     }
 
-    /// The address that the server listens on.
+    /// The address that the server listens on for [`Config::listen`].
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
@@ -69,16 +87,43 @@ impl Server {
         format!("{}://{}", self.security.scheme(), self.address)
     }
 
+    /// The URLs of all addresses that the server listens on.
+    #[must_use]
+    pub fn urls(&self) -> Vec<String> {
+        self.addresses.iter().map(|one| format!("{}://{one}", self.security.scheme())).collect()
+    }
+
+    /// Answers one of etcd's probes, such as `/health`, for another HTTP server. `None` if the path
+    /// is not that of a probe.
+    pub async fn probe(&self, path: &str, query: Option<&str>) -> Option<Probe> {
+        let service = lock(&self.service).upgrade();
+        probes::handle(service.as_deref(), path, query).await
+    }
+
     /// Serves clients until the node stops. It may then be called again with another node. Dropping
     /// the future closes all connections.
     ///
-    /// Requests wait until the node has caught up with its cluster, for at most its
-    /// [command timeout](skiff::Builder::command_timeout).
+    /// HTTP/2 connections and HTTP/1 requests wait until the node has caught up with its cluster,
+    /// for at most its [command timeout](skiff::Builder::command_timeout).
     ///
     /// # Errors
     ///
     /// If the node does not [forward commands](skiff::Builder::forward_commands).
     pub async fn serve(&self, node: Node<Store>) -> Result<(), ConfigError> {
+        self.serve_until(node, pending()).await
+    }
+
+    /// Like [`serve`](Self::serve), but also returns after `shutdown`. It first moves the clients
+    /// to other nodes, and finishes their calls for up to 5 seconds. Stop the node afterwards.
+    ///
+    /// # Errors
+    ///
+    /// As [`serve`](Self::serve).
+    pub async fn serve_until(
+        &self,
+        node: Node<Store>,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<(), ConfigError> {
         if !node.options().forward_commands {
             return Err(ConfigError::invalid(
                 "etcd clients may write to any node; build it with `forward_commands(true)`",
@@ -106,16 +151,27 @@ impl Server {
             (Service::new(node.clone(), settings), watch::channel(false));
         let (security, uploads) = (Arc::clone(&self.security), Uploads::new(self.config.limits));
         let shared = Shared::new(Arc::clone(&service), uploads, security, cluster, closing);
-        let mut connections = JoinSet::new();
-        tokio::select! {
-            () = service.run() => {}
-            never = self.security.reload() => match never {},
+        *lock(&self.service) = Arc::downgrade(&service);
+        let (limit, mut connections) = (accept::connections_max(node.options()), JoinSet::new());
+        let mut running = pin!(service.run());
+        let is_running = tokio::select! {
+            () = &mut running => false,
+            () = shutdown => true,
+            never = self.security.reload(&node) => match never {},
             failed = follow_scheme => return failed,
-            never = accept::run(&self.listener, &shared, &mut connections) => match never {},
-        }
+            never = accept::run(&self.listeners, limit, &shared, &mut connections) => match never {},
+        };
         close.send_replace(true);
-        let drained = pin!(async { while connections.join_next().await.is_some() {} });
-        let _aborted = timeout(DRAIN_TIMEOUT, drained).await;
+        service.begin_drain();
+        let mut drained = pin!(async { while connections.join_next().await.is_some() {} });
+        if is_running {
+            tokio::select! {
+                _ = timeout(DRAIN_TIMEOUT, &mut drained) => return Ok(()),
+                () = running => {}
+                never = accept::refuse(&self.listeners) => match never {},
+            }
+        }
+        let _aborted = timeout(FLUSH_TIMEOUT, drained).await;
         Ok(())
     }
 
@@ -125,9 +181,15 @@ impl Server {
             return Ok(urls);
         }
         let own = node.address().and_then(|address| Address::dial(&address).ok());
-        let named =
-            if self.address.ip().is_unspecified() { own } else { Some(self.config.listen.clone()) };
-        let host = named.as_ref().map_or("localhost", Address::host);
-        Ok(vec![format!("{scheme}://{host}:{}", self.address.port())])
+        // The first address that other hosts can reach.
+        let all = self.config.addresses().zip(&self.addresses);
+        let first = all.min_by_key(|(_, bound)| bound.ip().is_loopback());
+        let (given, bound) = first.unwrap_or((&self.config.listen, &self.address));
+        let named = if bound.ip().is_unspecified() { own.as_ref() } else { Some(given) };
+        Ok(vec![format!(
+            "{scheme}://{}:{}",
+            named.map_or("localhost", Address::host),
+            bound.port()
+        )])
     }
 }

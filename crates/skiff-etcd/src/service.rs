@@ -25,7 +25,7 @@ use prost::{DecodeError, Message};
 use skiff::{Node, tls::Role};
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
-    time::timeout,
+    time::{Instant, sleep_until, timeout},
 };
 use tonic::Code;
 
@@ -98,6 +98,7 @@ pub(crate) struct Call {
     pub(crate) format: Format,
     /// Whether the client set `hasleader`.
     pub(crate) needs_leader: bool,
+    pub(crate) deadline: Option<Instant>,
     pub(crate) requests: Messages,
 }
 
@@ -148,7 +149,16 @@ impl Service {
     }
 
     pub(crate) async fn call(self: Arc<Self>, call: Call) -> Result<Reply, Error> {
-        let Call { spec, caller, format, needs_leader, mut requests } = call;
+        let deadline = call.deadline;
+        tokio::select! {
+            biased;
+            reply = self.execute_call(call) => reply,
+            error = exceeded(deadline) => Err(error),
+        }
+    }
+
+    async fn execute_call(self: Arc<Self>, call: Call) -> Result<Reply, Error> {
+        let Call { spec, caller, format, needs_leader, deadline, mut requests } = call;
         caller.authorize(spec.role, spec.grpc)?;
         let slot = Arc::clone(&self.calls).try_acquire_owned();
         let slot = slot.map_err(|_| Error::TooManyRequests)?;
@@ -163,7 +173,15 @@ impl Service {
             let request = first(&mut requests).await?;
             return self.unary(spec, &caller, request, &output).await.map(Reply::One);
         }
-        Box::pin(self.stream(spec.method, requests, output, needs_leader, slot)).await
+        let ended = self.health.ended(needs_leader);
+        let ended = async move {
+            tokio::select! {
+                error = ended => error,
+                error = exceeded(deadline) => error,
+            }
+        };
+        let responses = Box::pin(self.stream(spec.method, requests, output)).await?;
+        Ok(Reply::Many(until(responses, ended, slot).boxed()))
     }
 
     async fn stream(
@@ -171,17 +189,13 @@ impl Service {
         method: Method,
         mut requests: Messages,
         output: Output,
-        needs_leader: bool,
-        slot: OwnedSemaphorePermit,
-    ) -> Result<Reply, Error> {
-        let ended = self.health.ended(needs_leader);
-        let responses = match method {
+    ) -> Result<Messages, Error> {
+        Ok(match method {
             Method::Watch => watch::serve(self, requests, output).boxed(),
             Method::LeaseKeepAlive => self.keep_alive(requests, output).boxed(),
             Method::Observe => self.observe(decode(first(&mut requests).await?)?, output).await?,
             _ => self.snapshot(output).await?,
-        };
-        Ok(Reply::Many(until(responses, ended, slot).boxed()))
+        })
     }
 
     /// Most arms are boxed, so that the future of every call is not as large as the largest.
@@ -268,7 +282,13 @@ impl Service {
     }
 }
 
-async fn first(requests: &mut Messages) -> Result<Bytes, Error> {
+async fn exceeded(deadline: Option<Instant>) -> Error {
+    let Some(deadline) = deadline else { return std::future::pending().await };
+    sleep_until(deadline).await;
+    Error::other(Code::DeadlineExceeded, "context deadline exceeded")
+}
+
+pub(crate) async fn first(requests: &mut Messages) -> Result<Bytes, Error> {
     match timeout(UPLOAD_TIMEOUT, requests.next()).await {
         Ok(Some(request)) => request,
         Ok(None) => Err(Error::other(Code::InvalidArgument, "skiff: the call has no request")),

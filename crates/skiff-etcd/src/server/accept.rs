@@ -3,6 +3,8 @@
 use std::{
     collections::VecDeque,
     convert::Infallible,
+    io,
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -10,8 +12,10 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{Stream, StreamExt, stream};
+use skiff::Options;
 use tokio::{
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
     task::{AbortHandle, JoinSet},
     time::sleep,
 };
@@ -23,29 +27,48 @@ const CONNECTIONS_MAX: usize = 10_000;
 /// The pause after a failure to accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The node's transport may use three quarters of the open files, and its log needs some too.
-fn connections_max() -> usize {
+/// The open files that are left by the node's transport, which has three for each connection up to
+/// three quarters of all, and by its log, which gets an eighth.
+pub(super) fn connections_max(node: &Options) -> usize {
     #[cfg(unix)]
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     #[cfg(not(unix))]
     let files: Option<u64> = None;
-    let share = files.and_then(|files| usize::try_from(files / 8).ok());
-    share.map_or(CONNECTIONS_MAX, |share| share.clamp(1, CONNECTIONS_MAX))
+    let files = files.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX);
+    let transport = node.max_connections.unwrap_or(4096).saturating_mul(3).min(files / 4 * 3);
+    (files - transport - files / 8).clamp(1, CONNECTIONS_MAX)
+}
+
+fn arrivals(listeners: &[TcpListener]) -> impl Stream<Item = io::Result<(TcpStream, SocketAddr)>> {
+    let each = listeners.iter().map(|one| stream::poll_fn(|cx| one.poll_accept(cx).map(Some)));
+    stream::select_all(each)
+}
+
+/// Closes each new connection, so that its client tries another node instead of waiting.
+pub(super) async fn refuse(listeners: &[TcpListener]) -> Infallible {
+    let mut arrivals = arrivals(listeners);
+    loop {
+        if !matches!(arrivals.next().await, Some(Ok(_))) {
+            sleep(ACCEPT_PAUSE).await;
+        }
+    }
 }
 
 /// At the limit, a new connection replaces the oldest that has not sent a request.
 pub(super) async fn run(
-    listener: &TcpListener,
+    listeners: &[TcpListener],
+    limit: usize,
     shared: &Arc<Shared>,
     connections: &mut JoinSet<()>,
 ) -> Infallible {
-    let (limit, mut has_warned) = (connections_max(), false);
+    let mut arrivals = arrivals(listeners);
+    let mut has_warned = false;
     let mut unused: VecDeque<(AbortHandle, Arc<AtomicBool>)> = VecDeque::new();
     loop {
         let accepted = tokio::select! {
             biased;
             Some(_) = connections.join_next() => continue,
-            accepted = listener.accept() => accepted,
+            Some(accepted) = arrivals.next() => accepted,
         };
         unused.retain(|(task, is_used)| !task.is_finished() && !is_used.load(Ordering::Relaxed));
         if connections.len() >= limit
@@ -63,8 +86,8 @@ pub(super) async fn run(
                 continue;
             }
             Ok(_) => format!(
-                "the limit of {limit} connections is reached; it is an eighth of the limit on open \
-                 files, up to {CONNECTIONS_MAX}"
+                "the limit of {limit} connections is reached; a higher limit on open files raises \
+                 it, up to {CONNECTIONS_MAX}"
             ),
             Err(error) => {
                 sleep(ACCEPT_PAUSE).await;

@@ -1,7 +1,6 @@
 //! One client connection, from its handshake to its end.
 
 use std::{
-    convert::Infallible,
     net::SocketAddr,
     pin::pin,
     sync::{
@@ -11,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use hyper::{Request, body::Incoming, header::CONTENT_TYPE, service::service_fn};
+use hyper::{Method, Request, Version, body::Incoming, header::CONTENT_TYPE, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
@@ -45,6 +44,11 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const STREAMS_MAX: u32 = 16_384;
 /// The bytes that a stream may have queued before its next response is built.
 const SEND_BUFFER_BYTES: usize = 16 << 10;
+/// h2 closes a connection once its unread frames, at about 256 bytes each, exceed half the
+/// connection's window. A burst of renewals has a frame for every 7 to 16 bytes, so the window of a
+/// stream must hold it back long before that.
+const STREAM_WINDOW: u32 = 64 << 10;
+const CONNECTION_WINDOW: u32 = 16 << 20;
 /// At most one refusal is logged in this time.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -57,6 +61,12 @@ pub(super) struct Shared {
     closing: watch::Receiver<bool>,
     http: auto::Builder<TokioExecutor>,
     last_refusal: Mutex<Option<Instant>>,
+}
+
+struct Opened {
+    stream: Box<dyn Stream>,
+    credential: Credential,
+    is_http2: bool,
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -83,6 +93,8 @@ impl Shared {
             .auto_date_header(false)
             .keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_INTERVAL)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
             .max_concurrent_streams(STREAMS_MAX)
             // A client may cancel all its calls at once.
             .max_pending_accept_reset_streams(STREAMS_MAX as usize)
@@ -112,10 +124,15 @@ impl Shared {
         from: SocketAddr,
         is_used: &AtomicBool,
     ) -> Result<(), Refusal> {
-        let Ok(Some(opened)) = timeout(HANDSHAKE_TIMEOUT, self.open(socket)).await else {
-            return Ok(());
+        let mut closing = self.closing.clone();
+        let Opened { stream, credential, is_http2 } = tokio::select! {
+            biased;
+            admitted = self.admit(socket) => match admitted? {
+                Some(opened) => opened,
+                None => return Ok(()),
+            },
+            _ = closing.wait_for(|is_closing| *is_closing) => return Ok(()),
         };
-        let (stream, credential) = opened?;
         let (role, identity) = self.security.authorize(&credential, &self.cluster)?;
         let label = format!("{identity} at {from}");
         let caller = Arc::new(Caller { role, label, evict: Arc::default() });
@@ -126,7 +143,6 @@ impl Shared {
         });
         let mut connection =
             pin!(self.http.serve_connection(TokioIo::new(Batched::new(stream)), handler));
-        let mut closing = self.closing.clone();
         tokio::select! {
             biased;
             _ = &mut connection => return Ok(()),
@@ -134,29 +150,41 @@ impl Shared {
                 return Err(Refusal("it does not read its responses, and others need the memory".into()));
             }
             refusal = self.security.revoked(&credential, &self.cluster) => return Err(refusal),
-            _ = closing.changed() => {}
+            _ = closing.wait_for(|is_closing| *is_closing) => {}
+            () = self.service.withdrawn(), if is_http2 => {}
         }
         connection.as_mut().graceful_shutdown();
         let _closed = connection.await;
         Ok(())
     }
 
+    /// A gRPC client sends requests to every node that completes the HTTP/2 handshake, so only a
+    /// serving node does. Probes use HTTP/1.
+    async fn admit(&self, socket: TcpStream) -> Result<Option<Opened>, Refusal> {
+        let Ok(Some(opened)) = timeout(HANDSHAKE_TIMEOUT, self.open(socket)).await else {
+            return Ok(None);
+        };
+        let opened = opened?;
+        Ok((!opened.is_http2 || self.service.await_serving().await).then_some(opened))
+    }
+
     /// Completes the TLS handshake, if the client begins one. `None` if it sends nothing.
-    async fn open(
-        &self,
-        socket: TcpStream,
-    ) -> Option<Result<(Box<dyn Stream>, Credential), Refusal>> {
+    async fn open(&self, socket: TcpStream) -> Option<Result<Opened, Refusal>> {
         const TLS_HANDSHAKE: u8 = 0x16;
         socket.set_nodelay(true).ok()?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL);
         SockRef::from(&socket).set_tcp_keepalive(&keepalive).ok()?;
-        let mut first = [0];
+        let mut first = [0; 3];
         socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
-        if first != [TLS_HANDSHAKE] {
-            return Some(Ok((Box::new(socket), Credential::Plaintext)));
+        if first[0] != TLS_HANDSHAKE {
+            let (credential, is_http2) = (Credential::Plaintext, first == *b"PRI");
+            return Some(Ok(Opened { stream: Box::new(socket), credential, is_http2 }));
         }
-        let accepted = self.security.accept(socket).await;
-        Some(accepted.map(|(stream, credential)| (Box::new(stream) as _, credential)))
+        let accepted = self.security.accept(socket, self.service.is_serving()).await;
+        Some(accepted.map(|(stream, credential)| {
+            let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+            Opened { stream: Box::new(stream), credential, is_http2 }
+        }))
     }
 }
 
@@ -164,10 +192,12 @@ async fn route(
     shared: Arc<Shared>,
     caller: Arc<Caller>,
     request: Request<Incoming>,
-) -> Result<Response, Infallible> {
+) -> Result<Response, h2::Error> {
     let kind = request.headers().get(CONTENT_TYPE);
-    if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
-        return Ok(grpc::handle(&shared, caller, request).await);
+    if (request.version(), request.method()) == (Version::HTTP_2, &Method::POST)
+        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+    {
+        return grpc::handle(&shared, caller, request).await;
     }
     Ok(Box::pin(gateway::handle(&shared, caller, request)).await)
 }

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::{
-    Method, Request, StatusCode,
+    HeaderMap, Method, Request, StatusCode,
     body::{Frame, Incoming},
     header::{CONTENT_TYPE, HeaderValue, ORIGIN},
 };
@@ -22,6 +22,7 @@ use tonic::{Code, Status};
 use super::{
     Response,
     connection::Shared,
+    grpc::deadline,
     probes,
     upload::{Meter, Upload},
 };
@@ -51,10 +52,13 @@ pub(super) async fn handle(
     let request = request.map(|body| shared.uploads.begin(body));
     let upload = request.body().clone();
     let is_duplex = find(request.uri().path()).is_ok_and(|spec| spec.method.has_request_stream());
-    let response = match probes::handle(&shared.service, request.uri()).await {
-        Some(response) => response,
-        None => call(shared, caller, request).await,
-    };
+    let response =
+        match probes::handle(Some(&shared.service), request.uri().path(), request.uri().query())
+            .await
+        {
+            Some(probe) => probe.into_response(),
+            None => call(shared, caller, request).await,
+        };
     if !is_duplex || (upload.has_length && !response.status().is_success()) {
         upload.discard().await;
     } else if upload.has_length {
@@ -77,17 +81,17 @@ async fn call(shared: &Shared, caller: Arc<Caller>, request: Request<Upload>) ->
             Error::other(Code::Unimplemented, "skiff: the gateway takes only POST requests");
         return failure(Some(StatusCode::METHOD_NOT_ALLOWED), error);
     }
-    // Any web page can make a browser send a POST request, also to a loopback address.
-    if request.headers().contains_key(ORIGIN) {
-        let reason = "skiff: requests from web pages are refused; remove the Origin header";
-        return failure(None, Error::other(Code::PermissionDenied, reason));
-    }
+    let deadline = refuse_web_pages(request.headers()).and_then(|()| deadline(request.headers()));
+    let deadline = match deadline {
+        Ok(deadline) => deadline,
+        Err(error) => return failure(None, error),
+    };
     let needs_leader =
         request.headers().get("grpc-metadata-hasleader").is_some_and(|value| value == "true");
     let format = if spec.method.is_stream() { Format::JsonLines } else { Format::Json };
     let format = format(descriptor(spec.response));
     let requests = requests(shared, spec, request.into_body());
-    let call = Call { spec, caller, format, needs_leader, requests };
+    let call = Call { spec, caller, format, needs_leader, deadline, requests };
     match Arc::clone(&shared.service).call(call).await {
         Ok(Reply::One(message)) => json_response(StatusCode::OK, message),
         Ok(Reply::Many(messages)) => {
@@ -97,6 +101,15 @@ async fn call(shared: &Shared, caller: Arc<Caller>, request: Request<Upload>) ->
         }
         Err(error) => failure(None, error),
     }
+}
+
+/// Any web page can make a browser send a POST request, also to a loopback address.
+pub(super) fn refuse_web_pages(headers: &HeaderMap) -> Result<(), Error> {
+    if !headers.contains_key(ORIGIN) {
+        return Ok(());
+    }
+    let reason = "skiff: requests from web pages are refused; remove the Origin header";
+    Err(Error::other(Code::PermissionDenied, reason))
 }
 
 fn find(path: &str) -> Result<&'static Spec, Error> {
@@ -115,7 +128,7 @@ fn find(path: &str) -> Result<&'static Spec, Error> {
     )
 }
 
-pub(super) fn json_response(status: StatusCode, body: impl Into<Bytes>) -> Response {
+fn json_response(status: StatusCode, body: impl Into<Bytes>) -> Response {
     let mut response = Response::new(Full::new(body.into()).boxed_unsync());
     *response.status_mut() = status;
     with_json_type(response)

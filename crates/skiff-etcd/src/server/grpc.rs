@@ -1,6 +1,6 @@
 //! The gRPC transport.
 
-use std::{convert::Infallible, future::ready, sync::Arc};
+use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -10,28 +10,32 @@ use hyper::{
     body::{Frame, Incoming},
     header::{CONTENT_TYPE, HeaderName, HeaderValue},
 };
+use tokio::time::Instant;
 use tonic::{
     Code, Status, Streaming,
     codec::{BufferSettings, DecodeBuf, Decoder},
 };
 
-use super::{Response, connection::Shared, upload::Meter};
+use super::{Response, connection::Shared, gateway::refuse_web_pages, upload::Meter};
 use crate::{
     error::Error,
     proto::Rejection,
     service::{
-        Call, Caller, FRAME_HEADER, Format, Messages, Reply,
+        Call, Caller, FRAME_HEADER, Format, Messages, Reply, first,
         method::{METHODS, Method, explain_unsupported},
     },
 };
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 
+/// Fails, which resets the stream, if the client should repeat the call on another node. gRPC does
+/// that by itself, whereas etcd's clients never repeat a write after an error.
 pub(super) async fn handle(
     shared: &Shared,
     caller: Arc<Caller>,
     request: Request<Incoming>,
-) -> Response {
+) -> Result<Response, h2::Error> {
     let body = match call(shared, caller, request).await {
         Ok(Reply::One(message)) => {
             Full::new(message).with_trailers(ready(Some(Ok(trailers(None))))).boxed_unsync()
@@ -46,11 +50,20 @@ pub(super) async fn handle(
             });
             StreamBody::new(frames.map(Ok::<_, Infallible>)).boxed_unsync()
         }
-        Err(error) => return Status::from(error).into_http(),
+        Err(Error::NoLeader | Error::Stopped) if !shared.service.is_serving() => {
+            return Err(h2::Reason::REFUSED_STREAM.into());
+        }
+        Err(Error::Resumable) => return Err(h2::Reason::REFUSED_STREAM.into()),
+        Err(error) => {
+            let mut response: Response = Status::from(error).into_http();
+            let identity = HeaderValue::from_static("identity");
+            response.headers_mut().insert("grpc-accept-encoding", identity);
+            return Ok(response);
+        }
     };
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    response
+    Ok(response)
 }
 
 async fn call(
@@ -60,6 +73,10 @@ async fn call(
 ) -> Result<Reply, Error> {
     let (head, body) = request.into_parts();
     let path = head.uri.path();
+    refuse_web_pages(&head.headers)?;
+    if path == HEALTH_CHECK {
+        return Box::pin(check_health(shared, body)).await;
+    }
     let Some(spec) = METHODS.iter().find(|spec| spec.grpc == path) else {
         let reason = explain_unsupported(path).unwrap_or("skiff: unknown method");
         return Err(Error::other(Code::Unimplemented, reason));
@@ -68,15 +85,50 @@ async fn call(
         return Err(Error::other(Code::Unimplemented, "skiff: compression is not supported"));
     }
     let needs_leader = head.headers.get("hasleader").is_some_and(|value| value == "true");
+    let deadline = deadline(&head.headers)?;
     drop(head);
     let call = Call {
         spec,
         caller,
         format: Format::Grpc,
         needs_leader,
+        deadline,
         requests: requests(shared, spec.method, body),
     };
     Arc::clone(&shared.service).call(call).await
+}
+
+/// The server as a whole is the only service, and its name is empty.
+async fn check_health(shared: &Shared, body: Incoming) -> Result<Reply, Error> {
+    const SERVING: &[u8] = &[0, 0, 0, 0, 2, 0x08, 1];
+    const NOT_SERVING: &[u8] = &[0, 0, 0, 0, 2, 0x08, 2];
+    if !first(&mut requests(shared, Method::Status, body)).await?.is_empty() {
+        return Err(Error::other(Code::NotFound, "unknown service"));
+    }
+    let is_ready = shared.service.readiness().await.is_ok();
+    Ok(Reply::One(Bytes::from_static(if is_ready { SERVING } else { NOT_SERVING })))
+}
+
+/// Reads `grpc-timeout`: up to eight digits and a unit.
+pub(super) fn deadline(headers: &HeaderMap) -> Result<Option<Instant>, Error> {
+    let Some(value) = headers.get("grpc-timeout") else { return Ok(None) };
+    let parse = || {
+        let (unit, digits) = value.as_bytes().split_last().filter(|_| value.len() <= 9)?;
+        let count: u64 = str::from_utf8(digits).ok()?.parse().ok()?;
+        Some(match unit {
+            b'H' => Duration::from_secs(count * 3600),
+            b'M' => Duration::from_secs(count * 60),
+            b'S' => Duration::from_secs(count),
+            b'm' => Duration::from_millis(count),
+            b'u' => Duration::from_micros(count),
+            b'n' => Duration::from_nanos(count),
+            _ => return None,
+        })
+    };
+    let reason =
+        "skiff: invalid grpc-timeout; expected up to 8 digits and a unit, as in 5S or 500m";
+    let timeout = parse().ok_or_else(|| Error::other(Code::InvalidArgument, reason))?;
+    Ok(Instant::now().checked_add(timeout))
 }
 
 fn requests(shared: &Shared, method: Method, body: Incoming) -> Messages {

@@ -4,8 +4,11 @@ mod credentials;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use rustls::pki_types::{CertificateDer, UnixTime};
-use skiff::tls::{Der, Identity, Role};
+use rustls::pki_types::CertificateDer;
+use skiff::{
+    Address, Condition, Impact, Node,
+    tls::{Der, Identity, Role, explain_unsupported},
+};
 use tokio::{
     net::TcpStream,
     sync::watch,
@@ -15,7 +18,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use self::credentials::{Credentials, Sources, read_server, read_trust};
-use crate::{Config, ConfigError, LOG_TARGET};
+use crate::{Config, ConfigError, Store};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval at which the certificate of an open connection is checked for expiry.
@@ -42,12 +45,14 @@ pub(crate) struct Security {
 }
 
 impl Security {
-    pub(crate) fn load(config: &Config, may_be_plaintext: bool) -> Result<Self, ConfigError> {
+    /// `exposed` is a listen address that must not be served without TLS.
+    pub(crate) fn load(config: &Config, exposed: Option<&Address>) -> Result<Self, ConfigError> {
         let load = |server| Sources::new(config, server, read_trust(config)?).load(config);
         let loaded = read_server(config)?.map(load).transpose()?;
-        if loaded.is_none() && !may_be_plaintext {
-            return Err(ConfigError::Exposed { address: config.listen.clone() });
+        if let Some(address) = exposed.filter(|_| loaded.is_none()) {
+            return Err(ConfigError::Exposed { address: address.clone() });
         }
+        let may_be_plaintext = exposed.is_none();
         Ok(Self { config: config.clone(), may_be_plaintext, current: watch::Sender::new(loaded) })
     }
 
@@ -55,7 +60,7 @@ impl Security {
     pub(super) fn is_open_by_default(&self) -> bool {
         let current = self.current.borrow();
         self.config.anonymous.is_none()
-            && current.as_ref().is_some_and(|loaded| loaded.verifiers.is_empty())
+            && current.as_ref().is_some_and(|loaded| loaded.verifier.is_none())
     }
 
     pub(crate) fn scheme(&self) -> &'static str {
@@ -68,31 +73,37 @@ impl Security {
         while self.scheme() == scheme && current.changed().await.is_ok() {}
     }
 
+    fn loaded(&self) -> Option<Arc<Credentials>> {
+        self.current.borrow().clone()
+    }
+
     fn accepts_plaintext(&self) -> bool {
         let current = self.current.borrow();
         self.may_be_plaintext && current.as_ref().is_none_or(|loaded| loaded.sources.is_optional)
     }
 
     /// Reads the files periodically. Unusable ones leave the previous credentials in effect.
-    pub(super) async fn reload(self: &Arc<Self>) -> Infallible {
-        let mut reported = None;
-        while self.current.borrow().is_some() {
+    pub(super) async fn reload(self: &Arc<Self>, node: &Node<Store>) -> Infallible {
+        let mut rejected = None;
+        while let Some(current) = self.loaded() {
+            let conditions = current.conditions(&self.config).chain(rejected.take());
+            node.report("etcd TLS", conditions.collect());
             sleep(RELOAD_INTERVAL).await;
             let security = Arc::clone(self);
-            let Ok(result) = spawn_blocking(move || security.reload_once()).await else { continue };
-            let reason = result.err().map(|error| error.to_string());
-            if let Some(reason) = reason.as_ref().filter(|_| reason != reported) {
-                tracing::warn!(target: LOG_TARGET, reason,
-                    "new etcd TLS files rejected; keeping the previous ones");
-            }
-            reported = reason;
+            let Ok(Err(error)) = spawn_blocking(move || security.reload_once()).await else {
+                continue;
+            };
+            let problem =
+                format!("new etcd TLS files rejected; keeping the previous ones: {error}");
+            let (code, remedy) = ("etcd-tls-reload-failed", "correct them before a restart");
+            rejected = Some(Condition::new(code, Impact::Warning, problem, remedy));
         }
         std::future::pending().await
     }
 
     /// An unusable file holds up no other, so a revocation or a renewal always takes effect.
     fn reload_once(&self) -> Result<(), ConfigError> {
-        let Some(current) = self.current.borrow().clone() else { return Ok(()) };
+        let Some(current) = self.loaded() else { return Ok(()) };
         let old = &current.sources;
         let install = |server: &Der, trust: &Der| {
             let sources = Sources::new(&self.config, server.clone(), trust.clone());
@@ -113,19 +124,27 @@ impl Security {
         server.and(trust).map(drop)
     }
 
+    /// Unless the node `is_serving`, a client that offers HTTP/1 gets it, and so gets a response.
     pub(super) async fn accept(
         &self,
         socket: TcpStream,
+        is_serving: bool,
     ) -> Result<(TlsStream<TcpStream>, Credential), Refusal> {
-        let loaded = self.current.borrow().clone();
-        let loaded =
-            loaded.ok_or_else(|| Refusal("it uses TLS, which is off; use http://".into()))?;
-        let stream = TlsAcceptor::from(Arc::clone(&loaded.server)).accept(socket).await;
-        let stream = stream.map_err(|error| {
-            Refusal(format!(
-                "the TLS handshake failed: {error}; the server's certificate must name the host \
-                 that the client dials, and a client's must be X.509 version 3"
-            ))
+        let loaded = self
+            .loaded()
+            .ok_or_else(|| Refusal("it uses TLS, which is off; use http://".into()))?;
+        let mut server = Arc::clone(&loaded.server);
+        if !is_serving {
+            Arc::make_mut(&mut server).alpn_protocols.reverse();
+        }
+        let stream = TlsAcceptor::from(server).accept(socket).await.map_err(|error| {
+            Refusal(match error.get_ref().and_then(|cause| explain_unsupported(cause)) {
+                Some(reason) => format!("its certificate {reason}"),
+                None => format!(
+                    "the TLS handshake failed: {error}; check the CAs of both sides, and that the \
+                     server's certificate names the host that the client dials"
+                ),
+            })
         })?;
         let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
         Ok((stream, chain.map_or(Credential::Anonymous, Credential::Certificate)))
@@ -148,15 +167,10 @@ impl Security {
             }
             Credential::Certificate(chain) => chain,
         };
-        let current = self.current.borrow().clone();
-        let verifiers = current.as_ref().map(|one| &one.verifiers).filter(|all| !all.is_empty());
-        let (Some(verifiers), Some((own, intermediates))) = (verifiers, chain.split_first()) else {
+        let (Some(current), Some(own)) = (self.loaded(), chain.first()) else {
             return Err(refused("no CA is trusted".into()));
         };
-        for verifier in verifiers {
-            let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
-            verified.map_err(|error| refused(error.to_string()))?;
-        }
+        current.verify(chain).map_err(refused)?;
         match Identity::of_certificate(own).map_err(|error| refused(error.to_string()))? {
             Some(identity) if identity.cluster == cluster => {
                 Ok((identity.role, identity.to_string()))

@@ -7,6 +7,7 @@ use tokio::{
     sync::SetOnce,
     time::{Instant, sleep, timeout},
 };
+use tonic::Code;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
@@ -18,6 +19,7 @@ use crate::{
 
 /// The pause before a request that had no effect is tried again.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ids {
@@ -49,6 +51,15 @@ impl Backend {
 
     pub(crate) fn is_open(&self) -> bool {
         self.ids.initialized()
+    }
+
+    pub(crate) async fn opened(&self) {
+        self.ids.wait().await;
+    }
+
+    /// Whether the node is outside its cluster, so that waiting for a leader is useless.
+    pub(super) fn is_out(&self) -> bool {
+        self.node.role() == Role::Idle
     }
 
     /// Waits until the node can serve. A node that is new, has lost its data or was removed has an
@@ -99,7 +110,19 @@ impl Backend {
 
     /// A clone of the store that includes a command. Every failure has an unknown outcome.
     pub(crate) async fn after(&self, outcome: &Outcome) -> Result<Store, Error> {
-        self.read(Consistency::AtLeast(Index(outcome.index))).await.map_err(|_| Error::Timeout)
+        // A removed node receives no further entries.
+        let removed = async {
+            while !self.is_out() {
+                sleep(REMOVAL_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            store = self.read(Consistency::AtLeast(Index(outcome.index))) => {
+                store.map_err(|_| Error::Timeout)
+            }
+            () = removed => Err(Error::Timeout),
+        }
     }
 
     async fn read(&self, consistency: Consistency) -> Result<Store, Error> {
@@ -107,7 +130,7 @@ impl Backend {
         loop {
             match self.node.read_within(consistency, left, Store::clone).await {
                 Err(ReadError::NotLeader { .. } | ReadError::Disconnected)
-                    if left > RETRY_INTERVAL => {}
+                    if left > RETRY_INTERVAL && !self.is_out() => {}
                 result => return Ok(result?),
             }
             sleep(RETRY_INTERVAL).await;
@@ -121,7 +144,9 @@ impl Backend {
         validate::command(&command)?;
         let outcome = self.propose(command).await?;
         if self.node.applied().0 < outcome.index {
-            Box::pin(self.after(&outcome)).await?;
+            // A removed node never applies the command, but it serves no later read either.
+            let applied = Box::pin(self.after(&outcome)).await.map(drop);
+            applied.or_else(|error| if self.is_out() { Ok(()) } else { Err(error) })?;
         }
         match outcome.rejection() {
             Rejection::Accepted => Ok(outcome),
@@ -130,12 +155,18 @@ impl Backend {
     }
 
     /// Repeats a command only if it certainly had no effect.
-    async fn propose(&self, command: Kind) -> Result<Outcome, CommandError> {
+    async fn propose(&self, command: Kind) -> Result<Outcome, Error> {
         let (began, mut left) = (Instant::now(), self.timeout());
         loop {
             match self.node.command_within(command.clone(), left).await {
-                Err(CommandError::NotLeader { .. }) if left > RETRY_INTERVAL => {}
-                result => return result,
+                Err(CommandError::NotLeader { .. }) if left > RETRY_INTERVAL && !self.is_out() => {}
+                // A node whose files are gone refuses writes as if its disk were full.
+                Err(CommandError::Full { reason })
+                    if self.node.status().await.unready.is_some() =>
+                {
+                    return Err(Error::other(Code::Unavailable, format_args!("skiff: {reason}")));
+                }
+                result => return Ok(result?),
             }
             sleep(RETRY_INTERVAL).await;
             left = self.timeout().saturating_sub(began.elapsed());

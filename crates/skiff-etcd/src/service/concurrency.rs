@@ -174,12 +174,20 @@ impl Service {
         mut lease: i64,
         value: Bytes,
     ) -> Result<(LeaderKey, i64), Error> {
+        // A repeated call finds its key only if the client knows the lease.
+        let is_resumable = lease != 0;
         if lease == 0 {
             lease = self.grant(LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
         }
         let (reply, result) = oneshot::channel();
         // A task, so that the key is removed if the client cancels the call.
-        tokio::spawn(contender::run(Arc::clone(self), Contenders::of(name), lease, value, reply));
+        tokio::spawn(contender::run(
+            Arc::clone(self),
+            Contenders::of(name),
+            (lease, is_resumable),
+            value,
+            reply,
+        ));
         result.await.unwrap_or(Err(Error::Timeout))
     }
 }

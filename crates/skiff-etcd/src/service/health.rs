@@ -1,11 +1,11 @@
 //! Whether the node can serve: the probes, and the end of streams.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
-use skiff::Status;
+use skiff::{Condition, Impact, Status};
 use tokio::{sync::watch, time::timeout};
 
-use super::{Backend, Service};
+use super::{Backend, Service, telemetry::CORRUPT};
 use crate::{error::Error, proto::AlarmType};
 
 /// Calls that need a leader fail after this long without one. An ordinary election is shorter.
@@ -17,7 +17,14 @@ enum State {
     Leaderless,
     /// The node was removed or has lost its data, so its store will not change again.
     Out,
+    /// The server is draining its connections, or the node has stopped. This state is final.
     Stopped,
+}
+
+impl State {
+    const fn is_serving(self) -> bool {
+        matches!(self, Self::Up | Self::Leaderless)
+    }
 }
 
 #[derive(Debug)]
@@ -31,15 +38,25 @@ impl Health {
     /// Follows the node's status until the node stops.
     pub(super) async fn follow(&self, backend: &Backend) -> Option<()> {
         let mut statuses = backend.node.watch();
-        let has_leader = |status: &Status| status.leader.is_some() && status.standing == "member";
+        let is_member = |status: &Status| status.standing == "member";
+        let has_leader = |status: &Status| status.leader.is_some() && is_member(status);
+        let is_decided = |status: &Status| has_leader(status) || !is_member(status);
         loop {
             statuses.wait_for(|status| !has_leader(status)).await?;
-            while timeout(LEADERLESS_TIMEOUT, statuses.wait_for(has_leader)).await.is_err() {
-                let is_member = backend.node.status().await.standing == "member";
-                self.0.send_replace(if is_member { State::Leaderless } else { State::Out });
+            if timeout(LEADERLESS_TIMEOUT, statuses.wait_for(is_decided)).await.is_err() {
+                self.set(State::Leaderless);
             }
-            self.0.send_if_modified(|state| std::mem::replace(state, State::Up) != State::Up);
+            if !is_member(&statuses.wait_for(is_decided).await?) {
+                self.set(State::Out);
+                statuses.wait_for(has_leader).await?;
+            }
+            self.set(State::Up);
         }
+    }
+
+    fn set(&self, new: State) {
+        self.0
+            .send_if_modified(|state| *state != State::Stopped && mem::replace(state, new) != new);
     }
 
     pub(super) fn stop(&self) {
@@ -67,7 +84,8 @@ impl Health {
                 State::Out | State::Stopped => true,
             };
             match state.wait_for(is_over).await.as_deref() {
-                Ok(State::Leaderless | State::Out) => Error::NoLeader,
+                // The Go client gives a watch up after this error, and resumes it after the other.
+                Ok(State::Leaderless) => Error::NoLeader,
                 _ => Error::Stopped,
             }
         }
@@ -75,15 +93,48 @@ impl Health {
 }
 
 impl Service {
-    /// Probes the node. The error is the reason in etcd's words. `ignores` receives an alarm's
-    /// name.
+    /// Whether clients should send requests to this node.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.backend.is_open() && !self.backend.is_out() && self.health.0.borrow().is_serving()
+    }
+
+    /// Waits for a starting node, for at most the command timeout. Returns whether it serves.
+    pub(crate) async fn await_serving(&self) -> bool {
+        let _too_late = timeout(self.backend.timeout(), self.backend.opened()).await;
+        self.is_serving()
+    }
+
+    /// Completes when clients should move to other nodes.
+    pub(crate) async fn withdrawn(&self) {
+        self.health.ended(false).await;
+    }
+
+    /// Ends all streams and waiting locks. Other calls are still served.
+    pub(crate) fn begin_drain(&self) {
+        self.health.stop();
+    }
+
+    /// Probes the node, and returns the conditions that leave it ready. The error is the reason, in
+    /// etcd's words if it has any. `ignores` receives an alarm's name.
+    ///
+    /// Manifests use the serializable form for liveness, so it ignores all that a restart would
+    /// not repair: a missing quorum, and the node's conditions.
     pub(crate) async fn probe(
         &self,
         is_serializable: bool,
         ignores: impl Fn(&str) -> bool,
-    ) -> Result<(), String> {
-        let is_leaderless = !is_serializable && self.backend.node.leader().is_none();
-        if !self.backend.is_open() || is_leaderless || self.backend.check_serving().await.is_err() {
+    ) -> Result<Vec<Condition>, String> {
+        let Status { conditions, leader, standing, .. } = self.backend.node.status().await;
+        let is_starting = !self.backend.is_open() && ["fresh", "member"].contains(&&*standing);
+        if is_serializable && is_starting && !self.is_stopped() {
+            return Ok(conditions);
+        }
+        // The alarms below are more recent.
+        let fails = |one: &&Condition| one.impact == Impact::Unready && one.code != CORRUPT;
+        if let Some(condition) = conditions.iter().find(fails).filter(|_| !is_serializable) {
+            return Err(condition.to_string());
+        }
+        if !self.is_serving() || (!is_serializable && leader.is_none()) {
             return Err("RAFT NO LEADER".to_owned());
         }
         let store = self.backend.view(is_serializable).await;
@@ -92,8 +143,13 @@ impl Service {
         let alarms = store.alarms().list(AlarmType::None, 0);
         match alarms.iter().map(|one| one.alarm().as_str_name()).find(|name| !ignores(name)) {
             Some(name) => Err(format!("ALARM {name}")),
-            None => Ok(()),
+            None => Ok(conditions),
         }
+    }
+
+    /// The readiness probe. A full store still serves reads, and needs a client to compact it.
+    pub(crate) async fn readiness(&self) -> Result<Vec<Condition>, String> {
+        self.probe(false, |alarm| alarm == "NOSPACE").await
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

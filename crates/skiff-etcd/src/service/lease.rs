@@ -138,8 +138,8 @@ impl Service {
         let store = self.backend.latest().await?;
         let header = self.backend.header(store.revision());
         self.respond(store, output, move |reader| {
-            let all = reader.store().leases().iter();
-            let leases = all.map(|lease| reader.spend(1).map(|()| LeaseId { id: lease.id }));
+            let all = reader.store().leases().by_expiry();
+            let leases = all.map(|id| reader.spend(1).map(|()| LeaseId { id }));
             Ok(LeaseLeasesResponse { header, leases: leases.collect::<Result<_, _>>()? })
         })
         .await

@@ -82,7 +82,8 @@ impl Service {
         let store = self.backend.local().await?;
         Ok(HashKvResponse {
             header: self.backend.header(store.revision()),
-            hash: (store.hash_at(request.revision)? >> 32) as u32,
+            // JSON would omit a zero.
+            hash: ((store.hash_at(request.revision)? >> 32) as u32).max(1),
             compact_revision: store.compacted(),
         })
     }

@@ -24,7 +24,7 @@ impl Alarms {
         self.is_full
     }
 
-    pub(super) fn is_raised(&self, kind: AlarmType) -> bool {
+    pub(crate) fn is_raised(&self, kind: AlarmType) -> bool {
         self.raised.iter().any(|(raised, _)| *raised == kind)
     }
 

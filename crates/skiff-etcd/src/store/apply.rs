@@ -33,6 +33,9 @@ impl StateMachine for Store {
     type Command = Command;
     type Response = Outcome;
 
+    /// A command can raise an alarm or change the revision, whatever its sender's role.
+    const CLIENT_COMMANDS: bool = false;
+
     fn apply(&mut self, command: Command, at: At) -> Outcome {
         self.leases.advance(at.time.0.saturating_sub(self.time));
         self.time = at.time.0;

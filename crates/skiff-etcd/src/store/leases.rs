@@ -65,6 +65,11 @@ impl Leases {
         self.by_id.iter().map(stored)
     }
 
+    /// The IDs of all leases, in the order of their expiry.
+    pub(crate) fn by_expiry(&self) -> impl Iterator<Item = i64> {
+        self.by_deadline.iter().map(|(_, id)| *id)
+    }
+
     /// The granted TTL, and the whole seconds that are left.
     pub(crate) fn time_to_live(&self, id: i64) -> Option<(i64, i64)> {
         let lease = self.by_id.get(&id)?;

@@ -12,13 +12,13 @@ use tokio::{
 use crate::{cluster::Member, http2::Connection};
 
 /// A response whose head has been read.
-struct Response {
-    status: u16,
+pub(crate) struct Response {
+    pub(crate) status: u16,
     body: BufReader<TcpStream>,
 }
 
 impl Response {
-    async fn of(address: SocketAddr, request: &str, headers: &str, body: &str) -> Self {
+    pub(crate) async fn of(address: SocketAddr, request: &str, headers: &str, body: &str) -> Self {
         let mut socket = BufReader::new(TcpStream::connect(address).await.unwrap());
         let length = body.len();
         let head = format!("{request} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n{headers}");
@@ -31,7 +31,7 @@ impl Response {
         Self { status: head[9..12].parse().unwrap(), body: socket }
     }
 
-    async fn json(mut self) -> (u16, Value) {
+    pub(crate) async fn json(mut self) -> (u16, Value) {
         let mut text = String::new();
         self.body.read_line(&mut text).await.unwrap();
         (self.status, serde_json::from_str(&text).unwrap())

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use h2::{
     SendStream,
-    client::{ResponseFuture, SendRequest},
+    client::{Builder, ResponseFuture, SendRequest},
 };
 use hyper::Request;
 use prost::Message;
@@ -22,7 +22,9 @@ impl Connection {
     pub(crate) async fn open(address: SocketAddr) -> Self {
         let socket = TcpStream::connect(address).await.unwrap();
         socket.set_nodelay(true).unwrap();
-        let (requests, driver) = h2::client::handshake(socket).await.unwrap();
+        // The window also limits the small frames that this side may have unread.
+        let handshake = Builder::new().initial_connection_window_size(1 << 30).handshake(socket);
+        let (requests, driver) = handshake.await.unwrap();
         let connection = Self { requests, driver: tokio::spawn(driver) };
         // This waits for the server's settings, and for the node to serve.
         connection.round_trip().await;

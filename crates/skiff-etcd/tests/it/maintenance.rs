@@ -73,6 +73,20 @@ async fn nodes_agree_on_the_hash_of_each_revision() {
 }
 
 #[tokio::test]
+async fn an_empty_store_has_a_hash_and_leases_are_listed_by_expiry() {
+    let client = cluster::Member::alone().await.client;
+    assert_ne!(client.call::<HashResponse>("Maintenance/Hash", Empty {}).await.unwrap().hash, 0);
+    for (id, ttl) in [(9, 1000), (3, 2000)] {
+        client
+            .call::<LeaseResponse>("Lease/LeaseGrant", LeaseGrantRequest { ttl, id })
+            .await
+            .unwrap();
+    }
+    let listed: LeaseLeasesResponse = client.call("Lease/LeaseLeases", Empty {}).await.unwrap();
+    assert_eq!(listed.leases, [LeaseId { id: 9 }, LeaseId { id: 3 }]);
+}
+
+#[tokio::test]
 async fn a_raised_alarm_refuses_requests_until_it_is_cleared() {
     let client = cluster::Member::alone().await.client;
     for (kind, code) in

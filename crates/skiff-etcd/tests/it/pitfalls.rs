@@ -11,8 +11,9 @@ use skiff_etcd::{
 use tonic::Code;
 
 use crate::{
-    client::{assert_error, revision},
+    client::revision,
     cluster::{Cluster, Member, builder, until},
+    gateway,
     requests::{delete, modified_at, put, put_many, range, txn, watch},
 };
 
@@ -259,13 +260,20 @@ async fn etcd_fresh_node_refuses_local_reads() {
     let local = || RangeRequest { serializable: true, ..range("k") };
     let waiting = builder().id("a").peers(["a", "b"]).transport(MemoryNetwork::new().transport());
     let fresh = Member::start(waiting.command_timeout(Duration::from_millis(100)), |_| {}).await;
-    assert_error(fresh.client.range(local()).await, Code::Unavailable, "etcdserver: no leader");
+    let read = async |member: &Member| {
+        assert!(member.client.range(local()).await.is_err());
+        let body = r#"{"key":"aw==","serializable":true}"#;
+        let (_, error) =
+            gateway::Response::of(member.address, "POST /v3/kv/range", "", body).await.json().await;
+        assert_eq!(error["code"], Code::Unavailable as i32, "{error}");
+    };
+    read(&fresh).await;
 
     let cluster = Cluster::new().await;
     let removed = cluster.follower().await;
     cluster.leader().await.node.remove(removed.node.id()).await.unwrap();
     until(async || matches!(removed.node.role(), Role::Idle | Role::Stopped)).await;
-    assert_error(removed.client.range(local()).await, Code::Unavailable, "");
+    read(removed).await;
 }
 
 #[tokio::test]

@@ -5,12 +5,12 @@ use std::{error::Error, sync::Arc};
 use rustls::{
     RootCertStore, ServerConfig,
     crypto::CryptoProvider,
-    pki_types::PrivateKeyDer,
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
 use skiff::{
-    Tls,
-    tls::{Der, Mode},
+    Condition, Impact, Tls,
+    tls::{Der, Mode, TlsError, Trust},
 };
 
 use crate::{Config, ConfigError};
@@ -34,8 +34,50 @@ pub(super) struct Sources {
 pub(super) struct Credentials {
     pub(super) sources: Sources,
     pub(super) server: Arc<ServerConfig>,
-    /// A client's certificate must pass all of these. Empty without a CA.
-    pub(super) verifiers: Vec<Verifier>,
+    /// `None` without a CA.
+    pub(super) verifier: Option<Verifier>,
+    trust: Trust,
+}
+
+impl Credentials {
+    pub(super) fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
+        let (verifier, (own, intermediates)) =
+            self.verifier.as_ref().zip(chain.split_first()).ok_or("no CA is trusted")?;
+        let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
+        verified.map_err(|error| error.to_string())?;
+        self.trust.check_client(chain).map_err(|reason| format!("it {reason}"))
+    }
+
+    /// The conditions of the files from the options. The node reports those of its own files.
+    pub(super) fn conditions(&self, config: &Config) -> impl Iterator<Item = Condition> + use<> {
+        const OWN: [&str; 2] = ["etcd-certificate-expired", "etcd-certificate-expiring"];
+        let Sources { server, trust, .. } = &self.sources;
+        let mut conditions = Vec::new();
+        let describe = |certificate: &Vec<u8>| {
+            let mut der = Der::default();
+            der.chain.push(certificate.clone());
+            der.path().pop()
+        };
+        let (own, issuers) =
+            server.chain.split_first().filter(|_| config.cert_file.is_some()).unzip();
+        let remedy = "replace it in `--cert-file` or `--trusted-ca-file`; no restart is needed";
+        let own = own.and_then(describe);
+        conditions.extend(own.and_then(|own| Condition::of_certificate(&own, OWN, remedy)));
+        // Clients may have another path, or belong to another CA.
+        for ca in issuers.unwrap_or_default().iter().chain(&trust.authorities).filter_map(describe)
+        {
+            let found = Condition::of_certificate(&ca, ["etcd-ca-expiring"; 2], remedy);
+            conditions.extend(found.map(|mut condition| {
+                condition.impact = Impact::Warning;
+                condition
+            }));
+        }
+        for ca in self.trust.revoked().iter().filter(|_| config.trusted_ca_file.is_some()) {
+            let problem = format!("the CA `{}` is revoked, so its clients are refused", ca.subject);
+            conditions.push(Condition::new("etcd-ca-revoked", Impact::Warning, problem, remedy));
+        }
+        conditions.into_iter()
+    }
 }
 
 /// The server's certificate and key; `None` if TLS is off.
@@ -83,53 +125,61 @@ impl Sources {
             reason = "ring lacks post-quantum key exchange, but builds without CMake"
         )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifiers = self.verifiers(config, &provider).map_err(|reason| {
+        let trust = self.trust(config)?;
+        let verifier = self.verifier(config, &trust, &provider).map_err(|reason| {
             ConfigError::invalid(format_args!(
-                "cannot use the CAs or revocation lists for etcd clients: {reason}; a CA needs an \
-                 X.509 version 3 certificate, and a list needs version 2 with a CRL number"
+                "cannot use the CAs for etcd clients: {reason}; a CA needs an X.509 version 3 \
+                 certificate"
             ))
         })?;
-        let server = self.server(verifiers.first().cloned(), provider).map_err(|reason| {
+        let server = self.server(verifier.clone(), provider).map_err(|reason| {
             ConfigError::invalid(format_args!(
                 "cannot use the certificate and key for etcd clients: {reason}; check that the key \
                  belongs to the first certificate in the file"
             ))
         })?;
-        Ok(Arc::new(Credentials { sources: self, server: Arc::new(server), verifiers }))
+        Ok(Arc::new(Credentials { sources: self, server: Arc::new(server), verifier, trust }))
     }
 
-    /// The options may name the node's CA too, so the node's lists always apply. A verifier
-    /// consults only one list per CA, so each further list gets a verifier of its own.
-    fn verifiers(
+    /// The options may name the node's CA too, so the node's lists always apply.
+    fn trust(&self, config: &Config) -> Result<Trust, ConfigError> {
+        let mut der = self.node.clone();
+        if config.trusted_ca_file.is_some() {
+            der.authorities.clone_from(&self.trust.authorities);
+            der.crls.extend_from_slice(&self.trust.crls);
+        }
+        Trust::new(&der).map_err(|error| match error {
+            TlsError::Invalid { reason, .. } => ConfigError::invalid(format_args!(
+                "cannot use `--trusted-ca-file` and `--client-crl-file`: {reason}"
+            )),
+            error => error.into(),
+        })
+    }
+
+    /// The verifier cannot tell the lists of two CAs with one name apart, so with the CAs of the
+    /// options, only `trust` applies the lists.
+    fn verifier(
         &self,
         config: &Config,
+        trust: &Trust,
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Vec<Verifier>, Box<dyn Error>> {
-        let has_own_cas = config.trusted_ca_file.is_some();
+    ) -> Result<Option<Verifier>, Box<dyn Error>> {
         let mut roots = RootCertStore::empty();
-        for authority in &(if has_own_cas { &self.trust } else { &self.node }).authorities {
-            roots.add(authority.clone().into())?;
+        for anchor in trust.anchors() {
+            roots.add(anchor.into())?;
         }
         if roots.is_empty() {
-            return Ok(Vec::new());
+            return Ok(None);
         }
-        let roots = Arc::new(roots);
-        let build = |crls: &[Vec<u8>]| {
-            let mut verifier = WebPkiClientVerifier::builder_with_provider(
-                Arc::clone(&roots),
-                Arc::clone(provider),
-            )
-            .clear_root_hint_subjects()
-            .with_crls(crls.iter().cloned().map(Into::into));
-            if has_own_cas {
-                verifier = verifier.allow_unknown_revocation_status();
-            }
-            if config.anonymous.is_some() {
-                verifier = verifier.allow_unauthenticated();
-            }
-            Ok(verifier.build()?)
-        };
-        [&self.node.crls[..]].into_iter().chain(self.trust.crls.chunks(1)).map(build).collect()
+        let crls = self.node.crls.iter().filter(|_| config.trusted_ca_file.is_none());
+        let mut verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(provider))
+                .clear_root_hint_subjects()
+                .with_crls(crls.cloned().map(Into::into));
+        if config.anonymous.is_some() {
+            verifier = verifier.allow_unauthenticated();
+        }
+        Ok(Some(verifier.build()?))
     }
 
     fn server(

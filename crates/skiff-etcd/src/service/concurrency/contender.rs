@@ -8,7 +8,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use tokio::{sync::oneshot, time::sleep};
+use tokio::{
+    sync::oneshot,
+    time::{sleep, timeout},
+};
 use tonic::Code;
 
 use super::{Contenders, delete, if_created_at, if_equal, put};
@@ -27,6 +30,7 @@ use crate::{
 };
 
 const WITHDRAWAL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Contender {
     service: Arc<Service>,
@@ -42,7 +46,7 @@ struct Contender {
 pub(super) async fn run(
     service: Arc<Service>,
     others: Contenders,
-    lease: i64,
+    (lease, is_resumable): (i64, bool),
     value: Bytes,
     mut reply: oneshot::Sender<Result<(LeaderKey, i64), Error>>,
 ) {
@@ -55,6 +59,14 @@ pub(super) async fn run(
         _ = service.health.ended(false) => Err(Error::Timeout),
         () = reply.closed() => Err(Error::Timeout),
     };
+    if result.is_err() && !service.is_serving() && !reply.is_closed() {
+        if is_resumable {
+            // The key keeps the client's place in the queue.
+            return drop(reply.send(Err(Error::Resumable)));
+        }
+        // Before the response, because the node stops once its calls have ended.
+        let _expires_with_its_lease = timeout(WITHDRAWAL_TIMEOUT, contender.withdraw()).await;
+    }
     let has_won = result.is_ok();
     let result =
         result.map(|revision| (contender.own.clone(), revision)).map_err(|error| match error {
