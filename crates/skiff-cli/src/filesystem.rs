@@ -1,14 +1,42 @@
-//! The type and free space of the file system that holds a directory.
+//! The owner of a directory, and the type and free space of its file system.
 
-use std::path::{Path, PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Context;
-use skiff_wal::disk::{Disk, files::FileDisk};
+use skiff_wal::{
+    disk::{Disk, files::FileDisk},
+    inspect::inspect,
+};
 
-use crate::{error::Failure, platform};
+use crate::{error::Failure, output, platform};
 
 const TMPFS: &str = "tmpfs";
 const RAMFS: &str = "ramfs";
+
+/// When dropped, gives root's files in a data directory to the directory's owner, so that the
+/// service can still open them after a command was run with `sudo`. Foreign files stay as they are.
+pub(crate) struct KeepOwner(PathBuf);
+
+impl KeepOwner {
+    pub(crate) fn of(dir: &Path) -> Self {
+        Self(dir.to_owned())
+    }
+}
+
+impl Drop for KeepOwner {
+    fn drop(&mut self) {
+        let foreign = || Ok(inspect(&self.0).map_err(io::Error::other)?.strangers().to_vec());
+        if let Err(error) = platform::give_files_to_owner(&self.0, foreign) {
+            let dir = self.0.display();
+            output::note(format_args!(
+                "cannot give the files in {dir} to its owner: {error}; use `chown`"
+            ));
+        }
+    }
+}
 
 /// The type of the file system that holds `dir` or its nearest existing ancestor.
 pub(crate) fn kind(dir: &Path) -> Result<String, Failure> {

@@ -17,3 +17,10 @@ pub(crate) use self::portable::*;
 pub(crate) use self::unix::*;
 #[cfg(windows)]
 pub(crate) use self::windows::*;
+
+/// A limit on the process's memory, and the bytes that count towards it.
+pub(crate) struct MemoryLimit {
+    pub(crate) name: &'static str,
+    pub(crate) used: u64,
+    pub(crate) limit: u64,
+}

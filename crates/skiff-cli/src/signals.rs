@@ -52,6 +52,17 @@ pub(crate) fn shutdown_requested() -> Result<impl Future<Output = ()>, Failure> 
     Ok(platform::shutdown_signal()?)
 }
 
+/// Like [`shutdown_requested`], for a command that also cleans up when its terminal is closed.
+pub(crate) fn terminated() -> Result<impl Future<Output = ()>, Failure> {
+    let (shutdown, hangup) = (shutdown_requested()?, platform::hangup_signal()?);
+    Ok(async {
+        tokio::select! {
+            () = shutdown => {}
+            () = hangup => {}
+        }
+    })
+}
+
 /// Runs `work`, but drops it and fails if Ctrl-C or SIGTERM arrives first.
 pub(crate) async fn unless_interrupted<T>(
     work: impl Future<Output = Result<T, Failure>>,
@@ -69,7 +80,7 @@ pub(crate) fn interrupted() -> Result<impl Fn() -> bool + Sync, Failure> {
     let flag = Arc::new(AtomicBool::new(false));
     let raised = Arc::clone(&flag);
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let signal = runtime.block_on(async { shutdown_requested() })?;
+    let signal = runtime.block_on(async { terminated() })?;
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         runtime.block_on(signal);
         raised.store(true, Ordering::Relaxed);

@@ -72,7 +72,7 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
         Some(_) => format!("the backup to {name} did not complete"),
         None => format!("{name} was not written"),
     };
-    let interrupted = signals::shutdown_requested()?;
+    let interrupted = signals::terminated()?;
     let activity = if args.data_dir.is_some() { "replaying the log" } else { "taking a snapshot" };
     let job = Job { args: &args, failed, progress: Progress::start(activity, args.quiet) };
     let copy = async {

@@ -14,7 +14,7 @@ use skiff_kv::Kv;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::{
-    diagnosis::{diagnose, is_in_contact},
+    diagnosis::{diagnose, is_in_contact, reported},
     finding::{Finding, Severity},
     survey::{Survey, SurveyedNode, survey},
 };

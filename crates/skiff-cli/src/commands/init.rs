@@ -9,6 +9,7 @@ use serde_json::json;
 use skiff::{Address, Builder, InstanceId, Snapshots};
 
 use self::first_member::{AddressArgs, Names, TlsArgs};
+use super::serve::check::check_directory;
 use super::serve::{Admission, engine};
 use crate::{
     error::Failure,
@@ -50,7 +51,9 @@ pub(crate) async fn run(args: Init) -> Result<(), Failure> {
     let cluster = args.cluster.as_deref().filter(|name| !name.is_empty());
     let names = Names::new(args.id.as_deref(), cluster, certificate.as_ref())?;
     let (dir, cluster) = (&args.data_dir, names.cluster.as_deref().unwrap_or("skiff"));
+    check_directory(dir)?;
     filesystem::kind(dir)?;
+    let _owner = filesystem::KeepOwner::of(dir);
     let admission = skiff::Admission::from(args.admission);
     let (address, id) = (addresses.advertised(), names.id.as_deref());
     let first = FirstNode { dir, address, id, cluster, admission };

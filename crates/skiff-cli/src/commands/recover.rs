@@ -14,6 +14,7 @@ use crate::{
     commands::init::first_member::{Names, NodeCertificate, TlsArgs},
     connect,
     error::Failure,
+    filesystem::KeepOwner,
     machine::Machine,
     output::{self, NextSteps, Progress},
 };
@@ -55,6 +56,7 @@ pub(crate) struct Recover {
 }
 
 pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
+    let _owner = KeepOwner::of(&args.dir);
     if args.clear_lost_mark {
         return clear_lost_mark(&args);
     }

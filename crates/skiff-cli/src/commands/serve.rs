@@ -7,6 +7,7 @@ pub(crate) mod check;
 pub(crate) mod engine;
 pub(crate) mod etcd;
 mod http;
+mod process;
 mod reload;
 
 use std::{
@@ -19,11 +20,11 @@ use std::{
 };
 
 use skiff::{
-    Builder, Node, NodeError, ReplicaError, Snapshots, StartError, Tls, storage::StoreError,
+    Builder, Node, NodeError, ReplicaError, Snapshots, StartError, Status, Tls, storage::StoreError,
 };
 use tokio::{
     sync::{oneshot, watch},
-    time::sleep,
+    time::{sleep, timeout},
 };
 use tracing::warn;
 
@@ -44,6 +45,8 @@ use crate::{
 const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between attempts to lock the data directory.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// For this long after the start, `--rejoin` applies to a removal that the node learns of.
+const REJOIN_WINDOW: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Failure> {
     let config = Config::load(&flags).inspect_err(|_| logging::set_format(flags.log_format()))?;
@@ -69,32 +72,40 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
         ));
         return Ok(());
     }
+    let _owner = config.args.data_dir.as_deref().map(filesystem::KeepOwner::of);
     let config = Arc::new(config);
     let reloader = Reloader { flags, started: Arc::clone(&config), filter, tls: tls.clone() };
     reloads.handle(move || reloader.reload())?;
     match (etcd, config.args.engine, &config.args.data_dir) {
         (Some(etcd), ..) => {
-            let server = skiff_etcd::Server::bind(etcd).await?;
-            let front_end = async |node| {
-                logging::status(format_args!("serving etcd clients at {}", server.url()));
-                Ok(server.serve(node).await?)
+            let server = Arc::new(skiff_etcd::Server::bind(etcd).await?);
+            let front_end = async |node, drain: Drain| {
+                for url in server.urls() {
+                    logging::status(format_args!("serving etcd clients at {url}"));
+                }
+                Ok(server.serve_until(node, async { drain.await.unwrap_or(()) }).await?)
             };
-            serve(&config, tls.as_ref(), engine::etcd, front_end).await
+            serve(&config, tls.as_ref(), engine::etcd, front_end, Some(Arc::clone(&server))).await
         }
         (None, Engine::Redb, Some(dir)) => {
             let cache = usize::try_from(config.args.engine_cache).unwrap_or(usize::MAX);
-            serve(&config, tls.as_ref(), || engine::redb(dir, cache), async |_| Ok(())).await
+            let machine = || engine::redb(dir, cache);
+            serve(&config, tls.as_ref(), machine, async |_, _| Ok(()), None).await
         }
-        _ => serve(&config, tls.as_ref(), engine::memory, async |_| Ok(())).await,
+        _ => serve(&config, tls.as_ref(), engine::memory, async |_, _| Ok(()), None).await,
     }
 }
+
+/// Completes when a front end should finish its requests and return.
+type Drain = oneshot::Receiver<()>;
 
 /// `front_end` serves further clients of each node that is started, until that node stops.
 async fn serve<M: Snapshots>(
     config: &Config,
     tls: Option<&Tls>,
     machine: impl Fn() -> Builder<M>,
-    front_end: impl AsyncFn(Node<M>) -> Result<(), Failure>,
+    front_end: impl AsyncFn(Node<M>, Drain) -> Result<(), Failure>,
+    etcd: Option<Arc<skiff_etcd::Server>>,
 ) -> Result<(), Failure> {
     let args = &config.args;
     let (signal, orphaned) = (signals::shutdown_requested()?, stdin_closed(args.stop_with_stdin));
@@ -111,7 +122,7 @@ async fn serve<M: Snapshots>(
     let _printer = output::BackgroundPrinter::start()?;
     let http_server = match &args.metrics {
         Some(address) => {
-            Some(HttpServer::bind(address.as_str(), args.allows_public_metrics()).await?)
+            Some(HttpServer::bind(address.as_str(), args.allows_public_metrics(), etcd).await?)
         }
         None => None,
     };
@@ -145,6 +156,7 @@ async fn serve<M: Snapshots>(
     };
     tokio::select! {
         done = supervisor => done,
+        never = process::monitor(node.clone()) => match never {},
         never = serve_http(http_server, node) => match never {},
     }
 }
@@ -154,7 +166,7 @@ async fn run_node<M: Snapshots>(
     args: &Serve,
     tls: Option<&Tls>,
     builder: Builder<M>,
-    front_end: impl AsyncFn(Node<M>) -> Result<(), Failure>,
+    front_end: impl AsyncFn(Node<M>, Drain) -> Result<(), Failure>,
     current: &watch::Sender<Option<Node<M>>>,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<bool, Failure> {
@@ -175,17 +187,33 @@ async fn run_node<M: Snapshots>(
         node.address().unwrap_or_default(),
         describe_tls(tls),
     ));
-    let (restart, ()) = tokio::try_join!(supervise(&node, shutdown), front_end(node.clone()))?;
+    let ((request_drain, drain), (report_drained, drained)) =
+        (oneshot::channel(), oneshot::channel::<()>());
+    let served = async { front_end(node.clone(), drain).await.map(|()| drop(report_drained)) };
+    let drain = async {
+        drop(request_drain);
+        let _closed = drained.await;
+    };
+    let may_rejoin = args.rejoin && !args.bootstrap;
+    let (restart, ()) = tokio::try_join!(supervise(&node, may_rejoin, shutdown, drain), served)?;
     Ok(restart)
 }
 
-/// Waits until the node stops by itself or on `shutdown`. Returns `true` if it should be restarted.
+/// Waits until the node stops by itself, or stops it after `shutdown` and `drain`. Returns `true`
+/// if it should be restarted.
 async fn supervise<M: Snapshots>(
     node: &Node<M>,
+    may_rejoin: bool,
     shutdown: Pin<&mut impl Future<Output = ()>>,
+    drain: impl Future<Output = ()>,
 ) -> Result<bool, Failure> {
     tokio::select! {
+        biased;
         () = shutdown => {}
+        true = was_removed_before(node), if may_rejoin => {
+            logging::status("this node was removed while it was down; rejoining as a new node");
+            return node.stop().await.map(|()| true).map_err(Failure::node);
+        }
         result = report_changes(node) => return match result {
             Err(error) if error.may_begin_anew() => {
                 logging::status(error);
@@ -197,9 +225,21 @@ async fn supervise<M: Snapshots>(
     let is_leader = node.state() == "leader";
     logging::status(if is_leader { "stopping and transferring leadership" } else { "stopping" });
     // A second signal may skip the graceful shutdown: that loses no data, only the handover.
-    signals::unless_interrupted(async { node.stop().await.map_err(Failure::node) }).await?;
+    signals::unless_interrupted(async {
+        drain.await;
+        node.stop().await.map_err(Failure::node)
+    })
+    .await?;
     logging::status("stopped");
     Ok(false)
+}
+
+/// Whether the node learns of its removal at its start, before it finds a leader. A node that is
+/// removed later stays out, even with `--rejoin`.
+async fn was_removed_before<M: Snapshots>(node: &Node<M>) -> bool {
+    let (mut watch, is_removed) = (node.watch(), |status: &Status| status.standing == "removed");
+    let decided = watch.wait_for(|status| is_removed(status) || status.leader.is_some());
+    timeout(REJOIN_WINDOW, decided).await.ok().flatten().as_ref().is_some_and(is_removed)
 }
 
 fn describe_tls(tls: Option<&Tls>) -> String {

@@ -52,7 +52,10 @@ impl ConfigFile {
     pub(super) fn settings(&self, definition: &Command) -> Result<Settings, Failure> {
         let table = DeTable::parse(&self.text).map_err(|error| {
             let source = self.source(error.span().map_or(0, |span| span.start));
-            source.error(format_args!("invalid TOML: {}", error.message()))
+            let start = error.span().map_or(0, |span| span.start);
+            let hint =
+                if self.is_unquoted(start) { "; put the value in quotation marks" } else { "" };
+            source.error(format_args!("invalid TOML: {}{hint}", error.message()))
         })?;
         let mut entries: Vec<_> = table.get_ref().iter().collect();
         entries.sort_by_key(|(name, _)| name.span().start);
@@ -78,6 +81,16 @@ impl ConfigFile {
         let mut entries = table.get_ref().iter();
         let (_, value) = entries.find(|(name, _)| name.get_ref().replace('_', "-") == key)?;
         value.get_ref().as_str().map(str::to_owned)
+    }
+
+    /// Whether the line at `offset` assigns a value that has no quotation mark.
+    fn is_unquoted(&self, offset: usize) -> bool {
+        let number = self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+        let line = self.text.lines().nth(number).unwrap_or_default();
+        let value = line.split_once('=').map_or("", |(_, value)| value.trim());
+        value.parse::<i64>().is_err()
+            && !["", "true", "false"].contains(&value)
+            && !value.contains(['"', '\''])
     }
 
     fn source(&self, offset: usize) -> Source {
@@ -132,6 +145,14 @@ impl ConfigFile {
         }
         if Path::new(path).starts_with("~") {
             return Err("starts with `~`, which only a shell expands; write the full path".into());
+        }
+        // A directory that already has such a name stays usable.
+        let is_variable =
+            |part: &str| part.starts_with('$') || (part.starts_with('%') && part.ends_with('%'));
+        if path.split(['/', '\\']).any(is_variable) && !self.path.with_file_name(path).exists() {
+            return Err(
+                "contains a variable, which only a shell expands; write the full path".into()
+            );
         }
         let has_directory = self.path.is_file() && self.path != Path::new("/dev/stdin");
         Ok(match self.path.parent().filter(|_| has_directory && !path.is_empty()) {

@@ -2,6 +2,10 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
+use rustix::process::{Resource, getrlimit};
+
+use super::MemoryLimit;
+
 /// Common file systems, by their `statfs` magic number.
 const KINDS: [(u64, &str); 14] = [
     (0xef53, "ext4"),
@@ -74,10 +78,62 @@ fn thread_switches(status: &Path) -> u64 {
 
 /// The resident memory of a process in bytes; zero if it has exited.
 pub(crate) fn resident_memory(process: u32) -> u64 {
-    let text = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kibibytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    kibibytes.unwrap_or(0) << 10
+    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    kibibytes(&status, "VmRSS:").unwrap_or(0)
+}
+
+fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
+    status.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()
+}
+
+/// Returns bytes.
+fn kibibytes(status: &str, name: &str) -> Option<u64> {
+    Some(field(status, name)?.parse::<u64>().ok()? << 10)
+}
+
+/// Whether this process ignores SIGHUP, or that is unknown.
+pub(super) fn may_ignore_hangup() -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = field(&status, "SigIgn:").and_then(|mask| u64::from_str_radix(mask, 16).ok());
+    ignored.is_none_or(|mask| mask & 1 != 0)
+}
+
+/// The number of files that this process has open, and their limit.
+pub(crate) fn open_files() -> Option<(u64, u64)> {
+    let count = fs::read_dir("/proc/self/fd").ok()?.count() as u64;
+    Some((count, getrlimit(Resource::Nofile).current?))
+}
+
+/// The limit on this process's memory of which the largest part is used.
+pub(crate) fn memory_limit() -> Option<MemoryLimit> {
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let (status, memory) = (read("/proc/self/status"), read("/proc/meminfo"));
+    let of_cgroup = cgroup_limit(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup"));
+    let limits = [
+        ("the host's memory", "RssAnon:", kibibytes(&memory, "MemTotal:")),
+        ("the memory limit of the container or service", "RssAnon:", of_cgroup),
+        ("the limit on data (`ulimit -d`)", "VmData:", getrlimit(Resource::Data).current),
+        ("the limit on address space (`ulimit -v`)", "VmSize:", getrlimit(Resource::As).current),
+    ];
+    let limits = limits.into_iter().filter_map(|(name, used, limit)| {
+        Some(MemoryLimit { name, used: kibibytes(&status, used)?, limit: limit?.max(1) })
+    });
+    limits.max_by_key(|one| u128::from(one.used) * 1_000_000 / u128::from(one.limit))
+}
+
+/// The lowest memory limit of a process's control groups and their ancestors, in version 1 or 2.
+fn cgroup_limit(groups: &str, root: &Path) -> Option<u64> {
+    let groups =
+        groups.lines().filter_map(|line| match line.split_once(':')?.1.split_once(":/")? {
+            ("", path) => Some((root.join(path), "memory.max")),
+            ("memory", path) => Some((root.join("memory").join(path), "memory.limit_in_bytes")),
+            _ => None,
+        });
+    let limits = groups.filter_map(|(group, file)| {
+        let limit = |dir: &Path| fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok();
+        group.ancestors().take_while(|dir| dir.starts_with(root)).filter_map(limit).min()
+    });
+    limits.min()
 }
 
 #[cfg(test)]
@@ -104,6 +160,23 @@ mod tests {
         other.join().unwrap();
         assert!(between > before, "{before} {between}");
         assert_eq!(context_switches(&[u32::MAX]), 0, "no such process");
+    }
+
+    #[test]
+    fn the_lowest_limit_of_the_control_groups_applies() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("pod/memory.max", "2000\n"),
+            ("pod/node/memory.max", "max\n"),
+            ("memory/memory.limit_in_bytes", "3000\n"),
+        ] {
+            let file = root.path().join(file);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, limit).unwrap();
+        }
+        assert_eq!(cgroup_limit("0::/pod/node\n", root.path()), Some(2000));
+        assert_eq!(cgroup_limit("5:cpu:/pod\n4:memory:/on/the/host\n", root.path()), Some(3000));
+        assert_eq!(cgroup_limit("0::/\n", root.path()), None);
     }
 
     #[test]

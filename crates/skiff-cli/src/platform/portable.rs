@@ -38,3 +38,19 @@ fn memory(pid: u32) -> Option<u64> {
     system.refresh_processes(ProcessesToUpdate::Some(&[pid]), true);
     system.process(pid).map(Process::memory)
 }
+
+/// Whether this process ignores SIGHUP, or that is unknown.
+#[cfg(unix)]
+pub(super) const fn may_ignore_hangup() -> bool {
+    true
+}
+
+/// Open files are counted on Linux only.
+pub(crate) const fn open_files() -> Option<(u64, u64)> {
+    None
+}
+
+/// Memory limits are read on Linux only.
+pub(crate) const fn memory_limit() -> Option<super::MemoryLimit> {
+    None
+}

@@ -1,11 +1,20 @@
 //! Signals, limits and permissions on Unix.
 
-use std::{io, os::unix::process::CommandExt, path::Path, process::Command};
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::{
+        fs::{MetadataExt, fchown},
+        process::CommandExt,
+    },
+    path::Path,
+    process::Command,
+};
 
 use rustix::{
-    fs::{Access, access},
+    fs::{Access, Mode, OFlags, access, open, openat},
     io::Errno,
-    process::{Resource, Rlimit, getrlimit, setrlimit},
+    process::{Resource, Rlimit, geteuid, getrlimit, setrlimit},
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -17,6 +26,17 @@ pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
+        }
+    })
+}
+
+/// Catches SIGHUP, unless the process ignores it, as under `nohup`.
+pub(crate) fn hangup_signal() -> io::Result<impl Future<Output = ()>> {
+    let mut hangup = (!super::may_ignore_hangup()).then(ReloadSignal::catch).transpose()?;
+    Ok(async move {
+        match &mut hangup {
+            Some(hangup) => hangup.next().await.unwrap_or(()),
+            None => std::future::pending().await,
         }
     })
 }
@@ -59,4 +79,35 @@ pub(crate) fn is_write_denied(path: &Path) -> bool {
 /// The error of a write to a full disk.
 pub(crate) fn disk_full() -> io::Error {
     Errno::NOSPC.into()
+}
+
+/// If this process runs as root and `dir` belongs to another user, gives root's files in it to that
+/// user, except for the `foreign` ones.
+pub(crate) fn give_files_to_owner(
+    dir: &Path,
+    foreign: impl FnOnce() -> io::Result<Vec<String>>,
+) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let Ok(handle) = open(dir, flags | OFlags::DIRECTORY, Mode::empty()).map(File::from) else {
+        return Ok(());
+    };
+    let owner = handle.metadata()?;
+    if !geteuid().is_root() || owner.uid() == 0 {
+        return Ok(());
+    }
+    let foreign = foreign()?;
+    for entry in fs::read_dir(dir)? {
+        let name = entry?.file_name();
+        if name.to_str().is_none_or(|name| foreign.iter().any(|other| other == name)) {
+            continue;
+        }
+        // The owner could use a link of either kind to obtain any other file.
+        let opened = openat(&handle, name, flags | OFlags::NOFOLLOW, Mode::empty());
+        let Ok(file) = opened.map(File::from) else { continue };
+        let found = file.metadata()?;
+        if found.is_file() && found.uid() == 0 && found.nlink() == 1 {
+            fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
+        }
+    }
+    Ok(())
 }

@@ -21,6 +21,11 @@ pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
+/// Never completes: closing the console is a [shutdown signal](shutdown_signal).
+pub(crate) fn hangup_signal() -> io::Result<impl Future<Output = ()>> {
+    Ok(std::future::pending())
+}
+
 /// Windows has no equivalent of SIGHUP.
 pub(crate) struct ReloadSignal;
 
@@ -51,4 +56,12 @@ pub(crate) fn is_write_denied(path: &Path) -> bool {
 /// The error of a write to a full disk.
 pub(crate) fn disk_full() -> io::Error {
     io::Error::from_raw_os_error(ERROR_DISK_FULL.cast_signed())
+}
+
+/// New files inherit the access control list of their directory.
+pub(crate) fn give_files_to_owner(
+    _dir: &Path,
+    _foreign: impl FnOnce() -> io::Result<Vec<String>>,
+) -> io::Result<()> {
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! A plain HTTP/1 listener with limits on connection count, request size and duration.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -14,11 +14,12 @@ use hyper::{
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     net::TcpListener,
-    sync::Semaphore,
-    time::{sleep, timeout},
+    sync::watch,
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
 };
 
-/// Further connections are closed immediately.
+/// A further connection displaces the one that has been idle longest, so a probe always gets in.
 const MAX_CONNECTIONS: usize = 32;
 /// A connection is closed if a request header exceeds either of these limits.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,24 +32,42 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 pub(crate) type Request = hyper::Request<Incoming>;
 pub(crate) type Response = hyper::Response<Full<Bytes>>;
 
+/// The state of a connection, and since when. The least is displaced first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Activity {
+    Idle(Instant),
+    Busy(Instant),
+}
+
 /// Answers requests with `handler` for as long as the future is polled.
 pub(crate) async fn serve<F: Future<Output = Response> + Send>(
     listener: &TcpListener,
     handler: impl Fn(Request) -> F + Clone + Send + Sync + 'static,
 ) -> Infallible {
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut open: Vec<(JoinHandle<()>, watch::Receiver<Activity>)> = Vec::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        // Without a permit the stream is dropped, which closes it.
-        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
-        let handler = handler.clone();
-        tokio::spawn(async move {
+        open.retain(|(task, _)| !task.is_finished());
+        if open.len() >= MAX_CONNECTIONS {
+            open.sort_by_key(|(_, activity)| *activity.borrow());
+            let (displaced, _) = open.remove(0);
+            displaced.abort();
+            let _cancelled = displaced.await;
+        }
+        let (handler, (activity, observed)) =
+            (handler.clone(), watch::channel(Activity::Idle(Instant::now())));
+        let task = tokio::spawn(async move {
             let service = service_fn(|request| {
-                let response = handler(request);
-                async { Ok::<_, Infallible>(response.await) }
+                activity.send_replace(Activity::Busy(Instant::now()));
+                let (response, activity) = (handler(request), activity.clone());
+                async move {
+                    let response = response.await;
+                    activity.send_replace(Activity::Idle(Instant::now()));
+                    Ok::<_, Infallible>(response)
+                }
             });
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
@@ -58,8 +77,8 @@ pub(crate) async fn serve<F: Future<Output = Response> + Send>(
             if let Ok(Err(error)) = timeout(MAX_CONNECTION_AGE, connection).await {
                 tracing::debug!(target: "skiff::status_page::listener", %error, "an HTTP connection failed");
             }
-            drop(permit);
         });
+        open.push((task, observed));
     }
 }
 

@@ -173,7 +173,7 @@ fn the_log_names_node_term_and_index() {
 }
 
 #[test]
-fn more_connections_than_there_are_places_for_are_closed() {
+fn at_the_limit_a_probe_displaces_the_longest_idle_connection() {
     let (listen, door) = (free_address(), free_address());
     let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &door]);
     server.hear("leads in term");
@@ -183,10 +183,9 @@ fn more_connections_than_there_are_places_for_are_closed() {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream
     };
-    let idle: Vec<TcpStream> = (0..32).map(|_| open()).collect();
-    let mut one_more = open();
-    // The system tells of being closed by an end, or by an error.
-    assert!(matches!(one_more.read(&mut [0; 1]), Ok(0) | Err(_)));
+    let mut idle: Vec<TcpStream> = (0..40).map(|_| open()).collect();
+    assert_eq!(ask(&door, "GET", "/livez").0, 200);
+    assert!(matches!(idle[0].read(&mut [0; 1]), Ok(0) | Err(_)));
     drop(idle);
     server.hear("leads in term");
 }

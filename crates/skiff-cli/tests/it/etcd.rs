@@ -5,6 +5,7 @@ mod tls;
 use std::{
     collections::BTreeMap,
     fs,
+    io::{Read, Write},
     net::TcpStream,
     path::{Path, PathBuf},
     process::Command,
@@ -14,6 +15,7 @@ use serde_json::Value;
 
 use crate::{
     common::{Cluster, Server, eventually, finish, free_address, path, said},
+    door::{ask, values},
     site::Site,
 };
 
@@ -46,13 +48,6 @@ fn url_of(server: &mut Server) -> String {
 }
 
 impl Site {
-    #[track_caller]
-    fn fails(&self, line: &str, code: i32, text: &str) {
-        let output = self.run(line);
-        let is_expected = output.status.code() == Some(code) && said(&output).contains(text);
-        assert!(is_expected, "{line}: {}: {}", output.status, said(&output));
-    }
-
     fn serve_etcd(&self, options: &str) -> (Server, String) {
         let line = format!("serve --listen {} --etcd 127.0.0.1:0 {options}", self.address);
         let mut server = Server::spawn(self.command(&line));
@@ -93,6 +88,9 @@ fn mistakes_in_the_options_are_explained() {
         ("--dev --listen-client-urls http://127.0.0.1:2379", 2, "'--etcd'"),
         ("--dev --etcd 127.0.0.1:0 --etcd-keep-history 1", 2, "the unit is missing, as in 1h"),
         ("--dev --etcd 127.0.0.1:7001", 2, "its own port"),
+        ("--dev --metrics 127.0.0.1:7001", 2, "its own port"),
+        ("--dev --etcd 127.0.0.1:2379,127.0.0.1:2379", 2, "listed twice"),
+        ("--dev --etcd 127.0.0.1:0,0.0.0.0:0", 6, "--insecure"),
         ("--dev --etcd-quota 1GiB", 2, "--etcd-quota requires --etcd"),
         ("--dev --etcd 127.0.0.1:0 --etcd-quota 100", 2, "the unit is missing"),
         ("--dev --etcd 127.0.0.1:0 --cert-file a --key-file b", 2, "cannot read a"),
@@ -143,7 +141,7 @@ fn a_cluster_is_inspected_changed_backed_up_and_recovered() {
 }
 
 #[test]
-fn a_reached_quota_shows_in_the_log_and_the_metrics() {
+fn a_reached_quota_and_an_alarm_show_everywhere() {
     let metrics = free_address();
     let site = Site::new();
     let (mut server, url) =
@@ -159,20 +157,73 @@ fn a_reached_quota_shows_in_the_log_and_the_metrics() {
             |line: &str| line.starts_with(&format!("skiff_etcd_{name}{{")) && line.ends_with(value);
         assert!(text.lines().any(is_sample), "{name}: {text}");
     }
+    let labels =
+        |(labels, value): (&String, &f64)| labels.contains("quota-reached") && *value == 1.0;
+    until(|| {
+        values(&ask(&metrics, "GET", "/metrics").1, "skiff_condition")
+            .iter()
+            .find(|one| labels(*one))
+            .map(drop)
+    });
+    site.fails("doctor", 1, "critical [etcd-quota-reached]");
+    assert!(site.ok("status").contains("etcdctl compact"));
+    assert!(
+        matches!(ask(&metrics, "GET", "/readyz"), (200, text) if text.contains("etcd-quota-reached"))
+    );
+    assert!(
+        matches!(ask(&metrics, "GET", "/health"), (503, text) if text.contains("ALARM NOSPACE"))
+    );
+    assert_eq!(ask(&metrics, "GET", "/health?exclude=NOSPACE&serializable=true").0, 200);
+    assert_eq!(ask(&metrics, "GET", "/readyz/linearizable_read").0, 200);
+
+    call(&url, "maintenance/alarm", r#"{"action":"ACTIVATE","alarm":"CORRUPT"}"#);
+    until(|| (ask(&metrics, "GET", "/readyz").0 == 503).then_some(()));
+    site.fails("doctor", 1, "etcdctl alarm disarm");
+}
+
+#[test]
+fn a_data_directory_of_etcd_is_refused_unchanged() {
+    let site = Site::new();
+    fs::create_dir_all(site.path("d/member/wal")).unwrap();
+    for line in ["serve --bootstrap --listen 127.0.0.1:0 --etcd 127.0.0.1:0", "init --etcd"] {
+        site.fails(&format!("{line} --data-dir d"), 1, "is a data directory of etcd");
+        assert_eq!(fs::read_dir(site.path("d")).unwrap().count(), 1);
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn clients_get_most_open_files_on_several_addresses() {
+    let site = Site::new();
+    let mut server = serve_with_file_limit(&site, 2048, "--dev --etcd 127.0.0.1:0,127.0.0.1:0");
+    let url = url_of(&mut server);
+    let second = until(|| {
+        let lines = server.all_said().into_iter().filter(|line| line.contains("etcd clients at"));
+        lines.map(|line| line.rsplit(' ').next().unwrap().to_owned()).find(|other| *other != url)
+    });
+    let connect = |url: &String| {
+        let mut socket = TcpStream::connect(url.strip_prefix("http://").unwrap()).unwrap();
+        socket.write_all(b"GET /version HTTP/1.1\r\nhost: h\r\n\r\n").unwrap();
+        socket.read_exact(&mut [0]).unwrap();
+        socket
+    };
+    let _open: Vec<_> = [url, second].iter().cycle().take(300).map(connect).collect();
+}
+
+#[cfg(unix)]
+fn serve_with_file_limit(site: &Site, files: usize, options: &str) -> Server {
+    let line = format!("ulimit -n {files} && exec \"$0\" serve --listen 127.0.0.1:0 {options}");
+    let mut limited = Command::new("sh");
+    limited.args(["-c", &line, env!("CARGO_BIN_EXE_skiff")]).current_dir(&site.dir);
+    Server::spawn(limited)
 }
 
 #[cfg(unix)]
 #[test]
 fn idle_connections_take_neither_the_logs_files_nor_a_clients_place() {
-    let (site, mut limited) = (Site::new(), Command::new("sh"));
-    let line = "serve --data-dir d --bootstrap --listen 127.0.0.1:0 --etcd 127.0.0.1:0";
-    limited.args([
-        "-c",
-        &format!("ulimit -n 256 && exec \"$0\" {line}"),
-        env!("CARGO_BIN_EXE_skiff"),
-    ]);
-    limited.current_dir(&site.dir);
-    let mut server = Server::spawn(limited);
+    let site = Site::new();
+    let mut server =
+        serve_with_file_limit(&site, 256, "--data-dir d --bootstrap --etcd 127.0.0.1:0");
     let url = url_of(&mut server);
     let address = url.strip_prefix("http://").unwrap();
     let _idle: Vec<TcpStream> = (0..300).map(|_| TcpStream::connect(address).unwrap()).collect();

@@ -7,6 +7,7 @@ mod common;
 
 mod addresses;
 mod architecture;
+mod authority;
 mod backups;
 #[cfg(target_os = "linux")]
 mod big_snapshots;
@@ -42,6 +43,7 @@ mod pitfalls_doc;
 mod priorities;
 mod reads;
 mod refusals;
+mod routine;
 mod sim;
 mod site;
 #[cfg(target_os = "linux")]

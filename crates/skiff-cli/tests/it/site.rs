@@ -36,6 +36,13 @@ impl Site {
         said(&output)
     }
 
+    #[track_caller]
+    pub(crate) fn fails(&self, line: &str, code: i32, text: &str) {
+        let output = self.run(line);
+        let is_expected = output.status.code() == Some(code) && said(&output).contains(text);
+        assert!(is_expected, "{line}: {}: {}", output.status, said(&output));
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }

@@ -15,6 +15,7 @@ use super::{Input, interruptible::Interruptible};
 use crate::{
     commands::init::first_member::{AddressArgs, Names, TlsArgs},
     error::{Exit, Failure},
+    filesystem::KeepOwner,
     machine::Machine,
     output::{self, NextSteps, Progress},
     signals,
@@ -60,6 +61,7 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
         Failure::usage("the new node needs a name: use --id NAME, or --tls with its certificate")
     })?;
     let member = backup::Restore { name, address: addresses.advertised().into(), cluster };
+    let _owner = KeepOwner::of(&args.data_dir);
     let done = copy(args, &member)?;
     let (dir, instance) = (args.data_dir.display(), format!("{:032x}", done.instance.0));
     if args.json {

@@ -2,20 +2,21 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde::Serialize;
 use skiff::{
     Tls,
-    tls::{Identity, PEER_DNS_NAME},
+    tls::{Der, Identity, PEER_DNS_NAME, Trust},
     transport::CertificateStatus,
 };
 use x509_parser::{
-    certificate::X509Certificate, extensions::GeneralName, parse_x509_crl, pem::Pem, x509::X509Name,
+    certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, parse_x509_crl,
+    pem::Pem, x509::X509Name,
 };
 
 use super::{
     authority,
-    files::{self, CA, CERT, CRL},
+    files::{CA, CERT, CRL},
     record::hex,
 };
 use crate::output::timestamp;
@@ -44,7 +45,11 @@ pub(super) struct Summary {
     pub(super) name: Option<String>,
     pub(super) hosts: Vec<String>,
     pub(super) certificate: Option<CertificateStatus>,
+    /// The CAs on the path from the certificate to its root.
+    pub(super) issuers: Vec<CertificateStatus>,
     pub(super) authorities: Vec<CertificateStatus>,
+    /// The CAs in `ca.crt` that are not trusted, because they are revoked.
+    pub(super) revoked_authorities: Vec<CertificateStatus>,
     /// The number of certificates that `crl.pem` lists.
     pub(super) revoked: usize,
     pub(super) mode: Option<String>,
@@ -75,27 +80,37 @@ impl Summary {
             Err(error) => summary.reject(State::Invalid, format!("{:#}", anyhow::anyhow!(error))),
         }
         let now = authority::now();
-        match &summary.certificate {
-            Some(own) if own.not_after < now => {
-                let expiry = timestamp(own.not_after);
+        let is_expiring = summary.chain().any(|one| one.is_expiring(now));
+        let expired = summary.chain().find(|one| one.not_after < now).cloned();
+        match &expired {
+            Some(one) if summary.certificate.as_ref() == Some(one) => {
+                let expiry = timestamp(one.not_after);
                 let problem = format!("the certificate expired at {expiry}; renew it");
                 summary.reject(State::Expired, problem);
             }
-            Some(own) if own.is_expiring(now) && summary.state == State::Valid => {
-                summary.state = State::Expiring;
+            Some(CertificateStatus { subject, not_after, .. }) => {
+                let expiry = timestamp(*not_after);
+                let problem = format!("the CA `{subject}` expired at {expiry}; replace it");
+                summary.reject(State::Expired, problem);
             }
-            _ => {}
+            None if is_expiring && summary.state == State::Valid => summary.state = State::Expiring,
+            None => {}
         }
         let _unreadable = summary.check_revocation(dir, &dir.join(CRL));
         summary
     }
 
+    /// The certificate and its issuers.
+    pub(super) fn chain(&self) -> impl Iterator<Item = &CertificateStatus> {
+        self.certificate.iter().chain(&self.issuers)
+    }
+
     /// Marks the certificate in `dir` as revoked if the lists in the file `crl` name it.
     pub(super) fn check_revocation(&mut self, dir: &Path, crl: &Path) -> Result<()> {
-        let chain = certificates(&files::read(&dir.join(CERT))?)?;
-        let own = chain[0].parse_x509()?;
-        for block in blocks(&files::read(crl)?, "X509 CRL")? {
-            let (_, list) = parse_x509_crl(&block.contents)?;
+        let chain = Der::read_authorities(&dir.join(CERT))?.authorities;
+        let (_, own) = parse_x509_certificate(&chain[0])?;
+        for list in &Der::read_crls(crl)?.crls {
+            let (_, list) = parse_x509_crl(list)?;
             let is_listed = list.iter_revoked_certificates().any(|old| *old.serial() == own.serial);
             if is_listed && list.issuer() == own.issuer() {
                 let problem = format!("the certificate is revoked by {}", crl.display());
@@ -110,8 +125,8 @@ impl Summary {
     }
 
     fn describe(&mut self, dir: &Path) -> Result<()> {
-        let chain = certificates(&files::read(&dir.join(CERT))?)?;
-        let own = chain[0].parse_x509()?;
+        let chain = Der::read_authorities(&dir.join(CERT))?.authorities;
+        let (_, own) = parse_x509_certificate(&chain[0])?;
         let certificate = self.certificate.insert(status(&own));
         for name in own.subject_alternative_name()?.iter().flat_map(|all| &all.value.general_names)
         {
@@ -127,9 +142,19 @@ impl Summary {
                 _ => {}
             }
         }
-        self.authorities = authorities(&files::read(&dir.join(CA))?)?;
-        for block in blocks(&files::read(&dir.join(CRL))?, "X509 CRL")? {
-            self.revoked += parse_x509_crl(&block.contents)?.1.iter_revoked_certificates().count();
+        let mut der = Der::read_authorities(&dir.join(CA))?;
+        der.chain.clone_from(&chain);
+        der.crls = Der::read_crls(&dir.join(CRL)).unwrap_or_default().crls;
+        self.issuers = der.path().into_iter().skip(1).collect();
+        let trust = Trust::new(&der).ok();
+        for ca in &der.authorities {
+            let is_trusted = trust.as_ref().is_none_or(|it| it.anchors().any(|one| one == ca));
+            let list =
+                if is_trusted { &mut self.authorities } else { &mut self.revoked_authorities };
+            list.push(status(&parse_x509_certificate(ca)?.1));
+        }
+        for list in &der.crls {
+            self.revoked += parse_x509_crl(list)?.1.iter_revoked_certificates().count();
         }
         Ok(())
     }
@@ -137,19 +162,8 @@ impl Summary {
 
 /// Describes the certificates in a PEM bundle.
 pub(super) fn authorities(bundle: &str) -> Result<Vec<CertificateStatus>> {
-    certificates(bundle)?.iter().map(|block| Ok(status(&block.parse_x509()?))).collect()
-}
-
-/// Returns at least one certificate.
-fn certificates(text: &str) -> Result<Vec<Pem>> {
-    let blocks = blocks(text, "CERTIFICATE")?;
-    ensure!(!blocks.is_empty(), "no certificate found");
-    Ok(blocks)
-}
-
-fn blocks(text: &str, label: &str) -> Result<Vec<Pem>> {
-    let all = Pem::iter_from_buffer(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    Ok(all.context("invalid PEM")?.into_iter().filter(|block| block.label == label).collect())
+    let blocks = Pem::iter_from_buffer(bundle.as_bytes());
+    blocks.map(|block| Ok(status(&block.context("invalid PEM")?.parse_x509()?))).collect()
 }
 
 fn status(certificate: &X509Certificate<'_>) -> CertificateStatus {

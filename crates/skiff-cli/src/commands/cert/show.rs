@@ -64,9 +64,12 @@ fn print_holder(summary: &Summary) {
         text("serial", Some(&own.serial));
         text("issuer", Some(&own.issuer));
         text("valid from", Some(&timestamp(own.not_before)));
-        text("valid until", Some(&timestamp(own.not_after)));
+        let first = summary.chain().min_by_key(|one| one.not_after).unwrap_or(own);
+        let cause = (first != own).then(|| format!(", when the CA `{}` expires", first.subject));
+        text("valid until", Some(&(timestamp(first.not_after) + &cause.unwrap_or_default())));
     }
     summary.authorities.iter().for_each(|ca| text("trusts", Some(&describe_ca(ca))));
+    summary.revoked_authorities.iter().for_each(|ca| text("revoked CA", Some(&ca.subject)));
     text("revocations", Some(&summary.revoked.to_string()));
     text("mode", summary.mode.as_deref());
     text("state", Some(summary.state.as_str()));
@@ -148,7 +151,7 @@ fn print_tree(record: &Record, authorities: &[CertificateStatus], holders: &[Sum
             holder.name.clone().unwrap_or_default(),
             holder.role.unwrap_or_default().to_owned(),
             holder.state.as_str().to_owned(),
-            own.map(|own| timestamp(own.not_after)).unwrap_or_default(),
+            holder.chain().map(|one| one.not_after).min().map(timestamp).unwrap_or_default(),
             own.map(|own| printable(&own.issuer)).unwrap_or_default(),
         ]
     });

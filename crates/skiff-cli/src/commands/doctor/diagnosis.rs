@@ -5,6 +5,7 @@ mod access;
 mod availability;
 mod certificates;
 mod cluster;
+mod conditions;
 mod instances;
 mod links;
 mod replication;
@@ -16,6 +17,7 @@ mod versions;
 use self::cluster::Cluster;
 pub(super) use self::cluster::election_timeout_ms;
 pub(crate) use self::cluster::is_in_contact;
+pub(crate) use self::conditions::reported;
 use super::{Finding, Survey};
 
 /// A node that has run for less than this may not have all its connections yet.
@@ -65,6 +67,7 @@ fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
     access::unchecked(&cluster, &mut findings);
     replication::progress(&cluster, &mut findings);
     availability::consequences(&cluster, &mut findings);
+    findings.extend(conditions::check(survey));
     findings.extend(versions::check(&cluster));
     findings.extend(certificates::maintenance(survey));
     findings

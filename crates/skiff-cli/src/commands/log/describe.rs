@@ -12,7 +12,7 @@ use skiff_kv::Command;
 /// Summarises a payload. Commands are decoded as key-value commands where possible.
 pub(super) fn content(payload: &Payload) -> String {
     match payload {
-        Payload::Noop => "no-op from a new leader".to_owned(),
+        Payload::Noop => "no-op".to_owned(),
         Payload::Membership(membership) => {
             let voters: Vec<String> = membership.voters.iter().map(ToString::to_string).collect();
             format!("members {}", voters.join(", "))

@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, fs, io, net::IpAddr, path::Path};
 
-use skiff::{Address, Tls};
+use skiff::{Address, Tls, tls::TlsError};
 use skiff_wal::backup::is_in_empty_directory;
 use tokio::net::lookup_host;
 
@@ -38,19 +38,19 @@ pub fn check_file(path: &Path) -> Result<Vec<String>, (u8, String)> {
 /// Loads the TLS directory, if one is configured.
 pub(super) fn load_tls(config: &Config) -> Result<Option<Tls>, Failure> {
     let Some(dir) = &config.args.tls else { return Ok(None) };
-    Tls::from_dir(dir).map(Some).map_err(|error| with_sources(config, &["tls"], error))
+    Tls::from_dir(dir).map(Some).map_err(|error| {
+        let failure = with_sources(config, &["tls"], &error);
+        // A service manager retries after this exit code, and the clock may be set by then.
+        let is_temporary = matches!(error, TlsError::Invalid { depends_on_clock: true, .. });
+        let is_retried = is_temporary && !config.args.check_config;
+        if is_retried { Failure { exit: Exit::Failed, ..failure } } else { failure }
+    })
 }
 
 /// Checks the options against each other and against the certificate.
 pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Failure> {
     let args = &config.args;
-    if let Some(etcd) = args.etcd.etcd.as_ref().filter(|address| address.port() != 0)
-        && (*etcd == args.listen || Some(etcd) == args.metrics.as_ref())
-    {
-        return Err(Failure::usage(format!(
-            "--etcd needs its own port, but {etcd} is also that of --listen or --metrics"
-        )));
-    }
+    check_ports(args)?;
     if args.engine == Engine::Redb && args.etcd.etcd.is_some() {
         return Err(Failure::usage("--etcd keeps its state in memory; remove --engine redb"));
     }
@@ -73,6 +73,41 @@ pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Fa
     builder(config, tls, engine::memory())
         .build()
         .map_err(|error| with_sources(config, &["tls", "id", "cluster", "insecure"], error))?;
+    Ok(())
+}
+
+fn check_ports(args: &Serve) -> Result<(), Failure> {
+    let mut ports = vec![("listen", &args.listen)];
+    ports.extend(args.metrics.iter().map(|address| ("metrics", address)));
+    ports.extend(args.etcd.etcd.iter().flatten().map(|address| ("etcd", address)));
+    for (at, (flag, address)) in ports.iter().enumerate().filter(|(_, (_, one))| one.port() != 0) {
+        let is_same = |(other, at): &&(&str, &Address)| other != flag && at == address;
+        if let Some((other, _)) = ports[..at].iter().find(is_same) {
+            return Err(Failure::usage(format!(
+                "--{flag} needs its own port, but {address} is also that of --{other}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a path that cannot become a data directory.
+pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
+    let existing = dir.ancestors().find(|path| path.exists());
+    if let Some(file) = existing.filter(|path| !path.is_dir()) {
+        let (dir, file) = (dir.display(), file.display());
+        return Err(Failure::failed(format!(
+            "cannot use {dir} as a data directory: {file} is not a directory; choose another path"
+        )));
+    }
+    let is_etcds = ["member/wal", "member/snap"].iter().any(|name| dir.join(name).exists());
+    if is_etcds && !dir.join("IDENTITY").exists() {
+        return Err(Failure::failed(format!(
+            "{} is a data directory of etcd, and was not changed. Skiff cannot read it: use a new \
+             directory, and copy the keys from the running etcd with `etcdctl make-mirror`",
+            dir.display()
+        )));
+    }
     Ok(())
 }
 
@@ -138,6 +173,7 @@ pub(super) fn describe_storage(args: &Serve) -> Result<String, Failure> {
     let Some(dir) = &args.data_dir else {
         return Ok("standalone, with data in memory only".to_owned());
     };
+    check_directory(dir)?;
     let alone = args.peers().is_none();
     if alone && !args.bootstrap && !args.wait && !args.no_bootstrap && is_empty(dir) {
         let etcd = if args.etcd.etcd.is_some() { " --etcd" } else { "" };

@@ -14,6 +14,8 @@ use skiff_redb::RedbKv;
 const FILE: &str = "machine-kv.redb";
 /// etcd's default, which its clients' own timeouts assume.
 const ETCD_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
+/// Only peers and operators use `--listen`, so most open files are left for the etcd port.
+const ETCD_PEER_CONNECTIONS: usize = 256;
 
 /// The engines are interchangeable: commands, responses, digests and snapshots are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -39,6 +41,7 @@ pub(crate) fn etcd() -> Builder<skiff_etcd::Store> {
     builder
         .offload(skiff_etcd::Store::is_slow)
         .forward_commands(true)
+        .max_connections(ETCD_PEER_CONNECTIONS)
         .command_timeout(ETCD_REQUEST_TIMEOUT)
 }
 

@@ -14,10 +14,10 @@ use crate::{
 #[derive(Args, Debug)]
 #[command(next_help_heading = "etcd clients")]
 pub(crate) struct EtcdArgs {
-    /// Serve the etcd v3 API (gRPC and JSON) on this address, instead of the key-value store. Set
-    /// it on every node; a data directory holds one or the other
-    #[arg(long, value_parser = parse_listen, value_name = "ADDRESS")]
-    pub(crate) etcd: Option<Address>,
+    /// Serve the etcd v3 API (gRPC and JSON) on these comma-separated addresses, instead of the
+    /// key-value store. Set it on every node; a data directory holds one or the other
+    #[arg(long, value_delimiter = ',', value_parser = parse_listen, value_name = "ADDRESS")]
+    pub(crate) etcd: Option<Vec<Address>>,
     /// Comma-separated URLs at which etcd clients reach this node. Default: from --etcd
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     etcd_advertise: Vec<String>,
@@ -129,13 +129,14 @@ impl EtcdArgs {
         tls: Option<&Tls>,
         insecure: bool,
     ) -> Result<Option<Config>, Failure> {
-        let Some(listen) = self.etcd.clone() else {
+        let Some([listen, others @ ..]) = self.etcd.as_deref() else {
             return match self.first_dependent() {
                 Some(flag) => Err(Failure::usage(format!("--{flag} requires --etcd"))),
                 None => Ok(None),
             };
         };
-        let mut config = Config::new(listen);
+        let mut config = Config::new(listen.clone());
+        config.also_listen = others.to_vec();
         (config.tls, config.insecure) = (tls.cloned(), insecure);
         config.advertise.clone_from(&self.etcd_advertise);
         config.cert_file.clone_from(&self.cert_file);

@@ -9,7 +9,8 @@ use std::{
 
 use hyper::StatusCode;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use skiff::{Address, Consistency, Node, Snapshots};
+use skiff::{Address, Node, Snapshots};
+use skiff_etcd::Server;
 use tokio::{
     net::TcpListener,
     time::{sleep, timeout},
@@ -39,12 +40,18 @@ pub(crate) struct HttpServer {
     listener: TcpListener,
     address: SocketAddr,
     metrics: PrometheusHandle,
+    /// Answers the probes that only etcd has.
+    etcd: Option<Arc<Server>>,
 }
 
 impl HttpServer {
     /// Binds to `address` and installs the process-wide metrics recorder. An address other than
     /// loopback needs `consent`.
-    pub(crate) async fn bind(address: &str, consent: bool) -> Result<Self, Failure> {
+    pub(crate) async fn bind(
+        address: &str,
+        consent: bool,
+        etcd: Option<Arc<Server>>,
+    ) -> Result<Self, Failure> {
         let address = Address::listen(address).map_err(|error| {
             Failure::new(Exit::Listen, format!("cannot serve metrics: {error}"))
         })?;
@@ -73,7 +80,7 @@ impl HttpServer {
         let metrics = recorder.handle();
         metrics::set_global_recorder(recorder)
             .map_err(|error| Failure::failed(error.to_string()))?;
-        Ok(Self { listener, address, metrics })
+        Ok(Self { listener, address, metrics, etcd })
     }
 
     pub(crate) const fn address(&self) -> SocketAddr {
@@ -86,8 +93,10 @@ impl HttpServer {
         let handler = {
             let (metrics, monitor, node) =
                 (self.metrics.clone(), Arc::clone(&monitor), node.clone());
+            let etcd = self.etcd.clone();
             move |request| {
-                handle(request, metrics.clone(), Arc::clone(&monitor), node.borrow().clone())
+                let node = node.borrow().clone();
+                handle(request, metrics.clone(), Arc::clone(&monitor), node, etcd.clone())
             }
         };
         let upkeep = async {
@@ -109,21 +118,35 @@ async fn handle<M: Snapshots>(
     metrics: PrometheusHandle,
     monitor: Arc<Monitor>,
     node: Option<Node<M>>,
+    etcd: Option<Arc<Server>>,
 ) -> Response {
-    match (request.uri().path(), listener::reject_method(&request)) {
+    let (path, query) = (request.uri().path(), request.uri().query());
+    let is_etcds = path == "/health" || path.starts_with("/readyz/") || path.starts_with("/livez/");
+    if let Some(etcd) = etcd.as_ref().filter(|_| is_etcds) {
+        if let Some(rejection) = listener::reject_method(&request) {
+            return rejection;
+        } else if let Some(probe) = etcd.probe(path, query).await {
+            let mut response = listener::content(probe.content_type, probe.body);
+            if !probe.is_ok {
+                *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            }
+            return response;
+        }
+    }
+    match (path, listener::reject_method(&request)) {
         ("/metrics" | "/livez" | "/readyz", Some(rejection)) => rejection,
         ("/metrics", None) => listener::content(PROMETHEUS, metrics.render()),
-        ("/livez", None) => health(check_liveness(node).await),
-        ("/readyz", None) => health(check_readiness(node).await),
+        ("/livez", None) => health(check_liveness(node).await.map(|()| "ok".to_owned())),
+        ("/readyz", None) => health(check_readiness(node, etcd.as_deref()).await),
         _ => status_page::route(&request, &monitor).unwrap_or_else(|| {
             listener::line(StatusCode::NOT_FOUND, "not found; try /metrics, /livez or /readyz")
         }),
     }
 }
 
-fn health(result: Result<(), String>) -> Response {
+fn health(result: Result<String, String>) -> Response {
     match result {
-        Ok(()) => listener::line(StatusCode::OK, "ok"),
+        Ok(text) => listener::line(StatusCode::OK, &text),
         Err(reason) => listener::line(StatusCode::SERVICE_UNAVAILABLE, &reason),
     }
 }
@@ -145,13 +168,17 @@ async fn check_liveness<M: Snapshots>(node: Option<Node<M>>) -> Result<(), Strin
     }
 }
 
-/// Succeeds if the node can serve a linearizable read and reports no reason to be unready.
-async fn check_readiness<M: Snapshots>(node: Option<Node<M>>) -> Result<(), String> {
-    let node = node.ok_or("the node is starting")?;
-    let read = node.read(Consistency::Linearizable, |_| ());
-    match timeout(PROBE_TIMEOUT, read).await {
-        Ok(Ok(())) => node.status().await.unready.map_or(Ok(()), Err),
-        Ok(Err(error)) => Err(format!("linearizable read failed: {error}")),
-        Err(_) => Err(format!("linearizable read timed out after {PROBE_TIMEOUT:?}")),
+/// Succeeds if the node is ready, with a further line for each of its conditions.
+async fn check_readiness<M: Snapshots>(
+    node: Option<Node<M>>,
+    etcd: Option<&Server>,
+) -> Result<String, String> {
+    let conditions = node.ok_or("the node is starting")?.probe(PROBE_TIMEOUT).await?;
+    if let Some(etcd) = etcd
+        && let Some(probe) = etcd.probe("/readyz/serializable_read", None).await
+        && !probe.is_ok
+    {
+        return Err(probe.body.trim_end().to_owned());
     }
+    Ok(conditions.iter().fold("ok".to_owned(), |text, one| format!("{text}\n{}: {one}", one.code)))
 }

@@ -4,7 +4,7 @@ use skiff::Status;
 
 use super::priorities;
 use crate::commands::doctor::{
-    Survey, SurveyedNode, is_in_contact,
+    Survey, SurveyedNode, is_in_contact, reported,
     text::{HumanDuration, count, names},
 };
 
@@ -23,6 +23,9 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
     if let Some(found) = survey.statuses().find_map(|status| status.divergence.as_ref()) {
         let (members, index) = (names(&found.different), found.index);
         remarks.push(format!("the state of {members} diverged at index {index}"));
+    }
+    for (condition, nodes) in reported(survey) {
+        remarks.push(format!("{condition} (on {})", names(nodes)));
     }
     let instance = survey.given.iter().find_map(|node| node.status.as_ref()?.instance.as_ref());
     for node in &survey.nodes {
@@ -69,6 +72,7 @@ fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
 fn conditions(status: &Status, remarks: &mut Vec<String>) {
     let id = &status.id;
     remarks.extend(status.waiting_for.iter().map(|why| format!("`{id}` is waiting: {why}")));
+    remarks.extend(status.unready.iter().map(|why| format!("`{id}` is not ready: {why}")));
     remarks.extend(status.writes_refused.iter().map(|why| format!("`{id}` refuses writes: {why}")));
     remarks.extend(status.stalled_ms.map(|ms| {
         format!("the state machine of `{id}` has made no progress for {}", HumanDuration(ms))

@@ -26,6 +26,10 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
             let at = date(tls.certificate.not_after, now);
             remarks.push(format!("renew the certificate of `{id}`: it is valid until {at}"));
         }
+        for ca in tls.issuers.iter().filter(|ca| ca.is_expiring(now)) {
+            let (ca, at) = (&ca.subject, date(ca.not_after, now));
+            remarks.push(format!("replace the CA `{ca}` of `{id}`: it is valid until {at}"));
+        }
         let plaintext = tls.links.iter().filter(|link| link.certificate.is_none());
         let plaintext: Vec<_> = plaintext.map(describe).collect();
         if !plaintext.is_empty() {
@@ -55,7 +59,7 @@ pub(super) fn nodes(survey: &Survey) -> Table {
         let id = status.id.clone();
         let Some(tls) = &status.tls else { return [&*id, "off", "-", "-", "-"].map(escaped) };
         let (own, revoked) = (&tls.certificate, tls.revoked.to_string());
-        let expiry = date(own.not_after, survey.taken_at);
+        let expiry = date(tls.first_to_expire().not_after, survey.taken_at);
         [&id, &tls.mode, &own.issuer, &expiry, &revoked].map(|cell| escaped(cell))
     });
     output::table(["ID", "TLS MODE", "ISSUER", "EXPIRES", "REVOKED"], 4..5, rows)

@@ -3,7 +3,10 @@
 use std::{fs, process::Command};
 
 use super::{KEY, PUT, Site, call, curl, until};
-use crate::common::{Server, path};
+use crate::{
+    authority::Authority,
+    common::{Server, path},
+};
 
 const DENIED: i64 = 7;
 
@@ -75,6 +78,9 @@ fn each_role_may_make_its_own_calls() {
         }
     }
     server.hear("skiff://skiff/admin/");
+    for role in ["write", "admin"] {
+        site.fails(&format!("put k v --tls certs/{role}"), 1, "commands only from its nodes");
+    }
 
     site.ok("cert init other --nodes a");
     assert_eq!(site.code(&url, Some("other/admin"), "kv/range", KEY), None);
@@ -142,4 +148,27 @@ fn plaintext_ends_with_the_migration() {
     let options = [file("--cacert", "ca.crt"), file("--cert", "tls.crt"), file("--key", "tls.key")];
     let members = || curl(&url, "cluster/member/list", "", options.as_flattened());
     until(|| members().filter(|list| list["members"][0]["clientURLs"][0] == url));
+}
+
+#[test]
+fn two_cas_with_one_name_keep_their_own_lists() {
+    let site = Site::with_certificates();
+    let (mut authorities, mut lists) = (String::new(), String::new());
+    for dir in ["old", "new"] {
+        let ca = Authority::new(None, "etcd-ca", -60..3600);
+        ca.issue(&site.path(dir), None, -60..3600);
+        let revoked = ca.issue(&site.path(&format!("{dir}-revoked")), None, -60..3600);
+        (authorities, lists) = (authorities + &ca.pem, lists + &ca.list(revoked));
+    }
+    let expired = Authority::new(None, "expired", -120..-60);
+    expired.issue(&site.path("late"), None, -60..3600);
+    fs::write(site.path("cas"), authorities + &expired.pem).unwrap();
+    fs::write(site.path("lists"), lists).unwrap();
+    let files = "--cert-file certs/a/tls.crt --key-file certs/a/tls.key";
+    let (_server, url) =
+        site.serve_etcd(&format!("--dev {files} --trusted-ca-file cas --client-crl-file lists"));
+    for holder in ["old", "new", "old-revoked", "new-revoked", "late"] {
+        assert_eq!(site.code(&url, Some(holder), "kv/put", PUT), (holder.len() == 3).then_some(0));
+    }
+    site.fails("doctor", 1, "[etcd-ca-expiring]");
 }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use skiff::{Status, transport::TlsStatus};
+use skiff::{
+    Status,
+    transport::{CertificateStatus, TlsStatus},
+};
 
 use crate::commands::doctor::{
     Finding, Survey,
@@ -15,7 +18,14 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
     let (now, mut findings) = (survey.taken_at, Vec::new());
     for node in &survey.nodes {
         let tls = node.status.as_ref().and_then(|status| status.tls.as_ref());
-        let reported = tls.map(|tls| tls.certificate.not_after).filter(|at| *at < now);
+        if tls.is_some_and(|tls| tls.certificate.not_after >= now) {
+            findings.extend(
+                tls.and_then(|tls| issuer(tls, now)).filter(|one| one.code == "ca-expired"),
+            );
+            findings.dedup();
+            continue;
+        }
+        let reported = tls.map(|tls| tls.certificate.not_after);
         // Usually such a node cannot be queried, and only the handshake's error tells.
         let refusal = node.error.clone().filter(|error| {
             node.error_code.as_deref() == Some("ETLS") && error.contains("expired at")
@@ -24,8 +34,14 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
         let holder = node.name.as_ref().map_or_else(|| node.address.clone(), |name| names([name]));
         let problem =
             format!("the certificate of {holder} has expired, so new connections fail: {evidence}");
-        let finding =
+        let mut finding =
             renewal("certificate-expired", problem, node.name.as_deref().unwrap_or("NAME"));
+        if reported.is_none() {
+            finding.remedy = format!(
+                "if `skiff cert show TLS_DIR` names an expired CA, replace that. Otherwise {}",
+                finding.remedy
+            );
+        }
         findings.push(Finding { node: node.name.clone(), ..finding.critical_if(true) });
     }
     findings
@@ -50,6 +66,8 @@ pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
             let problem = format!("the certificate of `{name}` expires at {at}");
             findings.push(renewal("certificate-expiring", problem, name));
         }
+        let expiring = issuer(tls, now).filter(|one| one.code == "ca-expiring");
+        findings.extend(expiring.filter(|one| !findings.contains(one)));
     }
     findings.extend(authority(survey));
     findings.extend(revocations(survey));
@@ -69,10 +87,35 @@ fn renewal(code: &'static str, problem: String, name: &str) -> Finding {
     Finding::warning(code, problem, remedy, command).on(name)
 }
 
+/// A CA of the node's own chain that has expired, or an intermediate one that is expiring.
+fn issuer(tls: &TlsStatus, now: i64) -> Option<Finding> {
+    let is_due = |ca: &&CertificateStatus| {
+        ca.not_after < now || (ca.is_expiring(now) && ca.subject != ca.issuer)
+    };
+    let ca = tls.issuers.iter().filter(is_due).min_by_key(|ca| ca.not_after)?;
+    let (name, at, has_expired) = (&ca.subject, date(ca.not_after, now), ca.not_after < now);
+    let (code, problem) = match has_expired {
+        true => ("ca-expired", format!("the CA `{name}` expired at {at}, so new connections fail")),
+        false => ("ca-expiring", format!("the intermediate CA `{name}` expires at {at}")),
+    };
+    let remedy = "get a new certificate for that CA, and put it into every tls.crt and ca.crt that \
+                  has the old one; no restart is needed. To check a directory";
+    Some(
+        Finding::warning(code, problem, remedy, "skiff cert show TLS_DIR").critical_if(has_expired),
+    )
+}
+
 /// The expiring CA that expires first.
 fn authority(survey: &Survey) -> Option<Finding> {
     let now = survey.taken_at;
-    let all = || nodes(survey).flat_map(|(_, tls)| &tls.authorities);
+    // The intermediate CAs of the nodes' own chains have their own finding.
+    let is_reported = |tls: &TlsStatus, ca: &CertificateStatus| {
+        ca.subject != ca.issuer && tls.issuers.contains(ca)
+    };
+    let all = || {
+        nodes(survey)
+            .flat_map(|(_, tls)| tls.authorities.iter().filter(move |ca| !is_reported(tls, ca)))
+    };
     let ca = all().filter(|ca| ca.is_expiring(now)).min_by_key(|ca| ca.not_after)?;
     let is_in_use = nodes(survey).any(|(_, tls)| tls.certificate.issuer == ca.subject);
     let has_successor =

@@ -8,6 +8,9 @@ use crate::commands::doctor::{Finding, text::names};
 
 /// Findings that leave a member's connections intact, so that they explain no broken one.
 const UNRELATED: &[&str] = &["disk-full", "disk-low", "disk-slow", "data-missing"];
+/// A part of the transport's errors from name resolution.
+const DNS_ERROR: &str = "the DNS lookup";
+const DNS_REMEDY: &str = "check the DNS records and the name servers of these hosts";
 
 /// Ignores the members that have run for less than `startup_ms`.
 pub(super) fn check(cluster: &Cluster<'_>, startup_ms: u64, findings: &mut Vec<Finding>) {
@@ -83,8 +86,10 @@ fn unreachable_address(
         "`{name}` advertises {address}, but {} cannot connect to that address{reason}",
         names(diallers.iter().map(|other| other.name))
     );
+    let repair =
+        if reason.contains(DNS_ERROR) { DNS_REMEDY } else { "open that address in the firewall" };
     let remedy = format!(
-        "open that address in the firewall, or restart `{name}` with its usual options and an \
+        "{repair}, or restart `{name}` with its usual options and an \
          address that the others can reach"
     );
     let command = "skiff serve --data-dir DATA_DIR --advertise NEW_ADDRESS";
@@ -104,6 +109,10 @@ fn partition(
     // The member that all broken links share. Of a single link, the end that does not lead.
     let is_shared = |name: &&&String| links.iter().all(|(_, ends)| ends.contains(name));
     let shared = ends.iter().filter(is_shared).min_by_key(|name| cluster.leads(name));
+    if problem.contains(DNS_ERROR) {
+        let remedy = format!("{DNS_REMEDY}. To list each failing connection and its error");
+        return Some(Finding::warning(code, problem, remedy, cluster.command("status")));
+    }
     let remedy = "repair the firewall rules or routes between these hosts";
     Some(match shared {
         Some(name) => {

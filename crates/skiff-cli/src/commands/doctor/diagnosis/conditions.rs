@@ -1,0 +1,61 @@
+//! The conditions that the nodes report themselves.
+
+use std::collections::BTreeMap;
+
+use skiff::{Condition, Impact};
+
+use crate::commands::doctor::{Finding, Survey, text::names};
+
+/// Other checks derive these from fields that older releases report too, and know more remedies.
+const CHECKED_ELSEWHERE: &[&str] = &[
+    "ca-expired",
+    "ca-expiring",
+    "certificate-expired",
+    "certificate-expiring",
+    "data-missing",
+    "disk-full",
+    "tls-reload-failed",
+    "two-instances",
+];
+
+/// The codes of the server's conditions, and their commands.
+const COMMANDS: &[(&str, &str)] = &[
+    ("ca-revoked", "skiff cert show TLS_DIR"),
+    ("etcd-alarm-corrupt", "etcdctl alarm disarm"),
+    ("etcd-alarm-nospace", "etcdctl alarm disarm"),
+    ("etcd-ca-expiring", "cp NEW_FILE TRUSTED_CA_FILE"),
+    ("etcd-ca-revoked", "cp NEW_FILE TRUSTED_CA_FILE"),
+    ("etcd-certificate-expired", "cp NEW_FILE CERT_FILE"),
+    ("etcd-certificate-expiring", "cp NEW_FILE CERT_FILE"),
+    ("etcd-quota-low", "etcdctl compact REVISION"),
+    ("etcd-quota-reached", "etcdctl compact REVISION"),
+    ("etcd-tls-reload-failed", "skiff serve --config FILE --check-config"),
+    ("memory-low", "systemctl set-property skiff MemoryMax=SIZE"),
+];
+
+/// The conditions without a check of their own, each with the nodes that report it.
+pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
+    let mut found = BTreeMap::<_, (_, Vec<_>)>::new();
+    for status in survey.statuses() {
+        for one in status.conditions.iter().filter(|one| !CHECKED_ELSEWHERE.contains(&&*one.code)) {
+            // The numbers of one replicated store differ only by the time of the measurement.
+            let text = (!one.code.starts_with("etcd-quota")).then_some(&one.problem);
+            found.entry((&one.code, text)).or_insert((one, Vec::new())).1.push(&status.id);
+        }
+    }
+    found.into_values().collect()
+}
+
+pub(super) fn check(survey: &Survey) -> Vec<Finding> {
+    let finding = |(condition, nodes): (&Condition, Vec<&String>)| {
+        let (code, command) = match COMMANDS.iter().find(|(code, _)| *code == condition.code) {
+            Some((code, command)) => (*code, (*command).to_owned()),
+            None => ("condition", format!("skiff status {}", survey.flags)),
+        };
+        let node = nodes.first().filter(|_| nodes.len() == 1).map(|name| (*name).clone());
+        let problem = format!("{} (on {})", condition.problem, names(nodes));
+        let finding = Finding::warning(code, problem, &condition.remedy, command);
+        Finding { node, ..finding.critical_if(condition.impact > Impact::Warning) }
+    };
+    reported(survey).into_iter().map(finding).collect()
+}

@@ -1,0 +1,61 @@
+//! Reports the process's resources as metrics, and a shortage of memory as a condition.
+
+use std::{
+    convert::Infallible,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use indicatif::HumanBytes;
+use metrics::{describe_gauge, gauge};
+use skiff::{Condition, Impact, Snapshots};
+use tokio::{task::spawn_blocking, time::sleep};
+
+use crate::{
+    platform::{self, MemoryLimit},
+    status_page::node_source::CurrentNode,
+};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+#[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
+pub(super) async fn monitor<M: Snapshots>(node: CurrentNode<M>) -> Infallible {
+    let set = |name: &'static str, help: &'static str, value: Option<u64>| {
+        describe_gauge!(name, help);
+        gauge!(name).set(value.map_or(f64::NAN, |value| value as f64));
+    };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs());
+    set("process_start_time_seconds", "Unix time at which the process started", now);
+    describe_gauge!("process_build_info", "1, with the version of the program as a label");
+    gauge!("process_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1);
+    loop {
+        let resident = || platform::resident_memory(std::process::id());
+        let measure =
+            move || (resident(), platform::memory_limit(), platform::open_files().unzip());
+        let (resident, memory, (open, max)) = spawn_blocking(measure).await.unwrap_or_default();
+        set("process_resident_memory_bytes", "Resident memory", Some(resident));
+        set(
+            "process_max_memory_bytes",
+            "The nearest memory limit",
+            memory.as_ref().map(|it| it.limit),
+        );
+        set("process_open_fds", "Open files and sockets", open);
+        set("process_max_fds", "The limit on open files and sockets", max);
+        if let Some(node) = &*node.borrow() {
+            node.report("process", memory.as_ref().and_then(shortage).into_iter().collect());
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+/// A node that installs a snapshot holds two copies of its state, so half of the limit is the most
+/// that is safe.
+fn shortage(&MemoryLimit { name, used, limit }: &MemoryLimit) -> Option<Condition> {
+    (used > limit / 2).then(|| {
+        let (used, limit) = (HumanBytes(used), HumanBytes(limit));
+        let problem = format!(
+            "the process uses {used} of {limit}, {name}; installing a snapshot can take twice as much"
+        );
+        let remedy = "raise the limit, delete data, or restart a key-value store with `--engine redb`";
+        Condition::new("memory-low", Impact::Warning, problem, remedy)
+    })
+}
