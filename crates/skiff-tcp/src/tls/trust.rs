@@ -5,7 +5,9 @@ use std::{cell::Cell, collections::BTreeSet};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use skiff_transport::CertificateStatus;
-use webpki::{EndEntityCert, KeyUsage, VerifiedPath, anchor_from_trusted_cert};
+use webpki::{
+    EndEntityCert, KeyUsage, OwnedCertRevocationList, VerifiedPath, anchor_from_trusted_cert,
+};
 use x509_parser::{
     certificate::X509Certificate, error::X509Error, prelude::FromDer,
     revocation_list::CertificateRevocationList,
@@ -37,8 +39,9 @@ struct Anchor {
 
 #[derive(Clone, Debug)]
 struct List {
-    der: Vec<u8>,
     issuer: Vec<u8>,
+    /// The public key of the listed CA that has signed it.
+    signer: Option<Vec<u8>>,
     serials: BTreeSet<Vec<u8>>,
 }
 
@@ -47,26 +50,21 @@ impl Trust {
     ///
     /// # Errors
     ///
-    /// If a certificate or list is malformed, a list has the name of a listed CA but the signature
-    /// of none, or all CAs are revoked.
+    /// If a certificate or list is malformed or unsupported, or all CAs are revoked.
     pub fn new(der: &Der) -> Result<Self, TlsError> {
         let listed = der.authorities.iter().map(|der| parse(der)).collect::<Result<Vec<_>, _>>();
         let listed = listed.map_err(|reason| TlsError::invalid(CA, reason))?;
         let lists = parse_lists(&der.crls).map_err(|reason| TlsError::invalid(CRL, reason))?;
-        for list in &lists {
-            let is_named = listed.iter().any(|ca| ca.subject().as_raw() == list.issuer().as_raw());
-            if is_named && !listed.iter().any(|ca| has_signed_list(ca, list)) {
-                let name = list.issuer().to_string();
-                let reason = format!(
-                    "no trusted CA has signed the list from {name:?}; copy the current list of \
-                     that CA, with a supported signature"
-                );
-                return Err(TlsError::invalid(CRL, reason));
-            }
+        for list in &der.crls {
+            OwnedCertRevocationList::from_der(list).map_err(|error| {
+                let need = "it must be complete and direct, and of version 2 with a CRL number";
+                TlsError::invalid(CRL, format!("a revocation list is unusable ({error}); {need}"))
+            })?;
         }
-        let lists = der.crls.iter().zip(&lists).map(|(der, list)| List {
-            der: der.clone(),
+        let signer = |list| listed.iter().find(|ca| has_signed_list(ca, list));
+        let lists = lists.iter().map(|list| List {
             issuer: list.issuer().as_raw().to_vec(),
+            signer: signer(list).map(|ca| ca.public_key().raw.to_vec()),
             serials: list
                 .iter_revoked_certificates()
                 .map(|one| one.serial().to_bytes_be())
@@ -75,7 +73,7 @@ impl Trust {
         let mut trust = Self { lists: lists.collect(), ..Self::default() };
         for (der, ca) in der.authorities.iter().zip(&listed) {
             let path = path(ca, &listed);
-            if path.windows(2).any(|pair| trust.is_revoked(pair[0], pair[1])) {
+            if trust.is_revoked(&path) {
                 trust.revoked.push(summarize(ca));
                 continue;
             }
@@ -150,7 +148,7 @@ impl Trust {
             all.extend(path.intermediate_certificates().map(|one| one.der()));
             let all = all.iter().chain([&anchor.der]).map(|der| parse(der));
             let all = all.collect::<Result<Vec<_>, _>>().map_err(|_| webpki::Error::BadDer)?;
-            reason.set(Some(if all.windows(2).any(|pair| self.is_revoked(&pair[0], &pair[1])) {
+            reason.set(Some(if self.is_revoked(&all.iter().collect::<Vec<_>>()) {
                 "is revoked".to_owned()
             } else if anchor.first_to_expire.not_after < seconds(at) {
                 expired_issuer(&anchor.first_to_expire)
@@ -174,20 +172,23 @@ impl Trust {
         path.map(drop).map_err(|error| reason.take().unwrap_or_else(|| unusable(error)))
     }
 
-    /// A list counts unless its signature shows that it is from another CA with the same name.
-    fn is_revoked(&self, own: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
-        let is_foreign = |list: &List| {
-            CertificateRevocationList::from_der(&list.der).is_ok_and(|(_, list)| {
-                list.verify_signature(issuer.public_key())
-                    == Err(X509Error::SignatureVerificationError)
-            })
-        };
-        self.lists.iter().any(|list| {
-            list.issuer == own.issuer().as_raw()
-                && list.serials.contains(&own.serial.to_bytes_be())
-                && !is_foreign(list)
+    /// Whether a list names a certificate of the path, other than a root. A list with the issuer's
+    /// name counts unless it is provably from another CA.
+    fn is_revoked(&self, path: &[&X509Certificate<'_>]) -> bool {
+        path.iter().enumerate().any(|(at, own)| {
+            let key = path.get(at + 1).map(|issuer| issuer.public_key().raw);
+            let names_it = |list: &List| {
+                list.issuer == own.issuer().as_raw()
+                    && list.serials.contains(&own.serial.to_bytes_be())
+                    && list.signer.as_deref().zip(key).is_none_or(|(signer, key)| signer == key)
+            };
+            (key.is_some() || !is_root(own)) && self.lists.iter().any(names_it)
         })
     }
+}
+
+fn is_root(certificate: &X509Certificate<'_>) -> bool {
+    certificate.subject().as_raw() == certificate.issuer().as_raw()
 }
 
 impl Der {
@@ -232,21 +233,27 @@ pub(super) fn has_signed_list(
 }
 
 /// `first` and its issuers among `others`, up to a root. Of two certificates for one CA, the path
-/// has the one that expires later.
+/// has the self-signed one, or else the one that expires later.
 fn path<'a, 'd>(
     first: &'a X509Certificate<'d>,
     others: &'a [X509Certificate<'d>],
 ) -> Vec<&'a X509Certificate<'d>> {
     let (mut path, mut last) = (vec![first], first);
-    loop {
+    // A holder's certificate can have its issuer's name.
+    while !(is_root(last) && last.is_ca()) {
         let is_issuer = |other: &&X509Certificate<'_>| {
             other.subject().as_raw() == last.issuer().as_raw()
                 && path.iter().all(|known| known.public_key().raw != other.public_key().raw)
-                && last.verify_signature(Some(other.public_key())).is_ok()
+                && last.verify_signature(Some(other.public_key()))
+                    != Err(X509Error::SignatureVerificationError)
         };
-        let issuer = others.iter().filter(is_issuer).max_by_key(|one| one.validity().not_after);
-        let Some(issuer) = issuer else { return path };
+        let issuer = others
+            .iter()
+            .filter(is_issuer)
+            .max_by_key(|one| (is_root(one), one.validity().not_after));
+        let Some(issuer) = issuer else { break };
         path.push(issuer);
         last = issuer;
     }
+    path
 }

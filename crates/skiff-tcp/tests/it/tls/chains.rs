@@ -11,6 +11,14 @@ fn with_chain(mut holder: Holder, intermediate: &Ca) -> Holder {
     holder
 }
 
+fn certificate(pem: &str) -> Vec<u8> {
+    CertificateDer::from_pem_slice(pem.as_bytes()).unwrap().to_vec()
+}
+
+fn list(pem: &str) -> Vec<u8> {
+    CertificateRevocationListDer::from_pem_slice(pem.as_bytes()).unwrap().to_vec()
+}
+
 #[track_caller]
 fn assert_refused(pem: Pem, cause: &str) {
     let message = Tls::from_pem(pem).unwrap_err().to_string();
@@ -79,24 +87,35 @@ fn a_list_counts_only_for_the_ca_that_signed_it() {
     let (old, new) = (Ca::new("CA"), Ca::new("CA"));
     let pem = old.issue("peer/a").pem(&[&old, &new]);
     assert_refused(pem.clone().crl(old.crl(&[])), "no list from the trusted CA");
-    assert_refused(pem.crl(Ca::new("CA").crl(&[])), "no trusted CA has signed");
+    assert_refused(pem.crl(Ca::new("CA").crl(&[])), "no list from the trusted CA");
 }
 
 #[test]
 fn an_expired_decoy_does_not_hide_a_revocation() {
     let (ca, namesake, decoy) = (Ca::new("CA"), Ca::new("CA"), Ca::below(None, "CA", -60));
     let (revoked, valid) = (ca.issue("write/x"), ca.issue("write/y"));
-    let list = |pem: String| {
-        CertificateRevocationListDer::from_pem_slice(pem.as_bytes()).unwrap().to_vec()
-    };
-    let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap().to_vec();
     let mut der = Der::default();
     der.authorities = vec![certificate(&namesake.pem), certificate(&ca.pem)];
-    der.crls = vec![list(namesake.crl(&[&valid])), list(ca.crl(&[&revoked]))];
+    der.crls = vec![list(&namesake.crl(&[&valid])), list(&ca.crl(&[&revoked]))];
     let trust = Trust::new(&der).unwrap();
     for (holder, result) in [(revoked, Err("is revoked".to_owned())), (valid, Ok(()))] {
         assert_eq!(trust.check_client(&[&*holder.cert, &decoy.pem].map(certificate)), result);
     }
+}
+
+#[test]
+fn a_list_that_no_listed_ca_has_signed_counts_by_its_name() {
+    let root = Ca::new("root");
+    let (middle, other) = (Ca::below(Some(&root), "middle", 3600), Ca::new("other"));
+    let holder = middle.issue("write/x");
+    let chain = [&*holder.cert, &middle.pem].map(certificate);
+    let mut der = Der::default();
+    (der.authorities, der.crls) =
+        (vec![certificate(&root.pem)], vec![list(&Ca::new("middle").crl(&[&holder]))]);
+    assert_eq!(Trust::new(&der).unwrap().check_client(&chain), Err("is revoked".to_owned()));
+    der.authorities = [&*middle.pem, &other.pem].map(certificate).into();
+    der.crls = vec![list(&root.crl(&[&middle.holder()]))];
+    assert_eq!(Trust::new(&der).unwrap().revoked()[0].subject, "CN=middle");
 }
 
 #[test]
