@@ -35,6 +35,8 @@ const SLOW_AFTER: u64 = 1_000 * MILLISECOND;
 /// do not block others. They last while the state machine applies the entries committed by then,
 /// or its backlog would admit ever more requests.
 const RESERVATION_LIFETIME: u64 = 250 * MILLISECOND;
+/// They also lapse if the state machine makes no progress for this long.
+const STALL_TIMEOUT: u64 = 2_000 * MILLISECOND;
 /// Interval between measurements while no request waits.
 const IDLE_INTERVAL: u64 = 50 * MILLISECOND;
 
@@ -129,6 +131,8 @@ pub(crate) struct ClientQueues {
     clients: BTreeMap<LinkId, Client>,
     usage: Usage,
     measured_at: Instant,
+    /// The applied index, and when it was first measured.
+    applied: (Index, Instant),
     /// Space may have become free since waiting requests were last considered.
     may_admit: bool,
 }
@@ -210,6 +214,10 @@ impl ClientQueues {
         unsent: impl Fn(LinkId) -> usize,
     ) -> Vec<LinkId> {
         (self.measured_at, self.may_admit) = (now, true);
+        if self.applied.0 != apply_backlog.start || apply_backlog.is_empty() {
+            self.applied = (apply_backlog.start, now);
+        }
+        let is_applying = !apply_backlog.is_empty() && now.since(self.applied.1) < STALL_TIMEOUT;
         let (mut behind, mut starved) = (Vec::new(), None);
         for (link, client) in &mut self.clients {
             self.usage.update(client, |client| {
@@ -219,7 +227,7 @@ impl ClientQueues {
                     is_idle.then(|| client.lapse_index.unwrap_or(apply_backlog.end));
                 if client
                     .lapse_index
-                    .is_some_and(|index| index <= apply_backlog.start || apply_backlog.is_empty())
+                    .is_some_and(|index| index <= apply_backlog.start || !is_applying)
                 {
                     client.in_flight = 0;
                 }
@@ -304,6 +312,12 @@ mod tests {
 
     #[test]
     fn a_reservation_lasts_while_the_state_machine_works_off_its_backlog() {
+        assert_admitted_after(&[(250, 3, 10), (500, 9, 20), (750, 10, 30)]);
+        assert_admitted_after(&[(250, 3, 10), (2000, 3, 10), (2250, 3, 10)]);
+    }
+
+    /// Each measurement has the time in milliseconds, the applied index and the commit index.
+    fn assert_admitted_after(measurements: &[(u64, u64, u64)]) {
         let mut queues = ClientQueues::new(FIRST_ESTIMATE);
         for link in [1, 2] {
             let request = Request { id: 1, timeout_ms: 60_000, hops: 0, ask: Ask::Time };
@@ -312,9 +326,9 @@ mod tests {
             let decision = queues.received(LinkId::Accepted(link), envelope, Instant(0));
             assert_eq!(decision.is_some(), link == 1);
         }
-        for (round, applied, committed, admitted) in [(1, 3, 10, 0), (2, 9, 20, 0), (3, 10, 30, 1)]
-        {
-            let now = Instant(round * RESERVATION_LIFETIME);
+        for (count, &(ms, applied, committed)) in (1..).zip(measurements) {
+            let (now, admitted) =
+                (Instant(ms * MILLISECOND), usize::from(count == measurements.len()));
             queues.measure(now, Index(applied)..Index(committed), |_| 0);
             assert_eq!(queues.admit(now).len(), admitted);
         }
