@@ -3,6 +3,7 @@
 use std::{
     io,
     path::{Path, PathBuf},
+    time::{Duration, SystemTime},
 };
 
 use anyhow::Context;
@@ -18,19 +19,23 @@ const RAMFS: &str = "ramfs";
 
 /// When dropped, gives root's files in a data directory to the directory's owner, so that the
 /// service can still open them after a command was run with `sudo`. Foreign files stay as they are.
-pub(crate) struct KeepOwner(PathBuf);
+pub(crate) struct KeepOwner {
+    dir: PathBuf,
+    since: SystemTime,
+}
 
 impl KeepOwner {
     pub(crate) fn of(dir: &Path) -> Self {
-        Self(dir.to_owned())
+        // File times are coarse.
+        Self { dir: dir.to_owned(), since: SystemTime::now() - Duration::from_secs(2) }
     }
 }
 
 impl Drop for KeepOwner {
     fn drop(&mut self) {
-        let foreign = || Ok(inspect(&self.0).map_err(io::Error::other)?.strangers().to_vec());
-        if let Err(error) = platform::give_files_to_owner(&self.0, foreign) {
-            let dir = self.0.display();
+        let foreign = || Ok(inspect(&self.dir).map_err(io::Error::other)?.strangers().to_vec());
+        if let Err(error) = platform::give_files_to_owner(&self.dir, self.since, foreign) {
+            let dir = self.dir.display();
             output::note(format_args!(
                 "cannot give the files in {dir} to its owner: {error}; use `chown`"
             ));

@@ -4,15 +4,16 @@ use std::{
     fs::{self, File},
     io,
     os::unix::{
-        fs::{MetadataExt, fchown},
+        fs::{FileExt, MetadataExt, fchown},
         process::CommandExt,
     },
     path::Path,
     process::Command,
+    time::SystemTime,
 };
 
 use rustix::{
-    fs::{Access, Mode, OFlags, access, open, openat},
+    fs::{Access, AtFlags, Mode, OFlags, access, fstat, open, openat, statat},
     io::Errno,
     process::{Resource, Rlimit, geteuid, getrlimit, setrlimit},
 };
@@ -82,9 +83,11 @@ pub(crate) fn disk_full() -> io::Error {
 }
 
 /// If this process runs as root and `dir` belongs to another user, gives root's files in it to that
-/// user, except for the `foreign` ones.
+/// user, except for the `foreign` ones. The user can rename any file there, so each must also have
+/// been written `since` or have Skiff's magic number, as those of an interrupted command do.
 pub(crate) fn give_files_to_owner(
     dir: &Path,
+    since: SystemTime,
     foreign: impl FnOnce() -> io::Result<Vec<String>>,
 ) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
@@ -102,10 +105,14 @@ pub(crate) fn give_files_to_owner(
             continue;
         }
         // The owner could use a link of either kind to obtain any other file.
-        let opened = openat(&handle, name, flags | OFlags::NOFOLLOW, Mode::empty());
+        let opened = openat(&handle, &name, flags | OFlags::NOFOLLOW, Mode::empty());
         let Ok(file) = opened.map(File::from) else { continue };
-        let found = file.metadata()?;
-        if found.is_file() && found.uid() == 0 && found.nlink() == 1 {
+        let (found, named) = (fstat(&file)?, statat(&handle, &name, AtFlags::SYMLINK_NOFOLLOW)?);
+        let is_only_link = (named.st_ino, named.st_nlink) == (found.st_ino, 1);
+        let (metadata, mut magic) = (file.metadata()?, [0; 5]);
+        let is_ours = metadata.modified()? >= since
+            || (file.read_exact_at(&mut magic, 0).is_ok() && magic == *b"SKIFF");
+        if metadata.is_file() && metadata.uid() == 0 && is_only_link && is_ours {
             fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
         }
     }

@@ -61,6 +61,7 @@ pub(crate) fn disk_full() -> io::Error {
 /// New files inherit the access control list of their directory.
 pub(crate) fn give_files_to_owner(
     _dir: &Path,
+    _since: std::time::SystemTime,
     _foreign: impl FnOnce() -> io::Result<Vec<String>>,
 ) -> io::Result<()> {
     Ok(())
