@@ -207,6 +207,10 @@ declare namespace Node {
     /** Why the latest reload was rejected. */
     reload_error: string | null;
     links: LinkStatus[];
+    /** The CAs on the path from the node's certificate to its root. */
+    issuers?: CertificateStatus[];
+    /** The listed CAs that are not trusted, because they are revoked. */
+    revoked_authorities?: CertificateStatus[];
   }
 
   interface MemberStatus {
@@ -339,6 +343,16 @@ declare namespace Node {
     /** Null without TLS. */
     tls?: TlsStatus | null;
     connection_errors: ConnectionError[];
+    /** Why the node refuses some requests or soon will, most severe first. */
+    conditions?: Condition[];
+  }
+
+  interface Condition {
+    /** A stable identifier, such as `certificate-expired`. */
+    code: string;
+    impact: 'warning' | 'degraded' | 'unready';
+    problem: string;
+    remedy: string;
   }
 
   /** `T` with any further fields, and with these fields untyped. */
