@@ -9,8 +9,7 @@ use serde_json::json;
 use skiff::{Address, Builder, InstanceId, Snapshots};
 
 use self::first_member::{AddressArgs, Names, TlsArgs};
-use super::serve::check::check_directory;
-use super::serve::{Admission, engine};
+use super::serve::{Admission, check::check_directory, engine};
 use crate::{
     error::Failure,
     filesystem,

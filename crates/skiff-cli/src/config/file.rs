@@ -51,11 +51,10 @@ impl ConfigFile {
     /// Checks every key and value, including those that another source overrides.
     pub(super) fn settings(&self, definition: &Command) -> Result<Settings, Failure> {
         let table = DeTable::parse(&self.text).map_err(|error| {
-            let source = self.source(error.span().map_or(0, |span| span.start));
             let start = error.span().map_or(0, |span| span.start);
             let hint =
                 if self.is_unquoted(start) { "; put the value in quotation marks" } else { "" };
-            source.error(format_args!("invalid TOML: {}{hint}", error.message()))
+            self.source(start).error(format_args!("invalid TOML: {}{hint}", error.message()))
         })?;
         let mut entries: Vec<_> = table.get_ref().iter().collect();
         entries.sort_by_key(|(name, _)| name.span().start);
@@ -85,8 +84,7 @@ impl ConfigFile {
 
     /// Whether the line at `offset` assigns a value that has no quotation mark.
     fn is_unquoted(&self, offset: usize) -> bool {
-        let number = self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
-        let line = self.text.lines().nth(number).unwrap_or_default();
+        let line = self.text.lines().nth(self.line_index(offset)).unwrap_or_default();
         let value = line.split_once('=').map_or("", |(_, value)| value.trim());
         value.parse::<i64>().is_err()
             && !["", "true", "false"].contains(&value)
@@ -94,8 +92,11 @@ impl ConfigFile {
     }
 
     fn source(&self, offset: usize) -> Source {
-        let line = 1 + self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
-        Source::File { path: self.path.clone(), line }
+        Source::File { path: self.path.clone(), line: 1 + self.line_index(offset) }
+    }
+
+    fn line_index(&self, offset: usize) -> usize {
+        self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
     }
 
     /// Converts a TOML value to the text that would follow the flag.

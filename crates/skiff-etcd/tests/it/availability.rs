@@ -13,7 +13,7 @@ use tokio::{
 use tonic::Code;
 
 use crate::{
-    client::{Client, assert_error},
+    client::{Client, TIMEOUT, assert_error},
     cluster::{Cluster, Member, builder, until},
     gateway::Response,
     http2::Connection,
@@ -137,7 +137,8 @@ async fn a_deadline_ends_a_waiting_call() {
     let body = format!(r#"{{"name":"aw==","lease":"{waiter}"}}"#);
     for (timeout, code) in [("50m", Code::DeadlineExceeded), ("1x", Code::InvalidArgument)] {
         let header = format!("Grpc-Timeout: {timeout}\r\n");
-        let response = Response::of(member.address, "POST /v3/lock/lock", &header, &body).await;
+        let response = Response::of(member.address, "POST /v3/lock/lock", &header, &body);
+        let response = tokio::time::timeout(TIMEOUT, response).await.expect("the call ends");
         assert_eq!(response.json().await.1["code"], code as i32);
     }
 }
