@@ -56,7 +56,7 @@ pub(crate) struct Recover {
 }
 
 pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
-    let _owner = KeepOwner::of(&args.dir);
+    let _owner = (!args.dry_run).then(|| KeepOwner::of(&args.dir));
     if args.clear_lost_mark {
         return clear_lost_mark(&args);
     }

@@ -146,6 +146,9 @@ fn root_leaves_its_files_to_the_owner_of_the_directory() {
             assert_eq!((found.uid(), found.gid()), (1234, 1235), "{line}: {}", file.display());
         }
     }
+    chown(site.path("d/IDENTITY"), Some(0), None).unwrap();
+    site.ok("recover d --dry-run");
+    assert_eq!(fs::metadata(site.path("d/IDENTITY")).unwrap().uid(), 0, "a dry run changed it");
 }
 
 #[cfg(target_os = "linux")]
