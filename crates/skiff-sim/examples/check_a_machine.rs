@@ -9,7 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use skiff_replica::{At, StateMachine};
-use skiff_sim::{Check, Dice};
+use skiff_sim::{Check, Rng};
 
 /// Correct: counts the occurrences of each word.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -80,9 +80,9 @@ impl StateMachine for Forgetful {
     }
 }
 
-fn word(dice: &mut Dice) -> String {
+fn word(rng: &mut Rng) -> String {
     let words = ["mast", "sail", "oar", "rudder", "anchor", "keel", "boom", "thwart"];
-    (*dice.pick(&words)).to_owned()
+    (*rng.pick(&words)).to_owned()
 }
 
 fn main() {

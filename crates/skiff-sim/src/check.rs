@@ -12,23 +12,23 @@
 //!     fn apply(&mut self, by: i64, _: At) -> i64 { self.value += by; self.value }
 //! }
 //!
-//! let passed = skiff_sim::Check::new(Counter::default, |dice| dice.below(100) as i64)
+//! let passed = skiff_sim::Check::new(Counter::default, |rng| rng.below(100) as i64)
 //!     .seeds(5)
 //!     .run()?;
 //! assert_eq!(passed.seeds, 5);
 //! # Ok::<(), skiff_sim::Finding>(())
 //! ```
 
-mod dice;
 mod finding;
 mod laboratory;
+mod rng;
 
 use bytes::Bytes;
 use skiff_replica::{Encoded, Malformed, Snapshots};
 
 pub use self::{
-    dice::Dice,
     finding::{Cause, Finding},
+    rng::{Dice, Rng},
 };
 use crate::{
     campaign::{Campaign, Totals},
@@ -62,7 +62,7 @@ impl<S, M, C> Check<M, C>
 where
     S: Snapshots,
     M: Fn() -> S + Sync,
-    C: Fn(&mut Dice) -> S::Command + Sync,
+    C: Fn(&mut Rng) -> S::Command + Sync,
 {
     /// Creates a check from a state machine constructor and a command generator.
     pub fn new(machine: M, command: C) -> Self {
@@ -123,7 +123,7 @@ where
     }
 }
 
-fn generate<T: Encoded>(command: impl Fn(&mut Dice) -> T, seed: u64) -> Result<Bytes, Malformed> {
+fn generate<T: Encoded>(command: impl Fn(&mut Rng) -> T, seed: u64) -> Result<Bytes, Malformed> {
     command(&mut Dice(stream(seed, 30))).encode()
 }
 
@@ -131,7 +131,7 @@ impl<S, M, C> Workload for Check<M, C>
 where
     S: Snapshots,
     M: Fn() -> S,
-    C: Fn(&mut Dice) -> S::Command,
+    C: Fn(&mut Rng) -> S::Command,
 {
     type Machine = S;
 

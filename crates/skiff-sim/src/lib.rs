@@ -24,7 +24,7 @@ mod workload;
 mod world;
 
 pub use campaign::{Campaign, Failed, Totals};
-pub use check::{Cause, Check, Dice, Finding};
+pub use check::{Cause, Check, Dice, Finding, Rng};
 pub use coverage::Coverage;
 pub use failure::Failure;
 pub use part::{InvalidPart, Part};

@@ -10,10 +10,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use skiff_replica::{At, LogTime, StateMachine};
-use skiff_sim::{Cause, Check, Dice, Finding};
+use skiff_sim::{Cause, Check, Finding, Rng};
 
-fn number(dice: &mut Dice) -> u64 {
-    dice.below(50)
+fn number(rng: &mut Rng) -> u64 {
+    rng.below(50)
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ impl StateMachine for Counter {
 #[test]
 fn correct_state_machine_passes() {
     let passed =
-        Check::new(Counter::default, |dice| dice.below(50).cast_signed()).seeds(20).run().unwrap();
+        Check::new(Counter::default, |rng| rng.below(50).cast_signed()).seeds(20).run().unwrap();
     assert_eq!((passed.seeds, passed.failed.len()), (20, 0));
     assert!(passed.reached.commands_answered > 100, "{:?}", passed.reached);
     assert!(passed.reached.power_cuts > 0 && passed.reached.leaders_replaced > 0);
@@ -335,6 +335,6 @@ fn the_line_in_the_readme_runs() -> Result<(), Finding> {
     let readme = include_str!("../../../../README.md");
     let line = "\nskiff_sim::Check::new(Counter::default, |dice| dice.below(100) as i64).run()?;\n";
     assert!(readme.contains(line));
-    Check::new(Counter::default, |dice| dice.below(100) as i64).run()?;
+    Check::new(Counter::default, |rng| rng.below(100) as i64).run()?;
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! The random number generator for generating commands.
 
-use fastrand::Rng;
-
 /// A seeded random number generator: the same seed yields the same values.
-#[doc(alias = "rng")]
+pub type Rng = Dice;
+
+/// The original name of [`Rng`].
 #[derive(Clone, Debug)]
-pub struct Dice(pub(super) Rng);
+pub struct Dice(pub(super) fastrand::Rng);
 
 impl Dice {
     /// Returns a number in `0..end`, or zero if `end` is zero.
