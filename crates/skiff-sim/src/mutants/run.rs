@@ -12,7 +12,7 @@ use serde::Serialize;
 #[cfg(feature = "overlay")]
 use skiff_replica::core::mutants::plant;
 
-use super::{Ground, Mutant, Row};
+use super::table::{Ground, Mutant, Row};
 use crate::{
     campaign::Campaign,
     crash_points::{self, log::scenes},

@@ -9,6 +9,8 @@ use std::{
 use skiff_mutants::{Record, apply, records, root};
 use skiff_sim::mutants::{Ground, Mutant, TABLE, named};
 
+const TABLE_FILE: &str = "skiff-sim/src/mutants/table.rs";
+
 fn crates() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
@@ -73,9 +75,9 @@ fn each_original_occurs_once_in_its_file() {
 fn each_bug_is_planted_in_one_line() {
     let records = records(root()).unwrap();
     let mut table: BTreeSet<String> = TABLE.iter().map(|row| format!("{:?}", row.mutant)).collect();
-    let added = records.iter().filter(|record| record.file == "crates/skiff-sim/src/mutants.rs");
-    let rows = added.flat_map(|record| record.replacement.split("(Mutant::").skip(1));
-    table.extend(rows.filter_map(|row| Some(row.split_once(',')?.0.to_owned())));
+    let added = records.iter().filter(|record| record.file.ends_with(TABLE_FILE));
+    let rows = added.flat_map(|record| record.replacement.lines());
+    table.extend(rows.filter_map(|row| Some(row.split_once("(\"")?.0.trim().to_owned())));
     for name in &table {
         let switches = records.iter().flat_map(Record::switches).filter(|one| one == name).count();
         assert_eq!(switches, 1, "one record in mutants/ must contain `planted(Mutant::{name})`");
@@ -96,9 +98,8 @@ fn mutants_refer_to_existing_checkers_and_pitfalls() {
     let pitfalls = fs::read_to_string(crates().parent().unwrap().join("docs/pitfalls.md")).unwrap();
     for row in TABLE {
         let judge = format!("\"{}\"", row.judge);
-        let known = |(path, text): &(PathBuf, String)| {
-            !path.ends_with("mutants.rs") && text.contains(&judge)
-        };
+        let known =
+            |(path, text): &(PathBuf, String)| !path.ends_with(TABLE_FILE) && text.contains(&judge);
         assert!(judges.iter().any(known), "no judge is called {}", row.judge);
         let entry = format!("| {} |", row.pitfall);
         assert!(row.pitfall.is_empty() || pitfalls.contains(&entry), "{}", row.pitfall);
