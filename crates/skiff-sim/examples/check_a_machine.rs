@@ -14,7 +14,7 @@ use skiff_sim::{Check, Rng};
 /// Correct: counts the occurrences of each word.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Words {
-    said: std::collections::BTreeMap<String, u64>,
+    counts: std::collections::BTreeMap<String, u64>,
 }
 
 impl StateMachine for Words {
@@ -22,7 +22,7 @@ impl StateMachine for Words {
     type Response = u64;
 
     fn apply(&mut self, word: String, _: At) -> u64 {
-        let count = self.said.entry(word).or_default();
+        let count = self.counts.entry(word).or_default();
         *count += 1;
         *count
     }
@@ -30,27 +30,27 @@ impl StateMachine for Words {
 
 /// Faulty: returns all words in hash map order, which differs between instances.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Listing {
-    said: HashMap<String, u64>,
+struct HashOrder {
+    counts: HashMap<String, u64>,
 }
 
-impl StateMachine for Listing {
+impl StateMachine for HashOrder {
     type Command = String;
     type Response = Vec<String>;
 
     fn apply(&mut self, word: String, _: At) -> Vec<String> {
-        *self.said.entry(word).or_default() += 1;
-        self.said.keys().cloned().collect()
+        *self.counts.entry(word).or_default() += 1;
+        self.counts.keys().cloned().collect()
     }
 }
 
 /// Faulty: records the time of the last command from the system clock.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Diary {
+struct WallClock {
     last: u128,
 }
 
-impl StateMachine for Diary {
+impl StateMachine for WallClock {
     type Command = String;
     type Response = u128;
 
@@ -63,18 +63,18 @@ impl StateMachine for Diary {
 
 /// Faulty: omits the length of the longest word from its snapshots.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Forgetful {
-    said: u64,
+struct SkippedField {
+    count: u64,
     #[serde(skip)]
     longest: usize,
 }
 
-impl StateMachine for Forgetful {
+impl StateMachine for SkippedField {
     type Command = String;
     type Response = usize;
 
     fn apply(&mut self, word: String, _: At) -> usize {
-        self.said += 1;
+        self.count += 1;
         self.longest = self.longest.max(word.len());
         self.longest
     }
@@ -91,9 +91,9 @@ fn main() {
         Err(finding) => println!("Words: {finding}"),
     }
     let others = [
-        ("Listing", Check::new(Listing::default, word).run().err()),
-        ("Diary", Check::new(Diary::default, word).run().err()),
-        ("Forgetful", Check::new(Forgetful::default, word).run().err()),
+        ("HashOrder", Check::new(HashOrder::default, word).run().err()),
+        ("WallClock", Check::new(WallClock::default, word).run().err()),
+        ("SkippedField", Check::new(SkippedField::default, word).run().err()),
     ];
     for (name, finding) in others {
         match finding {

@@ -20,8 +20,8 @@
 //! ```
 
 mod finding;
-mod laboratory;
 mod rng;
+mod standalone;
 
 use bytes::Bytes;
 use skiff_replica::{Encoded, Malformed, Snapshots};
@@ -97,7 +97,7 @@ where
     ///
     /// Returns the first problem found.
     pub fn run(&self) -> Result<Totals, Finding> {
-        laboratory::examine(&self.machine, &|seed| generate(&self.command, seed))?;
+        standalone::check(&self.machine, &|seed| generate(&self.command, seed))?;
         let campaign = Campaign {
             first: 0,
             count: Some(self.seeds),
@@ -115,11 +115,11 @@ where
         }
     }
 
-    /// Reruns `seed`, usually one named by a [`Finding`], and passes each trace line to `tell`.
-    pub fn trace(&self, seed: u64, mut tell: impl FnMut(&str)) {
+    /// Reruns `seed`, usually one named by a [`Finding`], and passes each trace line to `tracer`.
+    pub fn trace(&self, seed: u64, mut tracer: impl FnMut(&str)) {
         let limits = crate::plan::Limits { mode: Mode::Crash, nodes: None, nanos: self.nanos };
         let plan = crate::plan::Plan::of_seed(seed, limits);
-        crate::run::run_with_trace(&plan, self, &mut tell);
+        crate::run::run_with_trace(&plan, self, &mut tracer);
     }
 }
 

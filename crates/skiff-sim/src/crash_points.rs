@@ -12,21 +12,21 @@ mod choice;
 mod cluster;
 pub(crate) mod log;
 mod members;
-mod played;
+mod outcome;
+mod point;
 mod report;
 mod script;
 mod snapshots;
-mod spot;
 mod trial;
 mod workers;
 
 pub use self::{
     case::{Case, PowerCut, UnknownCase},
     choice::Choice,
+    point::Spot,
     report::{FailedCase, Progress, ScriptReport},
-    spot::Spot,
 };
-use self::{script::Script, workers::Crew};
+use self::{script::Script, workers::Workers};
 use crate::{failure::Failure, part::Part};
 
 /// Selects how many crash points and outcomes to try.
@@ -48,13 +48,13 @@ impl CrashPoints {
 
     /// Runs all scripts on `threads` threads. The reports do not depend on the number of threads.
     ///
-    /// `go_on` receives the progress and stops the run by returning `false`.
+    /// `keep_going` receives the progress and stops the run by returning `false`.
     pub fn run(
         &self,
         threads: usize,
-        go_on: impl Fn(&Progress) -> bool + Sync,
+        keep_going: impl Fn(&Progress) -> bool + Sync,
     ) -> Vec<ScriptReport> {
-        self.run_part(Part::WHOLE, threads, go_on)
+        self.run_part(Part::WHOLE, threads, keep_going)
     }
 
     /// Like [`run`](Self::run), for a share of the crash points. Each script is in the result.
@@ -62,9 +62,9 @@ impl CrashPoints {
         &self,
         part: Part,
         threads: usize,
-        go_on: impl Fn(&Progress) -> bool + Sync,
+        keep_going: impl Fn(&Progress) -> bool + Sync,
     ) -> Vec<ScriptReport> {
-        Crew::new(self, &Script::all(), part).run(threads, &go_on)
+        Workers::new(self, &Script::all(), part).run(threads, &keep_going)
     }
 
     /// Like [`run`](Self::run), for one script. Returns `None` if no script has this name.
@@ -72,9 +72,9 @@ impl CrashPoints {
         &self,
         script: &str,
         threads: usize,
-        go_on: impl Fn(&Progress) -> bool + Sync,
+        keep_going: impl Fn(&Progress) -> bool + Sync,
     ) -> Option<ScriptReport> {
-        Crew::new(self, &[Script::named(script)?], Part::WHOLE).run(threads, &go_on).pop()
+        Workers::new(self, &[Script::named(script)?], Part::WHOLE).run(threads, &keep_going).pop()
     }
 }
 
@@ -83,10 +83,12 @@ impl CrashPoints {
 pub(crate) fn run_until_failure(
     script: &str,
     threads: usize,
-    go_on: &(impl Fn() -> bool + Sync),
+    keep_going: &(impl Fn() -> bool + Sync),
 ) -> Option<ScriptReport> {
     let scripts = [Script::named(script)?];
-    Crew::new(&CrashPoints::FULL, &scripts, Part::WHOLE).run_until_failure(threads, go_on).pop()
+    Workers::new(&CrashPoints::FULL, &scripts, Part::WHOLE)
+        .run_until_failure(threads, keep_going)
+        .pop()
 }
 
 /// The names of the scripts.
@@ -95,12 +97,12 @@ pub const fn scripts() -> &'static [&'static str] {
     Script::NAMES
 }
 
-/// Reruns one case, passes each trace line to `tell`, and returns the failure, if any.
+/// Reruns one case, passes each trace line to `trace`, and returns the failure, if any.
 ///
 /// # Errors
 ///
 /// Returns [`UnknownCase`] if the script does not exist.
-pub fn replay(case: &Case, tell: &mut dyn FnMut(&str)) -> Result<Option<Failure>, UnknownCase> {
+pub fn replay(case: &Case, trace: &mut dyn FnMut(&str)) -> Result<Option<Failure>, UnknownCase> {
     let script = Script::named(&case.script).ok_or_else(|| UnknownCase(case.to_string()))?;
-    Ok(script.play(Some(&case.cut), Some(tell)).failure)
+    Ok(script.run(Some(&case.cut), Some(trace)).failure)
 }

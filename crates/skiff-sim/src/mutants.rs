@@ -8,11 +8,11 @@
 //! feature compiles the search, which panics outside that copy.
 
 #[cfg(feature = "mutants")]
-mod run;
+mod search;
 mod table;
 
 #[cfg(feature = "mutants")]
-pub use self::run::{Hunt, Quarry, Seen, planted};
+pub use self::search::{Hunt, Quarry, Seen, planted};
 pub use self::table::{Ground, Mutant, Row, TABLE};
 use crate::plan::Scenario;
 

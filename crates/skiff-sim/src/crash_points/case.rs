@@ -43,13 +43,13 @@ impl fmt::Display for Case {
 impl FromStr for Case {
     type Err = UnknownCase;
 
-    fn from_str(words: &str) -> Result<Self, UnknownCase> {
-        parse(words).ok_or_else(|| UnknownCase(words.to_owned()))
+    fn from_str(text: &str) -> Result<Self, UnknownCase> {
+        parse(text).ok_or_else(|| UnknownCase(text.to_owned()))
     }
 }
 
-fn parse(words: &str) -> Option<Case> {
-    let (script, rest) = words.split_once('/')?;
+fn parse(text: &str) -> Option<Case> {
+    let (script, rest) = text.split_once('/')?;
     let (rest, down) = rest.rsplit_once('/')?;
     let (spot, choice) = rest.rsplit_once('/')?;
     let down = down.strip_suffix("ms")?.parse::<u64>().ok()?.checked_mul(MS)?;
@@ -63,11 +63,11 @@ mod tests {
 
     #[test]
     fn crash_case_round_trips_through_text() {
-        for words in ["form/n0/job12/-/10ms", "elect/n2/job7+3/kd/600ms", "log/n0/op9/kk@1,0/0ms"] {
-            assert_eq!(words.parse::<Case>().unwrap().to_string(), words);
+        for text in ["form/n0/job12/-/10ms", "elect/n2/job7+3/kd/600ms", "log/n0/op9/kk@1,0/0ms"] {
+            assert_eq!(text.parse::<Case>().unwrap().to_string(), text);
         }
-        for words in ["", "form", "form/n0", "form/n0/op1/k", "form/0/op1/k/1ms", "a/n0/xx/k/1ms"] {
-            assert_eq!(words.parse::<Case>(), Err(UnknownCase(words.to_owned())));
+        for text in ["", "form", "form/n0", "form/n0/op1/k", "form/0/op1/k/1ms", "a/n0/xx/k/1ms"] {
+            assert_eq!(text.parse::<Case>(), Err(UnknownCase(text.to_owned())));
         }
     }
 }

@@ -5,11 +5,11 @@ use std::{cell::Cell, fmt, iter, str::FromStr};
 use skiff_wal::disk::sim::{Fate, SECTOR, SimDisk, Unsynced};
 
 /// The number of most recent operations whose outcomes are chosen independently.
-const CHOSEN_MAX: usize = 3;
+const INDEPENDENT_MAX: usize = 3;
 
 /// The part of one operation that survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Left {
+enum Survival {
     All,
     Nothing,
     FirstSector,
@@ -24,7 +24,7 @@ enum Left {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Choice {
     /// The outcomes, oldest operation first. Operations beyond the list are dropped.
-    left: Vec<Left>,
+    left: Vec<Survival>,
     /// The order in which the operations reach the medium, if it differs from the issue order.
     order: Option<Vec<usize>>,
 }
@@ -39,39 +39,44 @@ impl Choice {
     /// dropped, destroyed or torn in each way, while the older ones are all kept or all dropped.
     /// Further choices keep every operation and reorder the newest three.
     pub(crate) fn all(unsynced: &[Unsynced]) -> Vec<Self> {
-        let older = unsynced.len().saturating_sub(CHOSEN_MAX);
-        let olders = if older == 0 { vec![Left::All] } else { vec![Left::Nothing, Left::All] };
-        let mut choices: Vec<Vec<Left>> =
-            olders.into_iter().map(|left| vec![left; older]).collect();
+        let older = unsynced.len().saturating_sub(INDEPENDENT_MAX);
+        let older_outcomes =
+            if older == 0 { vec![Survival::All] } else { vec![Survival::Nothing, Survival::All] };
+        let mut choices: Vec<Vec<Survival>> =
+            older_outcomes.into_iter().map(|left| vec![left; older]).collect();
         for operation in &unsynced[older..] {
-            let ways = Left::ways(operation);
-            let with = |choice: Vec<Left>, way| choice.into_iter().chain(iter::once(way)).collect();
+            let possible = Survival::possible(operation);
+            let extended = |choice: Vec<Survival>, survival| {
+                choice.into_iter().chain(iter::once(survival)).collect()
+            };
             choices = choices
                 .into_iter()
-                .flat_map(|choice| ways.iter().map(move |way| with(choice.clone(), *way)))
+                .flat_map(|choice| {
+                    possible.iter().map(move |survival| extended(choice.clone(), *survival))
+                })
                 .collect();
         }
-        let kept = |order| Self { left: vec![Left::All; unsynced.len()], order: Some(order) };
+        let kept = |order| Self { left: vec![Survival::All; unsynced.len()], order: Some(order) };
         let orders = orders(older, unsynced.len()).into_iter().map(kept);
-        choices.retain(|left| left.iter().any(|left| *left != Left::Nothing));
+        choices.retain(|left| left.iter().any(|left| *left != Survival::Nothing));
         choices.into_iter().map(|left| Self { left, order: None }).chain(orders).collect()
     }
 
     /// Cuts the power of a disk.
     pub(crate) fn cut(&self, disk: &SimDisk) {
-        let left = |place: usize| self.left.get(place).copied().unwrap_or(Left::Nothing);
+        let left = |index: usize| self.left.get(index).copied().unwrap_or(Survival::Nothing);
         if let Some(order) = &self.order {
-            let mut places = order.iter().copied();
-            let fate = |one: &Unsynced| left(places.next().unwrap_or(usize::MAX)).fate(one);
+            let mut indexes = order.iter().copied();
+            let fate = |one: &Unsynced| left(indexes.next().unwrap_or(usize::MAX)).fate(one);
             return disk.crash_in_order(|_| order.clone(), fate);
         }
-        let (mut places, current) = (0.., Cell::new(Left::Nothing));
+        let (mut indexes, current) = (0.., Cell::new(Survival::Nothing));
         let fate = |one: &Unsynced| {
-            current.set(left(places.next().unwrap_or(usize::MAX)));
+            current.set(left(indexes.next().unwrap_or(usize::MAX)));
             current.get().fate(one)
         };
         disk.crash_destroying_pages(fate, |_, _| {
-            (current.get() == Left::Destroyed).then_some(0xa5)
+            (current.get() == Survival::Destroyed).then_some(0xa5)
         });
     }
 }
@@ -81,8 +86,8 @@ fn orders(older: usize, count: usize) -> Vec<Vec<usize>> {
     let mut orders = vec![(0..older).collect::<Vec<usize>>()];
     for _ in older..count {
         let longer = |order: Vec<usize>| {
-            let left = (older..count).filter(|place| !order.contains(place)).collect::<Vec<_>>();
-            left.into_iter().map(move |place| [order.as_slice(), &[place]].concat())
+            let unused = (older..count).filter(|index| !order.contains(index)).collect::<Vec<_>>();
+            unused.into_iter().map(move |index| [order.as_slice(), &[index]].concat())
         };
         orders = orders.into_iter().flat_map(longer).collect();
     }
@@ -90,8 +95,8 @@ fn orders(older: usize, count: usize) -> Vec<Vec<usize>> {
     orders
 }
 
-impl Left {
-    const EACH: [(Self, char); 6] = [
+impl Survival {
+    const LETTERS: [(Self, char); 6] = [
         (Self::All, 'k'),
         (Self::Nothing, 'd'),
         (Self::Destroyed, 'x'),
@@ -101,15 +106,15 @@ impl Left {
     ];
 
     /// Returns the distinct outcomes of `operation`.
-    fn ways(operation: &Unsynced) -> Vec<Self> {
-        let many = match operation.sectors() {
+    fn possible(operation: &Unsynced) -> Vec<Self> {
+        let count = match operation.sectors() {
             _ if !matches!(operation, Unsynced::Write { .. }) => 2,
             0 | 1 => 3,
             // With two sectors, `EverySecond` equals `FirstSector`.
             2 => 5,
             _ => 6,
         };
-        Self::EACH[..many].iter().map(|(left, _)| *left).collect()
+        Self::LETTERS[..count].iter().map(|(left, _)| *left).collect()
     }
 
     fn fate(self, operation: &Unsynced) -> Fate {
@@ -126,7 +131,9 @@ impl Left {
 
 impl fmt::Display for Choice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let letter = |left: &Left| Left::EACH.iter().find(|(one, _)| one == left).map(|(_, c)| *c);
+        let letter = |left: &Survival| {
+            Survival::LETTERS.iter().find(|(one, _)| one == left).map(|(_, c)| *c)
+        };
         let letters: String = self.left.iter().filter_map(letter).collect();
         f.write_str(if letters.is_empty() { "-" } else { &letters })?;
         let Some(order) = &self.order else { return Ok(()) };
@@ -138,12 +145,13 @@ impl fmt::Display for Choice {
 impl FromStr for Choice {
     type Err = ();
 
-    fn from_str(words: &str) -> Result<Self, ()> {
-        let (letters, order) = match words.split_once('@') {
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (letters, order) = match text.split_once('@') {
             Some((letters, order)) => (letters, Some(order)),
-            None => (words, None),
+            None => (text, None),
         };
-        let left = |letter| Left::EACH.iter().find(|(_, c)| *c == letter).map(|(left, _)| *left);
+        let left =
+            |letter| Survival::LETTERS.iter().find(|(_, c)| *c == letter).map(|(left, _)| *left);
         let letters = letters.trim_matches('-').chars();
         let order = order.map(|order| order.split(',').map(str::parse).collect::<Result<_, _>>());
         Ok(Self {
@@ -161,25 +169,25 @@ mod tests {
         Unsynced::Write { name: "a".into(), at: 0, len: sectors * SECTOR }
     }
 
-    fn words(unsynced: &[Unsynced]) -> Vec<String> {
+    fn names(unsynced: &[Unsynced]) -> Vec<String> {
         Choice::all(unsynced).iter().map(ToString::to_string).collect()
     }
 
     #[test]
     fn crash_choices_cover_each_operation_when_few_are_unsynced() {
-        assert_eq!(words(&[]), [""; 0]);
-        assert_eq!(words(&[write(1)]), ["k", "x"]);
-        assert_eq!(words(&[write(2)]), ["k", "x", "f", "l"]);
+        assert_eq!(names(&[]), [""; 0]);
+        assert_eq!(names(&[write(1)]), ["k", "x"]);
+        assert_eq!(names(&[write(2)]), ["k", "x", "f", "l"]);
         let create = Unsynced::Create { name: "a".into() };
-        assert_eq!(words(&[create, write(1)]), ["kk", "kd", "kx", "dk", "dx", "kk@1,0"]);
-        assert_eq!(words(&[write(3), write(3), write(3)]).len(), 6 * 6 * 6 - 1 + 5);
+        assert_eq!(names(&[create, write(1)]), ["kk", "kd", "kx", "dk", "dx", "kk@1,0"]);
+        assert_eq!(names(&[write(3), write(3), write(3)]).len(), 6 * 6 * 6 - 1 + 5);
     }
 
     #[test]
     fn crash_choices_vary_only_the_newest_of_many_operations() {
-        let all = words(&[write(1), write(1), write(1), write(1), write(1)]);
+        let all = names(&[write(1), write(1), write(1), write(1), write(1)]);
         assert_eq!(all.len(), 2 * 27 - 1 + 5);
-        assert!(all.iter().all(|words| words.starts_with("kk") || words.starts_with("dd")));
+        assert!(all.iter().all(|text| text.starts_with("kk") || text.starts_with("dd")));
         assert!(all.contains(&"kkkkk@0,1,4,3,2".to_owned()));
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{PowerCut, played::Played};
+use super::{PowerCut, outcome::Outcome};
 use crate::{
     failure::Failure,
     plan::{
@@ -18,7 +18,7 @@ use crate::{
 /// The time by which the cluster has bootstrapped and elected a leader.
 pub(super) const BOOTSTRAPPED_BY: u64 = 900 * MS;
 /// The command size in bytes, large enough that each command spans several sectors.
-const COMMAND: usize = 900;
+const COMMAND_BYTES: usize = 900;
 /// The highest seed to try. The seed determines everything that the plan leaves open.
 const SEED_MAX: u64 = 50;
 /// The checker name reported when a script does not behave as intended.
@@ -26,7 +26,7 @@ const SCRIPT: &str = "script";
 
 /// A script for a cluster.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterScript {
     plan: Plan,
     /// The time from which power cuts are injected.
     since: u64,
@@ -38,9 +38,9 @@ pub(crate) struct Cluster {
 pub(super) type Expected = (&'static str, fn(&Reached) -> u64, u64);
 
 /// The library's registers, with commands that are longer than a sector.
-struct Long;
+struct LongCommands;
 
-impl Workload for Long {
+impl Workload for LongCommands {
     type Machine = Cells;
 
     fn machine(&self) -> Cells {
@@ -51,7 +51,7 @@ impl Workload for Long {
         let mut bytes = BytesMut::from(Registers.command(seed).as_ref());
         // Makes every sector of every command unique.
         let mut number = seed;
-        while bytes.len() < COMMAND {
+        while bytes.len() < COMMAND_BYTES {
             number = crate::random::mix(number);
             bytes.put_u64_le(number);
         }
@@ -63,11 +63,11 @@ impl Workload for Long {
     }
 }
 
-impl Cluster {
+impl ClusterScript {
     /// Runs the script with an optional power cut.
-    pub(crate) fn play(&self, cut: Option<&PowerCut>, tracer: Option<Tracer<'_>>) -> Played {
+    pub(crate) fn run(&self, cut: Option<&PowerCut>, tracer: Option<Tracer<'_>>) -> Outcome {
         let watch = Watch::new(self.plan.nodes, self.since, cut.cloned());
-        let (report, watch) = run_watched(&self.plan, &Long, Some(watch), tracer);
+        let (report, watch) = run_watched(&self.plan, &LongCommands, Some(watch), tracer);
         let watch = watch.unwrap_or_default();
         let failure = report.failure.or_else(|| {
             match cut {
@@ -83,24 +83,25 @@ impl Cluster {
                 at: report.simulated,
             })
         });
-        Played { failure, counted: watch.counted, struck: watch.struck }
+        Outcome { failure, counted: watch.counted, struck: watch.struck }
     }
 
     /// Selects the first seed with which the script reaches its expected events.
-    pub(crate) fn settled(mut self) -> Self {
-        let fits = |script: &Self| {
-            let failure = script.play(None, None).failure;
+    pub(crate) fn with_suitable_seed(mut self) -> Self {
+        let is_suitable = |script: &Self| {
+            let failure = script.run(None, None).failure;
             failure.is_none_or(|failure| failure.judge != SCRIPT)
         };
-        while self.plan.seed < SEED_MAX && !fits(&self) {
+        while self.plan.seed < SEED_MAX && !is_suitable(&self) {
             self.plan.seed += 1;
         }
         self
     }
 
     fn missing(&self, reached: &Reached) -> Option<String> {
-        let (what, ..) = self.expects.iter().find(|(_, count, least)| count(reached) < *least)?;
-        Some(format!("the script did not reach an expected state: {what}"))
+        let (name, ..) =
+            self.expects.iter().find(|(_, count, minimum)| count(reached) < *minimum)?;
+        Some(format!("the script did not reach an expected state: {name}"))
     }
 
     pub(super) fn new(nodes: usize, since: u64, until: u64, expects: &'static [Expected]) -> Self {
@@ -170,7 +171,7 @@ impl Cluster {
     }
 
     /// Three nodes discover each other, agree on the initial state and elect a leader.
-    pub(crate) fn form() -> Self {
+    pub(crate) fn bootstrap() -> Self {
         let expects: &[Expected] = &[
             ("a cluster", |reached| reached.clusters_formed, 1),
             ("a leader", |reached| reached.leaders_elected, 1),
@@ -178,7 +179,7 @@ impl Cluster {
         Self::new(3, 0, BOOTSTRAPPED_BY, expects)
     }
 
-    /// Like `form`, but the nodes discover each other one at a time.
+    /// Like `bootstrap`, but the nodes discover each other one at a time.
     pub(crate) fn join() -> Self {
         let expects: &[Expected] = &[
             ("a cluster", |reached| reached.formed_by_joins, 1),
@@ -190,7 +191,7 @@ impl Cluster {
     }
 
     /// A single-node cluster.
-    pub(crate) fn alone() -> Self {
+    pub(crate) fn single_node() -> Self {
         let expects: &[Expected] = &[("answers", |reached| reached.commands_answered, 4)];
         Self::new(1, 0, BOOTSTRAPPED_BY + 20 * MS, expects).calls(BOOTSTRAPPED_BY, 2 * MS, 4)
     }
@@ -235,7 +236,7 @@ impl Cluster {
     }
 
     /// The leader's disk is slow, so the followers persist entries before the leader does.
-    pub(crate) fn slow() -> Self {
+    pub(crate) fn slow_leader_disk() -> Self {
         let expects: &[Expected] = &[("answers", |reached| reached.commands_answered, 8)];
         let (who, each, nanos) = (Who::Leader, 5 * MS, 100 * MS);
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 100 * MS, expects)

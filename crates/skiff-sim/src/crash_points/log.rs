@@ -3,7 +3,7 @@
 
 mod model;
 #[cfg(any(test, feature = "mutants"))]
-pub(crate) mod scenes;
+pub(crate) mod scenarios;
 
 use std::{
     collections::BTreeSet,
@@ -21,7 +21,7 @@ use skiff_wal::{
 };
 
 use self::model::Model;
-use super::{PowerCut, Spot, played::Played};
+use super::{PowerCut, Spot, outcome::Outcome};
 use crate::{
     failure::Failure,
     run::panic_message,
@@ -30,7 +30,7 @@ use crate::{
 
 /// An operation on the log. The exact write depends on the log's current contents.
 #[derive(Clone, Copy, Debug)]
-enum Act {
+enum Action {
     /// Appends entries: their count and size.
     Append(u64, usize),
     /// Appends this many writes in one call.
@@ -49,54 +49,54 @@ enum Act {
     Drop,
 }
 
-const ACTS: &[Act] = &[
-    Act::Append(1, 40),
-    Act::Append(2, 700),
-    Act::Record,
-    Act::Vote,
-    Act::Record,
-    Act::Append(3, 300),
-    Act::Overwrite(2, 3),
-    Act::Drop,
-    Act::Append(1, 1_500),
-    Act::Append(2, 700),
-    Act::BeginAnew(2, 1),
-    Act::Append(2, 700),
-    Act::Together(3),
-    Act::Append(4, 1_000),
-    Act::Append(4, 1_000),
-    Act::BeginAnew(0, 0),
-    Act::Append(4, 1_000),
-    Act::Append(4, 1_000),
-    Act::Close,
-    Act::Append(1, 1_200),
-    Act::Overwrite(1, 2),
-    Act::BeginAnew(1, 2),
-    Act::Append(1, 1_500),
-    Act::Append(3, 600),
-    Act::Append(3, 900),
-    Act::Record,
-    Act::Drop,
-    Act::Overwrite(3, 1),
-    Act::Append(2, 900),
+const ACTIONS: &[Action] = &[
+    Action::Append(1, 40),
+    Action::Append(2, 700),
+    Action::Record,
+    Action::Vote,
+    Action::Record,
+    Action::Append(3, 300),
+    Action::Overwrite(2, 3),
+    Action::Drop,
+    Action::Append(1, 1_500),
+    Action::Append(2, 700),
+    Action::BeginAnew(2, 1),
+    Action::Append(2, 700),
+    Action::Together(3),
+    Action::Append(4, 1_000),
+    Action::Append(4, 1_000),
+    Action::BeginAnew(0, 0),
+    Action::Append(4, 1_000),
+    Action::Append(4, 1_000),
+    Action::Close,
+    Action::Append(1, 1_200),
+    Action::Overwrite(1, 2),
+    Action::BeginAnew(1, 2),
+    Action::Append(1, 1_500),
+    Action::Append(3, 600),
+    Action::Append(3, 900),
+    Action::Record,
+    Action::Drop,
+    Action::Overwrite(3, 1),
+    Action::Append(2, 900),
 ];
 
 /// A script for a log.
 #[derive(Debug)]
-pub(crate) struct Alone {
+pub(crate) struct LogScript {
     segment_size: u64,
     /// The minimum number of segments that a run without a power cut must recycle.
     recycled: usize,
 }
 
-impl Alone {
+impl LogScript {
     /// A segment holds one batch, or two.
     pub(crate) const TINY: Self = Self { segment_size: 2 << 10, recycled: 4 };
     /// A segment holds a few batches.
     pub(crate) const SMALL: Self = Self { segment_size: 24 << 10, recycled: 2 };
 
     /// Runs the script with an optional power cut.
-    pub(crate) fn play(&self, cut: Option<&PowerCut>, tracer: Option<Tracer<'_>>) -> Played {
+    pub(crate) fn run(&self, cut: Option<&PowerCut>, tracer: Option<Tracer<'_>>) -> Outcome {
         let mut run = Run {
             segment_size: self.segment_size,
             cut,
@@ -111,13 +111,17 @@ impl Alone {
             struck: None,
         };
         // A panic counts as a failure. Unwinding is safe because `run` is only read afterwards.
-        let ended = catch_unwind(AssertUnwindSafe(|| run.go()));
-        let mut ended = ended.unwrap_or_else(|panic| Err(panic_message(panic.as_ref())));
-        if ended.is_ok() && cut.is_none() && run.recycled.len() < self.recycled {
-            ended = Err(format!("only {} segments were recycled", run.recycled.len()));
+        let result = catch_unwind(AssertUnwindSafe(|| run.perform_all()));
+        let mut result = result.unwrap_or_else(|panic| Err(panic_message(panic.as_ref())));
+        if result.is_ok() && cut.is_none() && run.recycled.len() < self.recycled {
+            result = Err(format!("only {} segments were recycled", run.recycled.len()));
         }
-        let named = |text| Failure { judge: "log".to_owned(), text, at: 0 };
-        Played { failure: ended.err().map(named), counted: vec![run.counted], struck: run.struck }
+        let failure = |text| Failure { judge: "log".to_owned(), text, at: 0 };
+        Outcome {
+            failure: result.err().map(failure),
+            counted: vec![run.counted],
+            struck: run.struck,
+        }
     }
 }
 
@@ -140,12 +144,12 @@ struct Run<'a, 't> {
 }
 
 impl Run<'_, '_> {
-    fn go(&mut self) -> Result<(), String> {
+    fn perform_all(&mut self) -> Result<(), String> {
         self.perform(None)?;
-        for act in ACTS {
-            self.perform(Some(*act))?;
+        for action in ACTIONS {
+            self.perform(Some(*action))?;
         }
-        self.perform(Some(Act::Close))?;
+        self.perform(Some(Action::Close))?;
         if self.cut.is_some() && self.struck.is_none() {
             return Err("the crash point was not reached".to_owned());
         }
@@ -153,24 +157,24 @@ impl Run<'_, '_> {
     }
 
     /// Performs one operation, and recovers the log if the power fails during it.
-    fn perform(&mut self, act: Option<Act>) -> Result<(), String> {
-        self.tell(|| act.map_or_else(|| "Open".to_owned(), |act| format!("{act:?}")));
-        if let Some(Spot::AfterOperation { operation, .. }) = self.spot() {
+    fn perform(&mut self, action: Option<Action>) -> Result<(), String> {
+        self.trace(|| action.map_or_else(|| "Open".to_owned(), |action| format!("{action:?}")));
+        if let Some(Spot::AfterOperation { operation, .. }) = self.pending_point() {
             self.disk.halt_after(operation.saturating_sub(self.operations()));
         }
-        let done = match act {
-            Some(act) => self.act(act),
+        let done = match action {
+            Some(action) => self.execute(action),
             None => self.open(),
         };
         self.counted.jobs.end += 1;
         self.counted.operations.end = self.operations();
-        let is_due = match self.spot() {
+        let is_due = match self.pending_point() {
             Some(Spot::AfterOperation { operation, .. }) => operation == self.operations(),
             Some(Spot::AfterJob { job, .. }) => job == self.counted.jobs.end,
             None => false,
         };
         if is_due {
-            return self.strike();
+            return self.cut_power();
         }
         done?;
         if self.cut.is_none() {
@@ -179,7 +183,7 @@ impl Run<'_, '_> {
         Ok(())
     }
 
-    fn spot(&self) -> Option<Spot> {
+    fn pending_point(&self) -> Option<Spot> {
         self.cut.filter(|_| self.struck.is_none()).map(|cut| cut.spot)
     }
 
@@ -187,37 +191,37 @@ impl Run<'_, '_> {
         self.disk.counts().changes
     }
 
-    fn act(&mut self, act: Act) -> Result<(), String> {
-        let on = &self.durable;
-        match act {
-            Act::Append(count, size) => self.write(&[on.append(count, size)]),
-            Act::Together(count) => {
-                let mut on = on.clone();
+    fn execute(&mut self, action: Action) -> Result<(), String> {
+        let model = &self.durable;
+        match action {
+            Action::Append(count, size) => self.write(&[model.append(count, size)]),
+            Action::Together(count) => {
+                let mut model = model.clone();
                 let write = |_| {
-                    let write = on.append(2, 200);
-                    on = on.after(&write);
+                    let write = model.append(2, 200);
+                    model = model.after(&write);
                     write
                 };
                 self.write(&(0..count).map(write).collect::<Vec<_>>())
             }
-            Act::Vote => {
-                let (term, vote) = (on.hard_state.term.next(), Some(NodeId(9)));
+            Action::Vote => {
+                let (term, vote) = (model.hard_state.term.next(), Some(NodeId(9)));
                 self.write(&[Write { hard_state: HardState { term, vote }, ..Write::default() }])
             }
-            Act::Overwrite(cut, count) => self.write(&[on.overwrite(cut, count, 300)]),
-            Act::BeginAnew(ahead, count) => self.write(&[on.begin_after(ahead, count, 500)]),
-            Act::Record => {
+            Action::Overwrite(cut, count) => self.write(&[model.overwrite(cut, count, 300)]),
+            Action::BeginAnew(ahead, count) => self.write(&[model.begin_after(ahead, count, 500)]),
+            Action::Record => {
                 let opened = self.opened.as_ref().ok_or("the log is not open")?;
                 opened.log.record_synced().map(drop).map_err(|error| error.to_string())
             }
-            Act::Close => {
+            Action::Close => {
                 if let Some(opened) = self.opened.take() {
                     drop(opened.snapshots);
                     opened.log.close();
                 }
                 self.open()
             }
-            Act::Drop => {
+            Action::Drop => {
                 self.opened = None;
                 self.open()
             }
@@ -227,16 +231,16 @@ impl Run<'_, '_> {
     fn write(&mut self, writes: &[Write]) -> Result<(), String> {
         let Some(opened) = &mut self.opened else { return Err("the log is not open".to_owned()) };
         for write in writes {
-            let on = self.possible.last().cloned().unwrap_or_default();
-            self.possible.extend(on.during(write));
+            let model = self.possible.last().cloned().unwrap_or_default();
+            self.possible.extend(model.during(write));
         }
         let appended = opened.log.append(writes);
         for write in &writes[..appended.durable] {
             self.durable = self.durable.after(write);
         }
         // Acknowledged writes must survive, so earlier states are no longer valid.
-        let told = self.possible.iter().rposition(|one| *one == self.durable).unwrap_or(0);
-        self.possible.drain(..told);
+        let acknowledged = self.possible.iter().rposition(|one| *one == self.durable).unwrap_or(0);
+        self.possible.drain(..acknowledged);
         appended.error.map_or(Ok(()), |error| Err(error.to_string()))
     }
 
@@ -250,10 +254,10 @@ impl Run<'_, '_> {
                 self.durable
             ));
         }
-        self.opened(opened)
+        self.adopt(opened)
     }
 
-    fn opened(&mut self, opened: Opened<SimDisk>) -> Result<(), String> {
+    fn adopt(&mut self, opened: Opened<SimDisk>) -> Result<(), String> {
         let boot = opened.identity.boot;
         if boot <= self.boot {
             return Err(format!("the boot counter went from {} to {boot}", self.boot));
@@ -264,33 +268,33 @@ impl Run<'_, '_> {
     }
 
     /// Cuts the power. The recovered state must be valid, and must survive a second power cut.
-    fn strike(&mut self) -> Result<(), String> {
+    fn cut_power(&mut self) -> Result<(), String> {
         let Some(cut) = self.cut else { return Ok(()) };
         self.struck = Some(Struck { disk: self.disk.fork(), operations: 0 });
         cut.choice.cut(&self.disk);
         self.opened = None;
-        self.tell(|| format!("the power fails; outcome of unsynced operations: {}", cut.choice));
-        let words = |error: StoreError| format!("after the power cut: {error}");
-        let opened = open(&self.disk, self.segment_size).map_err(words)?;
-        let found = Model::of(&opened).map_err(words)?;
+        self.trace(|| format!("the power fails; outcome of unsynced operations: {}", cut.choice));
+        let context = |error: StoreError| format!("after the power cut: {error}");
+        let opened = open(&self.disk, self.segment_size).map_err(context)?;
+        let found = Model::of(&opened).map_err(context)?;
         if !self.possible.contains(&found) {
             return Err(format!("recovered {found:?}, expected one of {:?}", self.possible));
         }
         // A false corruption report would make an operator replace a healthy disk.
-        let is_alarm = |it: &&String| it.contains("is corrupt") || it.contains("SYNCED");
-        if let Some(remark) = opened.recovered.remarks.iter().find(is_alarm) {
+        let reports_corruption = |it: &&String| it.contains("is corrupt") || it.contains("SYNCED");
+        if let Some(remark) = opened.recovered.remarks.iter().find(reports_corruption) {
             return Err(format!("a power cut was reported as corruption: {remark}"));
         }
         let again = self.disk.fork();
         again.crash(|_| Fate::Drop);
-        let shown = open(&again, self.segment_size).and_then(|opened| Model::of(&opened));
-        let shown = shown.map_err(words)?;
-        if shown != found {
-            return Err(format!("the first recovery found {found:?}, the second {shown:?}"));
+        let second = open(&again, self.segment_size).and_then(|opened| Model::of(&opened));
+        let second = second.map_err(context)?;
+        if second != found {
+            return Err(format!("the first recovery found {found:?}, the second {second:?}"));
         }
         self.durable = found.clone();
         self.possible = vec![found];
-        self.opened(opened)
+        self.adopt(opened)
     }
 
     /// Records which segments are recycled.
@@ -301,9 +305,9 @@ impl Run<'_, '_> {
         self.recycled.extend(recycled);
     }
 
-    fn tell(&mut self, words: impl FnOnce() -> String) {
+    fn trace(&mut self, text: impl FnOnce() -> String) {
         if let Some(tracer) = &mut self.tracer {
-            tracer(&words());
+            tracer(&text());
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Scripts with membership changes.
 
 use super::{
-    cluster::{BOOTSTRAPPED_BY, Cluster, Expected},
-    snapshots::{alone, every},
+    cluster::{BOOTSTRAPPED_BY, ClusterScript, Expected},
+    snapshots::{isolate, snapshot_every},
 };
 use crate::{
     plan::{Damage, Fault, MS, SECOND, Who},
@@ -12,7 +12,7 @@ use crate::{
 /// The removed node never rejoins.
 const FOREVER: u64 = u64::MAX;
 
-impl Cluster {
+impl ClusterScript {
     /// A member is removed, under load.
     pub(crate) fn remove() -> Self {
         let expects: &[Expected] = &[
@@ -27,7 +27,7 @@ impl Cluster {
     }
 
     /// The leader removes itself: it leads until the change completes, then transfers leadership.
-    pub(crate) fn leave() -> Self {
+    pub(crate) fn remove_leader() -> Self {
         let expects: &[Expected] = &[
             ("a removal", |reached| reached.changes_done, 1),
             ("another leader", |reached| reached.leaders_elected, 2),
@@ -50,7 +50,7 @@ impl Cluster {
         ];
         let (asked, who) = (Who::Leader, Who::Follower(0));
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 600 * MS, expects)
-            .with(every(4))
+            .with(snapshot_every(4))
             .with(|knobs| knobs.genesis_bytes = Some(0))
             .calls(BOOTSTRAPPED_BY + 2 * MS, 4 * MS, 6)
             .fault(BOOTSTRAPPED_BY + 40 * MS, Fault::Remove { asked, who, stays: 20 * MS })
@@ -101,17 +101,17 @@ impl Cluster {
         let (asked, who) = (Who::Leader, Who::Follower(2));
         let joint = BOOTSTRAPPED_BY + 100 * MS;
         Self::new(5, joint, joint + 250 * MS, expects)
-            .with(every(3))
+            .with(snapshot_every(3))
             .calls(BOOTSTRAPPED_BY + 2 * MS, 2 * MS, 2)
-            .fault(BOOTSTRAPPED_BY + 10 * MS, alone(Who::Follower(3), 120 * MS))
+            .fault(BOOTSTRAPPED_BY + 10 * MS, isolate(Who::Follower(3), 120 * MS))
             .calls(BOOTSTRAPPED_BY + 15 * MS, 4 * MS, 8)
             .fault(joint, Fault::Remove { asked, who, stays: FOREVER })
-            .fault(joint + MS, alone(Who::Follower(1), 150 * MS))
+            .fault(joint + MS, isolate(Who::Follower(1), 150 * MS))
     }
 
     /// A member loses its identity or its log, which cannot be repaired. Once the other members
     /// agree to proceed without it, it quarantines its remaining data and rejoins as a new node.
-    pub(crate) fn lose(place: u64) -> Self {
+    pub(crate) fn lose_file(place: u64) -> Self {
         let expects: &[Expected] = &[
             ("a rejoin after data loss", |reached| reached.begun_after_loss, 1),
             ("a promotion after data loss", |reached| reached.back_after_loss, 1),
@@ -125,7 +125,7 @@ impl Cluster {
 
     /// A member's data directory is rolled back to before its latest start. The other members
     /// detect the stale directory, and its data is treated as lost.
-    pub(crate) fn put_back() -> Self {
+    pub(crate) fn stale_directory() -> Self {
         let expects: &[Expected] = &[
             ("a stale data directory", |reached| reached.old_copies, 1),
             ("a rejoin after data loss", |reached| reached.begun_after_loss, 1),

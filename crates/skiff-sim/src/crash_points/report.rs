@@ -32,7 +32,7 @@ pub struct ScriptReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FailedCase {
     /// The power cut, or `None` if the script fails without one.
-    #[serde(serialize_with = "words")]
+    #[serde(serialize_with = "serialize_case")]
     pub case: Option<Case>,
     /// The failure that a checker reported.
     pub failure: Failure,
@@ -88,7 +88,7 @@ impl ScriptReport {
     }
 }
 
-fn words<S: Serializer>(case: &Option<Case>, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_case<S: Serializer>(case: &Option<Case>, serializer: S) -> Result<S::Ok, S::Error> {
     match case {
         Some(case) => serializer.collect_str(case),
         None => serializer.serialize_none(),

@@ -1,6 +1,6 @@
 //! The list of scripts.
 
-use super::{PowerCut, cluster::Cluster, log::Alone, played::Played};
+use super::{PowerCut, cluster::ClusterScript, log::LogScript, outcome::Outcome};
 use crate::{plan::MS, world::Tracer};
 
 /// A deterministic run that varies only in its power cut.
@@ -12,8 +12,8 @@ pub(crate) struct Script {
 
 #[derive(Debug)]
 enum Kind {
-    Cluster(Box<Cluster>),
-    Log(Alone),
+    Cluster(Box<ClusterScript>),
+    Log(LogScript),
 }
 
 impl Script {
@@ -55,37 +55,38 @@ impl Script {
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        let cluster = |cluster: Cluster| Kind::Cluster(Box::new(cluster.settled()));
+        let cluster =
+            |cluster: ClusterScript| Kind::Cluster(Box::new(cluster.with_suitable_seed()));
         let kind = match name {
-            "form" => cluster(Cluster::form()),
-            "join" => cluster(Cluster::join()),
-            "alone" => cluster(Cluster::alone()),
-            "elect" => cluster(Cluster::elect()),
-            "rivals" => cluster(Cluster::competing_candidates()),
-            "transfer" => cluster(Cluster::transfer()),
-            "replicate" => cluster(Cluster::replicate()),
-            "slow" => cluster(Cluster::slow()),
-            "conflict" => cluster(Cluster::conflict()),
-            "restart" => cluster(Cluster::restart()),
-            "recover" => cluster(Cluster::recover()),
-            "snapshot" => cluster(Cluster::snapshot()),
-            "ask" => cluster(Cluster::ask()),
-            "backup" => cluster(Cluster::backup()),
-            "install" => cluster(Cluster::install()),
-            "resume" => cluster(Cluster::resume()),
-            "mark" => cluster(Cluster::mark()),
-            "joint" => cluster(Cluster::joint()),
-            "remove" => cluster(Cluster::remove()),
-            "leave" => cluster(Cluster::leave()),
-            "rejoin" => cluster(Cluster::rejoin()),
-            "invite" => cluster(Cluster::invite()),
-            "replace" => cluster(Cluster::replace()),
-            "wipe" => cluster(Cluster::wipe()),
-            "nameless" => cluster(Cluster::lose(0)),
-            "logless" => cluster(Cluster::lose(2)),
-            "put-back" => cluster(Cluster::put_back()),
-            "roll" => Kind::Log(Alone::TINY),
-            "recycle" => Kind::Log(Alone::SMALL),
+            "form" => cluster(ClusterScript::bootstrap()),
+            "join" => cluster(ClusterScript::join()),
+            "alone" => cluster(ClusterScript::single_node()),
+            "elect" => cluster(ClusterScript::elect()),
+            "rivals" => cluster(ClusterScript::competing_candidates()),
+            "transfer" => cluster(ClusterScript::transfer()),
+            "replicate" => cluster(ClusterScript::replicate()),
+            "slow" => cluster(ClusterScript::slow_leader_disk()),
+            "conflict" => cluster(ClusterScript::conflict()),
+            "restart" => cluster(ClusterScript::restart()),
+            "recover" => cluster(ClusterScript::recover()),
+            "snapshot" => cluster(ClusterScript::snapshot()),
+            "ask" => cluster(ClusterScript::requested_snapshots()),
+            "backup" => cluster(ClusterScript::backup()),
+            "install" => cluster(ClusterScript::install()),
+            "resume" => cluster(ClusterScript::resume()),
+            "mark" => cluster(ClusterScript::checkpoint()),
+            "joint" => cluster(ClusterScript::joint()),
+            "remove" => cluster(ClusterScript::remove()),
+            "leave" => cluster(ClusterScript::remove_leader()),
+            "rejoin" => cluster(ClusterScript::rejoin()),
+            "invite" => cluster(ClusterScript::invite()),
+            "replace" => cluster(ClusterScript::replace()),
+            "wipe" => cluster(ClusterScript::wipe()),
+            "nameless" => cluster(ClusterScript::lose_file(0)),
+            "logless" => cluster(ClusterScript::lose_file(2)),
+            "put-back" => cluster(ClusterScript::stale_directory()),
+            "roll" => Kind::Log(LogScript::TINY),
+            "recycle" => Kind::Log(LogScript::SMALL),
             _ => return None,
         };
         let name = Self::NAMES.iter().find(|one| **one == name)?;
@@ -93,10 +94,10 @@ impl Script {
     }
 
     /// Runs the script with an optional power cut.
-    pub(crate) fn play(&self, cut: Option<&PowerCut>, tracer: Option<Tracer<'_>>) -> Played {
+    pub(crate) fn run(&self, cut: Option<&PowerCut>, tracer: Option<Tracer<'_>>) -> Outcome {
         match &self.kind {
-            Kind::Cluster(cluster) => cluster.play(cut, tracer),
-            Kind::Log(alone) => alone.play(cut, tracer),
+            Kind::Cluster(cluster) => cluster.run(cut, tracer),
+            Kind::Log(log) => log.run(cut, tracer),
         }
     }
 

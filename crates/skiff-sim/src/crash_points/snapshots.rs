@@ -1,10 +1,10 @@
 //! Scripts that take, send and install snapshots, and compact the log.
 
-use super::cluster::{BOOTSTRAPPED_BY, Cluster, Expected};
+use super::cluster::{BOOTSTRAPPED_BY, ClusterScript, Expected};
 use crate::plan::{Cut, Fault, Knobs, MS, MarkKnobs, SECOND, SnapshotKnobs, Who};
 
 /// Takes a snapshot every `entries` entries and retains no log entries before it.
-pub(super) fn every(entries: u64) -> impl FnOnce(&mut Knobs) {
+pub(super) fn snapshot_every(entries: u64) -> impl FnOnce(&mut Knobs) {
     move |knobs| {
         knobs.snapshots = Some(SnapshotKnobs {
             entries,
@@ -19,11 +19,11 @@ pub(super) fn every(entries: u64) -> impl FnOnce(&mut Knobs) {
 }
 
 /// Isolates a node for `nanos` nanoseconds.
-pub(super) const fn alone(who: Who, nanos: u64) -> Fault {
+pub(super) const fn isolate(who: Who, nanos: u64) -> Fault {
     Fault::Cut { cut: Cut::Isolate(who), reset: true, nanos }
 }
 
-impl Cluster {
+impl ClusterScript {
     /// Takes a snapshot every four entries and retains a few entries before it. Compaction proceeds
     /// segment by segment.
     pub(crate) fn snapshot() -> Self {
@@ -33,7 +33,7 @@ impl Cluster {
             ("answers", |reached| reached.commands_answered, 12),
         ];
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 80 * MS, expects)
-            .with(every(4))
+            .with(snapshot_every(4))
             .with(|knobs| knobs.segment_bytes = 4 << 10)
             .with(|knobs| {
                 if let Some(snapshots) = &mut knobs.snapshots {
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     /// Takes snapshots only on request: on the leader, on a follower, then on the leader again.
-    pub(crate) fn ask() -> Self {
+    pub(crate) fn requested_snapshots() -> Self {
         let expects: &[Expected] = &[
             ("snapshots", |reached| reached.snapshots_asked, 3),
             ("compactions", |reached| reached.compactions, 3),
@@ -52,7 +52,7 @@ impl Cluster {
         ];
         let snapshot = |who| Fault::Snapshot { who };
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 90 * MS, expects)
-            .with(every(1 << 30))
+            .with(snapshot_every(1 << 30))
             .calls(BOOTSTRAPPED_BY + 5 * MS, 4 * MS, 8)
             .fault(BOOTSTRAPPED_BY + 20 * MS, snapshot(Who::Leader))
             .fault(BOOTSTRAPPED_BY + 30 * MS, snapshot(Who::Follower(0)))
@@ -67,7 +67,7 @@ impl Cluster {
         ];
         let back_up = |who| Fault::BackUp { who, piece: 60 };
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 100 * MS, expects)
-            .with(every(1 << 30))
+            .with(snapshot_every(1 << 30))
             .calls(BOOTSTRAPPED_BY + 5 * MS, 4 * MS, 8)
             .fault(BOOTSTRAPPED_BY + 20 * MS, back_up(Who::Leader))
             .fault(BOOTSTRAPPED_BY + 25 * MS, back_up(Who::Follower(1)))
@@ -80,9 +80,9 @@ impl Cluster {
             ("responses", |reached| reached.commands_answered, 10),
         ];
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 420 * MS, expects)
-            .with(every(3))
+            .with(snapshot_every(3))
             .calls(BOOTSTRAPPED_BY + 2 * MS, 2 * MS, 2)
-            .fault(BOOTSTRAPPED_BY + 10 * MS, alone(Who::Follower(0), 200 * MS))
+            .fault(BOOTSTRAPPED_BY + 10 * MS, isolate(Who::Follower(0), 200 * MS))
             .calls(BOOTSTRAPPED_BY + 15 * MS, 4 * MS, 8)
             .calls(BOOTSTRAPPED_BY + 390 * MS, 4 * MS, 3)
     }
@@ -95,19 +95,19 @@ impl Cluster {
             ("responses", |reached| reached.commands_answered, 8),
         ];
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 700 * MS, expects)
-            .with(every(3))
+            .with(snapshot_every(3))
             .with(|knobs| {
                 if let Some(snapshots) = &mut knobs.snapshots {
                     (snapshots.piece_bytes, snapshots.rate) = (20, Some(1_500));
                 }
             })
-            .fault(BOOTSTRAPPED_BY + 10 * MS, alone(Who::Follower(0), 150 * MS))
+            .fault(BOOTSTRAPPED_BY + 10 * MS, isolate(Who::Follower(0), 150 * MS))
             .calls(BOOTSTRAPPED_BY + 15 * MS, 4 * MS, 8)
-            .fault(BOOTSTRAPPED_BY + 300 * MS, alone(Who::Follower(0), 100 * MS))
+            .fault(BOOTSTRAPPED_BY + 300 * MS, isolate(Who::Follower(0), 100 * MS))
     }
 
     /// Durable state machines take checkpoints, including a final one at graceful shutdown.
-    pub(crate) fn mark() -> Self {
+    pub(crate) fn checkpoint() -> Self {
         let expects: &[Expected] = &[
             ("checkpoints", |reached| reached.checkpoints, 9),
             ("compactions", |reached| reached.compactions, 3),
@@ -116,7 +116,7 @@ impl Cluster {
         ];
         let marks = MarkKnobs { entries: 5, bytes: 1 << 30, idle: 3600 * SECOND };
         Self::new(3, BOOTSTRAPPED_BY, BOOTSTRAPPED_BY + 250 * MS, expects)
-            .with(every(4))
+            .with(snapshot_every(4))
             .with(|knobs| knobs.marks = Some(marks))
             .calls(BOOTSTRAPPED_BY + 5 * MS, 4 * MS, 14)
             .fault(BOOTSTRAPPED_BY + 70 * MS, Fault::Leave { who: Who::Follower(0), down: 50 * MS })

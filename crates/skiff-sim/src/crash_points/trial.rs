@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use skiff_wal::disk::{Disk, sim::SimDisk};
 
 use super::{
-    Case, Choice, CrashPoints, FailedCase, PowerCut, Spot, played::Played, script::Script,
+    Case, Choice, CrashPoints, FailedCase, PowerCut, Spot, outcome::Outcome, script::Script,
 };
 use crate::hash::Running;
 
@@ -18,15 +18,15 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    pub(super) fn of(script: &Script, spot: Spot, extent: &CrashPoints) -> Self {
+    pub(super) fn of(script: &Script, spot: Spot, settings: &CrashPoints) -> Self {
         let mut trial = Self::default();
-        for down in script.downtime_choices().iter().take(extent.downs_max) {
-            let operations = trial.spot(script, spot, *down, extent);
+        for down in script.downtime_choices().iter().take(settings.downs_max) {
+            let operations = trial.try_choices(script, spot, *down, settings);
             // The disk runs concurrently, so its job may have reached any operation by then.
             if let Spot::AfterJob { node, job, .. } = spot {
                 for operations in 1..=operations {
                     let spot = Spot::AfterJob { node, job, operations };
-                    trial.spot(script, spot, *down, extent);
+                    trial.try_choices(script, spot, *down, settings);
                 }
             }
         }
@@ -34,30 +34,36 @@ impl Trial {
     }
 
     /// Tries all choices. Returns the number of operations in the disk job that was in flight.
-    fn spot(&mut self, script: &Script, spot: Spot, down: u64, extent: &CrashPoints) -> u64 {
+    fn try_choices(
+        &mut self,
+        script: &Script,
+        spot: Spot,
+        down: u64,
+        settings: &CrashPoints,
+    ) -> u64 {
         self.choices += 1;
-        let first = self.case(script, PowerCut { spot, choice: Choice::nothing(), down });
+        let first = self.run_case(script, PowerCut { spot, choice: Choice::nothing(), down });
         let Some(struck) = first.struck else { return 0 };
         let mut seen = BTreeSet::from([surviving_hash(&Choice::nothing(), &struck.disk)]);
         let all = Choice::all(&struck.disk.unsynced());
-        let step = all.len().div_ceil(extent.choices_max).max(1);
+        let step = all.len().div_ceil(settings.choices_max).max(1);
         for choice in all.into_iter().step_by(step) {
             self.choices += 1;
             if seen.insert(surviving_hash(&choice, &struck.disk)) {
-                self.case(script, PowerCut { spot, choice, down });
+                self.run_case(script, PowerCut { spot, choice, down });
             }
         }
         struck.operations
     }
 
-    fn case(&mut self, script: &Script, cut: PowerCut) -> Played {
+    fn run_case(&mut self, script: &Script, cut: PowerCut) -> Outcome {
         self.cases += 1;
-        let played = script.play(Some(&cut), None);
-        if let Some(failure) = played.failure.clone() {
+        let outcome = script.run(Some(&cut), None);
+        if let Some(failure) = outcome.failure.clone() {
             let case = Some(Case { script: script.name.to_owned(), cut });
             self.failed.push(FailedCase { case, failure });
         }
-        played
+        outcome
     }
 }
 

@@ -11,44 +11,44 @@ use std::{
 use super::{CrashPoints, FailedCase, Progress, ScriptReport, Spot, script::Script, trial::Trial};
 use crate::{part::Part, world::Counted};
 
-pub(super) struct Crew<'s> {
-    extent: CrashPoints,
+pub(super) struct Workers<'s> {
+    settings: CrashPoints,
     scripts: &'s [Script],
     /// The crash points to try, each with the index of its script.
-    places: Vec<(usize, Spot)>,
+    points: Vec<(usize, Spot)>,
     reports: Vec<ScriptReport>,
 }
 
-impl<'s> Crew<'s> {
+impl<'s> Workers<'s> {
     /// Runs each script without a power cut.
-    pub(super) fn new(extent: &CrashPoints, scripts: &'s [Script], part: Part) -> Self {
-        let (mut places, mut reports) = (Vec::new(), Vec::new());
+    pub(super) fn new(settings: &CrashPoints, scripts: &'s [Script], part: Part) -> Self {
+        let (mut points, mut reports) = (Vec::new(), Vec::new());
         for (number, script) in scripts.iter().enumerate() {
-            let played = script.play(None, None);
-            let spots = spots(&played.counted);
+            let outcome = script.run(None, None);
+            let crash_points = crash_points(&outcome.counted);
             let mut report = ScriptReport::new(script.name);
-            let is_position = |spot: &&Spot| matches!(spot, Spot::AfterJob { .. });
-            report.positions = spots.iter().filter(is_position).count() as u64;
-            report.operations = spots.len() as u64 - report.positions;
-            match played.failure {
+            let is_after_job = |point: &&Spot| matches!(point, Spot::AfterJob { .. });
+            report.positions = crash_points.iter().filter(is_after_job).count() as u64;
+            report.operations = crash_points.len() as u64 - report.positions;
+            match outcome.failure {
                 // Power cuts reveal nothing in a script that already fails.
                 Some(failure) => report.fail(FailedCase { case: None, failure }),
                 None => {
-                    let some = spots.into_iter().step_by(extent.every.max(1));
-                    places.extend(some.map(|spot| (number, spot)));
+                    let sample = crash_points.into_iter().step_by(settings.every.max(1));
+                    points.extend(sample.map(|point| (number, point)));
                 }
             }
             reports.push(report);
         }
-        Self { extent: *extent, scripts, places: part.select(places), reports }
+        Self { settings: *settings, scripts, points: part.select(points), reports }
     }
 
     pub(super) fn run(
         self,
         threads: usize,
-        go_on: &(impl Fn(&Progress) -> bool + Sync),
+        keep_going: &(impl Fn(&Progress) -> bool + Sync),
     ) -> Vec<ScriptReport> {
-        let trials = self.trials(threads, go_on);
+        let trials = self.trials(threads, keep_going);
         self.finish(trials)
     }
 
@@ -58,35 +58,35 @@ impl<'s> Crew<'s> {
     pub(super) fn run_until_failure(
         self,
         threads: usize,
-        go_on: &(impl Fn() -> bool + Sync),
+        keep_going: &(impl Fn() -> bool + Sync),
     ) -> Vec<ScriptReport> {
-        let mut trials = self.trials(threads, &|progress| progress.failed == 0 && go_on());
+        let mut trials = self.trials(threads, &|progress| progress.failed == 0 && keep_going());
         if let Some(first) = trials.iter().position(|(_, trial)| !trial.failed.is_empty()) {
             trials.truncate(first + 1);
         }
         self.finish(trials)
     }
 
-    /// Tries crash points until `go_on` returns `false`. Returns the trials in crash point order.
+    /// Tries crash points until `keep_going` returns `false`. Returns the trials in crash point order.
     fn trials(
         &self,
         threads: usize,
-        go_on: &(impl Fn(&Progress) -> bool + Sync),
+        keep_going: &(impl Fn(&Progress) -> bool + Sync),
     ) -> Vec<(usize, Trial)> {
         let (next, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
-        let places = self.places.len() as u64;
+        let places = self.points.len() as u64;
         let shared = Mutex::new((Progress { places, ..Progress::default() }, Vec::new()));
         let work = || {
             while !stop.load(Ordering::Relaxed) {
-                let place = next.fetch_add(1, Ordering::Relaxed);
-                let Some((number, spot)) = self.places.get(place) else { return };
+                let index = next.fetch_add(1, Ordering::Relaxed);
+                let Some((number, point)) = self.points.get(index) else { return };
                 let script = &self.scripts[*number];
-                let trial = Trial::of(script, *spot, &self.extent);
+                let trial = Trial::of(script, *point, &self.settings);
                 let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
                 let (progress, trials) = &mut *shared;
                 progress.add(script.name, &trial);
-                trials.push((place, trial));
-                if !go_on(progress) {
+                trials.push((index, trial));
+                if !keep_going(progress) {
                     stop.store(true, Ordering::Relaxed);
                 }
             }
@@ -97,18 +97,18 @@ impl<'s> Crew<'s> {
             }
         });
         let (_, mut trials) = shared.into_inner().unwrap_or_else(PoisonError::into_inner);
-        trials.sort_by_key(|(place, _)| *place);
+        trials.sort_by_key(|(index, _)| *index);
         trials
     }
 
     fn finish(mut self, trials: Vec<(usize, Trial)>) -> Vec<ScriptReport> {
         for (number, report) in self.reports.iter_mut().enumerate() {
-            let all = self.places.iter().filter(|(of, _)| *of == number).count();
-            let done = trials.iter().filter(|(place, _)| self.places[*place].0 == number).count();
+            let all = self.points.iter().filter(|(of, _)| *of == number).count();
+            let done = trials.iter().filter(|(index, _)| self.points[*index].0 == number).count();
             report.stopped = done < all;
         }
-        for (place, trial) in trials {
-            self.reports[self.places[place].0].add(trial);
+        for (index, trial) in trials {
+            self.reports[self.points[index].0].add(trial);
         }
         self.reports
     }
@@ -124,13 +124,13 @@ impl Progress {
 }
 
 /// Lists every crash point in the nodes' jobs and disk operations.
-fn spots(counted: &[Counted]) -> Vec<Spot> {
-    let mut spots = Vec::new();
+fn crash_points(counted: &[Counted]) -> Vec<Spot> {
+    let mut crash_points = Vec::new();
     for (node, counted) in counted.iter().enumerate() {
         let jobs = counted.jobs.start + 1..=counted.jobs.end;
-        spots.extend(jobs.map(|job| Spot::AfterJob { node, job, operations: 0 }));
+        crash_points.extend(jobs.map(|job| Spot::AfterJob { node, job, operations: 0 }));
         let operations = counted.operations.start..=counted.operations.end;
-        spots.extend(operations.map(|operation| Spot::AfterOperation { node, operation }));
+        crash_points.extend(operations.map(|operation| Spot::AfterOperation { node, operation }));
     }
-    spots
+    crash_points
 }

@@ -41,11 +41,11 @@ impl Model {
         Self::write(term, last + 1..last + 1 + count, size)
     }
 
-    /// Builds a write that truncates the last `cut` entries and appends `count` new ones.
-    pub(super) fn overwrite(&self, cut: u64, count: u64, size: usize) -> Write {
+    /// Builds a write that truncates the last `truncated` entries and appends `count` new ones.
+    pub(super) fn overwrite(&self, truncated: u64, count: u64, size: usize) -> Write {
         let (term, last) = (self.hard_state.term.next(), self.last().index.0);
-        let from = (last + 1).saturating_sub(cut).max(self.base.index.0 + 1);
-        let truncate_from = (cut > 0).then_some(Index(from));
+        let from = (last + 1).saturating_sub(truncated).max(self.base.index.0 + 1);
+        let truncate_from = (truncated > 0).then_some(Index(from));
         Write { truncate_from, ..Self::write(term, from..from + count, size) }
     }
 
@@ -64,22 +64,22 @@ impl Model {
 
     /// Returns every valid state after a power cut during `write`, from unwritten to complete.
     pub(super) fn during(&self, write: &Write) -> Vec<Self> {
-        let mut now = self.clone();
-        let mut all = vec![now.clone()];
+        let mut state = self.clone();
+        let mut all = vec![state.clone()];
         if let Some(base) = write.begin_after {
-            (now.base, now.entries) = (base, Vec::new());
-            all.push(now.with_term());
+            (state.base, state.entries) = (base, Vec::new());
+            all.push(state.with_term());
         }
         if let Some(from) = write.truncate_from {
-            now.entries.retain(|entry| entry.index < from);
-            all.push(now.with_term());
+            state.entries.retain(|entry| entry.index < from);
+            all.push(state.with_term());
         }
         for entry in &write.entries {
-            now.entries.push(entry.clone());
-            all.push(now.with_term());
+            state.entries.push(entry.clone());
+            all.push(state.with_term());
         }
-        now.hard_state = write.hard_state;
-        all.push(now);
+        state.hard_state = write.hard_state;
+        all.push(state);
         all
     }
 
@@ -90,11 +90,11 @@ impl Model {
     /// Returns a copy whose hard state has at least the term of the last entry.
     fn with_term(&self) -> Self {
         let term = self.last().term;
-        let mut with = self.clone();
-        if with.hard_state.term < term {
-            with.hard_state = HardState { term, vote: None };
+        let mut raised = self.clone();
+        if raised.hard_state.term < term {
+            raised.hard_state = HardState { term, vote: None };
         }
-        with
+        raised
     }
 }
 

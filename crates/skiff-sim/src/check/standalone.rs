@@ -17,52 +17,53 @@ use crate::{checker::timers, random::mix, world::is_same_content};
 /// The number of commands to apply.
 const COMMANDS: u64 = 300;
 /// The number of commands between snapshots, each of which is also restored.
-const EVERY: u64 = 25;
+const SNAPSHOT_INTERVAL: u64 = 25;
 
 /// Checks a state machine without a cluster. `command` makes an encoded command from a seed.
-pub(super) fn examine<M: Snapshots>(
+pub(super) fn check<M: Snapshots>(
     machine: &dyn Fn() -> M,
     command: &dyn Fn(u64) -> Result<Bytes, Malformed>,
 ) -> Result<(), Finding> {
-    let [mut one, mut twin, mut heir] = [(); 3].map(|()| Subject::new(machine()));
+    let [mut original, mut duplicate, mut from_snapshot] =
+        [(); 3].map(|()| Instance::new(machine()));
     let mut restored = 0;
-    let mut delayed = one.delayed_snapshot(0)?;
+    let mut delayed = original.delayed_snapshot(0)?;
     for number in 1..=COMMANDS {
         let command = command(mix(number))
             .map_err(|error| Finding::Fails { number, reason: error.reason })?;
-        let first = one.apply(number, &command)?;
-        let second = twin.apply(number, &command)?;
+        let first = original.apply(number, &command)?;
+        let second = duplicate.apply(number, &command)?;
         if first != second {
             let cause = Cause::of(&first, &second);
-            let (first, second) = (words(&first), words(&second));
+            let (first, second) = (preview(&first), preview(&second));
             return Err(Finding::NotDeterministic { number, first, second, cause });
         }
-        let third = heir.apply(number, &command)?;
+        let third = from_snapshot.apply(number, &command)?;
         if crate::world::is_reordered(&first, &third) {
             let cause = Cause::Order;
-            let (first, second) = (words(&first), words(&third));
+            let (first, second) = (preview(&first), preview(&third));
             return Err(Finding::NotDeterministic { number, first, second, cause });
         }
         if first != third {
-            let (first, second) = (words(&first), words(&third));
+            let (first, second) = (preview(&first), preview(&third));
             return Err(Finding::SnapshotForgets { restored, number, first, second });
         }
-        let timer = one.timer(number)?;
-        if twin.timer(number)? != timer {
+        let timer = original.timer(number)?;
+        if duplicate.timer(number)? != timer {
             return Err(Finding::TimersDiffer { number });
         }
-        if number % EVERY == 0 {
-            let (first, second) = (one.capture(number)?, twin.capture(number)?);
+        if number % SNAPSHOT_INTERVAL == 0 {
+            let (first, second) = (original.capture(number)?, duplicate.capture(number)?);
             if !is_same_content(&first, &second) {
                 return Err(Finding::StatesDiffer { number, cause: Cause::of(&first, &second) });
             }
             delayed.verify(number)?;
-            delayed = one.delayed_snapshot(number)?;
-            heir = Subject::new(machine());
-            heir.restore(number, &first)?;
+            delayed = original.delayed_snapshot(number)?;
+            from_snapshot = Instance::new(machine());
+            from_snapshot.restore(number, &first)?;
             restored = number;
         }
-        if heir.timer(number)? != timer {
+        if from_snapshot.timer(number)? != timer {
             return Err(match restored {
                 0 => Finding::TimersDiffer { number },
                 _ => Finding::SnapshotForgetsTimer { restored, number },
@@ -73,20 +74,20 @@ pub(super) fn examine<M: Snapshots>(
 }
 
 /// Formats the first 40 bytes of a response for an error message.
-fn words(answer: &Bytes) -> String {
-    let shown = &answer[..answer.len().min(40)];
+fn preview(response: &Bytes) -> String {
+    let shown = &response[..response.len().min(40)];
     format!("{:?}", Bytes::copy_from_slice(shown))
 }
 
 /// A snapshot that is written after further commands, as on a busy node.
-struct Delayed {
+struct DelayedSnapshot {
     captured: u64,
     writer: SnapshotWriter,
     /// The content of a snapshot of the same state that was written immediately.
     expected: Vec<u8>,
 }
 
-impl Delayed {
+impl DelayedSnapshot {
     fn verify(self, written: u64) -> Result<(), Finding> {
         if is_same_content(&write(self.writer, written)?, &self.expected) {
             return Ok(());
@@ -105,9 +106,9 @@ fn write(writer: SnapshotWriter, number: u64) -> Result<Vec<u8>, Finding> {
     Err(Finding::Fails { number, reason })
 }
 
-struct Subject<M>(Applier<M>);
+struct Instance<M>(Applier<M>);
 
-impl<M: Snapshots> Subject<M> {
+impl<M: Snapshots> Instance<M> {
     fn new(machine: M) -> Self {
         Self(Applier::new(machine))
     }
@@ -122,11 +123,11 @@ impl<M: Snapshots> Subject<M> {
             payload: Payload::Command(command.clone()),
         };
         let apply = Apply { entries: vec![entry], tokens: vec![(index, Token(number))] };
-        let mut answers = Vec::new();
-        self.0.apply(&apply, &mut answers).map_err(|error| fails(error.reason))?;
-        let answer = answers.pop().map(|(_, answer)| answer.encode());
-        let answer = answer.transpose().map_err(|error| fails(error.reason))?;
-        Ok(answer.unwrap_or_default())
+        let mut responses = Vec::new();
+        self.0.apply(&apply, &mut responses).map_err(|error| fails(error.reason))?;
+        let response = responses.pop().map(|(_, response)| response.encode());
+        let response = response.transpose().map_err(|error| fails(error.reason))?;
+        Ok(response.unwrap_or_default())
     }
 
     /// The fingerprint of the timer.
@@ -139,20 +140,20 @@ impl<M: Snapshots> Subject<M> {
         self.0.capture().map_err(|error| Finding::Fails { number, reason: error.reason })
     }
 
-    fn delayed_snapshot(&self, number: u64) -> Result<Delayed, Finding> {
+    fn delayed_snapshot(&self, number: u64) -> Result<DelayedSnapshot, Finding> {
         let expected = [&self.0.sessions().head()[..], &self.capture(number)?].concat();
         let writer = self.0.view(Index(number));
         let writer = writer.map_err(|error| Finding::Fails { number, reason: error.reason })?;
-        Ok(Delayed { captured: number, writer, expected })
+        Ok(DelayedSnapshot { captured: number, writer, expected })
     }
 
     fn restore(&mut self, number: u64, content: &Bytes) -> Result<(), Finding> {
         let position = Position::new(1, number);
-        let mark =
+        let checkpoint =
             Mark::new(InstanceId::default(), NodeId::default(), position, Membership::default());
         // A snapshot starts with the session table, which is empty here.
         let content = [&Sessions::default().head()[..], content].concat();
-        let restored = self.0.restore(&content, mark);
+        let restored = self.0.restore(&content, checkpoint);
         restored.map_err(|error| Finding::Fails { number, reason: error.reason })
     }
 }

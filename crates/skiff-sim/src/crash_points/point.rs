@@ -39,18 +39,18 @@ impl fmt::Display for Spot {
 impl FromStr for Spot {
     type Err = ();
 
-    fn from_str(words: &str) -> Result<Self, ()> {
-        let (node, place) = words.split_once('/').ok_or(())?;
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (node, point) = text.split_once('/').ok_or(())?;
         let node = node.strip_prefix('n').and_then(|node| node.parse().ok()).ok_or(())?;
-        if let Some(operation) = place.strip_prefix("op") {
+        if let Some(operation) = point.strip_prefix("op") {
             return Ok(Self::AfterOperation { node, operation: number(operation)? });
         }
-        let job = place.strip_prefix("job").ok_or(())?;
+        let job = point.strip_prefix("job").ok_or(())?;
         let (job, operations) = job.split_once('+').unwrap_or((job, "0"));
         Ok(Self::AfterJob { node, job: number(job)?, operations: number(operations)? })
     }
 }
 
-fn number(words: &str) -> Result<u64, ()> {
-    words.parse().map_err(drop)
+fn number(text: &str) -> Result<u64, ()> {
+    text.parse().map_err(drop)
 }

@@ -15,7 +15,7 @@ use skiff_replica::core::mutants::plant;
 use super::table::{Ground, Mutant, Row};
 use crate::{
     campaign::Campaign,
-    crash_points::{self, log::scenes},
+    crash_points::{self, log::scenarios},
     failure::Failure,
     plan::{Plan, SECOND},
     registers::Registers,
@@ -61,7 +61,7 @@ pub struct Seen {
 }
 
 /// A mutant is active in the whole process, so only one search runs at a time.
-static FIELD: Mutex<()> = Mutex::new(());
+static SEARCH_LOCK: Mutex<()> = Mutex::new(());
 
 /// Without the overlay a search would run correct code, and report every mutant as undetected.
 #[cfg(not(feature = "overlay"))]
@@ -101,50 +101,50 @@ impl Hunt {
         Campaign { first: 0, count: None, mode, nodes, nanos, canary: false }.plan(seed)
     }
 
-    /// Searches for the mutant of `row`. `go_on` is called after each seed and stops the search by
+    /// Searches for the mutant of `row`. `keep_going` is called after each seed and stops the search by
     /// returning `false`.
     ///
     /// # Panics
     ///
     /// If this build does not contain the [overlay](crate::mutants).
-    pub fn run(&self, row: &Row, go_on: impl Fn() -> bool + Sync) -> Quarry {
-        let _field = FIELD.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn run(&self, row: &Row, keep_going: impl Fn() -> bool + Sync) -> Quarry {
+        let _guard = SEARCH_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         // Fail without the overlay even if the search would try nothing.
         planted(row.mutant, || ());
         match row.ground {
-            Ground::Clusters => self.in_clusters(row, &go_on),
-            Ground::Script(_) if row.scenario().is_some() => self.in_clusters(row, &go_on),
-            Ground::Log => self.in_the_log(row, &go_on),
-            Ground::Script(script) => self.in_scripts(row, &[script], &go_on),
+            Ground::Clusters => self.in_clusters(row, &keep_going),
+            Ground::Script(_) if row.scenario().is_some() => self.in_clusters(row, &keep_going),
+            Ground::Log => self.in_the_log(row, &keep_going),
+            Ground::Script(script) => self.in_scripts(row, &[script], &keep_going),
         }
     }
 
-    fn in_clusters(&self, row: &Row, go_on: &(impl Fn() -> bool + Sync)) -> Quarry {
-        let mut quarry = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
+    fn in_clusters(&self, row: &Row, keep_going: &(impl Fn() -> bool + Sync)) -> Quarry {
+        let mut result = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
         let scenario = row.scenario();
         let plan = |seed| scenario.map_or_else(|| Self::plan(seed), |it| it.plan(seed));
-        while quarry.tried < self.seeds_max {
-            let first = quarry.tried;
-            let search = || self.first_failing(first, &plan, go_on);
+        while result.tried < self.seeds_max {
+            let first = result.tried;
+            let search = || self.first_failing(first, &plan, keep_going);
             let (seed, failure) = match planted(row.mutant, search) {
                 Ok(found) => found,
                 Err(tried) => {
-                    quarry.tried = tried;
+                    result.tried = tried;
                     break;
                 }
             };
-            quarry.tried = seed + 1;
+            result.tried = seed + 1;
             if run(&plan(seed), &Registers).failure.is_none() {
                 let (seed, place) = match scenario {
                     Some(scenario) => (None, format!("{}/{seed}", scenario.name())),
                     None => (Some(seed), format!("seed {seed}")),
                 };
-                quarry.seen = Some(Seen { seed, place, failure });
+                result.seen = Some(Seen { seed, place, failure });
                 break;
             }
-            quarry.sick.push(seed);
+            result.sick.push(seed);
         }
-        quarry
+        result
     }
 
     /// Returns the lowest failing seed from `first` on, or the number of seeds tried if none fails.
@@ -152,13 +152,13 @@ impl Hunt {
         &self,
         first: u64,
         plan: &(impl Fn(u64) -> Plan + Sync),
-        go_on: &(impl Fn() -> bool + Sync),
+        keep_going: &(impl Fn() -> bool + Sync),
     ) -> Result<(u64, Failure), u64> {
         let next = AtomicU64::new(first);
         let stop = AtomicBool::new(false);
         let found: Mutex<Option<(u64, Failure)>> = Mutex::new(None);
         let work = || {
-            while !stop.load(Ordering::Relaxed) && go_on() {
+            while !stop.load(Ordering::Relaxed) && keep_going() {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
                 if seed >= self.seeds_max {
                     return;
@@ -181,39 +181,39 @@ impl Hunt {
         found.into_inner().unwrap_or_else(PoisonError::into_inner).ok_or(tried)
     }
 
-    fn in_the_log(&self, row: &Row, go_on: &(impl Fn() -> bool + Sync)) -> Quarry {
-        let mut quarry = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
-        for (name, scene) in scenes::SCENARIOS {
-            quarry.tried += 1;
-            if let Err(text) = planted(row.mutant, scene) {
+    fn in_the_log(&self, row: &Row, keep_going: &(impl Fn() -> bool + Sync)) -> Quarry {
+        let mut result = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
+        for (name, scenario) in scenarios::SCENARIOS {
+            result.tried += 1;
+            if let Err(text) = planted(row.mutant, scenario) {
                 let failure = Failure { judge: "log".to_owned(), text, at: 0 };
-                quarry.seen = Some(Seen { seed: None, place: name.to_owned(), failure });
-                return quarry;
+                result.seen = Some(Seen { seed: None, place: name.to_owned(), failure });
+                return result;
             }
         }
-        let tried = quarry.tried;
-        let quarry = self.in_scripts(row, &LOG_SCRIPTS, go_on);
-        Quarry { tried: tried + quarry.tried, ..quarry }
+        let tried = result.tried;
+        let result = self.in_scripts(row, &LOG_SCRIPTS, keep_going);
+        Quarry { tried: tried + result.tried, ..result }
     }
 
     fn in_scripts(
         &self,
         row: &Row,
         scripts: &[&str],
-        go_on: &(impl Fn() -> bool + Sync),
+        keep_going: &(impl Fn() -> bool + Sync),
     ) -> Quarry {
-        let mut quarry = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
+        let mut result = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
         for script in scripts {
-            let search = || crash_points::run_until_failure(script, self.threads, go_on);
+            let search = || crash_points::run_until_failure(script, self.threads, keep_going);
             let Some(report) = planted(row.mutant, search) else { continue };
-            quarry.tried += report.cases;
+            result.tried += report.cases;
             if let Some(failed) = report.failures.into_iter().next() {
                 let case = failed.case.map(|case| case.to_string());
                 let place = case.unwrap_or_else(|| (*script).to_owned());
-                quarry.seen = Some(Seen { seed: None, place, failure: failed.failure });
+                result.seen = Some(Seen { seed: None, place, failure: failed.failure });
                 break;
             }
         }
-        quarry
+        result
     }
 }

@@ -6,7 +6,7 @@ use crate::{
 };
 
 #[derive(Debug)]
-pub(crate) struct Played {
+pub(crate) struct Outcome {
     /// The failure, if any.
     pub(crate) failure: Option<Failure>,
     /// The jobs and disk operations of each node.
