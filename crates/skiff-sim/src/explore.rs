@@ -10,20 +10,20 @@
 
 mod bounds;
 mod disk;
-mod ledger;
+mod driver;
+mod fingerprint;
+mod history;
 mod member;
 mod memo;
 mod message;
 mod presets;
-mod print;
 mod search;
-mod spent;
 mod state;
 mod step;
 #[cfg(test)]
 mod tests;
 mod trace;
-mod turn;
+mod usage;
 mod workers;
 
 use std::fmt;
@@ -92,10 +92,14 @@ pub struct Violation {
 /// Explores all states within `bounds` on `threads` threads. The result does not depend on the
 /// number of threads.
 ///
-/// `go_on` receives the progress every few thousand states and stops the search by returning
+/// `keep_going` receives the progress every few thousand states and stops the search by returning
 /// `false`.
-pub fn explore(bounds: &Bounds, threads: usize, go_on: &mut dyn FnMut(&Report) -> bool) -> Report {
-    Search::new(bounds).run(threads, go_on)
+pub fn explore(
+    bounds: &Bounds,
+    threads: usize,
+    keep_going: &mut dyn FnMut(&Report) -> bool,
+) -> Report {
+    Search::new(bounds).run(threads, keep_going)
 }
 
 /// Replays `path`. Returns a description of each step, and the invariant violated at the end, if

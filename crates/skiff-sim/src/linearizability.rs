@@ -78,10 +78,10 @@
 //! - P. Gibbons, E. Korach: *Testing shared memories*. SIAM Journal on Computing 26(4), 1997.
 
 mod bits;
-mod board;
 mod explain;
 mod memo;
 mod model;
+mod placement;
 mod problem;
 mod register;
 mod search;
@@ -96,7 +96,7 @@ pub use register::{Act, Register, Told};
 pub use verdict::{Verdict, Violation};
 pub use witness::is_witness;
 
-use problem::{Item, Puzzle};
+use problem::{Item, Problem};
 use search::Outcome;
 
 /// The number of pairs of placed operations and state that [`check`] examines per key before it
@@ -126,10 +126,10 @@ pub fn check_within<M: Model>(
 ) -> Verdict<M::Key> {
     let mut too_hard = None;
     for (key, items) in by_key(model, history) {
-        let puzzle = Puzzle::new(model, &key, items.clone());
-        match search::run(&puzzle, states_max) {
-            Outcome::Fits(_) => {}
-            Outcome::Never => {
+        let problem = Problem::new(model, &key, items.clone());
+        match search::run(&problem, states_max) {
+            Outcome::Found(_) => {}
+            Outcome::Impossible => {
                 return Verdict::Violation(explain::violation(model, key, items, states_max));
             }
             Outcome::TooHard => {

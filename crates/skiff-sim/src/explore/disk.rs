@@ -14,8 +14,8 @@ pub(super) struct Disk {
 
 impl Disk {
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
-        let place = usize::try_from(index.0).ok()?.checked_sub(1)?;
-        self.log.get(place).map(|entry| entry.term)
+        let index = usize::try_from(index.0).ok()?.checked_sub(1)?;
+        self.log.get(index).map(|entry| entry.term)
     }
 
     /// Applies a write atomically. Returns the invariant that it violates, if any.
@@ -41,8 +41,8 @@ impl Disk {
     }
 
     pub(super) fn read(&self, from: Index, to: Index) -> Result<Vec<Entry>, LoadError> {
-        let wanted = self.log.iter().filter(|entry| (from..to).contains(&entry.index));
-        let entries: Vec<Entry> = wanted.cloned().collect();
+        let in_range = self.log.iter().filter(|entry| (from..to).contains(&entry.index));
+        let entries: Vec<Entry> = in_range.cloned().collect();
         if entries.is_empty() { Err(LoadError::Failed) } else { Ok(entries) }
     }
 

@@ -15,10 +15,10 @@ use skiff_replica::{
 use super::{
     Bounds,
     disk::Disk,
-    message::Letter,
-    print::{ALL, DIRECTIONS, NODES, SeenFrom, id},
-    step::{Event, Node, Pace},
-    turn::Turn,
+    driver::Driver,
+    fingerprint::{ALL, DIRECTIONS, NODES, RelativeHasher, id},
+    message::Envelope,
+    step::{Event, Node, WriteSpeed},
 };
 
 /// The maximum and minimum election timeouts, in heartbeat intervals. The random timeout between
@@ -30,7 +30,7 @@ pub(super) const ELECTION_TIMEOUT_MIN: u64 = 64;
 pub(super) const RNG_SEED: u64 = 0;
 
 /// A violated invariant, stated as the condition that should hold.
-pub(super) type Broken = String;
+pub(super) type Invariant = String;
 
 /// The initial configuration of the three nodes.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl Setup {
     }
 
     /// Starts a node from the contents of its disk.
-    pub(super) fn start(&self, me: Node, disk: &Disk) -> Result<Raft, Broken> {
+    pub(super) fn start(&self, me: Node, disk: &Disk) -> Result<Raft, Invariant> {
         let recovered = disk.recovered(self.membership.clone());
         let raft = Raft::new(Instant(0), self.config(me), recovered)
             .map_err(|error| format!("a node can restart from its persisted state: {error}"))?;
@@ -76,51 +76,57 @@ pub(super) struct Member {
     pub(super) writing: Option<Write>,
     pub(super) now: Instant,
     /// The node's fingerprint in each direction.
-    pub(super) prints: [u64; DIRECTIONS.len()],
+    pub(super) fingerprints: [u64; DIRECTIONS.len()],
 }
 
 /// The result of an event.
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
     /// The event cannot occur here, or has no effect.
-    Nothing,
-    Broken(Broken),
+    Unchanged,
+    Violated(Invariant),
     /// The node's new state and the messages that it sent.
-    Moved(Arc<Member>, Arc<[Arc<Letter>]>),
+    Changed(Arc<Member>, Arc<[Arc<Envelope>]>),
 }
 
 impl Member {
-    pub(super) fn new(setup: &Setup, me: Node) -> Result<Self, Broken> {
+    pub(super) fn new(setup: &Setup, me: Node) -> Result<Self, Invariant> {
         let disk = Disk::default();
         let raft = setup.start(me, &disk)?;
-        let (now, prints) = (Instant(0), [0; DIRECTIONS.len()]);
-        let mut member = Self { raft, disk, writing: None, now, prints };
+        let (now, fingerprints) = (Instant(0), [0; DIRECTIONS.len()]);
+        let mut member = Self { raft, disk, writing: None, now, fingerprints };
         while member.raft.poll().is_some() {}
-        member.prints = member.print(me);
+        member.fingerprints = member.fingerprint(me);
         Ok(member)
     }
 
     /// Delivers an event to the node and processes all of its outputs.
-    pub(super) fn take(&self, setup: &Setup, me: Node, event: &Event<'_>, pace: Pace) -> Outcome {
-        match catch_unwind(AssertUnwindSafe(|| Turn::take(self, setup, me, event, pace))) {
-            Ok(Ok(Some((member, sent)))) => self.moved(me, member, sent),
-            Ok(Ok(None)) => Outcome::Nothing,
-            Ok(Err(broken)) => Outcome::Broken(broken),
-            Err(_) => Outcome::Broken("a node does not panic".into()),
+    pub(super) fn transition(
+        &self,
+        setup: &Setup,
+        me: Node,
+        event: &Event<'_>,
+        speed: WriteSpeed,
+    ) -> Outcome {
+        match catch_unwind(AssertUnwindSafe(|| Driver::transition(self, setup, me, event, speed))) {
+            Ok(Ok(Some((member, sent)))) => self.outcome(me, member, sent),
+            Ok(Ok(None)) => Outcome::Unchanged,
+            Ok(Err(violated)) => Outcome::Violated(violated),
+            Err(_) => Outcome::Violated("a node does not panic".into()),
         }
     }
 
-    fn moved(&self, me: Node, mut to: Self, sent: Vec<Arc<Letter>>) -> Outcome {
-        to.prints = to.print(me);
-        if to.prints == self.prints && sent.is_empty() {
-            return Outcome::Nothing;
+    fn outcome(&self, me: Node, mut to: Self, sent: Vec<Arc<Envelope>>) -> Outcome {
+        to.fingerprints = to.fingerprint(me);
+        if to.fingerprints == self.fingerprints && sent.is_empty() {
+            return Outcome::Unchanged;
         }
-        Outcome::Moved(Arc::new(to), sent.into())
+        Outcome::Changed(Arc::new(to), sent.into())
     }
 
-    fn print(&self, me: Node) -> [u64; DIRECTIONS.len()] {
-        DIRECTIONS.map(|way| {
-            let mut hasher = SeenFrom::new(me, way);
+    fn fingerprint(&self, me: Node) -> [u64; DIRECTIONS.len()] {
+        DIRECTIONS.map(|direction| {
+            let mut hasher = RelativeHasher::new(me, direction);
             self.raft.fingerprint(&hasher.members(), &mut hasher);
             self.disk.hash(&mut hasher);
             if let Some(write) = &self.writing {

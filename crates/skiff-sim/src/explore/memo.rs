@@ -6,19 +6,19 @@ use std::{
 };
 
 use super::{
+    fingerprint::mix,
     member::{Member, Outcome, Setup},
-    print::mix,
-    step::{Event, Node, Pace},
+    step::{Event, Node, WriteSpeed},
 };
 
 /// The size of a cache generation. When it fills, outcomes unused since the last one are evicted.
-const KEPT: usize = 100_000;
+const GENERATION_SIZE: usize = 100_000;
 
 /// A pass-through hasher for keys that are already well distributed.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Spread(u64);
+pub(super) struct IdentityHasher(u64);
 
-impl Hasher for Spread {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -34,31 +34,31 @@ impl Hasher for Spread {
     }
 }
 
-pub(super) type SpreadBuilder = BuildHasherDefault<Spread>;
+pub(super) type BuildIdentityHasher = BuildHasherDefault<IdentityHasher>;
 
 /// Outcomes, keyed by the fingerprints of the node and the event.
 #[derive(Debug, Default)]
 pub(super) struct Memo {
-    recent: HashMap<u64, Outcome, SpreadBuilder>,
-    older: HashMap<u64, Outcome, SpreadBuilder>,
+    recent: HashMap<u64, Outcome, BuildIdentityHasher>,
+    older: HashMap<u64, Outcome, BuildIdentityHasher>,
 }
 
 impl Memo {
-    pub(super) fn take(
+    pub(super) fn transition(
         &mut self,
         setup: &Setup,
         me: Node,
         member: &Member,
         event: &Event<'_>,
-        pace: Pace,
+        speed: WriteSpeed,
     ) -> Outcome {
-        let key = mix(member.prints[0].rotate_left(u32::from(me)) ^ event.key(pace));
+        let key = mix(member.fingerprints[0].rotate_left(u32::from(me)) ^ event.key(speed));
         if let Some(known) = self.recent.get(&key) {
             return known.clone();
         }
         let outcome =
-            self.older.remove(&key).unwrap_or_else(|| member.take(setup, me, event, pace));
-        if self.recent.len() >= KEPT {
+            self.older.remove(&key).unwrap_or_else(|| member.transition(setup, me, event, speed));
+        if self.recent.len() >= GENERATION_SIZE {
             self.older = std::mem::take(&mut self.recent);
         }
         self.recent.insert(key, outcome.clone());

@@ -8,25 +8,25 @@ use skiff_replica::{
 };
 
 use super::{
-    print,
+    fingerprint,
     step::{Node, name},
 };
 
 /// A message. Only `from` and `to` identify nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Letter {
+pub(super) struct Envelope {
     pub(super) from: Node,
     pub(super) to: Node,
     pub(super) term: Term,
     pub(super) message: Message,
     /// The fingerprint of `term` and `message`.
-    pub(super) print: u64,
+    pub(super) fingerprint: u64,
 }
 
-impl Letter {
+impl Envelope {
     pub(super) fn new(from: Node, to: Node, term: Term, message: Message) -> Self {
-        let print = print::of(&(term, &message));
-        Self { from, to, term, message, print }
+        let fingerprint = fingerprint::of(&(term, &message));
+        Self { from, to, term, message, fingerprint }
     }
 
     /// Returns the recipient and the sender.
@@ -35,14 +35,14 @@ impl Letter {
     }
 }
 
-impl fmt::Display for Letter {
+impl fmt::Display for Envelope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "from {} in term {}: ", name(self.from), self.term)?;
-        say(&self.message, f)
+        describe(&self.message, f)
     }
 }
 
-fn say(message: &Message, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn describe(message: &Message, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match message {
         Message::PreVote { campaign, last } => {
             write!(f, "PreVote for term {campaign}, last entry {last}")

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use super::{
     Bounds, End, Report, Violation,
-    member::{Broken, Setup},
-    memo::{Memo, SpreadBuilder},
+    member::{Invariant, Setup},
+    memo::{BuildIdentityHasher, Memo},
     state::State,
     trace, workers,
 };
@@ -21,11 +21,11 @@ struct Origin {
 }
 
 /// A state to expand, with its index in discovery order.
-type Open = (u32, State);
+type Pending = (u32, State);
 
 /// A successor state.
 struct Child {
-    print: u64,
+    fingerprint: u64,
     origin: Origin,
     state: State,
 }
@@ -35,13 +35,13 @@ struct Child {
 struct Expanded {
     children: Vec<Child>,
     transitions: u64,
-    broken: Option<(Origin, Broken)>,
+    violated: Option<(Origin, Invariant)>,
 }
 
 #[derive(Debug)]
 pub(super) struct Search {
     setup: Setup,
-    seen: HashSet<u64, SpreadBuilder>,
+    seen: HashSet<u64, BuildIdentityHasher>,
     origins: Vec<Origin>,
     report: Report,
 }
@@ -62,88 +62,96 @@ impl Search {
         }
     }
 
-    pub(super) fn run(mut self, threads: usize, go_on: &mut dyn FnMut(&Report) -> bool) -> Report {
+    pub(super) fn run(
+        mut self,
+        threads: usize,
+        keep_going: &mut dyn FnMut(&Report) -> bool,
+    ) -> Report {
         let mut memos: Vec<Memo> = (0..threads.max(1)).map(|_| Memo::default()).collect();
-        let mut level = match State::first(&self.setup) {
+        let mut level = match State::initial(&self.setup) {
             Ok(first) => {
                 let origin = Origin { from: 0, step: 0 };
-                self.found(vec![Child { print: first.print(), origin, state: first }])
+                self.insert_new(vec![Child {
+                    fingerprint: first.fingerprint(),
+                    origin,
+                    state: first,
+                }])
             }
-            Err(broken) => {
-                let end = self.broken(&[], broken);
-                return self.ended(end);
+            Err(violated) => {
+                let end = self.record_violation(&[], violated);
+                return self.finish(end);
             }
         };
         while !level.is_empty() {
             self.report.by_depth.push(level.len() as u64);
-            match self.descend(level, &mut memos, go_on) {
+            match self.expand_level(level, &mut memos, keep_going) {
                 Ok(next) => level = next,
-                Err(end) => return self.ended(end),
+                Err(end) => return self.finish(end),
             }
         }
-        self.ended(End::Exhausted)
+        self.finish(End::Exhausted)
     }
 
     /// Expands a whole level. Returns the next level, or the reason that the search ends.
-    fn descend(
+    fn expand_level(
         &mut self,
-        level: Vec<Open>,
+        level: Vec<Pending>,
         memos: &mut [Memo],
-        go_on: &mut dyn FnMut(&Report) -> bool,
-    ) -> Result<Vec<Open>, End> {
+        keep_going: &mut dyn FnMut(&Report) -> bool,
+    ) -> Result<Vec<Pending>, End> {
         let mut next = Vec::new();
         let mut level = level.into_iter();
         loop {
-            let batch: Vec<Open> = level.by_ref().take(BATCH).collect();
+            let batch: Vec<Pending> = level.by_ref().take(BATCH).collect();
             if batch.is_empty() {
                 return Ok(next);
             }
             let mut all = self.expand(memos, batch);
             // Check before counting, so that the report does not depend on the chunk boundaries.
-            if let Some((origin, broken)) = all.iter_mut().find_map(|one| one.broken.take()) {
+            if let Some((origin, violated)) = all.iter_mut().find_map(|one| one.violated.take()) {
                 let path = self.path(origin);
-                return Err(self.broken(&path, broken));
+                return Err(self.record_violation(&path, violated));
             }
             for expanded in all {
                 self.report.transitions += expanded.transitions;
-                next.append(&mut self.found(expanded.children));
+                next.append(&mut self.insert_new(expanded.children));
             }
             if self.origins.len() >= self.setup.bounds.max_states {
                 return Err(End::TooMany);
             }
-            if !go_on(&self.report) {
+            if !keep_going(&self.report) {
                 return Err(End::Told);
             }
         }
     }
 
-    fn expand(&self, memos: &mut [Memo], batch: Vec<Open>) -> Vec<Expanded> {
+    fn expand(&self, memos: &mut [Memo], batch: Vec<Pending>) -> Vec<Expanded> {
         let size = batch.len().div_ceil(memos.len());
         let mut batch = batch.into_iter();
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         for _ in 0..memos.len() {
-            pieces.push(batch.by_ref().take(size).collect::<Vec<Open>>());
+            chunks.push(batch.by_ref().take(size).collect::<Vec<Pending>>());
         }
-        workers::share(memos, pieces, |memo, piece| self.expand_chunk(memo, &piece))
+        workers::share(memos, chunks, |memo, chunk| self.expand_chunk(memo, &chunk))
     }
 
-    fn expand_chunk(&self, memo: &mut Memo, piece: &[Open]) -> Expanded {
+    fn expand_chunk(&self, memo: &mut Memo, chunk: &[Pending]) -> Expanded {
         let mut expanded = Expanded::default();
-        let mut fresh: HashSet<u64, SpreadBuilder> = HashSet::default();
-        for (from, state) in piece {
+        let mut fresh: HashSet<u64, BuildIdentityHasher> = HashSet::default();
+        for (from, state) in chunk {
             for (step, number) in state.steps(&self.setup.bounds).into_iter().zip(0..) {
                 let origin = Origin { from: *from, step: number };
-                match state.take(step, &self.setup, memo) {
+                match state.transition(step, &self.setup, memo) {
                     Ok(None) => {}
                     Ok(Some(state)) => {
                         expanded.transitions += 1;
-                        let print = state.print();
-                        if !self.seen.contains(&print) && fresh.insert(print) {
-                            expanded.children.push(Child { print, origin, state });
+                        let fingerprint = state.fingerprint();
+                        if !self.seen.contains(&fingerprint) && fresh.insert(fingerprint) {
+                            expanded.children.push(Child { fingerprint, origin, state });
                         }
                     }
-                    Err(broken) => {
-                        expanded.broken = Some((origin, broken));
+                    Err(violated) => {
+                        expanded.violated = Some((origin, violated));
                         return expanded;
                     }
                 }
@@ -153,17 +161,17 @@ impl Search {
     }
 
     /// Assigns indexes to the states not seen before, and returns them.
-    fn found(&mut self, children: Vec<Child>) -> Vec<Open> {
-        let mut open = Vec::with_capacity(children.len());
-        for Child { print, origin, state } in children {
-            if self.seen.insert(print) {
+    fn insert_new(&mut self, children: Vec<Child>) -> Vec<Pending> {
+        let mut pending = Vec::with_capacity(children.len());
+        for Child { fingerprint, origin, state } in children {
+            if self.seen.insert(fingerprint) {
                 let number = u32::try_from(self.origins.len()).unwrap_or(u32::MAX);
                 self.origins.push(origin);
-                open.push((number, state));
+                pending.push((number, state));
             }
         }
         self.report.distinct = self.origins.len() as u64;
-        open
+        pending
     }
 
     /// Returns the steps from the initial state up to and including `last`.
@@ -180,20 +188,20 @@ impl Search {
     }
 
     /// Records the violation at the end of `path`, replaying the path to confirm it.
-    fn broken(&mut self, path: &[u16], broken: Broken) -> End {
-        let (trace, again) = trace::describe_path(&self.setup, path);
-        let rule = if again.as_ref() == Some(&broken) {
-            broken
+    fn record_violation(&mut self, path: &[u16], violated: Invariant) -> End {
+        let (trace, replayed) = trace::describe_path(&self.setup, path);
+        let rule = if replayed.as_ref() == Some(&violated) {
+            violated
         } else {
             format!(
-                "internal search error: found \"{broken}\", but replaying the path gives {again:?}"
+                "internal search error: found \"{violated}\", but replaying the path gives {replayed:?}"
             )
         };
         self.report.violation = Some(Violation { rule, path: path.to_vec(), trace });
         End::Violation
     }
 
-    fn ended(mut self, end: End) -> Report {
+    fn finish(mut self, end: End) -> Report {
         self.report.end = end;
         self.report
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use skiff_replica::Index;
 
-use super::{message::Letter, print::mix};
+use super::{fingerprint::mix, message::Envelope};
 
 /// One of the three nodes.
 pub(super) type Node = u8;
@@ -13,16 +13,16 @@ pub(super) type Node = u8;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event<'a> {
     /// A message arrives.
-    Letter(&'a Letter),
+    Message(&'a Envelope),
     /// The node's election timer fires.
     ElectionTimeout,
     /// The leader's heartbeat timer fires. Enough time has passed that unacknowledged messages
     /// count as lost.
     Heartbeat,
     /// The leader receives no messages for longer than `max_election_timeout`.
-    Silence,
+    QuorumTimeout,
     /// The follower has received nothing from its leader for `min_election_timeout`.
-    Doubt,
+    MinElectionTimeout,
     /// A client proposes a command.
     Propose,
     /// A client requests a read, which must reflect `floor`, the commit index at that time.
@@ -37,13 +37,13 @@ pub(super) enum Event<'a> {
 
 impl Event<'_> {
     /// Returns a key that distinguishes this event from all others at the same node.
-    pub(super) fn key(&self, pace: Pace) -> u64 {
+    pub(super) fn key(&self, speed: WriteSpeed) -> u64 {
         let event = match self {
-            Self::Letter(letter) => letter.print.rotate_left(u32::from(letter.from)),
+            Self::Message(envelope) => envelope.fingerprint.rotate_left(u32::from(envelope.from)),
             Self::ElectionTimeout => 1,
             Self::Heartbeat => 2,
-            Self::Silence => 3,
-            Self::Doubt => 4,
+            Self::QuorumTimeout => 3,
+            Self::MinElectionTimeout => 4,
             Self::Propose => 5,
             Self::Persisted => 6,
             Self::Crash { kept: false } => 7,
@@ -51,24 +51,24 @@ impl Event<'_> {
             Self::Disconnect(node) => 16 + u64::from(*node),
             Self::Read { floor } => 32 + floor.0,
         };
-        mix(event) ^ u64::from(pace == Pace::Slow)
+        mix(event) ^ u64::from(speed == WriteSpeed::Slow)
     }
 }
 
 /// The trigger of a transition.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Cause {
-    /// The message at index `place` is delivered. If `stays`, a duplicate remains in flight.
-    Letter { place: usize, stays: bool },
+pub(super) enum Trigger {
+    /// The message at index `index` is delivered. If `duplicate`, a duplicate remains in flight.
+    Delivery { index: usize, duplicate: bool },
     /// A local event occurs at a node.
-    At(Node, Event<'static>),
+    Local(Node, Event<'static>),
 }
 
 /// When a newly issued write completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum WriteSpeed {
     /// The write completes before any other event.
-    Prompt,
+    Immediate,
     /// The write completes in a later step that the search chooses.
     Slow,
 }
@@ -76,8 +76,8 @@ pub(super) enum Pace {
 /// One step from one state to another.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step {
-    pub(super) cause: Cause,
-    pub(super) pace: Pace,
+    pub(super) trigger: Trigger,
+    pub(super) speed: WriteSpeed,
 }
 
 /// The name of a node in a trace.
@@ -88,11 +88,11 @@ pub(super) fn name(node: Node) -> String {
 impl fmt::Display for Event<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Letter(letter) => write!(f, "receives {letter}"),
+            Self::Message(envelope) => write!(f, "receives {envelope}"),
             Self::ElectionTimeout => f.write_str("reaches its election timeout"),
             Self::Heartbeat => f.write_str("sends a heartbeat"),
-            Self::Silence => f.write_str("loses contact with its followers"),
-            Self::Doubt => {
+            Self::QuorumTimeout => f.write_str("loses contact with its followers"),
+            Self::MinElectionTimeout => {
                 f.write_str("has not heard from its leader for the minimum election timeout")
             }
             Self::Propose => f.write_str("receives a command"),

@@ -11,13 +11,13 @@ const STATES: usize = 3_000;
 
 /// Returns the successors of `state` and their fingerprints. Uses an empty memo: cached outcomes
 /// are keyed by node fingerprint, so they would hide differences between nodes that share one.
-fn next(state: &State, setup: &Setup) -> (BTreeSet<u64>, Vec<State>) {
+fn successors(state: &State, setup: &Setup) -> (BTreeSet<u64>, Vec<State>) {
     let states: Vec<State> = state
         .steps(&setup.bounds)
         .into_iter()
-        .filter_map(|step| state.take(step, setup, &mut Memo::default()).unwrap())
+        .filter_map(|step| state.transition(step, setup, &mut Memo::default()).unwrap())
         .collect();
-    (states.iter().map(State::print).collect(), states)
+    (states.iter().map(State::fingerprint).collect(), states)
 }
 
 /// Explores about `states_max` states and asserts that those with equal fingerprints have equal
@@ -26,18 +26,18 @@ fn compare(bounds: Bounds, states_max: usize) -> usize {
     let setup = Setup::new(bounds);
     let mut known: BTreeMap<u64, (BTreeSet<u64>, State)> = BTreeMap::new();
     let mut compared = 0;
-    let mut level = vec![State::first(&setup).unwrap()];
+    let mut level = vec![State::initial(&setup).unwrap()];
     while !level.is_empty() && known.len() < states_max {
         let mut deeper = Vec::new();
         for state in level {
-            let (prints, states) = next(&state, &setup);
-            match known.get(&state.print()) {
+            let (fingerprints, states) = successors(&state, &setup);
+            match known.get(&state.fingerprint()) {
                 Some(others) => {
                     compared += 1;
-                    assert_eq!(prints, others.0, "{state:#?} {:#?}", others.1);
+                    assert_eq!(fingerprints, others.0, "{state:#?} {:#?}", others.1);
                 }
                 None => {
-                    known.insert(state.print(), (prints, state));
+                    known.insert(state.fingerprint(), (fingerprints, state));
                     deeper.extend(states);
                 }
             }

@@ -1,41 +1,41 @@
 //! Replays a path as a readable trace. It uses no cached outcomes, so every step really executes.
 
 use super::{
-    member::{Broken, Setup},
+    member::{Invariant, Setup},
     memo::Memo,
     state::State,
-    step::{Cause, Event, Pace, Step, name},
+    step::{Event, Step, Trigger, WriteSpeed, name},
 };
 
 /// Returns a description of each step, and the invariant violated at the end, if any.
-pub(super) fn describe_path(setup: &Setup, path: &[u16]) -> (Vec<String>, Option<Broken>) {
-    let mut state = match State::first(setup) {
+pub(super) fn describe_path(setup: &Setup, path: &[u16]) -> (Vec<String>, Option<Invariant>) {
+    let mut state = match State::initial(setup) {
         Ok(first) => first,
-        Err(broken) => return (Vec::new(), Some(broken)),
+        Err(violated) => return (Vec::new(), Some(violated)),
     };
     let mut trace = Vec::new();
     for number in path {
         let Some(step) = state.steps(&setup.bounds).get(usize::from(*number)).copied() else {
             return (trace, None);
         };
-        trace.push(words(&state, step));
-        match state.take(step, setup, &mut Memo::default()) {
+        trace.push(describe_step(&state, step));
+        match state.transition(step, setup, &mut Memo::default()) {
             Ok(Some(next)) => state = next,
             Ok(None) => return (trace, None),
-            Err(broken) => return (trace, Some(broken)),
+            Err(violated) => return (trace, Some(violated)),
         }
     }
     (trace, None)
 }
 
-fn words(state: &State, step: Step) -> String {
-    let slow = if step.pace == Pace::Slow { "; its write completes later" } else { "" };
-    match step.cause {
-        Cause::Letter { place, stays } => {
-            let letter = state.letter(place);
-            let again = if stays { " (a duplicate stays in flight)" } else { "" };
-            format!("{} {}{again}{slow}", name(letter.to), Event::Letter(letter))
+fn describe_step(state: &State, step: Step) -> String {
+    let slow = if step.speed == WriteSpeed::Slow { "; its write completes later" } else { "" };
+    match step.trigger {
+        Trigger::Delivery { index, duplicate } => {
+            let envelope = state.envelope(index);
+            let again = if duplicate { " (a duplicate stays in flight)" } else { "" };
+            format!("{} {}{again}{slow}", name(envelope.to), Event::Message(envelope))
         }
-        Cause::At(me, event) => format!("{} {event}{slow}", name(me)),
+        Trigger::Local(me, event) => format!("{} {event}{slow}", name(me)),
     }
 }

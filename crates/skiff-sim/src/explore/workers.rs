@@ -6,15 +6,15 @@ use std::thread;
 /// Processes the chunks in parallel, one per worker.
 pub(super) fn share<H: Send, P: Send, R: Send>(
     helpers: &mut [H],
-    pieces: Vec<P>,
+    chunks: Vec<P>,
     work: impl Fn(&mut H, P) -> R + Sync,
 ) -> Vec<R> {
     let work = &work;
     thread::scope(|scope| {
         let running: Vec<_> = helpers
             .iter_mut()
-            .zip(pieces)
-            .map(|(helper, piece)| scope.spawn(move || work(helper, piece)))
+            .zip(chunks)
+            .map(|(helper, chunk)| scope.spawn(move || work(helper, chunk)))
             .collect();
         running
             .into_iter()

@@ -15,7 +15,7 @@ impl Bits {
         &self.words
     }
 
-    pub(super) fn has(&self, number: usize) -> bool {
+    pub(super) fn contains(&self, number: usize) -> bool {
         self.words[number / 64] >> (number % 64) & 1 == 1
     }
 
@@ -27,8 +27,8 @@ impl Bits {
         self.words[number / 64] &= !(1 << (number % 64));
     }
 
-    pub(super) fn set(&mut self, number: usize, has: bool) {
-        if has {
+    pub(super) fn set(&mut self, number: usize, contains: bool) {
+        if contains {
             self.insert(number);
         } else {
             self.remove(number);
@@ -37,12 +37,12 @@ impl Bits {
 
     /// The numbers, in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = usize> {
-        self.words.iter().enumerate().flat_map(|(place, word)| {
+        self.words.iter().enumerate().flat_map(|(index, word)| {
             let mut left = *word;
             std::iter::from_fn(move || {
                 let bit = (left != 0).then(|| left.trailing_zeros() as usize)?;
                 left &= left - 1;
-                Some(place * 64 + bit)
+                Some(index * 64 + bit)
             })
         })
     }

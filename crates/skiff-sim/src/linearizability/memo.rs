@@ -19,7 +19,7 @@ pub(super) struct Memo<S> {
     /// The placed operations of each pair, as a fixed number of words per pair.
     placed: Vec<u64>,
     /// The completed operations.
-    answered: Bits,
+    completed: Bits,
 }
 
 /// A hasher for states.
@@ -62,18 +62,18 @@ pub(super) fn hash_of<S: Hash>(other: u64, state: &S) -> u64 {
 
 /// Returns a completed operation's contribution to the hash of the placed set. Contributions are
 /// combined with XOR, so placing and backtracking update the hash incrementally.
-pub(super) const fn share(op: usize) -> u64 {
+pub(super) const fn op_hash(op: usize) -> u64 {
     mix(op as u64)
 }
 
 impl<S: Clone + Eq + Hash> Memo<S> {
-    pub(super) const fn new(answered: Bits) -> Self {
+    pub(super) const fn new(completed: Bits) -> Self {
         Self {
             last: BTreeMap::new(),
             before: Vec::new(),
             states: Vec::new(),
             placed: Vec::new(),
-            answered,
+            completed,
         }
     }
 
@@ -85,7 +85,7 @@ impl<S: Clone + Eq + Hash> Memo<S> {
         let newest = self.last.get(&hash).copied();
         let mut known = newest;
         while let Some(pair) = known {
-            if self.states[pair] == *state && self.covers(pair, placed) {
+            if self.states[pair] == *state && self.dominates(pair, placed) {
                 return false;
             }
             known = self.before[pair];
@@ -97,12 +97,12 @@ impl<S: Clone + Eq + Hash> Memo<S> {
         true
     }
 
-    fn covers(&self, pair: usize, placed: &Bits) -> bool {
+    fn dominates(&self, pair: usize, placed: &Bits) -> bool {
         let width = placed.words().len();
         let old = &self.placed[pair * width..][..width];
-        let words = old.iter().zip(placed.words()).zip(self.answered.words());
-        words.into_iter().all(|((old, new), answered)| {
-            (old ^ new) & answered == 0 && old & !new & !answered == 0
+        let words = old.iter().zip(placed.words()).zip(self.completed.words());
+        words.into_iter().all(|((old, new), completed)| {
+            (old ^ new) & completed == 0 && old & !new & !completed == 0
         })
     }
 }

@@ -8,7 +8,7 @@ use super::{
     model::{Leads, Leaves, Model, Needs, Observed},
 };
 
-/// An operation in a puzzle.
+/// An operation in a [`Problem`].
 #[derive(Debug)]
 pub(super) struct Item<'h, M: Model> {
     /// The operation's index in the history.
@@ -42,7 +42,7 @@ impl<'h, M: Model> Item<'h, M> {
 }
 
 /// The operations on one key, numbered in invocation order.
-pub(super) struct Puzzle<'h, M: Model> {
+pub(super) struct Problem<'h, M: Model> {
     pub(super) model: &'h M,
     pub(super) init: M::State,
     pub(super) items: Vec<Item<'h, M>>,
@@ -54,30 +54,30 @@ pub(super) struct Puzzle<'h, M: Model> {
     pub(super) states: Vec<M::State>,
     /// The operations with an unknown outcome that could be useful.
     pub(super) unknown: Vec<usize>,
-    /// The number of those that are wild: their postcondition is unspecified.
-    pub(super) wild: usize,
-    /// Whether the wild operations could turn one state into another.
+    /// The number of those that are wildcards: their postcondition is unspecified.
+    pub(super) wildcards: usize,
+    /// Whether the wildcards could turn one state into another.
     pub(super) leads: Leads<'h, M::State>,
-    /// The `states` from which wild operations could reach another required state.
-    pub(super) fertile: Bits,
-    /// The `states` that wild operations could reach from another state or the initial state.
-    pub(super) in_reach: Bits,
+    /// The `states` from which wildcards could reach another required state.
+    pub(super) reaches_required: Bits,
+    /// The `states` that wildcards could reach from another state or the initial state.
+    pub(super) reachable: Bits,
     /// For each unknown operation, the equal operation that must be placed before it.
-    pub(super) twins: Vec<Option<usize>>,
+    pub(super) previous_equal: Vec<Option<usize>>,
     /// For each completed operation, the earliest response among those invoked after it returned.
-    pub(super) closes: Vec<u64>,
+    pub(super) successor_deadlines: Vec<u64>,
 }
 
-impl<M: Model> fmt::Debug for Puzzle<'_, M> {
+impl<M: Model> fmt::Debug for Problem<'_, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Puzzle").field("init", &self.init).finish_non_exhaustive()
+        f.debug_struct("Problem").field("init", &self.init).finish_non_exhaustive()
     }
 }
 
-impl<'h, M: Model> Puzzle<'h, M> {
+impl<'h, M: Model> Problem<'h, M> {
     pub(super) fn new(model: &'h M, key: &M::Key, mut items: Vec<Item<'h, M>>) -> Self {
         items.sort_by_key(|item| (item.invoked, item.number));
-        let mut states = States { states: Vec::new(), places: BTreeMap::new() };
+        let mut states = States { states: Vec::new(), indexes: BTreeMap::new() };
         let leaves: Vec<_> = items.iter().map(|item| states.leaves(model, item)).collect();
         let needs = items.iter().zip(&leaves).map(|(item, leaves)| match leaves {
             // An unknown operation that changes nothing imposes no constraint.
@@ -85,25 +85,25 @@ impl<'h, M: Model> Puzzle<'h, M> {
             _ => states.needs(model, item),
         });
         let needs: Vec<_> = needs.collect();
-        let mut puzzle = Self {
+        let mut problem = Self {
             model,
             init: model.init(key),
             unknown: Vec::new(),
-            wild: 0,
+            wildcards: 0,
             leads: Box::new(|_, _| false),
-            fertile: Bits::new(states.states.len()),
-            in_reach: Bits::new(states.states.len()),
+            reaches_required: Bits::new(states.states.len()),
+            reachable: Bits::new(states.states.len()),
             states: states.states,
-            twins: vec![None; items.len()],
-            closes: closes(&items),
+            previous_equal: vec![None; items.len()],
+            successor_deadlines: successor_deadlines(&items),
             needs,
             leaves,
             items,
         };
-        puzzle.lead();
-        puzzle.find_useful();
-        puzzle.pair_twins();
-        puzzle
+        problem.compute_reachability();
+        problem.find_useful();
+        problem.link_equal_operations();
+        problem
     }
 
     pub(super) fn step(&self, state: &M::State, op: usize) -> Option<M::State> {
@@ -116,31 +116,31 @@ impl<'h, M: Model> Puzzle<'h, M> {
     }
 
     /// Returns `true` if the postcondition of `op` is unspecified.
-    pub(super) fn is_wild(&self, op: usize) -> bool {
+    pub(super) fn is_wildcard(&self, op: usize) -> bool {
         matches!(self.leaves[op], Leaves::Something)
     }
 
-    /// Computes which states the wild operations could reach.
-    fn lead(&mut self) {
-        let (unknown, answered): (Vec<_>, Vec<_>) = (0..self.items.len())
-            .filter(|op| self.is_wild(*op))
+    /// Computes which states the wildcards could reach.
+    fn compute_reachability(&mut self) {
+        let (unknown, completed): (Vec<_>, Vec<_>) = (0..self.items.len())
+            .filter(|op| self.is_wildcard(*op))
             .partition(|op| self.is_unknown(*op));
-        self.wild = unknown.len();
-        if !answered.is_empty() {
+        self.wildcards = unknown.len();
+        if !completed.is_empty() {
             // Some intermediate states are unknown, so assume that every state is reachable.
             self.leads = Box::new(|_, _| true);
             for state in 0..self.states.len() {
-                self.fertile.insert(state);
-                self.in_reach.insert(state);
+                self.reaches_required.insert(state);
+                self.reachable.insert(state);
             }
         } else if !unknown.is_empty() {
             let through: Vec<_> = unknown.into_iter().map(|op| self.items[op].op).collect();
             self.leads = self.model.leads(&through);
-            self.find_reach();
+            self.mark_reachable();
         }
     }
 
-    fn find_reach(&mut self) {
+    fn mark_reachable(&mut self) {
         let mut needed = Bits::new(self.states.len());
         for needs in &self.needs {
             if let Needs::Exactly(state) = needs {
@@ -150,12 +150,12 @@ impl<'h, M: Model> Puzzle<'h, M> {
         for to in needed.iter() {
             let target = &self.states[to];
             if self.init != *target && (self.leads)(&self.init, target) {
-                self.in_reach.insert(to);
+                self.reachable.insert(to);
             }
             for (from, state) in self.states.iter().enumerate() {
                 if from != to && (self.leads)(state, target) {
-                    self.fertile.insert(from);
-                    self.in_reach.insert(to);
+                    self.reaches_required.insert(from);
+                    self.reachable.insert(to);
                 }
             }
         }
@@ -163,12 +163,12 @@ impl<'h, M: Model> Puzzle<'h, M> {
 
     /// Finds the unknown operations that another operation could depend on (rule 2).
     fn find_useful(&mut self) {
-        let mut seekers = vec![0_usize; self.states.len()];
-        let mut vague = 0_usize;
+        let mut consumers = vec![0_usize; self.states.len()];
+        let mut unspecified = 0_usize;
         for needs in &self.needs {
             match needs {
-                Needs::Exactly(state) => seekers[*state] += 1,
-                Needs::Something => vague += 1,
+                Needs::Exactly(state) => consumers[*state] += 1,
+                Needs::Something => unspecified += 1,
                 Needs::Nothing => {}
             }
         }
@@ -177,7 +177,8 @@ impl<'h, M: Model> Puzzle<'h, M> {
             match self.leaves[op] {
                 Leaves::AsItWas => false,
                 Leaves::Exactly(state) => {
-                    seekers[state] > own(Needs::Exactly(state)) || vague > own(Needs::Something)
+                    consumers[state] > own(Needs::Exactly(state))
+                        || unspecified > own(Needs::Something)
                 }
                 Leaves::Something => true,
             }
@@ -186,54 +187,54 @@ impl<'h, M: Model> Puzzle<'h, M> {
         self.unknown = unknown.collect();
     }
 
-    fn pair_twins(&mut self) {
-        for (place, op) in self.unknown.iter().enumerate() {
-            let mut earlier = self.unknown[..place].iter().rev();
-            let equal = |twin: &&usize| self.items[**twin].op == self.items[*op].op;
-            self.twins[*op] = earlier.find(equal).copied();
+    fn link_equal_operations(&mut self) {
+        for (index, op) in self.unknown.iter().enumerate() {
+            let mut earlier = self.unknown[..index].iter().rev();
+            let equal = |previous: &&usize| self.items[**previous].op == self.items[*op].op;
+            self.previous_equal[*op] = earlier.find(equal).copied();
         }
     }
 }
 
 /// For each completed operation, returns the earliest response among those invoked after it
 /// returned. No operation invoked after that time can directly follow it.
-fn closes<M: Model>(items: &[Item<'_, M>]) -> Vec<u64> {
-    let mut first_answers: Vec<u64> =
+fn successor_deadlines<M: Model>(items: &[Item<'_, M>]) -> Vec<u64> {
+    let mut first_responses: Vec<u64> =
         items.iter().map(|item| item.returned.map_or(u64::MAX, |(at, _)| at)).collect();
-    for place in (1..items.len()).rev() {
-        first_answers[place - 1] = first_answers[place - 1].min(first_answers[place]);
+    for index in (1..items.len()).rev() {
+        first_responses[index - 1] = first_responses[index - 1].min(first_responses[index]);
     }
-    let close = |item: &Item<'_, M>| {
+    let deadline = |item: &Item<'_, M>| {
         let (end, _) = item.returned?;
         let later = items.partition_point(|item| item.invoked <= end);
-        first_answers.get(later).copied()
+        first_responses.get(later).copied()
     };
-    items.iter().map(|item| close(item).unwrap_or(u64::MAX)).collect()
+    items.iter().map(|item| deadline(item).unwrap_or(u64::MAX)).collect()
 }
 
 /// Interns states, giving each an index.
 struct States<S> {
     states: Vec<S>,
     /// The indexes of the states, by hash.
-    places: BTreeMap<u64, Vec<usize>>,
+    indexes: BTreeMap<u64, Vec<usize>>,
 }
 
 impl<S: Clone + Eq + std::hash::Hash> States<S> {
-    fn place(&mut self, state: S) -> usize {
-        let places = self.places.entry(hash_of(0, &state)).or_default();
-        let known = places.iter().find(|place| self.states[**place] == state);
+    fn intern(&mut self, state: S) -> usize {
+        let indexes = self.indexes.entry(hash_of(0, &state)).or_default();
+        let known = indexes.iter().find(|index| self.states[**index] == state);
         known.copied().unwrap_or_else(|| {
-            let place = self.states.len();
-            places.push(place);
+            let index = self.states.len();
+            indexes.push(index);
             self.states.push(state);
-            place
+            index
         })
     }
 
     fn needs<M: Model<State = S>>(&mut self, model: &M, item: &Item<'_, M>) -> Needs<usize> {
         match model.needs(item.op, item.ret()) {
             Needs::Nothing => Needs::Nothing,
-            Needs::Exactly(state) => Needs::Exactly(self.place(state)),
+            Needs::Exactly(state) => Needs::Exactly(self.intern(state)),
             Needs::Something => Needs::Something,
         }
     }
@@ -241,7 +242,7 @@ impl<S: Clone + Eq + std::hash::Hash> States<S> {
     fn leaves<M: Model<State = S>>(&mut self, model: &M, item: &Item<'_, M>) -> Leaves<usize> {
         match model.leaves(item.op, item.ret()) {
             Leaves::AsItWas => Leaves::AsItWas,
-            Leaves::Exactly(state) => Leaves::Exactly(self.place(state)),
+            Leaves::Exactly(state) => Leaves::Exactly(self.intern(state)),
             Leaves::Something => Leaves::Something,
         }
     }

@@ -57,9 +57,9 @@ impl Model for Register {
         &self,
         state: &Option<u64>,
         op: &(u64, Act),
-        told: Option<&Told>,
+        ret: Option<&Told>,
     ) -> Option<Option<u64>> {
-        let (after, answer) = match op.1 {
+        let (after, response) = match op.1 {
             Act::Read => (*state, Told::Value(*state)),
             Act::Write(value) => (Some(value), Told::Written),
             Act::Cas { expected, new } if *state == expected => (Some(new), Told::Swapped(true)),
@@ -69,11 +69,11 @@ impl Model for Register {
                 (Some(sum), Told::Sum(sum))
             }
         };
-        told.is_none_or(|told| *told == answer).then_some(after)
+        ret.is_none_or(|ret| *ret == response).then_some(after)
     }
 
-    fn needs(&self, op: &(u64, Act), told: Option<&Told>) -> Needs<Option<u64>> {
-        match (op.1, told) {
+    fn needs(&self, op: &(u64, Act), ret: Option<&Told>) -> Needs<Option<u64>> {
+        match (op.1, ret) {
             (Act::Write(_), _) => Needs::Nothing,
             (Act::Read, Some(Told::Value(value))) => Needs::Exactly(*value),
             (Act::Cas { expected, .. }, None | Some(Told::Swapped(true))) => {
@@ -87,8 +87,8 @@ impl Model for Register {
         }
     }
 
-    fn leaves(&self, op: &(u64, Act), told: Option<&Told>) -> Leaves<Option<u64>> {
-        match (op.1, told) {
+    fn leaves(&self, op: &(u64, Act), ret: Option<&Told>) -> Leaves<Option<u64>> {
+        match (op.1, ret) {
             (Act::Read, _) | (Act::Cas { .. }, Some(Told::Swapped(false))) => Leaves::AsItWas,
             (Act::Write(value) | Act::Cas { new: value, .. }, _) => Leaves::Exactly(Some(value)),
             (Act::Add(_), Some(Told::Sum(sum))) => Leaves::Exactly(Some(*sum)),

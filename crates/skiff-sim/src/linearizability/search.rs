@@ -2,35 +2,35 @@
 
 use super::{
     bits::Bits,
-    board::Board,
     memo::Memo,
     model::{Model, Needs},
-    problem::Puzzle,
+    placement::Placement,
+    problem::Problem,
 };
 
 /// The limit on consecutive unknown operations in each successive search. Most orders need only
 /// short chains, and are found sooner if longer ones are not tried.
-const CHAINS: [usize; 4] = [1, 2, 4, usize::MAX];
+const CHAIN_LIMITS: [usize; 4] = [1, 2, 4, usize::MAX];
 
 /// The result of a search.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// A valid order of the puzzle's operations.
-    Fits(Vec<usize>),
+    /// A valid order of the problem's operations.
+    Found(Vec<usize>),
     /// No valid order exists.
-    Never,
+    Impossible,
     /// The search reached its state limit.
     TooHard,
 }
 
 /// Searches for a valid order, examining at most `states_max` states.
-pub(super) fn run<M: Model>(puzzle: &Puzzle<'_, M>, states_max: u64) -> Outcome {
+pub(super) fn run<M: Model>(problem: &Problem<'_, M>, states_max: u64) -> Outcome {
     let mut states_left = states_max;
-    for chain_max in CHAINS {
+    for chain_max in CHAIN_LIMITS {
         let states_max = if chain_max == usize::MAX { states_left } else { states_max / 8 };
-        let mut search = Search::new(puzzle, chain_max);
+        let mut search = Search::new(problem, chain_max);
         match search.run(states_max) {
-            Outcome::Never if search.is_cut => {}
+            Outcome::Impossible if search.hit_chain_limit => {}
             Outcome::TooHard if chain_max < usize::MAX => {}
             outcome => return outcome,
         }
@@ -53,7 +53,7 @@ struct Frame<S> {
 
 /// How useful an unknown operation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Use {
+enum Usefulness {
     No,
     /// Useful only if more unknown operations follow.
     Later,
@@ -63,8 +63,8 @@ enum Use {
 
 #[derive(Debug)]
 struct Search<'p, 'h, M: Model> {
-    puzzle: &'p Puzzle<'h, M>,
-    board: Board<'p, 'h, M>,
+    problem: &'p Problem<'h, M>,
+    placement: Placement<'p, 'h, M>,
     memo: Memo<M::State>,
     frames: Vec<Frame<M::State>>,
     /// A stack of untried operations. Each frame's part starts at its `choices`, with the best
@@ -74,51 +74,51 @@ struct Search<'p, 'h, M: Model> {
     next: Vec<(usize, M::State)>,
     chain_max: usize,
     /// Whether `chain_max` caused a candidate to be skipped.
-    is_cut: bool,
+    hit_chain_limit: bool,
     /// How many states were examined.
     states: u64,
 }
 
 impl<'p, 'h, M: Model> Search<'p, 'h, M> {
-    fn new(puzzle: &'p Puzzle<'h, M>, chain_max: usize) -> Self {
-        let count = puzzle.items.len();
-        let mut answered = Bits::new(count);
-        for op in (0..count).filter(|op| !puzzle.is_unknown(*op)) {
-            answered.insert(op);
+    fn new(problem: &'p Problem<'h, M>, chain_max: usize) -> Self {
+        let count = problem.items.len();
+        let mut completed = Bits::new(count);
+        for op in (0..count).filter(|op| !problem.is_unknown(*op)) {
+            completed.insert(op);
         }
         Self {
-            puzzle,
-            board: Board::new(puzzle),
-            memo: Memo::new(answered),
+            problem,
+            placement: Placement::new(problem),
+            memo: Memo::new(completed),
             frames: Vec::new(),
             choices: Vec::new(),
             next: Vec::new(),
             chain_max,
-            is_cut: false,
+            hit_chain_limit: false,
             states: 0,
         }
     }
 
     fn run(&mut self, states_max: u64) -> Outcome {
-        let mut state = self.puzzle.init.clone();
-        if self.board.is_dead_end(&state) {
-            return Outcome::Never;
+        let mut state = self.problem.init.clone();
+        if self.placement.is_dead_end(&state) {
+            return Outcome::Impossible;
         }
         self.choose(&state);
-        while self.board.left > 0 {
+        while self.placement.remaining > 0 {
             let begin = self.frames.last().map_or(0, |frame| frame.choices);
             if self.choices.len() == begin {
-                let Some(frame) = self.frames.pop() else { return Outcome::Never };
-                self.board.undo_place(frame.op);
+                let Some(frame) = self.frames.pop() else { return Outcome::Impossible };
+                self.placement.undo_place(frame.op);
                 state = frame.before;
                 continue;
             }
-            let Some(op) = self.choices.pop() else { return Outcome::Never };
-            let Some(after) = self.puzzle.step(&state, op) else { continue };
-            self.board.place(op);
-            let (placed, hash) = (&self.board.placed, self.board.hash);
-            if self.board.is_dead_end(&after) || !self.memo.is_new(placed, hash, &after) {
-                self.board.undo_place(op);
+            let Some(op) = self.choices.pop() else { return Outcome::Impossible };
+            let Some(after) = self.problem.step(&state, op) else { continue };
+            self.placement.place(op);
+            let (placed, hash) = (&self.placement.placed, self.placement.hash);
+            if self.placement.is_dead_end(&after) || !self.memo.is_new(placed, hash, &after) {
+                self.placement.undo_place(op);
                 continue;
             }
             self.states += 1;
@@ -128,11 +128,11 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
             self.push(op, std::mem::replace(&mut state, after));
             self.choose(&state);
         }
-        Outcome::Fits(self.frames.iter().map(|frame| frame.op).collect())
+        Outcome::Found(self.frames.iter().map(|frame| frame.op).collect())
     }
 
     fn push(&mut self, op: usize, before: M::State) {
-        let chain = if self.puzzle.is_unknown(op) { self.chain() + 1 } else { 0 };
+        let chain = if self.problem.is_unknown(op) { self.chain() + 1 } else { 0 };
         self.frames.push(Frame { op, before, choices: self.choices.len(), chain });
     }
 
@@ -144,7 +144,7 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
     fn choose(&mut self, state: &M::State) {
         let mut next = std::mem::take(&mut self.next);
         next.clear();
-        if let Some(only) = self.find_answered(state, &mut next) {
+        if let Some(only) = self.find_completed(state, &mut next) {
             self.choices.push(only);
         } else {
             self.find_unknown(state, &mut next);
@@ -164,18 +164,18 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
     /// Rule 2: returns `false` if the last operation is unknown and `op` does not depend on it.
     fn depends_on_unknown(&self, op: usize, after: &M::State) -> bool {
         let Some(last) = self.last_unknown() else { return true };
-        self.puzzle.step(&last.before, op).as_ref() != Some(after)
+        self.problem.step(&last.before, op).as_ref() != Some(after)
     }
 
     /// Adds the completed candidates to `next`. Returns early with one that is unobservable and
     /// changes nothing, since no alternative need be tried (rule 1).
-    fn find_answered(&self, state: &M::State, next: &mut Vec<(usize, M::State)>) -> Option<usize> {
-        for op in self.board.window.next() {
-            let Some(after) = self.puzzle.step(state, op) else { continue };
+    fn find_completed(&self, state: &M::State, next: &mut Vec<(usize, M::State)>) -> Option<usize> {
+        for op in self.placement.window.candidates() {
+            let Some(after) = self.problem.step(state, op) else { continue };
             if !self.depends_on_unknown(op, &after) {
                 continue;
             }
-            if after == *state && self.board.is_unobservable(op) {
+            if after == *state && self.placement.is_unobservable(op) {
                 return Some(op);
             }
             next.push((op, after));
@@ -185,41 +185,45 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
 
     /// Rule 1: finds a completed candidate that is unobservable and affects no other candidate.
     fn find_unobservable(&self, next: &[(usize, M::State)]) -> Option<usize> {
-        let mut unnoticed = next
+        let mut unobservable = next
             .iter()
-            .filter(|(op, _)| !self.puzzle.is_unknown(*op) && self.board.is_unobservable(*op));
-        let found = unnoticed.find(|(op, after)| {
+            .filter(|(op, _)| !self.problem.is_unknown(*op) && self.placement.is_unobservable(*op));
+        let found = unobservable.find(|(op, after)| {
             let mut others = next.iter().filter(|(other, _)| other != op);
-            others.all(|(other, then)| self.puzzle.step(after, *other).as_ref() == Some(then))
+            others.all(|(other, then)| self.problem.step(after, *other).as_ref() == Some(then))
         });
         found.map(|(op, _)| *op)
     }
 
     /// Adds the useful unknown candidates to `next` (rules 2, 3 and 4).
     fn find_unknown(&mut self, state: &M::State, next: &mut Vec<(usize, M::State)>) {
-        let limit = self.board.window.limit();
-        let puzzle = self.puzzle;
-        for op in puzzle.unknown.iter().copied() {
-            if puzzle.items[op].invoked > limit {
+        let limit = self.placement.window.limit();
+        let problem = self.problem;
+        for op in problem.unknown.iter().copied() {
+            if problem.items[op].invoked > limit {
                 break;
             }
-            let twin_waits = puzzle.twins[op].is_some_and(|twin| !self.board.placed.has(twin));
-            if self.board.placed.has(op) || twin_waits || !self.board.may_be_observed(op) {
+            let equal_is_unplaced = problem.previous_equal[op]
+                .is_some_and(|previous| !self.placement.placed.contains(previous));
+            if self.placement.placed.contains(op)
+                || equal_is_unplaced
+                || !self.placement.may_be_observed(op)
+            {
                 continue;
             }
-            let Some(after) = puzzle.step(state, op).filter(|after| after != state) else {
+            let Some(after) = problem.step(state, op).filter(|after| after != state) else {
                 continue;
             };
-            let found = self.use_of(op, state, &after, limit);
-            if found == Use::No
+            let found = self.usefulness(op, state, &after, limit);
+            if found == Usefulness::No
                 || !self.depends_on_unknown(op, &after)
                 || self.is_out_of_order(op, &after)
             {
                 continue;
             }
             let chain = self.chain() + 1;
-            if chain > self.chain_max || chain == self.chain_max && found == Use::Later {
-                self.is_cut = true;
+            if chain > self.chain_max || chain == self.chain_max && found == Usefulness::Later {
+                self.hit_chain_limit = true;
                 continue;
             }
             next.push((op, after));
@@ -229,22 +233,29 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
     /// Rule 4: returns `true` if `op` commutes with a last, unknown operation invoked after it.
     fn is_out_of_order(&self, op: usize, after: &M::State) -> bool {
         let Some(last) = self.last_unknown().filter(|last| op < last.op) else { return false };
-        let swapped = self.puzzle.step(&last.before, op);
-        swapped.and_then(|between| self.puzzle.step(&between, last.op)).as_ref() == Some(after)
+        let swapped = self.problem.step(&last.before, op);
+        swapped.and_then(|between| self.problem.step(&between, last.op)).as_ref() == Some(after)
     }
 
     /// Rule 2: returns how useful `unknown` is, given that it changes `state` to `after`.
-    fn use_of(&self, unknown: usize, state: &M::State, after: &M::State, limit: u64) -> Use {
-        let others = self.puzzle.unknown.iter().copied();
-        let others = others.take_while(|op| self.puzzle.items[*op].invoked <= limit);
+    fn usefulness(
+        &self,
+        unknown: usize,
+        state: &M::State,
+        after: &M::State,
+        limit: u64,
+    ) -> Usefulness {
+        let others = self.problem.unknown.iter().copied();
+        let others = others.take_while(|op| self.problem.items[*op].invoked <= limit);
         let others = others.filter(|op| {
-            *op != unknown && !self.board.placed.has(*op) && !self.puzzle.is_wild(*op)
+            *op != unknown && !self.placement.placed.contains(*op) && !self.problem.is_wildcard(*op)
         });
-        let has_wild = self.board.wild > usize::from(self.puzzle.is_wild(unknown));
-        let mut best = Use::No;
-        for op in self.board.window.next().chain(others) {
-            best = best.max(self.use_for(op, state, after, has_wild));
-            if best == Use::Now {
+        let has_wildcard =
+            self.placement.wildcards > usize::from(self.problem.is_wildcard(unknown));
+        let mut best = Usefulness::No;
+        for op in self.placement.window.candidates().chain(others) {
+            best = best.max(self.usefulness_to(op, state, after, has_wildcard));
+            if best == Usefulness::Now {
                 break;
             }
         }
@@ -253,18 +264,29 @@ impl<'p, 'h, M: Model> Search<'p, 'h, M> {
 
     /// Rule 2: returns how useful it is to `op` that the state, directly or some steps before it,
     /// is `after` instead of `state`.
-    fn use_for(&self, op: usize, state: &M::State, after: &M::State, has_wild: bool) -> Use {
-        let later = |can_be| if has_wild && can_be { Use::Later } else { Use::No };
-        match self.puzzle.needs[op] {
-            Needs::Nothing => Use::No,
+    fn usefulness_to(
+        &self,
+        op: usize,
+        state: &M::State,
+        after: &M::State,
+        has_wildcard: bool,
+    ) -> Usefulness {
+        let later =
+            |can_be| if has_wildcard && can_be { Usefulness::Later } else { Usefulness::No };
+        match self.problem.needs[op] {
+            Needs::Nothing => Usefulness::No,
             Needs::Exactly(needed) => {
-                let needed = &self.puzzle.states[needed];
-                if needed == after { Use::Now } else { later((self.puzzle.leads)(after, needed)) }
+                let needed = &self.problem.states[needed];
+                if needed == after {
+                    Usefulness::Now
+                } else {
+                    later((self.problem.leads)(after, needed))
+                }
             }
             Needs::Something => {
-                let then = self.puzzle.step(after, op);
-                let is_seen = then.is_some() && then != self.puzzle.step(state, op);
-                if is_seen { Use::Now } else { later(true) }
+                let then = self.problem.step(after, op);
+                let is_seen = then.is_some() && then != self.problem.step(state, op);
+                if is_seen { Usefulness::Now } else { later(true) }
             }
         }
     }

@@ -13,12 +13,12 @@ pub(super) struct Window {
 }
 
 /// Returns the list indexes of an operation's invocation and response.
-const fn places(op: usize) -> (usize, usize) {
+const fn indexes(op: usize) -> (usize, usize) {
     (2 * op, 2 * op + 1)
 }
 
-const fn is_answer(place: usize) -> bool {
-    place % 2 == 1
+const fn is_response(index: usize) -> bool {
+    index % 2 == 1
 }
 
 impl Window {
@@ -28,55 +28,55 @@ impl Window {
         let mut times = vec![u64::MAX; end + 1];
         let mut order = Vec::new();
         for (op, invoked, returned) in ops {
-            let (question, answer) = places(op);
-            (times[question], times[answer]) = (invoked, returned);
-            order.extend([question, answer]);
+            let (invocation, response) = indexes(op);
+            (times[invocation], times[response]) = (invoked, returned);
+            order.extend([invocation, response]);
         }
         // At equal times, invocations sort first, which makes the operations concurrent.
-        order.sort_unstable_by_key(|place| (times[*place], is_answer(*place), *place));
+        order.sort_unstable_by_key(|index| (times[*index], is_response(*index), *index));
         let mut window = Self { after: vec![end; end + 1], before: vec![end; end + 1], end, times };
         let mut last = end;
-        for place in order {
-            (window.after[last], window.before[place]) = (place, last);
-            last = place;
+        for index in order {
+            (window.after[last], window.before[index]) = (index, last);
+            last = index;
         }
         (window.after[last], window.before[end]) = (end, last);
         window
     }
 
     /// Returns the candidates in invocation order.
-    pub(super) fn next(&self) -> impl Iterator<Item = usize> {
-        let mut place = self.end;
+    pub(super) fn candidates(&self) -> impl Iterator<Item = usize> {
+        let mut index = self.end;
         std::iter::from_fn(move || {
-            place = self.after[place];
-            (place != self.end && !is_answer(place)).then_some(place / 2)
+            index = self.after[index];
+            (index != self.end && !is_response(index)).then_some(index / 2)
         })
     }
 
     /// Returns the time of the earliest remaining response. No later invocation can be next.
     pub(super) fn limit(&self) -> u64 {
-        let mut place = self.after[self.end];
-        while place != self.end && !is_answer(place) {
-            place = self.after[place];
+        let mut index = self.after[self.end];
+        while index != self.end && !is_response(index) {
+            index = self.after[index];
         }
-        self.times[place]
+        self.times[index]
     }
 
     /// Removes an operation.
-    pub(super) fn take(&mut self, op: usize) {
-        let (question, answer) = places(op);
-        for place in [question, answer] {
-            let (before, after) = (self.before[place], self.after[place]);
+    pub(super) fn remove(&mut self, op: usize) {
+        let (invocation, response) = indexes(op);
+        for index in [invocation, response] {
+            let (before, after) = (self.before[index], self.after[index]);
             (self.after[before], self.before[after]) = (after, before);
         }
     }
 
     /// Reinserts the most recently removed operation.
-    pub(super) fn put_back(&mut self, op: usize) {
-        let (question, answer) = places(op);
-        for place in [answer, question] {
-            let (before, after) = (self.before[place], self.after[place]);
-            (self.after[before], self.before[after]) = (place, place);
+    pub(super) fn reinsert(&mut self, op: usize) {
+        let (invocation, response) = indexes(op);
+        for index in [response, invocation] {
+            let (before, after) = (self.before[index], self.after[index]);
+            (self.after[before], self.before[after]) = (index, index);
         }
     }
 }

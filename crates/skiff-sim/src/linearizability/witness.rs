@@ -18,13 +18,13 @@ where
     M::Ret: 'h,
 {
     let mut states = BTreeMap::new();
-    let mut asked_latest = 0;
-    order.into_iter().all(|one| {
-        let key = model.key(&one.op);
+    let mut latest_invocation = 0;
+    order.into_iter().all(|observed| {
+        let key = model.key(&observed.op);
         let state = states.entry(key).or_insert_with_key(|key| model.init(key));
-        let after = model.step(state, &one.op, one.returned.as_ref().map(|(_, ret)| ret));
-        let in_time = one.returned.as_ref().is_none_or(|(at, _)| *at >= asked_latest);
-        asked_latest = asked_latest.max(one.invoked);
+        let after = model.step(state, &observed.op, observed.returned.as_ref().map(|(_, ret)| ret));
+        let in_time = observed.returned.as_ref().is_none_or(|(at, _)| *at >= latest_invocation);
+        latest_invocation = latest_invocation.max(observed.invoked);
         match after {
             Some(after) => {
                 *state = after;
@@ -48,8 +48,8 @@ mod tests {
         let late = Observed::answered((0, Act::Read), 20, 21, Told::Value(None));
         assert!(is_witness(&Register, [&early, &write, &read]));
         assert!(!is_witness(&Register, [&early, &read, &write]), "read before it was written");
-        assert!(!is_witness(&Register, [&late, &write]), "asked for after the write was answered");
-        assert!(!is_witness(&Register, [&write, &early]), "answered what was not there any more");
+        assert!(!is_witness(&Register, [&late, &write]), "invoked after the write returned");
+        assert!(!is_witness(&Register, [&write, &early]), "returned an overwritten value");
     }
 
     #[test]

@@ -3,31 +3,30 @@
 use skiff_replica::{Index, Term, core::Raft};
 
 use super::{
-    member::{Broken, Member, Members},
-    print::{NODES, Way, mix},
+    fingerprint::{Direction, NODES, mix},
+    member::{Invariant, Member, Members},
     step::{Node, name},
 };
 
 /// The history of a path. It is part of the state, because it affects the results of the checks.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct History {
     /// The leader of each term, in order of election.
     leaders: Vec<(Term, Node)>,
     /// For each committed entry in log order, its term and the term in which it was committed.
     committed: Vec<(Term, Term)>,
 }
 
-impl Ledger {
-    /// Returns the fingerprint, with nodes numbered from `first` in direction `way`.
-    pub(super) fn print(&self, way: Way, first: Node) -> u64 {
+impl History {
+    /// Returns the fingerprint, with nodes numbered from `first` in direction `direction`.
+    pub(super) fn fingerprint(&self, direction: Direction, first: Node) -> u64 {
         let led = self
             .leaders
             .iter()
-            .map(|(term, node)| mix(term.0 << 8 | u64::from(way.place(first, *node))));
-        let committed = self
-            .committed
-            .iter()
-            .fold(1, |print: u64, (term, in_term)| mix(print ^ term.0 << 32 ^ in_term.0));
+            .map(|(term, node)| mix(term.0 << 8 | u64::from(direction.position(first, *node))));
+        let committed = self.committed.iter().fold(1, |fingerprint: u64, (term, in_term)| {
+            mix(fingerprint ^ term.0 << 32 ^ in_term.0)
+        });
         led.fold(committed, u64::wrapping_add)
     }
 
@@ -37,25 +36,25 @@ impl Ledger {
     }
 
     /// Checks the invariants after a step of `node`. Returns the updated ledger if it changed.
-    pub(super) fn judge(&self, members: &Members, node: Node) -> Result<Option<Self>, Broken> {
-        let mut grown = None;
+    pub(super) fn check(&self, members: &Members, node: Node) -> Result<Option<Self>, Invariant> {
+        let mut updated = None;
         let member = &members[usize::from(node)];
-        if let Some(leads) = self.elected(&member.raft, node)? {
-            grown.get_or_insert_with(|| self.clone()).leaders.push(leads);
+        if let Some(leader) = self.newly_elected(&member.raft, node)? {
+            updated.get_or_insert_with(|| self.clone()).leaders.push(leader);
         }
-        let more = self.more_committed(&member.raft)?;
+        let more = self.newly_committed(&member.raft)?;
         if !more.is_empty() {
-            grown.get_or_insert_with(|| self.clone()).committed.extend(more);
+            updated.get_or_insert_with(|| self.clone()).committed.extend(more);
         }
-        let ledger = grown.as_ref().unwrap_or(self);
-        ledger.is_complete(members)?;
-        ledger.is_durable(members)?;
-        logs_match(members, node)?;
-        Ok(grown)
+        let history = updated.as_ref().unwrap_or(self);
+        history.check_leader_completeness(members)?;
+        history.check_durability(members)?;
+        check_log_matching(members, node)?;
+        Ok(updated)
     }
 
     /// Checks that a term has at most one leader. Returns the leader if it is newly elected.
-    fn elected(&self, raft: &Raft, node: Node) -> Result<Option<(Term, Node)>, Broken> {
+    fn newly_elected(&self, raft: &Raft, node: Node) -> Result<Option<(Term, Node)>, Invariant> {
         if !raft.is_leader() {
             return Ok(None);
         }
@@ -72,10 +71,10 @@ impl Ledger {
     }
 
     /// Checks that all nodes agree on the committed entries. Returns the newly committed ones.
-    fn more_committed(&self, raft: &Raft) -> Result<Vec<(Term, Term)>, Broken> {
+    fn newly_committed(&self, raft: &Raft) -> Result<Vec<(Term, Term)>, Invariant> {
         let mut more = Vec::new();
-        for place in 0..raft.committed().0 {
-            let (index, known) = (Index(place + 1), usize::try_from(place).unwrap_or(usize::MAX));
+        for offset in 0..raft.committed().0 {
+            let (index, known) = (Index(offset + 1), usize::try_from(offset).unwrap_or(usize::MAX));
             let term = raft.term_at(index).unwrap_or_default();
             match self.committed.get(known) {
                 None => more.push((term, raft.term())),
@@ -92,7 +91,7 @@ impl Ledger {
     }
 
     /// Leader completeness: a leader has every entry committed in or before its term.
-    fn is_complete(&self, members: &Members) -> Result<(), Broken> {
+    fn check_leader_completeness(&self, members: &Members) -> Result<(), Invariant> {
         for raft in members.iter().map(|member| &member.raft).filter(|raft| raft.is_leader()) {
             for (index, (term, in_term)) in (1..).map(Index).zip(&self.committed) {
                 if *in_term <= raft.term() && raft.term_at(index) != Some(*term) {
@@ -108,7 +107,7 @@ impl Ledger {
     }
 
     /// Checks that every committed entry is durable on a majority.
-    fn is_durable(&self, members: &Members) -> Result<(), Broken> {
+    fn check_durability(&self, members: &Members) -> Result<(), Invariant> {
         for (index, (term, _)) in (1..).map(Index).zip(&self.committed) {
             let holds =
                 |member: &&std::sync::Arc<Member>| member.disk.term_at(index) == Some(*term);
@@ -123,7 +122,7 @@ impl Ledger {
 }
 
 /// Log matching: logs that share an entry share all earlier entries.
-fn logs_match(members: &Members, node: Node) -> Result<(), Broken> {
+fn check_log_matching(members: &Members, node: Node) -> Result<(), Invariant> {
     let mine = &members[usize::from(node)].raft;
     for theirs in members.iter().map(|member| &member.raft).filter(|raft| raft.id() != mine.id()) {
         let mut shared = false;

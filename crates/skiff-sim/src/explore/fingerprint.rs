@@ -17,29 +17,29 @@ pub(super) const NODES: usize = 3;
 pub(super) const ALL: [Node; NODES] = [0, 1, 2];
 
 /// Both directions.
-pub(super) const DIRECTIONS: [Way; 2] = [Way::Up, Way::Down];
+pub(super) const DIRECTIONS: [Direction; 2] = [Direction::Up, Direction::Down];
 
 /// The direction in which the other nodes are numbered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Direction {
     Up,
     Down,
 }
 
-impl Way {
+impl Direction {
     /// Returns the position of `node`, counting from `first`.
-    pub(super) const fn place(self, first: Node, node: Node) -> Node {
+    pub(super) const fn position(self, first: Node, node: Node) -> Node {
         match self {
             Self::Up => (node + 3 - first) % 3,
             Self::Down => (first + 3 - node) % 3,
         }
     }
 
-    /// Returns the node at position `place`, counting from `first`.
-    const fn at(self, first: Node, place: Node) -> Node {
+    /// Returns the node at position `position`, counting from `first`.
+    const fn node_at(self, first: Node, position: Node) -> Node {
         match self {
-            Self::Up => (first + place) % 3,
-            Self::Down => (first + 3 - place) % 3,
+            Self::Up => (first + position) % 3,
+            Self::Down => (first + 3 - position) % 3,
         }
     }
 }
@@ -67,32 +67,32 @@ pub(super) const fn mix(number: u64) -> u64 {
 }
 
 /// Returns the fingerprint of a value that contains no node ID.
-pub(super) fn of(thing: &impl Hash) -> u64 {
+pub(super) fn of(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
-    thing.hash(&mut hasher);
+    value.hash(&mut hasher);
     hasher.finish()
 }
 
 /// A hasher that numbers nodes relative to one node.
 #[derive(Debug)]
-pub(super) struct SeenFrom {
+pub(super) struct RelativeHasher {
     me: Node,
-    way: Way,
+    direction: Direction,
     hasher: DefaultHasher,
 }
 
-impl SeenFrom {
-    pub(super) fn new(me: Node, way: Way) -> Self {
-        Self { me, way, hasher: DefaultHasher::new() }
+impl RelativeHasher {
+    pub(super) fn new(me: Node, direction: Direction) -> Self {
+        Self { me, direction, hasher: DefaultHasher::new() }
     }
 
     /// Returns all node IDs in this hasher's order.
     pub(super) fn members(&self) -> [NodeId; NODES] {
-        ALL.map(|place| id(self.way.at(self.me, place)))
+        ALL.map(|position| id(self.direction.node_at(self.me, position)))
     }
 }
 
-impl Hasher for SeenFrom {
+impl Hasher for RelativeHasher {
     fn finish(&self) -> u64 {
         self.hasher.finish()
     }
@@ -103,6 +103,6 @@ impl Hasher for SeenFrom {
 
     /// Only node IDs are hashed as `u128`.
     fn write_u128(&mut self, id: u128) {
-        self.hasher.write_u8(self.way.place(self.me, node(NodeId(id))));
+        self.hasher.write_u8(self.direction.position(self.me, node(NodeId(id))));
     }
 }

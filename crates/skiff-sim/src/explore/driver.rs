@@ -7,7 +7,7 @@ use bytes::Bytes;
 use skiff_replica::{
     Apply, Index, Instant, LogTime, Token,
     core::{
-        AppendOutcome, Event as Told, Fatal, Input, Message, Output, Payload, Raft, StateName,
+        AppendOutcome, Event as CoreEvent, Fatal, Input, Message, Output, Payload, Raft, StateName,
         Write,
     },
 };
@@ -15,44 +15,44 @@ use skiff_replica::{
 use super::{
     bounds::UNLIMITED,
     disk::Disk,
-    member::{Broken, ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN, Member, RNG_SEED, Setup},
-    message::Letter,
-    print::{id, node},
-    step::{Event, Node, Pace},
+    fingerprint::{id, node},
+    member::{ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN, Invariant, Member, RNG_SEED, Setup},
+    message::Envelope,
+    step::{Event, Node, WriteSpeed},
 };
 
 /// The number of outputs after one event at which a node is considered to loop forever.
 const OUTPUTS_MAX: usize = 1_000;
 
-pub(super) struct Turn<'a> {
+pub(super) struct Driver<'a> {
     setup: &'a Setup,
     me: Node,
     raft: Raft,
     disk: Disk,
     writing: Option<Write>,
     now: Instant,
-    sent: Vec<Arc<Letter>>,
+    sent: Vec<Arc<Envelope>>,
     /// Whether the core reported a slow disk.
     slow: bool,
 }
 
-/// Returns `sentence` as an error unless `holds` is `true`.
-fn must(holds: bool, sentence: &str) -> Result<(), Broken> {
-    if holds { Ok(()) } else { Err(sentence.into()) }
+/// Returns `invariant` as an error unless `holds` is `true`.
+fn ensure(holds: bool, invariant: &str) -> Result<(), Invariant> {
+    if holds { Ok(()) } else { Err(invariant.into()) }
 }
 
 /// The node's state after the step and the messages it sent. `None` if the event cannot occur.
-type Taken = Option<(Member, Vec<Arc<Letter>>)>;
+type Transition = Option<(Member, Vec<Arc<Envelope>>)>;
 
-impl<'a> Turn<'a> {
-    pub(super) fn take(
+impl<'a> Driver<'a> {
+    pub(super) fn transition(
         member: &Member,
         setup: &'a Setup,
         me: Node,
         event: &Event<'_>,
-        pace: Pace,
-    ) -> Result<Taken, Broken> {
-        let mut turn = Turn {
+        speed: WriteSpeed,
+    ) -> Result<Transition, Invariant> {
+        let mut driver = Driver {
             setup,
             me,
             raft: member.raft.clone(),
@@ -62,28 +62,30 @@ impl<'a> Turn<'a> {
             sent: Vec::new(),
             slow: false,
         };
-        turn.raft.load_dice(RNG_SEED);
-        if !turn.deliver_event(event)? {
+        driver.raft.load_dice(RNG_SEED);
+        if !driver.deliver_event(event)? {
             return Ok(None);
         }
-        turn.drain()?;
+        driver.drain()?;
         // A write that was in flight before this step already counts as slow.
-        let begun = turn.writing.as_ref().map(|write| write.id)
+        let is_new_write = driver.writing.as_ref().map(|write| write.id)
             != member.writing.as_ref().map(|write| write.id);
-        match pace {
-            Pace::Prompt if begun => while turn.persist()? {},
-            Pace::Slow if !begun && setup.bounds.max_slow_writes != UNLIMITED => return Ok(None),
-            Pace::Prompt | Pace::Slow => {}
+        match speed {
+            WriteSpeed::Immediate if is_new_write => while driver.persist()? {},
+            WriteSpeed::Slow if !is_new_write && setup.bounds.max_slow_writes != UNLIMITED => {
+                return Ok(None);
+            }
+            WriteSpeed::Immediate | WriteSpeed::Slow => {}
         }
-        turn.check_commit_term(&member.raft)?;
-        let Turn { raft, disk, writing, now, sent, .. } = turn;
-        Ok(Some((Member { raft, disk, writing, now, prints: member.prints }, sent)))
+        driver.check_commit_term(&member.raft)?;
+        let Driver { raft, disk, writing, now, sent, .. } = driver;
+        Ok(Some((Member { raft, disk, writing, now, fingerprints: member.fingerprints }, sent)))
     }
 
     /// Delivers the event. Returns `false` if it cannot occur.
-    fn deliver_event(&mut self, event: &Event<'_>) -> Result<bool, Broken> {
+    fn deliver_event(&mut self, event: &Event<'_>) -> Result<bool, Invariant> {
         match event {
-            Event::Letter(Letter { from, term, message, .. }) => {
+            Event::Message(Envelope { from, term, message, .. }) => {
                 let (term, message) = (*term, message.clone());
                 self.step(Input::Message { from: id(*from), term, message });
             }
@@ -92,12 +94,12 @@ impl<'a> Turn<'a> {
                 self.now = self.now.after(ELECTION_TIMEOUT_MIN);
                 self.step(Input::Timeout);
             }
-            Event::Silence => {
+            Event::QuorumTimeout => {
                 self.now = self.now.after(2 * ELECTION_TIMEOUT_MAX);
                 self.step(Input::Timeout);
                 return Ok(!self.raft.is_leader());
             }
-            Event::Doubt => {
+            Event::MinElectionTimeout => {
                 self.now = self.now.after(ELECTION_TIMEOUT_MIN);
                 self.step(Input::Applied { index: Index::ZERO });
             }
@@ -130,7 +132,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Completes the write in flight. Returns `false` if there was none.
-    fn persist(&mut self) -> Result<bool, Broken> {
+    fn persist(&mut self) -> Result<bool, Invariant> {
         let Some(write) = self.writing.take() else { return Ok(false) };
         self.disk.write(&write)?;
         self.step(Input::Persisted { write: write.id });
@@ -139,7 +141,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Fires the election timer. The slow-disk timer may fire first.
-    fn election_timeout(&mut self) -> Result<bool, Broken> {
+    fn election_timeout(&mut self) -> Result<bool, Invariant> {
         loop {
             let Some(at) = self.raft.deadline() else { return Ok(true) };
             self.now = self.now.max(at);
@@ -151,7 +153,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    fn drain(&mut self) -> Result<(), Broken> {
+    fn drain(&mut self) -> Result<(), Invariant> {
         for _ in 0..OUTPUTS_MAX {
             let Some(output) = self.raft.poll() else { return Ok(()) };
             self.perform(output)?;
@@ -159,10 +161,10 @@ impl<'a> Turn<'a> {
         Err("a step produces a bounded number of outputs".into())
     }
 
-    fn perform(&mut self, output: Output) -> Result<(), Broken> {
+    fn perform(&mut self, output: Output) -> Result<(), Invariant> {
         match output {
             Output::Persist(write) => {
-                must(self.writing.is_none(), "at most one write is in flight")?;
+                ensure(self.writing.is_none(), "at most one write is in flight")?;
                 self.writing = Some(write);
             }
             Output::Load { load, from, to, .. } => {
@@ -171,12 +173,12 @@ impl<'a> Turn<'a> {
             }
             Output::Apply(apply) => return self.apply(&apply),
             Output::Send { to, term, message } => {
-                let letter = Letter::new(self.me, node(to), term, message);
-                self.check_message(&letter)?;
-                self.sent.push(Arc::new(letter));
+                let envelope = Envelope::new(self.me, node(to), term, message);
+                self.check_message(&envelope)?;
+                self.sent.push(Arc::new(envelope));
             }
-            Output::Event(Told::SlowDisk { .. }) => self.slow = true,
-            Output::ReadReady { token, index } => must(
+            Output::Event(CoreEvent::SlowDisk { .. }) => self.slow = true,
+            Output::ReadReady { token, index } => ensure(
                 index.0 >= token.0,
                 "a read sees every entry committed before it was requested",
             )?,
@@ -184,7 +186,7 @@ impl<'a> Turn<'a> {
                 return Err("no snapshot is needed, since the log is never compacted".into());
             }
             Output::Event(_) | Output::Done { .. } | Output::Rejected { .. } => {}
-            Output::Stop(Fatal::Broken(sentence)) => return Err(sentence.into()),
+            Output::Stop(Fatal::Broken(invariant)) => return Err(invariant.into()),
             Output::Stop(fatal) => {
                 return Err(format!("a node does not stop with a fatal error: {fatal}"));
             }
@@ -193,11 +195,14 @@ impl<'a> Turn<'a> {
     }
 
     /// Entries are applied once, in order, when they are committed and on disk.
-    fn apply(&mut self, apply: &Apply) -> Result<(), Broken> {
+    fn apply(&mut self, apply: &Apply) -> Result<(), Invariant> {
         for entry in &apply.entries {
             let index = entry.index;
-            must(index <= self.raft.committed(), "only committed entries are applied")?;
-            must(self.disk.term_at(index) == Some(entry.term), "only durable entries are applied")?;
+            ensure(index <= self.raft.committed(), "only committed entries are applied")?;
+            ensure(
+                self.disk.term_at(index) == Some(entry.term),
+                "only durable entries are applied",
+            )?;
         }
         if let Some(last) = apply.entries.last() {
             self.step(Input::Applied { index: last.index });
@@ -206,19 +211,19 @@ impl<'a> Turn<'a> {
     }
 
     /// Checks that the state a message depends on is durable before the message is sent.
-    fn check_message(&self, letter: &Letter) -> Result<(), Broken> {
+    fn check_message(&self, envelope: &Envelope) -> Result<(), Invariant> {
         let hard = self.disk.hard;
-        must(hard.term == letter.term, "a term is durable before a message is sent in it")?;
-        match &letter.message {
-            Message::Vote { .. } => must(
+        ensure(hard.term == envelope.term, "a term is durable before a message is sent in it")?;
+        match &envelope.message {
+            Message::Vote { .. } => ensure(
                 hard.vote == Some(id(self.me)),
                 "a candidate's own vote is durable before it requests votes",
             ),
             Message::VoteReply { granted: true } => {
-                must(hard.vote == Some(id(letter.to)), "a vote is durable before it is granted")
+                ensure(hard.vote == Some(id(envelope.to)), "a vote is durable before it is granted")
             }
             Message::AppendReply(reply) => match reply.outcome {
-                AppendOutcome::Matched(matched) => must(
+                AppendOutcome::Matched(matched) => ensure(
                     (1..=matched.0).map(Index).all(|at| {
                         self.raft.term_at(at).is_some()
                             && self.disk.term_at(at) == self.raft.term_at(at)
@@ -232,9 +237,9 @@ impl<'a> Turn<'a> {
     }
 
     /// Checks that a leader advances its commit index only to an entry of its own term.
-    fn check_commit_term(&self, before: &Raft) -> Result<(), Broken> {
+    fn check_commit_term(&self, before: &Raft) -> Result<(), Invariant> {
         let committed = self.raft.committed();
-        must(
+        ensure(
             self.raft.state() != StateName::Leader
                 || committed <= before.committed()
                 || self.raft.term_at(committed) == Some(self.raft.term()),
