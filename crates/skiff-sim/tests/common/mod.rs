@@ -1,4 +1,4 @@
-//! A quiet cluster for scenarios to disturb.
+//! A fault-free plan to which tests add faults, and a runner for it.
 
 #![allow(dead_code, reason = "each test uses a part of it")]
 
@@ -8,8 +8,8 @@ use skiff_sim::{
     run,
 };
 
-/// A quiet cluster that is asked something every 20 ms, for ten seconds.
-pub(crate) fn quiet(seed: u64, nodes: usize) -> Plan {
+/// A plan without faults, with one request every 20 ms for ten seconds.
+pub(crate) fn fault_free(seed: u64, nodes: usize) -> Plan {
     let limits = Limits { mode: Mode::Crash, nodes: Some(nodes), nanos: 10 * SECOND };
     let call = |number: u64| {
         let read = number % 4 == 3;
@@ -25,19 +25,19 @@ pub(crate) fn quiet(seed: u64, nodes: usize) -> Plan {
     }
 }
 
-/// Runs a scenario on so many seeds; an eighth of them where the code is slow, in debug builds. None
-/// may fail. How many there were, and what all of them came across.
-pub(crate) fn met(seeds: u64, plan: impl Fn(u64) -> Plan) -> (u64, Reached) {
+/// Runs `plan` on `seeds` seeds, or an eighth of them in debug builds, and panics on a failure.
+/// Returns the number of runs and their summed counters.
+pub(crate) fn run_seeds(seeds: u64, plan: impl Fn(u64) -> Plan) -> (u64, Reached) {
     let program = std::env::current_exe().expect("the test has a path");
     let is_release = program.ancestors().nth(2).is_some_and(|profile| profile.ends_with("release"));
     let seeds = if is_release { seeds } else { seeds.div_ceil(8) };
-    let mut met = Reached::default();
+    let mut reached = Reached::default();
     for seed in 0..seeds {
         let report = run(&plan(seed), &Registers);
         if let Some(failure) = report.failure {
             panic!("seed {seed}: {failure}");
         }
-        met.add(&report.reached);
+        reached.add(&report.reached);
     }
-    (seeds, met)
+    (seeds, reached)
 }

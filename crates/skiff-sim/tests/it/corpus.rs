@@ -1,5 +1,4 @@
-//! Plans that failed once, each for a fault that is mended: they pass. The name of a file tells what it
-//! was.
+//! Replays plans that exposed bugs which are now fixed. Each file name describes the bug.
 
 use std::{fs, path::Path};
 

@@ -1,4 +1,4 @@
-//! The generator combines faults, and campaigns say how strictly they checked.
+//! The generator combines faults, and campaigns report which features and checks they covered.
 
 use skiff_sim::{
     Campaign, Mode, Plan, Registers,
@@ -10,8 +10,8 @@ const fn campaign(mode: Mode, seconds: u64) -> Campaign {
     Campaign { first: 0, count: Some(12), mode, nodes: Some(4), nanos, canary: false }
 }
 
-fn has(plan: &Plan, is_it: fn(&Fault) -> bool) -> bool {
-    plan.faults.iter().any(|(_, fault)| is_it(fault))
+fn has(plan: &Plan, predicate: fn(&Fault) -> bool) -> bool {
+    plan.faults.iter().any(|(_, fault)| predicate(fault))
 }
 
 #[test]
@@ -23,9 +23,9 @@ fn data_loss_is_combined_with_durable_state_machines_and_membership_changes() {
     let corruption = |fault: &Fault| matches!(fault, Fault::Damage { .. });
     assert!(durable(Mode::Recoverable).any(|plan| has(&plan, corruption)));
     let wipe = |fault: &Fault| matches!(fault, Fault::Damage { damage: Damage::Wipe, .. });
-    let slip = |fault: &Fault| matches!(fault, Fault::Slip { .. });
+    let divergence = |fault: &Fault| matches!(fault, Fault::Slip { .. });
     let removal = |fault: &Fault| matches!(fault, Fault::Remove { .. });
-    for loss in [wipe, slip] {
+    for loss in [wipe, divergence] {
         assert!(durable(Mode::Crash).any(|plan| has(&plan, loss) && has(&plan, removal)));
     }
 }
@@ -45,18 +45,18 @@ fn a_wiped_node_is_bootstrapped_again() {
     let base = campaign(Mode::Crash, 5);
     let bootstraps =
         |fault: &Fault| matches!(fault, Fault::Damage { damage: Damage::Wipe, place: 1.., .. });
-    // A first state that is not kept in memory takes another path.
+    // An initial state that is too large to keep in memory takes a different code path.
     for genesis_bytes in [None, Some(0)] {
         let plans = (0..2_000).map(|seed| base.plan(seed));
         let plans =
             plans.filter(|plan| has(plan, bootstraps) && plan.knobs.genesis_bytes == genesis_bytes);
-        let mut meetings = plans.map(|plan| {
+        let mut counts = plans.map(|plan| {
             let one = Campaign { first: plan.seed, count: Some(1), ..base };
             let (totals, coverage) = one.run_with_coverage(&Registers, 1, |_| true);
             assert!(totals.failed.is_empty(), "{:?}", totals.failed);
             coverage.bootstraps_after_wipe
         });
-        assert!(meetings.any(|count| count > 0));
+        assert!(counts.any(|count| count > 0));
     }
 }
 

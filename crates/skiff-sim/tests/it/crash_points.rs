@@ -1,11 +1,11 @@
-//! Power cuts at some places of each script.
+//! Power cuts at a sample of each script's crash points.
 
 use skiff_sim::{
     Part,
     crash_points::{Case, CrashPoints, ScriptReport, replay, scripts},
 };
 
-/// Fewer than the smoke run tries: nothing is optimized here.
+/// A smaller sample than `CrashPoints::SMOKE`, because test builds are slow.
 const FEW: CrashPoints = CrashPoints { every: 80, choices_max: 3, downs_max: 1 };
 
 fn run_one(script: &str, threads: usize) -> ScriptReport {
@@ -20,9 +20,9 @@ fn a_power_cut_loses_nothing_in_any_script() {
     for report in &reports {
         assert_eq!(report.failures, [], "{}", report.script);
         assert!(report.positions > 0 && report.operations > 0, "{report:?}");
-        let places = report.positions + report.operations;
-        let some = places.div_ceil(FEW.every as u64);
-        assert_eq!((report.tried, report.stopped), (some, false), "{report:?}");
+        let points = report.positions + report.operations;
+        let sampled = points.div_ceil(FEW.every as u64);
+        assert_eq!((report.tried, report.stopped), (sampled, false), "{report:?}");
         assert!(report.choices >= report.cases && report.cases >= report.tried, "{report:?}");
     }
 }
@@ -61,16 +61,16 @@ fn crash_point_run_stops_when_cancelled() {
 
 #[test]
 fn replaying_a_crash_case_emits_its_trace() {
-    for words in ["replicate/n1/op30/k/10ms", "form/n0/job9/-/600ms", "roll/n0/op100/d/0ms"] {
-        let mut story = Vec::new();
-        let tell = &mut |line: &str| story.push(line.to_owned());
-        assert_eq!(replay(&words.parse().unwrap(), tell), Ok(None), "{words}");
+    for name in ["replicate/n1/op30/k/10ms", "form/n0/job9/-/600ms", "roll/n0/op100/d/0ms"] {
+        let mut trace = Vec::new();
+        let tracer = &mut |line: &str| trace.push(line.to_owned());
+        assert_eq!(replay(&name.parse().unwrap(), tracer), Ok(None), "{name}");
         let is_cut = |line: &String| line.contains("loses power") || line.contains("power fails");
-        assert_eq!(story.iter().filter(|line| is_cut(line)).count(), 1, "{words}: {story:#?}");
+        assert_eq!(trace.iter().filter(|line| is_cut(line)).count(), 1, "{name}: {trace:#?}");
     }
-    let nowhere: Case = "form/n0/op99999/k/10ms".parse().unwrap();
-    let failure = replay(&nowhere, &mut |_| {}).unwrap().unwrap();
+    let unreached: Case = "form/n0/op99999/k/10ms".parse().unwrap();
+    let failure = replay(&unreached, &mut |_| {}).unwrap().unwrap();
     assert_eq!(failure.text, "the crash point was not reached");
-    let nothing: Case = "nothing/n0/op1/k/10ms".parse().unwrap();
-    assert!(replay(&nothing, &mut |_| {}).is_err());
+    let unknown_script: Case = "nothing/n0/op1/k/10ms".parse().unwrap();
+    assert!(replay(&unknown_script, &mut |_| {}).is_err());
 }

@@ -1,5 +1,4 @@
-//! The search of every order of events: it comes to its end, it finds what is wrong, and what it finds
-//! can be gone again.
+//! The model checker terminates, detects violations, and reports paths that can be replayed.
 
 use std::collections::BTreeSet;
 
@@ -14,16 +13,16 @@ fn small() -> Bounds {
     Bounds { max_term: 2, max_timeouts: 2, ..Bounds::calm() }
 }
 
-/// A cluster that must break: a voter that crashes forgets that it has voted.
-fn forgetful() -> Bounds {
+/// Bounds that must produce a violation: a crash erases the node's disk, including its vote.
+fn erasing_disks() -> Bounds {
     Bounds { max_crashes: 1, disks_forget: true, ..small() }
 }
 
 #[test]
-fn a_small_cluster_is_searched_to_the_end() {
+fn small_search_is_exhaustive() {
     let report = search(&small(), 1);
     assert_eq!((report.end, &report.violation), (End::Exhausted, &None));
-    // Two rounds of elections alone take some steps, and more than one order of them.
+    // Even two elections take many steps and have many interleavings.
     assert!(report.by_depth.len() > 10 && report.distinct > 1_000, "{report:?}");
     assert_eq!(report.by_depth.iter().sum::<u64>(), report.distinct);
     assert!(report.transitions >= report.distinct - 1);
@@ -35,7 +34,7 @@ fn search_without_timeouts_finds_only_the_initial_state() {
     assert_eq!((report.end, report.by_depth), (End::Exhausted, vec![1]));
 }
 
-/// Each thing that may happen makes a difference.
+/// Raising any one budget makes more states reachable.
 #[test]
 fn wider_bounds_hold_more_states() {
     let Report { distinct, .. } = search(&small(), 1);
@@ -59,32 +58,32 @@ fn wider_bounds_hold_more_states() {
 }
 
 #[test]
-fn the_number_of_threads_changes_nothing() {
-    for bounds in [small(), forgetful(), Bounds { max_states: 1_000, ..small() }] {
+fn search_report_is_independent_of_thread_count() {
+    for bounds in [small(), erasing_disks(), Bounds { max_states: 1_000, ..small() }] {
         assert_eq!(search(&bounds, 1), search(&bounds, 3), "{bounds:?}");
     }
 }
 
 #[test]
 fn search_ends_on_cancellation_or_at_the_state_limit() {
-    let told = explore(&small(), 1, &mut |_| false);
-    assert_eq!(told.end, End::Told);
-    let enough = search(&Bounds { max_states: 10, ..small() }, 1);
-    assert_eq!(enough.end, End::TooMany);
-    assert!((10..1_000).contains(&enough.distinct), "{enough:?}");
+    let cancelled = explore(&small(), 1, &mut |_| false);
+    assert_eq!(cancelled.end, End::Told);
+    let limited = search(&Bounds { max_states: 10, ..small() }, 1);
+    assert_eq!(limited.end, End::TooMany);
+    assert!((10..1_000).contains(&limited.distinct), "{limited:?}");
 }
 
 #[test]
 fn violation_is_reported_with_a_shortest_replayable_path() {
-    let report = search(&forgetful(), 1);
+    let report = search(&erasing_disks(), 1);
     assert_eq!(report.end, End::Violation);
     let Violation { rule, path, trace } = report.violation.unwrap();
-    // Everything closer to the beginning was searched before.
+    // All shallower states were explored first, so the path is a shortest one.
     assert_eq!((path.len(), trace.len()), (report.by_depth.len(), path.len()));
     assert!(trace.iter().any(|line| line.contains("crashes")), "{trace:#?}");
-    assert_eq!(replay(&forgetful(), &path), (trace, Some(rule.clone())));
-    // The same steps without the last break nothing yet.
-    assert_eq!(replay(&forgetful(), &path[..path.len() - 1]).1, None);
+    assert_eq!(replay(&erasing_disks(), &path), (trace, Some(rule.clone())));
+    // Only the last step violates the invariant.
+    assert_eq!(replay(&erasing_disks(), &path[..path.len() - 1]).1, None);
     assert!(!rule.starts_with("internal search error"), "{rule}");
 }
 

@@ -1,15 +1,15 @@
-//! Nodes that ask for nothing, and become members because somebody names their address.
+//! Nodes without join addresses, which become members only when an operator invites them.
 
 use skiff_sim::{
     Limits, Mode, Plan,
     plan::{Fault, MS, SECOND, Who},
 };
 
-use crate::common::{met, quiet};
+use crate::common::{fault_free, run_seeds};
 
-/// A node is removed and begins anew; then it is invited as a voter, as a learner, or not at all.
-fn one_waits(seed: u64, voter: Option<bool>) -> Plan {
-    let (mut plan, asked, who) = (quiet(seed, 3), Who::Node(0), Who::Node(1));
+/// A node is removed and reset, then invited as a voter, as a learner, or not at all.
+fn remove_then_invite(seed: u64, voter: Option<bool>) -> Plan {
+    let (mut plan, asked, who) = (fault_free(seed, 3), Who::Node(0), Who::Node(1));
     plan.knobs.invited = true;
     plan.faults.push((2 * SECOND, Fault::Remove { asked, who, stays: SECOND }));
     plan.faults.extend(voter.map(|voter| (5 * SECOND, Fault::Invite { asked, who, voter })));
@@ -19,19 +19,20 @@ fn one_waits(seed: u64, voter: Option<bool>) -> Plan {
 #[test]
 fn waiting_node_joins_only_when_invited_and_in_the_invited_role() {
     for voter in [None, Some(false), Some(true)] {
-        let (runs, met) = met(32, |seed| one_waits(seed, voter));
-        assert_eq!(met.rejoins, runs, "{met:?}");
-        assert_eq!(met.admissions > 0, voter.is_some(), "{voter:?}: {met:?}");
-        assert_eq!(met.promotions > 0, voter == Some(true), "{voter:?}: {met:?}");
+        let (runs, reached) = run_seeds(32, |seed| remove_then_invite(seed, voter));
+        assert_eq!(reached.rejoins, runs, "{reached:?}");
+        assert_eq!(reached.admissions > 0, voter.is_some(), "{voter:?}: {reached:?}");
+        assert_eq!(reached.promotions > 0, voter == Some(true), "{voter:?}: {reached:?}");
     }
 }
 
-/// The faults of a seed; among them nodes are removed, and invited again and again, whatever they are by then.
-fn amid_faults(seed: u64) -> Plan {
+/// Adds removals to a random plan, each followed by invitations regardless of the node's state.
+fn with_random_faults(seed: u64) -> Plan {
     let limits = Limits { mode: Mode::Crash, nodes: Some(5), nanos: 10 * SECOND };
     let (mut plan, mut random) = (Plan::of_seed(seed, limits), fastrand::Rng::with_seed(seed));
     plan.knobs.invited = true;
-    // After these a node may have to name peers: to get its place back, or since all that it knows have moved too.
+    // These faults can make a node need join addresses: to rejoin, or because all of its known
+    // peers have moved too.
     plan.faults.retain(|(_, fault)| {
         !matches!(fault, Fault::Damage { .. } | Fault::Slip { .. } | Fault::Move { .. })
     });
@@ -49,8 +50,8 @@ fn amid_faults(seed: u64) -> Plan {
 }
 
 #[test]
-fn invitations_amid_all_other_faults_break_no_rule() {
+fn invitations_are_safe_under_random_faults() {
     let seeds = std::env::var("SKIFF_SEEDS").map_or(320, |seeds| seeds.parse().unwrap());
-    let (_, met) = met(seeds, amid_faults);
-    assert!(met.admissions > 0 && met.promotions > 0, "{met:?}");
+    let (_, reached) = run_seeds(seeds, with_random_faults);
+    assert!(reached.admissions > 0 && reached.promotions > 0, "{reached:?}");
 }

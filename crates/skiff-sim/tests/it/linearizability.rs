@@ -1,13 +1,13 @@
-//! The judge of histories is judged: by histories whose verdict was worked out by hand, and by two
-//! slow ways to decide that know none of its tricks.
+//! Tests the linearizability checker against histories with known verdicts, and against two
+//! brute-force checkers that do no pruning.
 
-mod bad;
-mod good;
-mod hard;
-mod make;
+mod brute_force;
+mod differential;
+mod generate;
+mod hints;
+mod invalid;
 mod models;
-mod promises;
-mod said;
-mod slow;
-mod told;
-mod versus;
+mod operations;
+mod reports;
+mod scale;
+mod valid;

@@ -5,17 +5,17 @@
 #[path = "../common/mod.rs"]
 mod common;
 
-mod alarm;
+mod campaign;
 mod corpus;
 mod coverage;
 mod crash_points;
+mod divergence;
 mod explore;
-mod full;
+mod full_disk;
 mod invitations;
 mod linearizability;
 mod mutants;
 mod pitfalls;
 mod placement;
 mod scenarios;
-mod slips;
 mod users;

@@ -15,15 +15,15 @@ fn crates() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// The text of all Rust files under a folder of one of the crates.
-fn sources(folder: &str) -> Vec<(PathBuf, String)> {
-    let mut folders = vec![crates().join(folder)];
+/// The path and text of each Rust file below a directory of `crates/`.
+fn sources(directory: &str) -> Vec<(PathBuf, String)> {
+    let mut directories = vec![crates().join(directory)];
     let mut sources = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for file in fs::read_dir(folder).unwrap() {
+    while let Some(directory) = directories.pop() {
+        for file in fs::read_dir(directory).unwrap() {
             let path = file.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|end| end == "rs") {
                 sources.push((path.clone(), fs::read_to_string(path).unwrap()));
             }
@@ -54,12 +54,12 @@ fn at_least_forty_mutants_exist_and_ten_are_in_the_wal() {
 fn mutant_names_match_their_enum_variants() {
     let mut names = BTreeSet::new();
     for row in TABLE {
-        let words = format!("{:?}", row.mutant);
+        let variant = format!("{:?}", row.mutant);
         let plain: String = row.name.split('-').collect();
-        assert_eq!(plain, words.to_lowercase(), "{}", row.name);
-        assert!(names.insert(row.name), "{} is there twice", row.name);
+        assert_eq!(plain, variant.to_lowercase(), "{}", row.name);
+        assert!(names.insert(row.name), "{} is listed twice", row.name);
         assert_eq!(named(row.name).map(|found| found.mutant), Some(row.mutant));
-        assert!(row.breaks.ends_with('.'), "{} wants a sentence", row.name);
+        assert!(row.breaks.ends_with('.'), "{} needs a full sentence", row.name);
     }
     assert!(named("no-such-bug").is_none());
 }
@@ -72,7 +72,7 @@ fn each_original_occurs_once_in_its_file() {
 }
 
 #[test]
-fn each_bug_is_planted_in_one_line() {
+fn each_mutant_has_exactly_one_switch() {
     let records = records(root()).unwrap();
     let mut table: BTreeSet<String> = TABLE.iter().map(|row| format!("{:?}", row.mutant)).collect();
     let added = records.iter().filter(|record| record.file.ends_with(TABLE_FILE));
@@ -94,13 +94,14 @@ fn each_bug_is_planted_in_one_line() {
 
 #[test]
 fn mutants_refer_to_existing_checkers_and_pitfalls() {
-    let judges = sources("skiff-sim/src");
+    let files = sources("skiff-sim/src");
     let pitfalls = fs::read_to_string(crates().parent().unwrap().join("docs/pitfalls.md")).unwrap();
     for row in TABLE {
-        let judge = format!("\"{}\"", row.judge);
-        let known =
-            |(path, text): &(PathBuf, String)| !path.ends_with(TABLE_FILE) && text.contains(&judge);
-        assert!(judges.iter().any(known), "no judge is called {}", row.judge);
+        let checker = format!("\"{}\"", row.judge);
+        let known = |(path, text): &(PathBuf, String)| {
+            !path.ends_with(TABLE_FILE) && text.contains(&checker)
+        };
+        assert!(files.iter().any(known), "no checker is called {}", row.judge);
         let entry = format!("| {} |", row.pitfall);
         assert!(row.pitfall.is_empty() || pitfalls.contains(&entry), "{}", row.pitfall);
         assert_eq!(row.ground == Ground::Log, row.judge == "log", "{}", row.name);

@@ -6,7 +6,7 @@ use skiff_sim::{
     run_with_trace,
 };
 
-use crate::common::quiet;
+use crate::common::fault_free;
 
 /// Runs clusters whose disks all become slow before the first transfer is due. Returns the number
 /// of transfers that start during the fault phase, and the number of runs that place their leader
@@ -14,7 +14,7 @@ use crate::common::quiet;
 fn transfers(each: u64) -> (usize, usize) {
     let (mut during, mut after) = (0, 0);
     for seed in 0..3 {
-        let mut plan = quiet(seed, 3);
+        let mut plan = fault_free(seed, 3);
         plan.knobs = plan.knobs.with(Feature::Priorities);
         plan.faults = vec![(500 * MS, Fault::SlowDisks { each, nanos: 10 * SECOND })];
         let (mut is_slow, mut is_requested, mut is_placed_late) = (true, false, false);

@@ -1,5 +1,4 @@
-//! What a user's state machine is told: a sound one passes, and each kind of unsound one is found, by
-//! name.
+//! `Check` passes correct state machines, and reports the right finding for each kind of bug.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -40,54 +39,54 @@ fn correct_state_machine_passes() {
     assert!(passed.reached.power_cuts > 0 && passed.reached.leaders_replaced > 0);
 }
 
-/// Reads its commands' time and random number, as it should.
+/// Takes its time and randomness from `At`, which is deterministic.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Drawn {
-    drawn: BTreeMap<u64, u64>,
+struct UsesLogTime {
+    values: BTreeMap<u64, u64>,
 }
 
-impl StateMachine for Drawn {
+impl StateMachine for UsesLogTime {
     type Command = u64;
     type Response = u64;
 
     fn apply(&mut self, key: u64, at: At) -> u64 {
         let value = at.random ^ at.time.0;
-        *self.drawn.entry(key).or_insert(value)
+        *self.values.entry(key).or_insert(value)
     }
 }
 
 #[test]
 fn state_machine_using_log_time_and_randomness_passes() {
-    assert!(Check::new(Drawn::default, number).seeds(20).run().is_ok());
+    assert!(Check::new(UsesLogTime::default, number).seeds(20).run().is_ok());
 }
 
-/// Ticks every 5 ms after its first command. `FLAW` selects a bug in its timer.
+/// Ticks every 5 ms after its first command. `BUG` selects a bug in its timer.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Ticker<const FLAW: u8> {
+struct Ticker<const BUG: u8> {
     last: Option<u64>,
     #[serde(skip)]
     delay: u64,
 }
 
-const SOUND: u8 = 0;
+const CORRECT: u8 = 0;
 const READS_A_SKIPPED_FIELD: u8 = 1;
 const READS_ITS_ADDRESS: u8 = 2;
 const NEVER_MOVES: u8 = 3;
 
-impl<const FLAW: u8> StateMachine for Ticker<FLAW> {
+impl<const BUG: u8> StateMachine for Ticker<BUG> {
     /// Zero is the tick, which clients also send.
     type Command = u64;
     type Response = ();
 
     fn apply(&mut self, command: u64, at: At) {
-        if self.last.is_none() || (command == 0 && FLAW != NEVER_MOVES) {
+        if self.last.is_none() || (command == 0 && BUG != NEVER_MOVES) {
             self.last = Some(at.time.0);
         }
         self.delay += 1;
     }
 
     fn timer(&self) -> Option<(LogTime, u64)> {
-        let extra = match FLAW {
+        let extra = match BUG {
             READS_A_SKIPPED_FIELD => self.delay,
             READS_ITS_ADDRESS => std::ptr::from_ref(self).addr() as u64,
             _ => 0,
@@ -99,7 +98,7 @@ impl<const FLAW: u8> StateMachine for Ticker<FLAW> {
 #[test]
 fn a_periodic_timer_runs_and_passes() {
     let seeds = std::env::var("SKIFF_SEEDS").map_or(6, |it| it.parse().unwrap());
-    let passed = Check::new(Ticker::<SOUND>::default, number).seeds(seeds).run().unwrap();
+    let passed = Check::new(Ticker::<CORRECT>::default, number).seeds(seeds).run().unwrap();
     let reached = passed.reached;
     assert!(reached.commits > reached.commands_answered + 300 * seeds, "{reached:?}");
 }
@@ -122,13 +121,13 @@ fn a_timer_that_its_command_never_moves_is_found() {
     assert!(found.to_string().contains("still set after firing"), "{found}");
 }
 
-/// Keeps a hash map, and never looks at its order.
+/// Uses a hash map, but never iterates it.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Counted {
+struct HashCounts {
     counts: HashMap<u64, u64>,
 }
 
-impl StateMachine for Counted {
+impl StateMachine for HashCounts {
     type Command = u64;
     type Response = u64;
 
@@ -141,15 +140,15 @@ impl StateMachine for Counted {
 
 #[test]
 fn hash_map_with_unobserved_iteration_order_passes() {
-    assert!(Check::new(Counted::default, number).seeds(20).run().is_ok());
+    assert!(Check::new(HashCounts::default, number).seeds(20).run().is_ok());
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Listed {
+struct HashOrder {
     seen: HashSet<u64>,
 }
 
-impl StateMachine for Listed {
+impl StateMachine for HashOrder {
     type Command = u64;
     type Response = Vec<u64>;
 
@@ -161,43 +160,43 @@ impl StateMachine for Listed {
 
 #[test]
 fn state_machine_that_iterates_a_hash_map_is_detected() {
-    let found = Check::new(Listed::default, number).run().unwrap_err();
+    let found = Check::new(HashOrder::default, number).run().unwrap_err();
     assert!(matches!(found, Finding::NotDeterministic { cause: Cause::Order, .. }), "{found}");
     assert!(found.to_string().contains("replace any hash map that it iterates"), "{found}");
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Timed {
+struct WallClock {
     nanos: u128,
 }
 
-impl StateMachine for Timed {
+impl StateMachine for WallClock {
     type Command = u64;
     type Response = ();
 
     fn apply(&mut self, _: u64, _: At) {
         use std::time::{SystemTime, UNIX_EPOCH};
-        let begun = Instant::now();
-        // Two machines in one process must not read the same tick of the clock.
-        while begun.elapsed().is_zero() {}
+        let start = Instant::now();
+        // Two instances must not read the same clock tick.
+        while start.elapsed().is_zero() {}
         self.nanos += SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos();
     }
 }
 
 #[test]
 fn state_machine_that_reads_the_clock_is_detected() {
-    let found = Check::new(Timed::default, number).run().unwrap_err();
+    let found = Check::new(WallClock::default, number).run().unwrap_err();
     assert!(matches!(found, Finding::StatesDiffer { .. }), "{found}");
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Forgetful {
+struct SkippedField {
     sum: u64,
     #[serde(skip)]
     largest: u64,
 }
 
-impl StateMachine for Forgetful {
+impl StateMachine for SkippedField {
     type Command = u64;
     type Response = u64;
 
@@ -210,7 +209,7 @@ impl StateMachine for Forgetful {
 
 #[test]
 fn a_snapshot_that_forgets_a_field_is_found() {
-    let found = Check::new(Forgetful::default, number).run().unwrap_err();
+    let found = Check::new(SkippedField::default, number).run().unwrap_err();
     assert!(matches!(found, Finding::SnapshotForgets { .. }), "{found}");
 }
 
@@ -269,40 +268,40 @@ fn an_undecodable_command_is_found_with_its_cause() {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Brittle {
+struct Panicking {
     count: u64,
 }
 
-impl StateMachine for Brittle {
+impl StateMachine for Panicking {
     type Command = u64;
     type Response = u64;
 
     fn apply(&mut self, by: u64, _: At) -> u64 {
         self.count += 1;
-        assert!(by != 49, "forty-nine is more than I can bear");
+        assert!(by != 49, "cannot apply 49");
         self.count
     }
 }
 
 #[test]
 fn state_machine_panic_is_reported_with_its_message() {
-    let found = Check::new(Brittle::default, number).run().unwrap_err();
+    let found = Check::new(Panicking::default, number).run().unwrap_err();
     assert!(matches!(found, Finding::Fails { .. }), "{found}");
-    assert!(found.to_string().contains("more than I can bear"), "{found}");
+    assert!(found.to_string().contains("cannot apply 49"), "{found}");
 }
 
-/// Sound until it was told more than a lone test tells it: only a cluster shows it.
+/// Deterministic until it has seen three terms, which happens only in a cluster.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Late {
+struct FailsInThirdTerm {
     terms: HashSet<u64>,
 }
 
-impl StateMachine for Late {
+impl StateMachine for FailsInThirdTerm {
     type Command = u64;
     type Response = Vec<u64>;
 
     fn apply(&mut self, _: u64, at: At) -> Vec<u64> {
-        // Its own terms are all there is in the beginning.
+        // The standalone check applies every command in term 1.
         self.terms.insert(at.term.0);
         if self.terms.len() > 2 { self.terms.iter().copied().collect() } else { Vec::new() }
     }
@@ -310,7 +309,7 @@ impl StateMachine for Late {
 
 #[test]
 fn cluster_only_failure_is_reported_with_its_seed() {
-    let check = Check::new(Late::default, number);
+    let check = Check::new(FailsInThirdTerm::default, number);
     let found = check.run().unwrap_err();
     let Finding::InCluster { seed, failure } = found else { panic!("{found}") };
     assert_eq!(failure.judge, "state_machine_safety", "{failure}");
@@ -330,7 +329,7 @@ fn check_example_reports_its_expected_findings() {
 
 #[test]
 #[ignore = "long simulation: .ci/run runs it"]
-#[allow(clippy::cast_possible_wrap, reason = "it stands so in the README")]
+#[allow(clippy::cast_possible_wrap, reason = "quotes the README")]
 fn the_line_in_the_readme_runs() -> Result<(), Finding> {
     let readme = include_str!("../../../../README.md");
     let line = "\nskiff_sim::Check::new(Counter::default, |dice| dice.below(100) as i64).run()?;\n";

@@ -1,18 +1,18 @@
-//! Models to judge with.
+//! Additional models for the differential tests.
 
 use std::collections::VecDeque;
 
 use skiff_sim::linearizability::{Act, Leads, Leaves, Model, Needs, Register, Told};
 
-/// The register, which promises only some of what it could.
+/// The register model, with each pruning hint enabled or disabled.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Blunt {
+pub(crate) struct PartialHints {
     pub(crate) needs: bool,
     pub(crate) leaves: bool,
     pub(crate) leads: bool,
 }
 
-impl Model for Blunt {
+impl Model for PartialHints {
     type Key = u64;
     type State = Option<u64>;
     type Op = (u64, Act);
@@ -30,17 +30,17 @@ impl Model for Blunt {
         &self,
         state: &Option<u64>,
         op: &(u64, Act),
-        told: Option<&Told>,
+        response: Option<&Told>,
     ) -> Option<Option<u64>> {
-        Register.step(state, op, told)
+        Register.step(state, op, response)
     }
 
-    fn needs(&self, op: &(u64, Act), told: Option<&Told>) -> Needs<Option<u64>> {
-        if self.needs { Register.needs(op, told) } else { Needs::Something }
+    fn needs(&self, op: &(u64, Act), response: Option<&Told>) -> Needs<Option<u64>> {
+        if self.needs { Register.needs(op, response) } else { Needs::Something }
     }
 
-    fn leaves(&self, op: &(u64, Act), told: Option<&Told>) -> Leaves<Option<u64>> {
-        if self.leaves { Register.leaves(op, told) } else { Leaves::Something }
+    fn leaves(&self, op: &(u64, Act), response: Option<&Told>) -> Leaves<Option<u64>> {
+        if self.leaves { Register.leaves(op, response) } else { Leaves::Something }
     }
 
     fn leads<'a>(&'a self, through: &[&'a (u64, Act)]) -> Leads<'a, Option<u64>> {
@@ -48,50 +48,55 @@ impl Model for Blunt {
     }
 }
 
-/// A queue that holds few items: what it answers depends on much more than what came last.
+/// A bounded queue. Unlike a register's, its responses depend on many earlier operations.
 #[derive(Debug)]
 pub(crate) struct Queue;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ask {
+pub(crate) enum QueueOp {
     Push(u8),
-    /// Takes the first. Cannot be done to an empty queue, and waits until it is not.
+    /// Removes the first item. Blocks while the queue is empty.
     Take,
     Length,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Got {
+pub(crate) enum QueueResponse {
     Pushed(bool),
     Item(u8),
     Length(usize),
 }
 
-const ROOM: usize = 3;
+const CAPACITY: usize = 3;
 
 impl Model for Queue {
     type Key = ();
     type State = VecDeque<u8>;
-    type Op = Ask;
-    type Ret = Got;
+    type Op = QueueOp;
+    type Ret = QueueResponse;
 
-    fn key(&self, _: &Ask) {}
+    fn key(&self, _: &QueueOp) {}
 
     fn init(&self, (): &()) -> VecDeque<u8> {
         VecDeque::new()
     }
 
-    fn step(&self, state: &VecDeque<u8>, ask: &Ask, got: Option<&Got>) -> Option<VecDeque<u8>> {
+    fn step(
+        &self,
+        state: &VecDeque<u8>,
+        op: &QueueOp,
+        response: Option<&QueueResponse>,
+    ) -> Option<VecDeque<u8>> {
         let mut after = state.clone();
-        let answer = match ask {
-            Ask::Push(_) if state.len() == ROOM => Got::Pushed(false),
-            Ask::Push(item) => {
+        let expected = match op {
+            QueueOp::Push(_) if state.len() == CAPACITY => QueueResponse::Pushed(false),
+            QueueOp::Push(item) => {
                 after.push_back(*item);
-                Got::Pushed(true)
+                QueueResponse::Pushed(true)
             }
-            Ask::Take => Got::Item(after.pop_front()?),
-            Ask::Length => Got::Length(state.len()),
+            QueueOp::Take => QueueResponse::Item(after.pop_front()?),
+            QueueOp::Length => QueueResponse::Length(state.len()),
         };
-        got.is_none_or(|got| *got == answer).then_some(after)
+        response.is_none_or(|response| *response == expected).then_some(after)
     }
 }

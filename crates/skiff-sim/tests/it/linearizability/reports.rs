@@ -1,10 +1,10 @@
-//! What is said about a violation.
+//! The content and text of violation reports.
 
 use skiff_sim::linearizability::{Register, Verdict, check};
 
-use super::said::{Seen, lost_write, read, write};
+use super::operations::{Operation, read, unknown_write, write};
 
-fn story(history: &[Seen]) -> String {
+fn report(history: &[Operation]) -> String {
     let verdict = check(&Register, history);
     assert!(verdict.is_violation(), "{verdict}");
     verdict.to_string()
@@ -15,13 +15,13 @@ fn violation_report_lists_response_valid_prefix_and_other_operations() {
     let history = [
         write(1, 0, 10),
         write(2, 20, 30),
-        lost_write(9, 25),
+        unknown_write(9, 25),
         read(1, 40, 50),
         write(3, 45, 90),
         read(1, 100, 110),
     ];
     assert_eq!(
-        story(&history),
+        report(&history),
         "\
 key 1: no valid order explains this response:
   #3 (1, Read) -> Value(Some(1)) (40..50)
@@ -38,7 +38,7 @@ Other operations invoked by then:
 
 #[test]
 fn violation_refers_to_operations_by_history_index() {
-    let history = [read(1, 100, 110), write(2, 20, 30), lost_write(9, 25), write(1, 0, 10)];
+    let history = [read(1, 100, 110), write(2, 20, 30), unknown_write(9, 25), write(1, 0, 10)];
     let verdict = check(&Register, &history);
     let Verdict::Violation(violation) = verdict else { panic!("{verdict}") };
     assert_eq!((violation.key, violation.culprit), (1, 0));
@@ -49,11 +49,11 @@ fn violation_refers_to_operations_by_history_index() {
 fn long_violation_reports_are_truncated() {
     let mut history: Vec<_> =
         (0..40).map(|value| write(value, value * 10, value * 10 + 5)).collect();
-    history.extend((0..40).map(|value| lost_write(100 + value, 0)));
+    history.extend((0..40).map(|value| unknown_write(100 + value, 0)));
     history.push(read(3, 1_000, 1_010));
-    let story = story(&history);
-    assert!(story.contains("(28 more)"), "{story}");
-    assert_eq!(story.lines().count(), 31, "{story}");
+    let report = report(&history);
+    assert!(report.contains("(28 more)"), "{report}");
+    assert_eq!(report.lines().count(), 31, "{report}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What the model of registers promises, tried out on all operations and answers of few values.
+//! Checks the register model's pruning hints against `step`, exhaustively for small values.
 
 use skiff_sim::linearizability::{Act, Leaves, Model, Needs, Register, Told};
 
@@ -6,7 +6,7 @@ type Op = (u64, Act);
 
 const STATES: [Option<u64>; 6] = [None, Some(0), Some(1), Some(2), Some(3), Some(4)];
 
-/// Every operation with every answer that few values allow.
+/// Every pair of operation and response over a few small values.
 fn all() -> Vec<(Op, Option<Told>)> {
     let values = || (0..3).map(Some).chain([None]);
     let mut all = vec![(Act::Read, None)];
@@ -19,57 +19,60 @@ fn all() -> Vec<(Op, Option<Told>)> {
         }
     }
     for value in 0..3 {
-        all.extend([Some(Told::Written), None].map(|told| (Act::Write(value), told)));
+        all.extend([Some(Told::Written), None].map(|response| (Act::Write(value), response)));
         all.extend((0..4).map(|sum| (Act::Add(value), Some(Told::Sum(sum)))));
         all.push((Act::Add(value), None));
     }
-    all.into_iter().map(|(act, told)| ((0, act), told)).collect()
+    all.into_iter().map(|(act, response)| ((0, act), response)).collect()
 }
 
 #[test]
 fn register_preconditions_agree_with_step() {
-    let mut promises = 0;
-    for (op, told) in all() {
-        let step = |state| Register.step(&state, &op, told.as_ref());
-        match Register.needs(&op, told.as_ref()) {
+    let mut hints = 0;
+    for (op, response) in all() {
+        let step = |state| Register.step(&state, &op, response.as_ref());
+        match Register.needs(&op, response.as_ref()) {
             Needs::Nothing => {
-                promises += 1;
+                hints += 1;
                 let first = step(None);
-                assert!(first.is_some(), "{op:?} {told:?}");
-                assert!(STATES.iter().all(|state| step(*state) == first), "{op:?} {told:?}");
+                assert!(first.is_some(), "{op:?} {response:?}");
+                assert!(STATES.iter().all(|state| step(*state) == first), "{op:?} {response:?}");
             }
             Needs::Exactly(needed) => {
-                promises += 1;
+                hints += 1;
                 for state in STATES.into_iter().filter(|state| *state != needed) {
-                    let expected = told.is_none().then_some(state);
-                    assert_eq!(step(state), expected, "{op:?} {told:?} {state:?}");
+                    let expected = response.is_none().then_some(state);
+                    assert_eq!(step(state), expected, "{op:?} {response:?} {state:?}");
                 }
             }
             Needs::Something => {}
         }
     }
-    assert!(promises > 30, "{promises}");
+    assert!(hints > 30, "{hints}");
 }
 
 #[test]
 fn register_postconditions_agree_with_step() {
-    let mut promises = 0;
-    for (op, told) in all() {
-        let leaves = Register.leaves(&op, told.as_ref());
-        promises += u32::from(leaves != Leaves::Something);
+    let mut hints = 0;
+    for (op, response) in all() {
+        let leaves = Register.leaves(&op, response.as_ref());
+        hints += u32::from(leaves != Leaves::Something);
         for state in STATES {
-            let Some(after) = Register.step(&state, &op, told.as_ref()) else { continue };
+            let Some(after) = Register.step(&state, &op, response.as_ref()) else { continue };
             match leaves {
-                Leaves::AsItWas => assert_eq!(after, state, "{op:?} {told:?}"),
-                Leaves::Exactly(left) => {
-                    let is_idle = told.is_none() && after == state;
-                    assert!(is_idle || after == left, "{op:?} {told:?} {state:?} {after:?}");
+                Leaves::AsItWas => assert_eq!(after, state, "{op:?} {response:?}"),
+                Leaves::Exactly(produced) => {
+                    let is_idle = response.is_none() && after == state;
+                    assert!(
+                        is_idle || after == produced,
+                        "{op:?} {response:?} {state:?} {after:?}"
+                    );
                 }
                 Leaves::Something => {}
             }
         }
     }
-    assert!(promises > 30, "{promises}");
+    assert!(hints > 30, "{hints}");
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! Two ways to decide that are slow and plain.
+//! Two simple, slow linearizability checkers that serve as oracles.
 
 use skiff_sim::linearizability::{Model, Observed};
 
-/// Tries every choice of the operations of unknown outcome, in every order.
+/// Tries every permutation, with every subset of the operations whose outcome is unknown.
 pub(crate) fn by_all_orders<M: Model>(model: &M, history: &[Observed<M::Op, M::Ret>]) -> bool {
     let unknown: Vec<usize> =
         (0..history.len()).filter(|op| history[*op].returned.is_none()).collect();
@@ -12,18 +12,18 @@ pub(crate) fn by_all_orders<M: Model>(model: &M, history: &[Observed<M::Op, M::R
         };
         let mut order: Vec<usize> = (0..history.len()).filter(is_in).collect();
         loop {
-            if fits(model, history, &order) {
+            if is_valid_order(model, history, &order) {
                 return true;
             }
-            if !next_order(&mut order) {
+            if !next_permutation(&mut order) {
                 return false;
             }
         }
     })
 }
 
-/// The next order of different numbers, as in a dictionary.
-fn next_order(order: &mut [usize]) -> bool {
+/// Advances to the next permutation in lexicographic order. Returns `false` after the last.
+fn next_permutation(order: &mut [usize]) -> bool {
     let Some(pivot) = (1..order.len()).rev().find(|at| order[at - 1] < order[*at]) else {
         return false;
     };
@@ -33,21 +33,21 @@ fn next_order(order: &mut [usize]) -> bool {
     true
 }
 
-/// Whether operations on one key, in this order, respect time and give the answers that were given.
-pub(crate) fn fits<M: Model>(
+/// Whether `order` respects real time and yields the observed responses. Supports one key only.
+pub(crate) fn is_valid_order<M: Model>(
     model: &M,
     history: &[Observed<M::Op, M::Ret>],
     order: &[usize],
 ) -> bool {
     let Some(first) = history.first() else { return true };
     let mut state = model.init(&model.key(&first.op));
-    let mut begun = 0;
+    let mut latest_invocation = 0;
     for op in order.iter().map(|op| &history[*op]) {
-        // Something that stands before it was asked for after it was answered.
-        if op.returned.as_ref().is_some_and(|(at, _)| *at < begun) {
+        // This operation returned before one of its predecessors was invoked.
+        if op.returned.as_ref().is_some_and(|(at, _)| *at < latest_invocation) {
             return false;
         }
-        begun = begun.max(op.invoked);
+        latest_invocation = latest_invocation.max(op.invoked);
         let ret = op.returned.as_ref().map(|(_, ret)| ret);
         let Some(after) = model.step(&state, &op.op, ret) else { return false };
         state = after;
@@ -55,8 +55,8 @@ pub(crate) fn fits<M: Model>(
     true
 }
 
-/// Extends an order one by one by whatever fits, and remembers nothing: for somewhat longer histories.
-pub(crate) fn by_trying<M: Model>(model: &M, history: &[Observed<M::Op, M::Ret>]) -> bool {
+/// Backtracks without memoisation. Handles slightly longer histories than `by_all_orders`.
+pub(crate) fn by_backtracking<M: Model>(model: &M, history: &[Observed<M::Op, M::Ret>]) -> bool {
     let Some(first) = history.first() else { return true };
     let state = model.init(&model.key(&first.op));
     extend(model, history, &mut vec![false; history.len()], &state)
@@ -68,17 +68,18 @@ fn extend<M: Model>(
     placed: &mut [bool],
     state: &M::State,
 ) -> bool {
-    let left =
-        || history.iter().zip(&*placed).filter(|(_, placed)| !**placed).map(|(seen, _)| seen);
-    let ends = left().filter_map(|seen| seen.returned.as_ref().map(|(at, _)| *at));
+    let remaining = || {
+        history.iter().zip(&*placed).filter(|(_, placed)| !**placed).map(|(observed, _)| observed)
+    };
+    let ends = remaining().filter_map(|observed| observed.returned.as_ref().map(|(at, _)| *at));
     let Some(end) = ends.min() else { return true };
     (0..history.len()).any(|op| {
-        let seen = &history[op];
-        if placed[op] || seen.invoked > end {
+        let observed = &history[op];
+        if placed[op] || observed.invoked > end {
             return false;
         }
-        let ret = seen.returned.as_ref().map(|(_, ret)| ret);
-        let Some(after) = model.step(state, &seen.op, ret) else { return false };
+        let ret = observed.returned.as_ref().map(|(_, ret)| ret);
+        let Some(after) = model.step(state, &observed.op, ret) else { return false };
         placed[op] = true;
         let found = extend(model, history, placed, &after);
         placed[op] = false;

@@ -1,4 +1,5 @@
-//! The alarm works: runs that are to fail do, others do not, and both can be repeated and made small.
+//! Canary runs, whose disks ignore syncs, fail, and other runs pass. Runs are reproducible, and a
+//! failing plan can be shrunk.
 
 use std::fs;
 
@@ -12,7 +13,7 @@ fn campaign(canary: bool) -> Campaign {
 
 #[test]
 #[ignore = "long simulation: .ci/run runs it"]
-fn one_seed_in_a_hundred_fails_by_design() {
+fn only_the_canary_seeds_fail() {
     let totals = campaign(true).run(&Registers, 2, |_| true);
     let (unexpected, missed) = totals.unexpected();
     assert!(unexpected.is_empty(), "{unexpected:?}");
@@ -28,14 +29,14 @@ fn without_a_canary_nothing_fails() {
     assert_eq!((totals.seeds, totals.canaries), (200, 0));
 }
 
-fn lying_plan() -> Plan {
+fn canary_plan() -> Plan {
     let limits = Limits { mode: Mode::Crash, nodes: Some(5), nanos: 4 * SECOND };
     Plan { canary: true, ..Plan::of_seed(7, limits) }
 }
 
 #[test]
 fn shrunk_plan_is_small_and_still_fails() {
-    let plan = lying_plan();
+    let plan = canary_plan();
     let failure = run(&plan, &Registers).failure.unwrap();
     let shrunk = shrink(&plan, &Registers, |_| true).unwrap();
     assert_eq!(shrunk.failure.judge, failure.judge);
@@ -46,15 +47,15 @@ fn shrunk_plan_is_small_and_still_fails() {
 
 #[test]
 fn plan_round_trips_through_json() {
-    let plan = lying_plan();
-    let kept = serde_json::to_string(&plan).unwrap();
-    let again: Plan = serde_json::from_str(&kept).unwrap();
-    assert_eq!(again, plan);
-    assert_eq!(run(&again, &Registers).hash, run(&plan, &Registers).hash);
+    let plan = canary_plan();
+    let saved = serde_json::to_string(&plan).unwrap();
+    let parsed: Plan = serde_json::from_str(&saved).unwrap();
+    assert_eq!(parsed, plan);
+    assert_eq!(run(&parsed, &Registers).hash, run(&plan, &Registers).hash);
 }
 
-/// A seed gives the same in debug and release builds, and on every machine: if one of these changes
-/// and nothing in the simulation was changed on purpose, something is not deterministic.
+/// A seed has the same hash in every build profile and on every platform. An unintended change
+/// means changed behaviour or nondeterminism.
 #[test]
 fn seeds_produce_the_golden_run_hashes() {
     let hashes: Vec<String> = (0..6)
@@ -67,6 +68,6 @@ fn seeds_produce_the_golden_run_hashes() {
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(file, hashes.join("\n") + "\n").unwrap();
     }
-    let kept = fs::read_to_string(file).unwrap();
-    assert_eq!(hashes, kept.lines().collect::<Vec<_>>(), "UPDATE_GOLDENFILES=1 if it was meant");
+    let saved = fs::read_to_string(file).unwrap();
+    assert_eq!(hashes, saved.lines().collect::<Vec<_>>(), "if intended, set UPDATE_GOLDENFILES=1");
 }
