@@ -7,15 +7,16 @@
 //! the run continues under all checkers: no durable data may be lost, a second recovery must give
 //! the same result, and the cluster must make progress.
 
-mod case;
+pub(crate) mod case;
 mod choice;
 mod cluster;
 pub(crate) mod log;
 mod members;
 mod outcome;
-mod point;
+pub(crate) mod point;
 mod report;
 mod script;
+mod settings;
 mod snapshots;
 mod trial;
 mod workers;
@@ -25,20 +26,10 @@ pub use self::{
     choice::Choice,
     point::Spot,
     report::{FailedCase, Progress, ScriptReport},
+    settings::CrashPoints,
 };
 use self::{script::Script, workers::Workers};
 use crate::{failure::Failure, part::Part};
-
-/// Selects how many crash points and outcomes to try.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CrashPoints {
-    /// Tries one crash point in this many.
-    pub every: usize,
-    /// The maximum number of [`Choice`]s per crash point.
-    pub choices_max: usize,
-    /// How many of the two downtimes, short and long, to try.
-    pub downs_max: usize,
-}
 
 impl CrashPoints {
     /// Tries every case.

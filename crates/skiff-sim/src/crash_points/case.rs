@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 
 use thiserror::Error;
 
-use super::{Choice, Spot};
+use super::{choice::Choice, point::Spot};
 use crate::plan::MS;
 
 /// One power cut in one script.

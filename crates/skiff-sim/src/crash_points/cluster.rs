@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{PowerCut, outcome::Outcome};
+use super::{case::PowerCut, outcome::Outcome};
 use crate::{
     failure::Failure,
     plan::{

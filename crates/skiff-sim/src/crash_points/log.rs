@@ -21,7 +21,7 @@ use skiff_wal::{
 };
 
 use self::model::Model;
-use super::{PowerCut, Spot, outcome::Outcome};
+use super::{case::PowerCut, outcome::Outcome, point::Spot};
 use crate::{
     failure::Failure,
     run::panic_message,

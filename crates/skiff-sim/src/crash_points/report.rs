@@ -2,7 +2,7 @@
 
 use serde::{Serialize, Serializer};
 
-use super::{Case, trial::Trial};
+use super::case::Case;
 use crate::failure::Failure;
 
 /// The results of one script.
@@ -68,15 +68,6 @@ impl ScriptReport {
             failed: 0,
             failures: Vec::new(),
             stopped: false,
-        }
-    }
-
-    pub(super) fn add(&mut self, trial: Trial) {
-        self.tried += 1;
-        self.choices += trial.choices;
-        self.cases += trial.cases;
-        for failed in trial.failed {
-            self.fail(failed);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The list of scripts.
 
-use super::{PowerCut, cluster::ClusterScript, log::LogScript, outcome::Outcome};
+use super::{case::PowerCut, cluster::ClusterScript, log::LogScript, outcome::Outcome};
 use crate::{plan::MS, world::Tracer};
 
 /// A deterministic run that varies only in its power cut.

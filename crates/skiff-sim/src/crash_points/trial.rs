@@ -5,7 +5,13 @@ use std::collections::BTreeSet;
 use skiff_wal::disk::{Disk, sim::SimDisk};
 
 use super::{
-    Case, Choice, CrashPoints, FailedCase, PowerCut, Spot, outcome::Outcome, script::Script,
+    case::{Case, PowerCut},
+    choice::Choice,
+    outcome::Outcome,
+    point::Spot,
+    report::FailedCase,
+    script::Script,
+    settings::CrashPoints,
 };
 use crate::hash::Running;
 

@@ -8,7 +8,13 @@ use std::{
     thread,
 };
 
-use super::{CrashPoints, FailedCase, Progress, ScriptReport, Spot, script::Script, trial::Trial};
+use super::{
+    point::Spot,
+    report::{FailedCase, Progress, ScriptReport},
+    script::Script,
+    settings::CrashPoints,
+    trial::Trial,
+};
 use crate::{part::Part, world::Counted};
 
 pub(super) struct Workers<'s> {
@@ -111,6 +117,17 @@ impl<'s> Workers<'s> {
             self.reports[self.points[index].0].add(trial);
         }
         self.reports
+    }
+}
+
+impl ScriptReport {
+    fn add(&mut self, trial: Trial) {
+        self.tried += 1;
+        self.choices += trial.choices;
+        self.cases += trial.cases;
+        for failed in trial.failed {
+            self.fail(failed);
+        }
     }
 }
 

@@ -1,7 +1,10 @@
 //! One step of a node: delivers an event, then executes and checks every output. Writes are the
 //! exception: the search decides when they complete.
 
-use std::sync::Arc;
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use skiff_replica::{
@@ -15,16 +18,52 @@ use skiff_replica::{
 use super::{
     bounds::UNLIMITED,
     disk::Disk,
-    fingerprint::{id, node},
     member::{ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN, Invariant, Member, RNG_SEED, Setup},
     message::Envelope,
-    step::{Event, Node, WriteSpeed},
+    node::{Node, id, node},
+    step::{Event, WriteSpeed},
 };
 
 /// The number of outputs after one event at which a node is considered to loop forever.
 const OUTPUTS_MAX: usize = 1_000;
 
-pub(super) struct Driver<'a> {
+/// The result of an event.
+#[derive(Clone, Debug)]
+pub(super) enum Outcome {
+    /// The event cannot occur here, or has no effect.
+    Unchanged,
+    Violated(Invariant),
+    /// The node's new state and the messages that it sent.
+    Changed(Arc<Member>, Arc<[Arc<Envelope>]>),
+}
+
+impl Member {
+    /// Delivers an event to the node and processes all of its outputs.
+    pub(super) fn transition(
+        &self,
+        setup: &Setup,
+        me: Node,
+        event: &Event<'_>,
+        speed: WriteSpeed,
+    ) -> Outcome {
+        match catch_unwind(AssertUnwindSafe(|| Driver::transition(self, setup, me, event, speed))) {
+            Ok(Ok(Some((member, sent)))) => self.outcome(me, member, sent),
+            Ok(Ok(None)) => Outcome::Unchanged,
+            Ok(Err(violated)) => Outcome::Violated(violated),
+            Err(_) => Outcome::Violated("a node does not panic".into()),
+        }
+    }
+
+    fn outcome(&self, me: Node, mut to: Self, sent: Vec<Arc<Envelope>>) -> Outcome {
+        to.fingerprints = to.fingerprint(me);
+        if to.fingerprints == self.fingerprints && sent.is_empty() {
+            return Outcome::Unchanged;
+        }
+        Outcome::Changed(Arc::new(to), sent.into())
+    }
+}
+
+struct Driver<'a> {
     setup: &'a Setup,
     me: Node,
     raft: Raft,
@@ -45,7 +84,7 @@ fn ensure(holds: bool, invariant: &str) -> Result<(), Invariant> {
 type Transition = Option<(Member, Vec<Arc<Envelope>>)>;
 
 impl<'a> Driver<'a> {
-    pub(super) fn transition(
+    fn transition(
         member: &Member,
         setup: &'a Setup,
         me: Node,

@@ -8,13 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use skiff_replica::core::NodeId;
 
-use super::step::Node;
-
-/// The number of nodes.
-pub(super) const NODES: usize = 3;
-
-/// All nodes.
-pub(super) const ALL: [Node; NODES] = [0, 1, 2];
+use super::node::{ALL, NODES, Node, id, node};
 
 /// Both directions.
 pub(super) const DIRECTIONS: [Direction; 2] = [Direction::Up, Direction::Down];
@@ -41,20 +35,6 @@ impl Direction {
             Self::Up => (first + position) % 3,
             Self::Down => (first + 3 - position) % 3,
         }
-    }
-}
-
-/// Returns the ID of a node.
-pub(super) fn id(node: Node) -> NodeId {
-    NodeId(u128::from(node) + 1)
-}
-
-/// Returns the node with this ID. Only three IDs exist.
-pub(super) fn node(id: NodeId) -> Node {
-    match id.0 {
-        1 => 0,
-        2 => 1,
-        _ => 2,
     }
 }
 

@@ -3,9 +3,9 @@
 use skiff_replica::{Index, Term, core::Raft};
 
 use super::{
-    fingerprint::{Direction, NODES, mix},
+    fingerprint::{Direction, mix},
     member::{Invariant, Member, Members},
-    step::{Node, name},
+    node::{NODES, Node, name},
 };
 
 /// The history of a path. It is part of the state, because it affects the results of the checks.

@@ -3,7 +3,6 @@
 
 use std::{
     hash::{Hash, Hasher},
-    panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
 
@@ -13,12 +12,10 @@ use skiff_replica::{
 };
 
 use super::{
-    Bounds,
+    bounds::Bounds,
     disk::Disk,
-    driver::Driver,
-    fingerprint::{ALL, DIRECTIONS, NODES, RelativeHasher, id},
-    message::Envelope,
-    step::{Event, Node, WriteSpeed},
+    fingerprint::{DIRECTIONS, RelativeHasher},
+    node::{ALL, NODES, Node, id},
 };
 
 /// The maximum and minimum election timeouts, in heartbeat intervals. The random timeout between
@@ -79,16 +76,6 @@ pub(super) struct Member {
     pub(super) fingerprints: [u64; DIRECTIONS.len()],
 }
 
-/// The result of an event.
-#[derive(Clone, Debug)]
-pub(super) enum Outcome {
-    /// The event cannot occur here, or has no effect.
-    Unchanged,
-    Violated(Invariant),
-    /// The node's new state and the messages that it sent.
-    Changed(Arc<Member>, Arc<[Arc<Envelope>]>),
-}
-
 impl Member {
     pub(super) fn new(setup: &Setup, me: Node) -> Result<Self, Invariant> {
         let disk = Disk::default();
@@ -100,31 +87,7 @@ impl Member {
         Ok(member)
     }
 
-    /// Delivers an event to the node and processes all of its outputs.
-    pub(super) fn transition(
-        &self,
-        setup: &Setup,
-        me: Node,
-        event: &Event<'_>,
-        speed: WriteSpeed,
-    ) -> Outcome {
-        match catch_unwind(AssertUnwindSafe(|| Driver::transition(self, setup, me, event, speed))) {
-            Ok(Ok(Some((member, sent)))) => self.outcome(me, member, sent),
-            Ok(Ok(None)) => Outcome::Unchanged,
-            Ok(Err(violated)) => Outcome::Violated(violated),
-            Err(_) => Outcome::Violated("a node does not panic".into()),
-        }
-    }
-
-    fn outcome(&self, me: Node, mut to: Self, sent: Vec<Arc<Envelope>>) -> Outcome {
-        to.fingerprints = to.fingerprint(me);
-        if to.fingerprints == self.fingerprints && sent.is_empty() {
-            return Outcome::Unchanged;
-        }
-        Outcome::Changed(Arc::new(to), sent.into())
-    }
-
-    fn fingerprint(&self, me: Node) -> [u64; DIRECTIONS.len()] {
+    pub(super) fn fingerprint(&self, me: Node) -> [u64; DIRECTIONS.len()] {
         DIRECTIONS.map(|direction| {
             let mut hasher = RelativeHasher::new(me, direction);
             self.raft.fingerprint(&hasher.members(), &mut hasher);

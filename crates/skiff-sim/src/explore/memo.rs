@@ -6,9 +6,11 @@ use std::{
 };
 
 use super::{
+    driver::Outcome,
     fingerprint::mix,
-    member::{Member, Outcome, Setup},
-    step::{Event, Node, WriteSpeed},
+    member::{Member, Setup},
+    node::Node,
+    step::{Event, WriteSpeed},
 };
 
 /// The size of a cache generation. When it fills, outcomes unused since the last one are evicted.

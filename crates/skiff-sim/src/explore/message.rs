@@ -9,7 +9,7 @@ use skiff_replica::{
 
 use super::{
     fingerprint,
-    step::{Node, name},
+    node::{Node, name},
 };
 
 /// A message. Only `from` and `to` identify nodes.

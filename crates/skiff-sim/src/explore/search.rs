@@ -3,9 +3,10 @@
 use std::collections::HashSet;
 
 use super::{
-    Bounds, End, Report, Violation,
+    bounds::Bounds,
     member::{Invariant, Setup},
     memo::{BuildIdentityHasher, Memo},
+    report::{End, Report, Violation},
     state::State,
     trace, workers,
 };

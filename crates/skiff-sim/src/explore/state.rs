@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use super::{
     bounds::{Bounds, UNLIMITED},
-    fingerprint::{ALL, DIRECTIONS, Direction, mix},
+    driver::Outcome,
+    fingerprint::{DIRECTIONS, Direction, mix},
     history::History,
-    member::{Invariant, Member, Members, Outcome, Setup},
+    member::{Invariant, Member, Members, Setup},
     memo::Memo,
     message::Envelope,
-    step::{Event, Node, Step, Trigger, WriteSpeed},
+    node::{ALL, Node},
+    step::{Event, Step, Trigger, WriteSpeed},
     usage::{EventKind, Usage},
 };
 

@@ -4,10 +4,11 @@ use std::fmt;
 
 use skiff_replica::Index;
 
-use super::{fingerprint::mix, message::Envelope};
-
-/// One of the three nodes.
-pub(super) type Node = u8;
+use super::{
+    fingerprint::mix,
+    message::Envelope,
+    node::{Node, name},
+};
 
 /// An input to a node.
 #[derive(Clone, Copy, Debug)]
@@ -78,11 +79,6 @@ pub(super) enum WriteSpeed {
 pub(super) struct Step {
     pub(super) trigger: Trigger,
     pub(super) speed: WriteSpeed,
-}
-
-/// The name of a node in a trace.
-pub(super) fn name(node: Node) -> String {
-    format!("n{}", u32::from(node) + 1)
 }
 
 impl fmt::Display for Event<'_> {

@@ -3,8 +3,9 @@
 use super::{
     member::{Invariant, Setup},
     memo::Memo,
+    node::name,
     state::State,
-    step::{Event, Step, Trigger, WriteSpeed, name},
+    step::{Event, Step, Trigger, WriteSpeed},
 };
 
 /// Returns a description of each step, and the invariant violated at the end, if any.
