@@ -26,7 +26,6 @@ mod step;
 mod tests;
 mod trace;
 mod usage;
-mod workers;
 
 pub use self::{
     bounds::{Bounds, Budget, UNLIMITED},

@@ -3,6 +3,40 @@
 use super::{case::PowerCut, cluster::ClusterScript, log::LogScript, outcome::Outcome};
 use crate::{plan::MS, world::Tracer};
 
+type Build = fn() -> Kind;
+
+const SCRIPTS: &[(&str, Build)] = &[
+    ("form", || cluster(ClusterScript::bootstrap())),
+    ("join", || cluster(ClusterScript::join())),
+    ("alone", || cluster(ClusterScript::single_node())),
+    ("elect", || cluster(ClusterScript::elect())),
+    ("rivals", || cluster(ClusterScript::competing_candidates())),
+    ("transfer", || cluster(ClusterScript::transfer())),
+    ("replicate", || cluster(ClusterScript::replicate())),
+    ("slow", || cluster(ClusterScript::slow_leader_disk())),
+    ("conflict", || cluster(ClusterScript::conflict())),
+    ("restart", || cluster(ClusterScript::restart())),
+    ("recover", || cluster(ClusterScript::recover())),
+    ("snapshot", || cluster(ClusterScript::snapshot())),
+    ("ask", || cluster(ClusterScript::requested_snapshots())),
+    ("backup", || cluster(ClusterScript::backup())),
+    ("install", || cluster(ClusterScript::install())),
+    ("resume", || cluster(ClusterScript::resume())),
+    ("mark", || cluster(ClusterScript::checkpoint())),
+    ("joint", || cluster(ClusterScript::joint())),
+    ("remove", || cluster(ClusterScript::remove())),
+    ("leave", || cluster(ClusterScript::remove_leader())),
+    ("rejoin", || cluster(ClusterScript::rejoin())),
+    ("invite", || cluster(ClusterScript::invite())),
+    ("replace", || cluster(ClusterScript::replace())),
+    ("wipe", || cluster(ClusterScript::wipe())),
+    ("nameless", || cluster(ClusterScript::lose_file(0))),
+    ("logless", || cluster(ClusterScript::lose_file(2))),
+    ("put-back", || cluster(ClusterScript::stale_directory())),
+    ("roll", || Kind::Log(LogScript::TINY)),
+    ("recycle", || Kind::Log(LogScript::SMALL)),
+];
+
 /// A deterministic run that varies only in its power cut.
 #[derive(Debug)]
 pub(crate) struct Script {
@@ -18,79 +52,22 @@ enum Kind {
 
 impl Script {
     /// The names of all scripts.
-    pub(crate) const NAMES: &[&str] = &[
-        "form",
-        "join",
-        "alone",
-        "elect",
-        "rivals",
-        "transfer",
-        "replicate",
-        "slow",
-        "conflict",
-        "restart",
-        "recover",
-        "snapshot",
-        "ask",
-        "backup",
-        "install",
-        "resume",
-        "mark",
-        "joint",
-        "remove",
-        "leave",
-        "rejoin",
-        "invite",
-        "replace",
-        "wipe",
-        "nameless",
-        "logless",
-        "put-back",
-        "roll",
-        "recycle",
-    ];
+    pub(crate) const NAMES: &[&str] = &{
+        let (mut names, mut index) = ([""; SCRIPTS.len()], 0);
+        while index < names.len() {
+            names[index] = SCRIPTS[index].0;
+            index += 1;
+        }
+        names
+    };
 
     pub(crate) fn all() -> Vec<Self> {
         Self::NAMES.iter().filter_map(|name| Self::named(name)).collect()
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        let cluster =
-            |cluster: ClusterScript| Kind::Cluster(Box::new(cluster.with_suitable_seed()));
-        let kind = match name {
-            "form" => cluster(ClusterScript::bootstrap()),
-            "join" => cluster(ClusterScript::join()),
-            "alone" => cluster(ClusterScript::single_node()),
-            "elect" => cluster(ClusterScript::elect()),
-            "rivals" => cluster(ClusterScript::competing_candidates()),
-            "transfer" => cluster(ClusterScript::transfer()),
-            "replicate" => cluster(ClusterScript::replicate()),
-            "slow" => cluster(ClusterScript::slow_leader_disk()),
-            "conflict" => cluster(ClusterScript::conflict()),
-            "restart" => cluster(ClusterScript::restart()),
-            "recover" => cluster(ClusterScript::recover()),
-            "snapshot" => cluster(ClusterScript::snapshot()),
-            "ask" => cluster(ClusterScript::requested_snapshots()),
-            "backup" => cluster(ClusterScript::backup()),
-            "install" => cluster(ClusterScript::install()),
-            "resume" => cluster(ClusterScript::resume()),
-            "mark" => cluster(ClusterScript::checkpoint()),
-            "joint" => cluster(ClusterScript::joint()),
-            "remove" => cluster(ClusterScript::remove()),
-            "leave" => cluster(ClusterScript::remove_leader()),
-            "rejoin" => cluster(ClusterScript::rejoin()),
-            "invite" => cluster(ClusterScript::invite()),
-            "replace" => cluster(ClusterScript::replace()),
-            "wipe" => cluster(ClusterScript::wipe()),
-            "nameless" => cluster(ClusterScript::lose_file(0)),
-            "logless" => cluster(ClusterScript::lose_file(2)),
-            "put-back" => cluster(ClusterScript::stale_directory()),
-            "roll" => Kind::Log(LogScript::TINY),
-            "recycle" => Kind::Log(LogScript::SMALL),
-            _ => return None,
-        };
-        let name = Self::NAMES.iter().find(|one| **one == name)?;
-        Some(Self { name, kind })
+        let (name, build) = SCRIPTS.iter().find(|(known, _)| *known == name)?;
+        Some(Self { name, kind: build() })
     }
 
     /// Runs the script with an optional power cut.
@@ -109,4 +86,8 @@ impl Script {
             Kind::Log(_) => &[0],
         }
     }
+}
+
+fn cluster(script: ClusterScript) -> Kind {
+    Kind::Cluster(Box::new(script.with_suitable_seed()))
 }

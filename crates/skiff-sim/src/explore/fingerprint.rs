@@ -38,14 +38,6 @@ impl Direction {
     }
 }
 
-/// Spreads a number over all bits (the finalizer of SplitMix64).
-pub(super) const fn mix(number: u64) -> u64 {
-    let mut mixed = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
-}
-
 /// Returns the fingerprint of a value that contains no node ID.
 pub(super) fn of(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();

@@ -3,10 +3,11 @@
 use skiff_replica::{Index, Term, core::Raft};
 
 use super::{
-    fingerprint::{Direction, mix},
+    fingerprint::Direction,
     member::{Invariant, Member, Members},
     node::{NODES, Node, name},
 };
+use crate::random::mix;
 
 /// The history of a path. It is part of the state, because it affects the results of the checks.
 #[derive(Clone, Debug, Default)]

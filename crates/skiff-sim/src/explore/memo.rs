@@ -7,11 +7,11 @@ use std::{
 
 use super::{
     driver::Outcome,
-    fingerprint::mix,
     member::{Member, Setup},
     node::Node,
     step::{Event, WriteSpeed},
 };
+use crate::random::mix;
 
 /// The size of a cache generation. When it fills, outcomes unused since the last one are evicted.
 const GENERATION_SIZE: usize = 100_000;

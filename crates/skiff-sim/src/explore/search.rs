@@ -1,6 +1,6 @@
 //! Breadth-first search, so the first path to any state is a shortest one.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, panic::resume_unwind, thread};
 
 use super::{
     bounds::Bounds,
@@ -8,7 +8,7 @@ use super::{
     memo::{BuildIdentityHasher, Memo},
     report::{End, Report, Violation},
     state::State,
-    trace, workers,
+    trace,
 };
 
 /// The number of states expanded before the results are merged.
@@ -126,14 +126,20 @@ impl Search {
         }
     }
 
+    /// Expands one chunk per thread. The results are in chunk order, so the number of threads
+    /// affects only the running time.
     fn expand(&self, memos: &mut [Memo], batch: Vec<Pending>) -> Vec<Expanded> {
         let size = batch.len().div_ceil(memos.len());
         let mut batch = batch.into_iter();
-        let mut chunks = Vec::new();
-        for _ in 0..memos.len() {
-            chunks.push(batch.by_ref().take(size).collect::<Vec<Pending>>());
-        }
-        workers::share(memos, chunks, |memo, chunk| self.expand_chunk(memo, &chunk))
+        thread::scope(|scope| {
+            let spawn = |memo| {
+                let chunk: Vec<Pending> = batch.by_ref().take(size).collect();
+                scope.spawn(move || self.expand_chunk(memo, &chunk))
+            };
+            let workers: Vec<_> = memos.iter_mut().map(spawn).collect();
+            let results = workers.into_iter().map(|worker| worker.join());
+            results.map(|result| result.unwrap_or_else(|panic| resume_unwind(panic))).collect()
+        })
     }
 
     fn expand_chunk(&self, memo: &mut Memo, chunk: &[Pending]) -> Expanded {

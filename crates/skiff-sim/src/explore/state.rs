@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{
     bounds::{Bounds, UNLIMITED},
     driver::Outcome,
-    fingerprint::{DIRECTIONS, Direction, mix},
+    fingerprint::{DIRECTIONS, Direction},
     history::History,
     member::{Invariant, Member, Members, Setup},
     memo::Memo,
@@ -14,6 +14,7 @@ use super::{
     step::{Event, Step, Trigger, WriteSpeed},
     usage::{EventKind, Usage},
 };
+use crate::random::mix;
 
 #[derive(Clone, Debug)]
 pub(super) struct State {

@@ -5,10 +5,10 @@ use std::fmt;
 use skiff_replica::Index;
 
 use super::{
-    fingerprint::mix,
     message::Envelope,
     node::{Node, name},
 };
+use crate::random::mix;
 
 /// An input to a node.
 #[derive(Clone, Copy, Debug)]

@@ -39,6 +39,16 @@ fn message(error: StoreError) -> String {
     error.to_string()
 }
 
+/// Creates a log with `entries` entries, each in its own batch.
+fn log_with(entries: u64, segment_size: u64) -> Result<(SimDisk, Opened<SimDisk>, Model), String> {
+    let (disk, mut model) = (SimDisk::new(), Model::default());
+    let mut opened = open(&disk, segment_size).map_err(message)?;
+    for _ in 0..entries {
+        append_one(&mut opened, &mut model)?;
+    }
+    Ok((disk, opened, model))
+}
+
 /// Appends one entry to both the log and the model.
 fn append_one(opened: &mut Opened<SimDisk>, model: &mut Model) -> Result<(), String> {
     let write = model.append(1, 100);
@@ -70,12 +80,7 @@ fn flip_bit(disk: &SimDisk, at: usize) {
 /// or no part of the write takes effect.
 fn disk_full() -> Result<(), String> {
     for free in (0..ENTRIES * 3 * PAGE as u64).step_by(PAGE) {
-        let disk = SimDisk::new();
-        let mut opened = open(&disk, SEGMENT).map_err(message)?;
-        let mut before = Model::default();
-        for _ in 0..2 {
-            append_one(&mut opened, &mut before)?;
-        }
+        let (disk, mut opened, before) = log_with(2, SEGMENT)?;
         let used = |disk: &SimDisk| {
             let names = disk.list().unwrap_or_default();
             let sizes = names.iter().filter_map(|name| disk.content(name)).map(|file| file.len());
@@ -105,12 +110,7 @@ fn disk_full() -> Result<(), String> {
 /// Reopens a log, then flips a bit in its last batches or zeroes them from some offset on. Recovery
 /// must not mistake this for a torn tail: the identity records the log's end at the reopening.
 fn corruption_after_recovery() -> Result<(), String> {
-    let disk = SimDisk::new();
-    let mut model = Model::default();
-    let mut opened = open(&disk, LARGE_SEGMENT).map_err(message)?;
-    for _ in 0..3 {
-        append_one(&mut opened, &mut model)?;
-    }
+    let (disk, opened, model) = log_with(3, LARGE_SEGMENT)?;
     drop(opened);
     disk.kill();
     drop(open(&disk, SEGMENT).map_err(message)?);
@@ -148,10 +148,7 @@ fn corruption_after_recovery() -> Result<(), String> {
 /// the loss, unless no surviving part of the torn write shows that the batch existed.
 fn corruption_before_torn_tail() -> Result<(), String> {
     for sectors in 1..4 {
-        let disk = SimDisk::new();
-        let mut model = Model::default();
-        let mut opened = open(&disk, LARGE_SEGMENT).map_err(message)?;
-        append_one(&mut opened, &mut model)?;
+        let (disk, mut opened, mut model) = log_with(1, LARGE_SEGMENT)?;
         let intact = disk.content(FIRST_SEGMENT).unwrap_or_default();
         append_one(&mut opened, &mut model)?;
         // The last batch before the torn one starts at the first changed byte.
@@ -177,12 +174,7 @@ fn corruption_before_torn_tail() -> Result<(), String> {
 /// Three entries are corrupt, and the log was later truncated within them. The gap must end at the
 /// entry that replaced the first truncated one.
 fn truncation_in_corrupt_range() -> Result<(), String> {
-    let disk = SimDisk::new();
-    let mut model = Model::default();
-    let mut opened = open(&disk, LARGE_SEGMENT).map_err(message)?;
-    for _ in 0..3 {
-        append_one(&mut opened, &mut model)?;
-    }
+    let (disk, mut opened, mut model) = log_with(3, LARGE_SEGMENT)?;
     let intact = disk.content(FIRST_SEGMENT).unwrap_or_default();
     let to_corrupt = model.append(3, 100);
     apply_write(&mut opened, &mut model, to_corrupt)?;
@@ -206,12 +198,7 @@ fn truncation_in_corrupt_range() -> Result<(), String> {
 /// A corrupt batch had replaced two entries, and only the second is repaired. The replaced entry
 /// before it must not come back.
 fn partly_repaired() -> Result<(), String> {
-    let disk = SimDisk::new();
-    let mut model = Model::default();
-    let mut opened = open(&disk, LARGE_SEGMENT).map_err(message)?;
-    for _ in 0..3 {
-        append_one(&mut opened, &mut model)?;
-    }
+    let (disk, mut opened, mut model) = log_with(3, LARGE_SEGMENT)?;
     let intact = disk.content(FIRST_SEGMENT).unwrap_or_default();
     let replacing = model.overwrite(2, 2, 100);
     apply_write(&mut opened, &mut model, replacing.clone())?;
