@@ -1,6 +1,6 @@
 //! Schedules in which other implementations kept a lease too long, so that a deposed leader served
-//! stale data. Every node receives a read each millisecond. Each schedule runs without leases, where
-//! a lease read must be refused, and with leases.
+//! stale data. Every node receives a read each millisecond. Each schedule runs without leases,
+//! where a lease read must be refused, and with leases.
 //!
 //! With the mutant overlay, each must first fail with reads that skip leadership confirmation.
 

@@ -204,9 +204,9 @@ impl ClusterScript {
             .fault(BOOTSTRAPPED_BY + 10 * MS, Fault::Cut { cut, reset: true, nanos: 500 * MS })
     }
 
-    /// Nodes 1 and 2 campaign in the same term, and the request of node 2 to the old leader, node 0,
-    /// is delayed. If node 1 loses power before it sends its request, node 0 learns the term when
-    /// node 3 rejects a heartbeat. It then votes in a term that it has already stored.
+    /// Nodes 1 and 2 campaign in the same term, and the request of node 2 to the old leader, node
+    /// 0, is delayed. If node 1 loses power before it sends its request, node 0 learns the term
+    /// when node 3 rejects a heartbeat. It then votes in a term that it has already stored.
     pub(crate) fn competing_candidates() -> Self {
         let expects: &[Expected] = &[
             ("a transfer", |reached| reached.transfers_done, 1),

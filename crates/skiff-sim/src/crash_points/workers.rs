@@ -73,7 +73,8 @@ impl<'s> Workers<'s> {
         self.finish(trials)
     }
 
-    /// Tries crash points until `keep_going` returns `false`. Returns the trials in crash point order.
+    /// Tries crash points until `keep_going` returns `false`. Returns the trials in crash point
+    /// order.
     fn trials(
         &self,
         threads: usize,

@@ -14,8 +14,8 @@ pub(super) struct Disk {
 
 impl Disk {
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
-        let index = usize::try_from(index.0).ok()?.checked_sub(1)?;
-        self.log.get(index).map(|entry| entry.term)
+        let offset = usize::try_from(index.0).ok()?.checked_sub(1)?;
+        self.log.get(offset).map(|entry| entry.term)
     }
 
     /// Applies a write atomically. Returns the invariant that it violates, if any.

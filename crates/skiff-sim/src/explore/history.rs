@@ -36,7 +36,7 @@ impl History {
         Index(self.committed.len() as u64)
     }
 
-    /// Checks the invariants after a step of `node`. Returns the updated ledger if it changed.
+    /// Checks the invariants after a step of `node`. Returns the updated history if it changed.
     pub(super) fn check(&self, members: &Members, node: Node) -> Result<Option<Self>, Invariant> {
         let mut updated = None;
         let member = &members[usize::from(node)];

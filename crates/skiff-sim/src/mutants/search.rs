@@ -101,8 +101,8 @@ impl Hunt {
         Campaign { first: 0, count: None, mode, nodes, nanos, canary: false }.plan(seed)
     }
 
-    /// Searches for the mutant of `row`. `keep_going` is called after each seed and stops the search by
-    /// returning `false`.
+    /// Searches for the mutant of `row`. `keep_going` is called after each seed and stops the
+    /// search by returning `false`.
     ///
     /// # Panics
     ///
