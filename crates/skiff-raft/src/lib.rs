@@ -23,7 +23,7 @@ pub use client::Client;
 pub use condition::{Condition, Impact};
 pub use error::{NodeError, StartError};
 pub use node::{
-    Builder, Changes, Events, Feed, FeedError, FeedItem, Idle, IntoAddress, Leadership, Node, Role,
+    Builder, Changes, Events, Feed, FeedError, FeedItem, Idle, IntoAddress, Leadership, Node,
     Session, Submitted, Watch,
 };
 pub use options::{IdGenerator, Options, OptionsError};
@@ -43,7 +43,9 @@ pub use skiff_tcp as tcp;
 pub use skiff_tcp::tls::{self, Tls};
 pub use skiff_tcp::{Address, AddressError};
 pub use skiff_wal as disk;
-pub use status::{LogWrite, MemberStatus, PeerStatus, SnapshotTransfer, Status};
+pub use status::{
+    LogWrite, MemberRole, MemberStatus, NodeStanding, PeerStatus, Role, SnapshotTransfer, Status,
+};
 pub use telemetry::{METRICS, Metric, MetricKind};
 
 /// Compiles the programs in the top-level README.

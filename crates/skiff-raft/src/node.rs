@@ -25,7 +25,7 @@ pub use self::{
     builder::{Builder, Idle},
     events::{Events, Watch},
     feed::{Changes, Feed, FeedError, FeedItem},
-    leadership::{Leadership, Role},
+    leadership::Leadership,
     session::Session,
     submitted::Submitted,
 };

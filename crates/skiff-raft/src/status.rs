@@ -1,11 +1,14 @@
 //! A node's status, for operators and as JSON.
 
+mod roles;
+
 use serde::{Deserialize, Serialize};
 use skiff_replica::{
     self as replica, Comparison,
     transport::{ConnectionError, TlsStatus},
 };
 
+pub use self::roles::{MemberRole, NodeStanding, Role};
 use crate::Condition;
 
 /// A node's status, from [`Node::status`](crate::Node::status) and
@@ -25,10 +28,10 @@ pub struct Status {
     /// The address at which other nodes reach it; empty if it does not listen.
     pub address: String,
     /// `fresh` (not yet a member), `member`, `removed`, `differs` (its state has diverged from the
-    /// majority) or `lost` (it has lost data).
+    /// majority) or `lost` (it has lost data). [`standing()`](Self::standing()) is typed.
     #[doc(alias = "membership state")]
     pub standing: String,
-    /// `idle`, `follower`, `candidate` or `leader`.
+    /// `idle`, `follower`, `candidate` or `leader`. [`role()`](Self::role) is typed.
     pub state: String,
     /// The current term.
     pub term: u64,
@@ -169,11 +172,19 @@ pub struct MemberStatus {
     /// Its address; empty if it does not listen.
     pub address: String,
     /// `voter`, `learner`, `joining` (a learner whose promotion is pending) or `leaving` (a voter
-    /// whose removal is in progress).
+    /// whose removal is in progress). [`role()`](Self::role()) is typed.
     pub role: String,
     /// The [state machine version](crate::StateMachine::VERSION) that it last reported.
     #[serde(default)]
     pub machine_version: u32,
+}
+
+impl MemberStatus {
+    /// Its role in the membership.
+    #[must_use]
+    pub fn role(&self) -> MemberRole {
+        MemberRole::parse(&self.role).unwrap_or(MemberRole::Unknown)
+    }
 }
 
 /// A node that this one knows of.
@@ -269,11 +280,26 @@ impl Status {
         replica::InstanceId(u128::from_str_radix(digits, 16).unwrap_or(0))
     }
 
+    /// The node's role: its [`state`](Self::state), with learners distinguished from followers.
+    #[must_use]
+    pub fn role(&self) -> Role {
+        match Role::parse(&self.state) {
+            Some(Role::Follower) if !self.voter => Role::Learner,
+            role => role.unwrap_or(Role::Idle),
+        }
+    }
+
+    /// The node's relation to its cluster.
+    #[must_use]
+    pub fn standing(&self) -> NodeStanding {
+        NodeStanding::parse(&self.standing).unwrap_or(NodeStanding::Unknown)
+    }
+
     /// Whether the node is a member of a cluster, knows a leader and is not
     /// [unready](Self::unready).
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.standing == "member" && self.leader.is_some() && self.unready.is_none()
+        self.standing() == NodeStanding::Member && self.leader.is_some() && self.unready.is_none()
     }
 }
 
@@ -286,13 +312,13 @@ impl From<replica::Status> for Status {
             node: format!("{:032x}", from.node.0),
             instance: from.instance.map(|instance| format!("{:032x}", instance.0)),
             standing: match from.standing {
-                replica::Standing::Fresh => "fresh",
-                replica::Standing::Member => "member",
-                replica::Standing::Removed => "removed",
-                replica::Standing::Differs => "differs",
-                replica::Standing::Lost => "lost",
+                replica::Standing::Fresh => NodeStanding::Fresh,
+                replica::Standing::Member => NodeStanding::Member,
+                replica::Standing::Removed => NodeStanding::Removed,
+                replica::Standing::Differs => NodeStanding::Diverged,
+                replica::Standing::Lost => NodeStanding::Lost,
             }
-            .to_owned(),
+            .to_string(),
             state: from.state.as_str().to_owned(),
             term: from.term.0,
             leader_address: from.leader.as_ref().map(|leader| leader.address.clone()),
@@ -329,12 +355,12 @@ impl From<replica::Status> for Status {
 fn members(core: &replica::core::Status) -> Vec<MemberStatus> {
     let all = &core.membership;
     let role = |id| match id {
-        id if all.wishes.contains_key(&id) => "joining",
+        id if all.wishes.contains_key(&id) => MemberRole::Joining,
         // A quorum needs a demoted voter until the change is complete.
-        id if all.learners.contains(&id) && all.outgoing.contains(&id) => "voter",
-        id if all.learners.contains(&id) => "learner",
-        id if all.voters.contains(&id) => "voter",
-        _ => "leaving",
+        id if all.learners.contains(&id) && all.outgoing.contains(&id) => MemberRole::Voter,
+        id if all.learners.contains(&id) => MemberRole::Learner,
+        id if all.voters.contains(&id) => MemberRole::Voter,
+        _ => MemberRole::Leaving,
     };
     let member = |id: replica::core::NodeId| {
         let node = all.nodes.get(&id).cloned().unwrap_or_default();
@@ -343,7 +369,7 @@ fn members(core: &replica::core::Status) -> Vec<MemberStatus> {
             name: node.name,
             node: format!("{:032x}", id.0),
             address: node.address,
-            role: role(id).to_owned(),
+            role: role(id).to_string(),
         }
     };
     let mut members: Vec<MemberStatus> = all.members().map(member).collect();

@@ -2,7 +2,7 @@
 
 use std::{mem, time::Duration};
 
-use skiff::{Condition, Impact, Status};
+use skiff::{Condition, Impact, NodeStanding, Status};
 use tokio::{sync::watch, time::timeout};
 
 use super::{Backend, Service, telemetry::CORRUPT};
@@ -38,8 +38,9 @@ impl Health {
     /// Follows the node's status until the node stops.
     pub(super) async fn follow(&self, backend: &Backend) -> Option<()> {
         let mut statuses = backend.node.watch();
-        let is_member =
-            |status: &Status| status.standing == "member" && status.superseded_by.is_none();
+        let is_member = |status: &Status| {
+            status.standing() == NodeStanding::Member && status.superseded_by.is_none()
+        };
         let has_leader = |status: &Status| status.leader.is_some() && is_member(status);
         let is_decided = |status: &Status| has_leader(status) || !is_member(status);
         loop {
@@ -125,9 +126,10 @@ impl Service {
         is_serializable: bool,
         ignores: impl Fn(&str) -> bool,
     ) -> Result<Vec<Condition>, String> {
-        let Status { conditions, leader, standing, superseded_by, .. } =
-            self.backend.node.status().await;
-        let is_starting = !self.backend.is_open() && ["fresh", "member"].contains(&&*standing);
+        let status = self.backend.node.status().await;
+        let is_starting = !self.backend.is_open()
+            && matches!(status.standing(), NodeStanding::Fresh | NodeStanding::Member);
+        let Status { conditions, leader, superseded_by, .. } = status;
         if is_serializable && (is_starting || superseded_by.is_some()) && !self.is_stopped() {
             return Ok(conditions);
         }

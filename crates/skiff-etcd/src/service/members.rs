@@ -1,6 +1,6 @@
 //! The members of the cluster, and its leader.
 
-use skiff::{ChangeError, MemberStatus, Outcome, Status, TransferError};
+use skiff::{ChangeError, MemberRole, MemberStatus, Outcome, Role, Status, TransferError};
 use tonic::Code;
 
 use super::{Service, backend::short_id};
@@ -17,7 +17,7 @@ pub(super) fn member_id(member: &MemberStatus) -> u64 {
 }
 
 fn is_learner(member: &MemberStatus) -> bool {
-    matches!(member.role.as_str(), "learner" | "joining")
+    matches!(member.role(), MemberRole::Learner | MemberRole::Joining)
 }
 
 fn find(status: &Status, id: u64) -> Option<&MemberStatus> {
@@ -69,7 +69,7 @@ impl Service {
     ) -> Result<HeaderResponse, Error> {
         let not_leader = || Error::other(Code::FailedPrecondition, "etcdserver: not leader");
         let status = self.backend.node.status().await;
-        if status.state != "leader" {
+        if status.role() != Role::Leader {
             return Err(not_leader());
         }
         let target = find(&status, request.target_id).filter(|member| !is_learner(member));

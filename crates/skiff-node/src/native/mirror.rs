@@ -1,7 +1,7 @@
 //! Keeps JavaScript's copy of the term and the membership current. Both can change without an
 //! event.
 
-use skiff::{MemberStatus, Status, core::NodeId};
+use skiff::{MemberRole, MemberStatus, NodeStanding, Status, core::NodeId};
 
 use super::{job::Job, link::Link, values::hex};
 
@@ -18,10 +18,11 @@ impl Mirror {
         if status.members != self.members {
             self.members.clone_from(&status.members);
             let own = status.members.iter().find(|member| member.node == status.node);
-            let is_learner = own.is_none_or(|own| matches!(&*own.role, "learner" | "joining"));
+            let is_learner = own
+                .is_none_or(|own| matches!(own.role(), MemberRole::Learner | MemberRole::Joining));
             link.put(Job::Members { members: status.members.clone(), is_learner });
         }
-        if status.standing == "removed" && !self.removed {
+        if status.standing() == NodeStanding::Removed && !self.removed {
             self.removed = true;
             link.put(Job::Removed);
         }

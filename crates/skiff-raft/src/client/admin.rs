@@ -16,6 +16,7 @@ use super::{
     retry::{Policy, Route},
 };
 use crate::{
+    Role,
     response::{decode_comparison, decode_fate, decode_taken},
     status::Status,
 };
@@ -96,7 +97,7 @@ impl<M> Client<M> {
             }
             (None, _) => return Err(ChangeError::Timeout { begun: false }),
         };
-        let leader = status.leader_address.as_ref().filter(|_| status.state != "leader");
+        let leader = status.leader_address.as_ref().filter(|_| status.role() != Role::Leader);
         let Some(leader) = leader else { return Ok(status) };
         let deadline = Instant::now() + LEADER_STATUS_TIMEOUT.min(timeout / 4);
         let attempt = self.cluster.retry_at(leader, &Ask::Status, deadline).await;

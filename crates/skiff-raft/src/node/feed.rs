@@ -12,9 +12,12 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 use super::Node;
-use crate::driver::{
-    applied::AppliedLog,
-    mailbox::{Mailbox, Request},
+use crate::{
+    NodeStanding,
+    driver::{
+        applied::AppliedLog,
+        mailbox::{Mailbox, Request},
+    },
 };
 
 /// The first index after a cluster's initial state.
@@ -113,7 +116,7 @@ impl<M: Snapshots> Node<M> {
     #[doc(alias("subscribe", "change data capture"))]
     pub async fn feed(&self, from: Index) -> Result<Feed<M>, FeedError> {
         let (log, next) = (Arc::clone(&self.shared.applied), from.max(FIRST_ENTRY));
-        if self.shared.status.borrow().standing == "member" {
+        if self.shared.status.borrow().standing() == NodeStanding::Member {
             log.wait_for(|log| (log.history().first > Index::ZERO).then_some(())).await;
         }
         let first = log.history().first;

@@ -1,50 +1,9 @@
 //! A node's role, and tasks that run only on the leader.
 
-use std::fmt;
-
 use skiff_replica::Snapshots;
 
 use super::Node;
-use crate::error::NodeError;
-
-/// A node's part in its cluster, from [`Node::role`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Role {
-    /// Not a running member: the node is starting, joining or repairing its log, or was removed.
-    Idle,
-    /// Receives the log, but does not vote.
-    Learner,
-    /// A voter that follows a leader, or waits for one.
-    Follower,
-    /// A voter that runs an election.
-    Candidate,
-    /// The leader, as far as this node knows.
-    Leader,
-    /// The node has stopped.
-    Stopped,
-}
-
-impl Role {
-    /// The role's name in lower case.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Idle => "idle",
-            Self::Learner => "learner",
-            Self::Follower => "follower",
-            Self::Candidate => "candidate",
-            Self::Leader => "leader",
-            Self::Stopped => "stopped",
-        }
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
+use crate::{error::NodeError, status::Role};
 
 /// One period of leadership, passed to the task of [`Node::while_leader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,14 +23,7 @@ impl<M: Snapshots> Node<M> {
         if self.shared.status.has_changed().is_err() {
             return Role::Stopped;
         }
-        let status = self.shared.status.borrow();
-        match status.state.as_str() {
-            "leader" => Role::Leader,
-            "candidate" => Role::Candidate,
-            "follower" if status.voter => Role::Follower,
-            "follower" => Role::Learner,
-            _ => Role::Idle,
-        }
+        self.shared.status.borrow().role()
     }
 
     /// Runs `task` each time this node becomes the leader, until one run completes, and returns that

@@ -6,7 +6,7 @@ use std::time::Duration;
 use skiff_replica::{ChangeError, MemberChange, Why};
 use tokio::time::{Instant, sleep};
 
-use crate::status::{MemberStatus, Status};
+use crate::status::{MemberRole, MemberStatus, Role, Status};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a learner may take to connect, or a follower to learn of a new member.
@@ -48,8 +48,10 @@ impl Status {
         // During a replacement two members share a name, and the new one is meant.
         let named = self.members.iter().filter(|member| member.name == name);
         let is_replacing = named.clone().count() > 1;
-        let member = named.min_by_key(|member| (member.role == "leaving", member.role == "voter"));
-        let Some(MemberStatus { address, role, .. }) = member else {
+        let member = named.min_by_key(|member| {
+            (member.role() == MemberRole::Leaving, member.role() == MemberRole::Voter)
+        });
+        let Some(member @ MemberStatus { address, .. }) = member else {
             let names: Vec<_> = self.members.iter().map(|member| quoted(&member.name)).collect();
             let (name, names) = (quoted(name), names.join(", "));
             let message = format!("no member is named {name}; the members are {names}");
@@ -58,11 +60,11 @@ impl Status {
         let is_connected = self.id == name
             || self.peers.iter().any(|peer| peer.connected && peer.id.as_deref() == Some(name));
         let name = quoted(name);
-        match role.as_str() {
-            "leaving" => refuse(Why::InProgress, format!("{name} is being removed")),
+        match member.role() {
+            MemberRole::Leaving => refuse(Why::InProgress, format!("{name} is being removed")),
             _ if is_replacing => Err(ChangeError::Timeout { begun: true }),
             // Another node may be waiting at the address of a member that is down.
-            "voter" if address.is_empty() || !is_connected => Ok(None),
+            MemberRole::Voter if address.is_empty() || !is_connected => Ok(None),
             _ if address.is_empty() => refuse(
                 Why::NobodyThere,
                 format!("learner {name} has no address: restart it with a listen address"),
@@ -83,7 +85,8 @@ impl Status {
 
     /// Whether waiting cannot help: only the leader's membership is certain to be current.
     fn is_final(&self, error: &ChangeError) -> bool {
-        self.state == "leader" && error.code() != Why::Unready.code()
+        self.role() == Role::Leader
+            && !matches!(error, ChangeError::Refused { why: Why::Unready, .. })
     }
 }
 
