@@ -8,6 +8,7 @@ extern crate alloc;
 mod apply;
 mod change;
 mod codec;
+mod compat;
 mod config;
 mod entry;
 mod error;
@@ -35,6 +36,7 @@ mod types;
 
 pub use change::Change;
 pub use codec::Malformed;
+pub use compat::Fate;
 pub use config::{Config, Options, Recovered};
 pub use entry::{Entry, Payload};
 pub use error::{ConfigError, Fatal, LoadError, Reject, StartError, TransferFailure};
@@ -44,7 +46,7 @@ pub use membership::{Membership, Node};
 pub use message::{Append, AppendOutcome, AppendReply, Message};
 pub use output::{Apply, Event, Output, StateName, Write};
 pub use progress::{PeerState, PeerStatus};
-pub use raft::{Raft, commit_status::Fate, compaction::SnapshotPoint, status::Status};
+pub use raft::{Raft, commit_status::CommitStatus, compaction::SnapshotPoint, status::Status};
 pub use types::{
     HardState, Index, Instant, LoadId, LogTime, NodeId, Position, Round, Term, Token, WriteId,
 };

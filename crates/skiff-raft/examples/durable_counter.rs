@@ -15,7 +15,8 @@ use std::{
 use bytes::Bytes;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use skiff::{
-    At, Batch, MachineError, Mark, Node, Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
+    At, Batch, Checkpoint, MachineError, Node, Opened, Queries, SnapshotWriter, Snapshots,
+    StateMachine,
 };
 
 /// The counter itself.
@@ -38,7 +39,8 @@ impl Counter {
             // Opening a table creates it if it does not exist.
             begin.open_table(VALUE)?;
             let (marks, batches) = (begin.open_table(MARK)?, begin.open_table(STORED)?);
-            let mark = marks.get("mark")?.map(|mark| Mark::decode(mark.value())).transpose()?;
+            let mark =
+                marks.get("mark")?.map(|mark| Checkpoint::decode(mark.value())).transpose()?;
             let stored = batches.iter()?.map(|row| Ok(Bytes::copy_from_slice(row?.1.value())));
             (mark, stored.collect::<Result<_, redb::StorageError>>()?)
         };
@@ -73,7 +75,7 @@ impl Counter {
 
     /// Makes all applied batches durable together with the mark, and optionally replaces the value.
     /// The records of individual batches are then obsolete.
-    fn keep(&self, mark: &Mark, value: Option<i64>) -> Result<(), Box<dyn Error>> {
+    fn keep(&self, mark: &Checkpoint, value: Option<i64>) -> Result<(), Box<dyn Error>> {
         let transaction = self.database.begin_write()?;
         transaction.delete_table(STORED)?;
         transaction.open_table(STORED)?;
@@ -99,7 +101,7 @@ impl Snapshots for Counter {
         self.add(batch).map_err(MachineError::new)
     }
 
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
+    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.keep(&mark, None).map_err(MachineError::new)
     }
 
@@ -115,7 +117,12 @@ impl Snapshots for Counter {
     }
 
     /// Installs a snapshot and its mark in one transaction.
-    fn restore(&mut self, from: &mut dyn Read, _: u32, mark: Mark) -> Result<(), MachineError> {
+    fn restore(
+        &mut self,
+        from: &mut dyn Read,
+        _: u32,
+        mark: Checkpoint,
+    ) -> Result<(), MachineError> {
         let mut value = [0; 8];
         from.read_exact(&mut value)?;
         self.keep(&mark, Some(i64::from_le_bytes(value))).map_err(MachineError::new)

@@ -102,7 +102,7 @@ impl<M> Client<M> {
         }
         let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
         let addresses = Address::list(&addresses.join(",")).map_err(TransportError::from)?;
-        Self::over(tcp.build()?, cluster, addresses)
+        Self::with_transport(tcp.build()?, cluster, addresses)
     }
 
     /// Why the latest attempt to connect to each unreachable node failed. It explains a timeout.
@@ -116,7 +116,7 @@ impl<M> Client<M> {
     /// # Errors
     ///
     /// If `addresses` is empty, or the system's random source fails.
-    pub fn over<A: Into<String>>(
+    pub fn with_transport<A: Into<String>>(
         transport: impl Transport + 'static,
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = A>,

@@ -89,9 +89,7 @@ impl StartError {
             _ => false,
         }
     }
-}
 
-impl StartError {
     /// Whether the state machine's data does not belong to the node's directory. With an empty
     /// state machine, the node would start and rebuild the state.
     #[must_use]
@@ -104,9 +102,8 @@ impl StartError {
 impl NodeError {
     /// Whether the node's data directory is stale, so that a restart would make it rejoin as a new
     /// node. See [`OnLostData`](crate::OnLostData).
-    #[doc(alias = "rejoin")]
     #[must_use]
-    pub const fn may_begin_anew(&self) -> bool {
+    pub const fn may_rejoin(&self) -> bool {
         matches!(self, Self::Fatal(ReplicaError::OldCopy { .. }))
     }
 

@@ -4,6 +4,7 @@
 pub mod backup;
 pub mod client;
 mod clock;
+mod compat;
 mod condition;
 mod driver;
 mod error;
@@ -20,6 +21,7 @@ mod view_stream;
 
 pub use bytes::Bytes;
 pub use client::Client;
+pub use compat::{Fate, KeepsNothing, Mark, Taken, Why};
 pub use condition::{Condition, Impact};
 pub use error::{NodeError, StartError};
 pub use node::{
@@ -30,12 +32,12 @@ pub use options::{IdGenerator, Options, OptionsError};
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
-    Admission, At, Batch, ChangeError, CommandError, Comparison, Consistency, Encoded,
-    EntryPosition, Event, FEATURE_LEVEL, Fate, Index, InstanceId, KeepsNothing, Leader, LogTime,
-    MachineError, Malformed, Mark, MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw,
-    ReadError, Refusal, ReplicaError, SessionAsk, SessionEntry, SessionId, Sessions, SnapshotError,
-    SnapshotWriter, Snapshots, Standing, State, StateMachine, Taken, Term, TransferError, Waiting,
-    Why,
+    Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitStatus,
+    Comparison, Consistency, Encoded, EntryPosition, Event, FEATURE_LEVEL, Index, InstanceId,
+    Leader, LogTime, MachineError, Malformed, MemberChange, NoSnapshot, Opened, Outcome, Queries,
+    Raw, ReadError, Refusal, ReplicaError, SessionAsk, SessionEntry, SessionId, Sessions,
+    SnapshotError, SnapshotWriter, Snapshots, Standing, State, StateMachine, Stateless,
+    TakenSnapshot, Term, TransferError, Waiting,
 };
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;

@@ -14,8 +14,8 @@ mod submitted;
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use skiff_replica::{
-    Call, CommandError, Comparison, Encoded, EntryPosition, Fate, Index, Input, InstanceId,
-    KeepsNothing, Leader, Outcome, Refused, SnapshotError, Snapshots, Taken, TransferError,
+    Call, CommandError, CommitStatus, Comparison, Encoded, EntryPosition, Index, Input, InstanceId,
+    Leader, Outcome, Refused, SnapshotError, Snapshots, Stateless, TakenSnapshot, TransferError,
     core::NodeId,
 };
 use tokio::sync::{broadcast, oneshot};
@@ -38,13 +38,13 @@ use crate::{
     },
     error::NodeError,
     options::Options,
-    response::{decode_comparison, decode_fate, decode_taken},
+    response::{decode_commit_status, decode_comparison, decode_taken},
     startup::RunningNode,
     status::{PeerStatus, Status},
 };
 
 /// A handle to a running node. Cheap to clone. The node stops when the last handle is dropped.
-pub struct Node<M: Snapshots = KeepsNothing> {
+pub struct Node<M: Snapshots = Stateless> {
     shared: Arc<RunningNode>,
     typed: PhantomData<fn() -> M>,
 }
@@ -375,7 +375,7 @@ impl<M: Snapshots> Node<M> {
 
     /// Returns the commit status of a command whose outcome was [unknown](Outcome::Unknown), given
     /// the [position](CommandError::position) from its error. Any member can answer at any later
-    /// time, from its local state. While a majority is up, an [undecided](Fate::Undecided) entry is
+    /// time, from its local state. While a majority is up, an [undecided](CommitStatus::Undecided) entry is
     /// decided as soon as a leader commits any entry.
     ///
     /// # Errors
@@ -385,22 +385,21 @@ impl<M: Snapshots> Node<M> {
     /// # Example
     ///
     /// ```
-    /// # use skiff::{CommandError, Fate, Node};
+    /// # use skiff::{CommandError, CommitStatus, Node};
     /// # async fn check(node: Node, error: CommandError) -> Result<(), CommandError> {
     /// if let Some(position) = error.position() {
     ///     match node.outcome(position).await? {
-    ///         Fate::Applied => println!("it took effect"),
-    ///         Fate::Never => println!("it had no effect: try again"),
-    ///         fate => println!("{fate}: ask again later"),
+    ///         CommitStatus::Applied => println!("it took effect"),
+    ///         CommitStatus::Never => println!("it had no effect: try again"),
+    ///         status => println!("{status}: ask again later"),
     ///     }
     /// }
     /// # Ok(())
     /// # }
     /// ```
-    #[doc(alias = "commit status")]
-    pub async fn outcome(&self, position: EntryPosition) -> Result<Fate, CommandError> {
+    pub async fn outcome(&self, position: EntryPosition) -> Result<CommitStatus, CommandError> {
         let word = self.admin_request(Call::Fate(position), self.options().command_timeout).await?;
-        decode_fate(&word)
+        decode_commit_status(&word)
     }
 
     /// Takes a snapshot of all entries that this node has applied, and waits until it is durable.
@@ -415,7 +414,7 @@ impl<M: Snapshots> Node<M> {
     ///
     /// If the node is not a member of a cluster, or the snapshot cannot be written. The stored data
     /// is then unchanged.
-    pub async fn snapshot(&self) -> Result<Taken, SnapshotError> {
+    pub async fn snapshot(&self) -> Result<TakenSnapshot, SnapshotError> {
         let bytes = self.admin_request(Call::Snapshot, self.options().change_timeout).await?;
         decode_taken(&bytes)
     }

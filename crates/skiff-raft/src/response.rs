@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use skiff_replica::{
-    CommandError, Comparison, Encoded, Fate, NoSnapshot, Outcome, SnapshotError, StateMachine,
-    Taken,
+    CommandError, CommitStatus, Comparison, Encoded, NoSnapshot, Outcome, SnapshotError,
+    StateMachine, TakenSnapshot,
 };
 
 /// The error for a session command that was sent and has an unknown outcome.
@@ -61,8 +61,8 @@ pub(crate) fn decode_response<M: StateMachine>(
 }
 
 /// Decodes the response to a snapshot request.
-pub(crate) fn decode_taken(bytes: &[u8]) -> Result<Taken, SnapshotError> {
-    Taken::decode(bytes).map_err(|error| SnapshotError::Refused {
+pub(crate) fn decode_taken(bytes: &[u8]) -> Result<TakenSnapshot, SnapshotError> {
+    TakenSnapshot::decode(bytes).map_err(|error| SnapshotError::Refused {
         why: NoSnapshot::Failed,
         message: format!("invalid response to a snapshot request: {error}"),
     })
@@ -77,9 +77,9 @@ pub(crate) fn decode_comparison(bytes: &Bytes) -> Result<Comparison, CommandErro
 }
 
 /// Decodes the commit status of an entry.
-pub(crate) fn decode_fate(word: &[u8]) -> Result<Fate, CommandError> {
-    let fate = String::from_utf8_lossy(word).parse::<Fate>();
-    fate.map_err(|error| CommandError::Undecodable {
+pub(crate) fn decode_commit_status(word: &[u8]) -> Result<CommitStatus, CommandError> {
+    let status = String::from_utf8_lossy(word).parse::<CommitStatus>();
+    status.map_err(|error| CommandError::Undecodable {
         reason: error.to_string(),
         outcome: Outcome::NotApplied,
     })

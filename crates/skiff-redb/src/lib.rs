@@ -18,7 +18,7 @@ use std::{
 
 use redb::{Database, Durability, ReadableDatabase, WriteTransaction};
 use skiff::{
-    At, Batch, MachineError, Mark, Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
+    At, Batch, Checkpoint, MachineError, Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
 };
 use skiff_kv::{Answer, Command, Kv, Query, Response, content};
 
@@ -84,7 +84,7 @@ impl RedbKv {
         transaction.commit().map_err(MachineError::new)
     }
 
-    fn keep(&self, mark: &Mark) -> Told<()> {
+    fn keep(&self, mark: &Checkpoint) -> Told<()> {
         let mut transaction = self.database.begin_write()?;
         // Implies a two-phase commit, so redb does not take corruption for an interrupted commit.
         transaction.set_quick_repair(true);
@@ -93,7 +93,7 @@ impl RedbKv {
     }
 
     /// Everything anew, in one transaction: until it is committed the old state stands.
-    fn replace(&self, from: &mut dyn Read, mark: &Mark) -> Result<(), MachineError> {
+    fn replace(&self, from: &mut dyn Read, mark: &Checkpoint) -> Result<(), MachineError> {
         let mut transaction = self.database.begin_write().map_err(MachineError::new)?;
         transaction.set_quick_repair(true);
         transaction.delete_table(PAIRS).map_err(MachineError::new)?;
@@ -166,7 +166,12 @@ impl Snapshots for RedbKv {
         }))
     }
 
-    fn restore(&mut self, from: &mut dyn Read, _: u32, mark: Mark) -> Result<(), MachineError> {
+    fn restore(
+        &mut self,
+        from: &mut dyn Read,
+        _: u32,
+        mark: Checkpoint,
+    ) -> Result<(), MachineError> {
         self.health.guard(|| self.replace(from, &mark))
     }
 
@@ -174,7 +179,7 @@ impl Snapshots for RedbKv {
         self.opened.clone()
     }
 
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
+    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.health.guard(|| self.keep(&mark))
     }
 
@@ -210,7 +215,7 @@ fn store(transaction: &WriteTransaction, last: u64, stored: &[u8]) -> Told<()> {
 }
 
 /// Notes a mark. What was kept of batches is in it.
-fn note(transaction: &WriteTransaction, mark: &Mark) -> Told<()> {
+fn note(transaction: &WriteTransaction, mark: &Checkpoint) -> Told<()> {
     transaction.delete_table(STORED)?;
     transaction.open_table(STORED)?;
     transaction.open_table(MARK)?.insert("mark", &*mark.encode())?;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use redb::{Database, Error, backends::FileBackend};
-use skiff::{MachineError, Mark, Opened, StateMachine};
+use skiff::{Checkpoint, MachineError, Opened, StateMachine};
 
 use crate::{
     RedbKv, Told,
@@ -79,9 +79,9 @@ fn inspect(database: &Database) -> Told<Opened> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
     let mark = tables::mark(&transaction.open_table(MARK)?)?;
-    let mark = mark.map(|mark| Mark::decode(&mark)).transpose().map_err(io::Error::other)?;
+    let mark = mark.map(|mark| Checkpoint::decode(&mark)).transpose().map_err(io::Error::other)?;
     let stored = tables::stored(&transaction.open_table(STORED)?)?;
-    let is_newer = |mark: &Mark| mark.version.cmp(&RedbKv::VERSION).is_gt();
+    let is_newer = |mark: &Checkpoint| mark.version.cmp(&RedbKv::VERSION).is_gt();
     if !mark.as_ref().is_some_and(is_newer) {
         let mut pairs = Pairs::open(&transaction)?;
         pairs.verify()?;

@@ -6,10 +6,9 @@ use skiff_core as core;
 use thiserror::Error;
 
 /// The commit status of a command whose outcome was unknown, according to the queried node.
-#[doc(alias = "commit status")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Fate {
+pub enum CommitStatus {
     /// The command is committed: it has been applied or soon will be.
     Applied,
     /// The command will never be applied, so it is safe to retry.
@@ -23,12 +22,12 @@ pub enum Fate {
     Forgotten,
 }
 
-/// A string that is not a known [`Fate`].
+/// A string that is not a known [`CommitStatus`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("unknown commit status `{0}`")]
 pub struct UnknownFate(pub String);
 
-impl Fate {
+impl CommitStatus {
     /// The name used in the wire format.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -42,30 +41,30 @@ impl Fate {
     }
 }
 
-impl fmt::Display for Fate {
+impl fmt::Display for CommitStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
 }
 
-impl FromStr for Fate {
+impl FromStr for CommitStatus {
     type Err = UnknownFate;
 
     fn from_str(word: &str) -> Result<Self, UnknownFate> {
         let all =
             [Self::Applied, Self::Never, Self::Undecided, Self::OtherInstance, Self::Forgotten];
-        let found = all.into_iter().find(|fate| fate.as_str() == word);
+        let found = all.into_iter().find(|status| status.as_str() == word);
         found.ok_or_else(|| UnknownFate(word.to_owned()))
     }
 }
 
-impl From<core::Fate> for Fate {
-    fn from(fate: core::Fate) -> Self {
-        match fate {
-            core::Fate::Applied => Self::Applied,
-            core::Fate::Never => Self::Never,
-            core::Fate::Undecided => Self::Undecided,
-            core::Fate::Forgotten => Self::Forgotten,
+impl From<core::CommitStatus> for CommitStatus {
+    fn from(status: core::CommitStatus) -> Self {
+        match status {
+            core::CommitStatus::Applied => Self::Applied,
+            core::CommitStatus::Never => Self::Never,
+            core::CommitStatus::Undecided => Self::Undecided,
+            core::CommitStatus::Forgotten => Self::Forgotten,
         }
     }
 }

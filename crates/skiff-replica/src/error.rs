@@ -17,7 +17,7 @@ mod transfer;
 pub use call::{CommandError, ReadError};
 pub use change::ChangeError;
 pub use fatal::{ReplicaError, StartError};
-pub use reason::{EntryPosition, Leader, NoSnapshot, Why};
+pub use reason::{ChangeRejection, EntryPosition, Leader, NoSnapshot};
 pub use refused::Refused;
 pub use skiff_transport::Outcome;
 pub use snapshot::SnapshotError;

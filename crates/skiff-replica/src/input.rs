@@ -209,11 +209,11 @@ pub enum Call {
     /// Transfers leadership to the named member, or to the most up-to-date one. Responds with no
     /// bytes once that member is the leader.
     Transfer(Option<String>),
-    /// Looks up an entry's commit status on this node. Responds with a [`Fate`](crate::Fate).
+    /// Looks up an entry's commit status on this node. Responds with a [`CommitStatus`](crate::CommitStatus).
     Fate(EntryPosition),
     /// Reads the log time; leader only. Responds with nanoseconds as a little-endian `u64`.
     Time,
-    /// Takes a snapshot, unless the latest is current. Responds with a [`Taken`](crate::Taken).
+    /// Takes a snapshot, unless the latest is current. Responds with a [`TakenSnapshot`](crate::TakenSnapshot).
     Snapshot,
     /// Reads a snapshot for a backup. Responds with an encoded envelope that offers a snapshot if
     /// `position` is `None`, and otherwise with a chunk.

@@ -8,7 +8,7 @@ use skiff_transport::Envelope;
 use crate::{
     error::{Refused, ReplicaError},
     event::Event,
-    machine::Mark,
+    machine::Checkpoint,
     types::{LinkId, Piece},
 };
 
@@ -110,7 +110,7 @@ pub enum Job {
         /// The state, as captured on any node.
         content: Bytes,
         /// The checkpoint metadata to store with the state.
-        mark: Box<Mark>,
+        mark: Box<Checkpoint>,
     },
     /// [Restore](crate::restore_snapshot) the state machine from a stored snapshot.
     RestoreSnapshot {
@@ -123,7 +123,7 @@ pub enum Job {
     /// in it, together with the mark and the client sessions.
     Checkpoint {
         /// The checkpoint metadata.
-        mark: Box<Mark>,
+        mark: Box<Checkpoint>,
     },
     /// Take a point-in-time [view](crate::Applier::view) of the state machine, then
     /// [write](crate::write_snapshot) it to the store in the background.

@@ -6,6 +6,7 @@ mod apply;
 mod bootstrap;
 mod commit_status;
 mod comparison;
+mod compat;
 mod context;
 mod error;
 mod event;
@@ -32,11 +33,12 @@ mod testing;
 mod types;
 mod view;
 
-pub use commit_status::{Fate, UnknownFate};
+pub use commit_status::{CommitStatus, UnknownFate};
 pub use comparison::Comparison;
+pub use compat::{Fate, KeepsNothing, Mark, Taken, Why};
 pub use error::{
-    ChangeError, CommandError, EntryPosition, Leader, NoSnapshot, NotKept, NotMended, Outcome,
-    ReadError, Refused, ReplicaError, SnapshotError, StartError, TransferError, Why,
+    ChangeError, ChangeRejection, CommandError, EntryPosition, Leader, NoSnapshot, NotKept,
+    NotMended, Outcome, ReadError, Refused, ReplicaError, SnapshotError, StartError, TransferError,
 };
 pub use event::{Event, Refusal};
 pub use input::{Call, Input};
@@ -44,8 +46,9 @@ pub use job::Job;
 pub use lineage::Lineage;
 pub use local::LEAVING_TIMEOUTS;
 pub use machine::{
-    Answer, Applier, ApplyError, At, Batch, Encoded, Incoming, KeepsNothing, Mark, Opened, Queries,
-    Raw, SnapshotWriter, Snapshots, StateMachine, read_piece, restore_snapshot, write_snapshot,
+    Answer, Applier, ApplyError, At, Batch, Checkpoint, Encoded, Incoming, Opened, Queries, Raw,
+    SnapshotWriter, Snapshots, StateMachine, Stateless, read_piece, restore_snapshot,
+    write_snapshot,
 };
 pub use policy::{Admission, Policy};
 pub use replica::Replica;
@@ -62,5 +65,5 @@ pub use skiff_transport::{Consistency, MemberChange, SessionAsk};
 pub use status::{
     Conflict, Health, PeerProgress, PeerStatus, State, Status, TrailsBy, TransferStatus, Waiting,
 };
-pub use taken_snapshot::Taken;
+pub use taken_snapshot::TakenSnapshot;
 pub use types::{LinkId, MachineError, Malformed, Piece, is_remote};

@@ -13,7 +13,7 @@ pub use applier::{Applier, ApplyError};
 pub(crate) use batch::Progress;
 pub use batch::{Answer, Batch};
 pub(crate) use checkpoint::Stored;
-pub use checkpoint::{Mark, Opened};
+pub use checkpoint::{Mark as Checkpoint, Opened};
 pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};
 pub(crate) use codec::is_extended;
 pub use encoded::{Encoded, Raw};
@@ -21,7 +21,7 @@ use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
 pub(crate) use snapshots::SERDE_CODEC;
 pub use snapshots::{SnapshotWriter, Snapshots};
-pub use stateless::KeepsNothing;
+pub use stateless::KeepsNothing as Stateless;
 
 /// A deterministic, replicated state machine (`applyLog` in the 2014 API).
 ///
@@ -42,7 +42,7 @@ pub trait StateMachine: Send + Sync + 'static {
     /// A panic stops the node with an error that names the index.
     fn apply(&mut self, command: Self::Command, at: At) -> Self::Response;
 
-    /// The data version, stored in snapshots and [checkpoints](Mark). Newer data is rejected.
+    /// The data version, stored in snapshots and [checkpoints](Checkpoint). Newer data is rejected.
     const VERSION: u32 = 0;
 
     /// Whether each snapshot of a serde state is decoded before it is stored. That temporarily

@@ -3,6 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use skiff_core::{Index, Position, Term};
 
+pub use self::Taken as TakenSnapshot;
 use crate::types::Malformed;
 
 /// A snapshot that is durable on the node that handled the request.

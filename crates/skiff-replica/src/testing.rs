@@ -16,7 +16,7 @@ use crate::{
     job::Job,
     local::Local,
     log_io::LogIo,
-    machine::{KeepsNothing, Opened},
+    machine::{Opened, Stateless},
     peers::Peer,
     policy::Policy,
     settings::Settings,
@@ -26,7 +26,7 @@ use crate::{
 };
 
 pub(crate) fn context() -> Context {
-    let settings = Settings::new::<KeepsNothing>(Config::new(NodeId(1)), 1, 1);
+    let settings = Settings::new::<Stateless>(Config::new(NodeId(1)), 1, 1);
     let identity = Identity { node: NodeId(1), name: "n1".into(), ..Identity::default() };
     Context::new(
         Local::new(Instant(0), settings, Policy::default(), identity),

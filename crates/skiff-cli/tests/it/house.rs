@@ -81,6 +81,7 @@ const WITHOUT_RUNTIME: &[&str] = &[
 
 /// The top-level modules of `skiff-replica`, from the top. A module imports only from later rows.
 const REPLICA_LAYERS: &[&[&str]] = &[
+    &["compat"],
     &["replica"],
     &["bootstrap", "repair", "membership"],
     &["snapshot", "stored"],

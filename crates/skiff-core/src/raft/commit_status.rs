@@ -6,9 +6,8 @@ use crate::{
 };
 
 /// The commit status of an entry, as known to one node.
-#[doc(alias = "commit status")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Fate {
+pub enum CommitStatus {
     /// The entry is committed. It has been applied or soon will be.
     Applied,
     /// The entry is not committed and never will be.
@@ -24,22 +23,22 @@ impl Raft {
     /// or before its index proves that no future leader has it (dissertation 3.5, 3.6.3). The
     /// status is therefore decided at the latest when the next leader commits its first entry.
     #[must_use]
-    pub fn fate(&self, position: Position) -> Fate {
+    pub fn commit_status(&self, position: Position) -> CommitStatus {
         let Position { term, index } = position;
         let log = &self.local.log;
         if index == Index::ZERO {
-            return Fate::Never; // Index zero never holds an entry.
+            return CommitStatus::Never; // Index zero never holds an entry.
         }
         if index > log.committed {
             // Terms never decrease along a log, so a committed entry of a later term rules this one
             // out. A later current term does not: its leader may still commit the entry.
             let newest = log.term_at(log.committed);
-            return if newest > Some(term) { Fate::Never } else { Fate::Undecided };
+            return if newest > Some(term) { CommitStatus::Never } else { CommitStatus::Undecided };
         }
         match log.historic_term_at(index) {
-            Some(found) if found == term => Fate::Applied,
-            Some(_) => Fate::Never,
-            None => Fate::Forgotten,
+            Some(found) if found == term => CommitStatus::Applied,
+            Some(_) => CommitStatus::Never,
+            None => CommitStatus::Forgotten,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use prost::Message;
-use skiff::{MachineError, Mark, SnapshotWriter, Snapshots};
+use skiff::{Checkpoint, MachineError, SnapshotWriter, Snapshots};
 
 use super::{Alarms, History, Keyspace, Leases, Record, Store};
 use crate::{
@@ -23,7 +23,7 @@ impl Snapshots for Store {
         Ok(Box::new(move |to| store.write_to(&mut BufWriter::with_capacity(BUFFER_BYTES, to))))
     }
 
-    fn restore(&mut self, from: &mut dyn Read, _: u32, _: Mark) -> Result<(), MachineError> {
+    fn restore(&mut self, from: &mut dyn Read, _: u32, _: Checkpoint) -> Result<(), MachineError> {
         // Free the old state first, so that the node never holds two.
         *self = Self::new();
         *self = Self::read_from(&mut BufReader::with_capacity(BUFFER_BYTES, from))?;

@@ -1,4 +1,4 @@
-use skiff::{At, Mark, Snapshots, StateMachine};
+use skiff::{At, Checkpoint, Snapshots, StateMachine};
 
 use super::*;
 use crate::{Command, Kv};
@@ -44,7 +44,7 @@ fn streamed_snapshot_matches_the_in_memory_store_snapshot() {
         assert_eq!(streamed(&kv, count).unwrap(), content, "{count}");
         assert_eq!(read_back(&content).unwrap(), kv, "{count}");
         let mut memory = Kv::new();
-        memory.restore(&mut &*streamed(&kv, count).unwrap(), 0, Mark::default()).unwrap();
+        memory.restore(&mut &*streamed(&kv, count).unwrap(), 0, Checkpoint::default()).unwrap();
         assert_eq!(memory, kv);
     }
 }

@@ -1,4 +1,4 @@
-use skiff::{Mark, Snapshots};
+use skiff::{Checkpoint, Snapshots};
 
 use super::*;
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, Refusal};
@@ -146,7 +146,7 @@ fn snapshot_round_trip_preserves_the_store_digest() {
     let mut bytes = Vec::new();
     kv.snapshot().unwrap()(&mut bytes).unwrap();
     let mut read = Kv::new();
-    read.restore(&mut &*bytes, 0, Mark::default()).unwrap();
+    read.restore(&mut &*bytes, 0, Checkpoint::default()).unwrap();
     assert_eq!((read.digest(), &read), (kv.digest(), &kv));
     // What is written on goes its own way.
     let before = kv.clone();

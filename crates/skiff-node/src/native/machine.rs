@@ -11,8 +11,8 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use skiff::{
-    At, Batch, Encoded, Index, LogTime, MachineError, Malformed, Mark, Queries, SnapshotWriter,
-    Snapshots, StateMachine,
+    At, Batch, Checkpoint, Encoded, Index, LogTime, MachineError, Malformed, Queries,
+    SnapshotWriter, Snapshots, StateMachine,
 };
 
 use super::{
@@ -221,7 +221,12 @@ impl<const V: u32> Snapshots for Machine<V> {
         Ok(Box::new(move |to: &mut dyn Write| to.write_all(text.as_bytes())))
     }
 
-    fn restore(&mut self, from: &mut dyn Read, _: u32, mark: Mark) -> Result<(), MachineError> {
+    fn restore(
+        &mut self,
+        from: &mut dyn Read,
+        _: u32,
+        mark: Checkpoint,
+    ) -> Result<(), MachineError> {
         let mut text = String::new();
         from.read_to_string(&mut text)?;
         if text.is_empty() {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::json;
 use skiff::{
-    Consistency, EntryPosition, Index, InstanceId, LogTime, Taken, Term, backup::BackedUp,
+    Consistency, EntryPosition, Index, InstanceId, LogTime, TakenSnapshot, Term, backup::BackedUp,
 };
 
 use super::{job::Job, link::Link, machine::raw, refusal::Refusal};
@@ -71,7 +71,7 @@ pub(crate) const fn log_time(milliseconds: u64) -> LogTime {
     LogTime(milliseconds.saturating_mul(NANOS_PER_MILLISECOND))
 }
 
-pub(crate) fn snapshot(taken: Taken) -> Bytes {
+pub(crate) fn snapshot(taken: TakenSnapshot) -> Bytes {
     to_json(&json!({ "index": taken.index.0, "term": taken.term.0, "size": taken.size }))
 }
 

@@ -131,7 +131,7 @@ impl RestoreError {
 /// state machine `M` on it, then add other members.
 ///
 /// The new instance rejects nodes of the old one, and reports its entry positions as
-/// [`OtherInstance`](crate::Fate::OtherInstance). May block.
+/// [`OtherInstance`](crate::CommitStatus::OtherInstance). May block.
 ///
 /// `backup` is read once, so it may be a named pipe. A restore that fails removes what it created,
 /// as far as the disk allows. After a crash during the restore, a node either refuses the directory

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use skiff_replica::{
-    ChangeError, CommandError, Comparison, EntryPosition, Fate, MemberChange, Outcome, ReadError,
-    Refused, SnapshotError, Taken, TransferError, Why, transport::Ask,
+    ChangeError, ChangeRejection, CommandError, CommitStatus, Comparison, EntryPosition,
+    MemberChange, Outcome, ReadError, Refused, SnapshotError, TakenSnapshot, TransferError,
+    transport::Ask,
 };
 use tokio::time::Instant;
 
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::{
     Role,
-    response::{decode_comparison, decode_fate, decode_taken},
+    response::{decode_commit_status, decode_comparison, decode_taken},
     status::Status,
 };
 
@@ -112,11 +113,9 @@ impl<M> Client<M> {
         match self.cluster.retry(&change, Route::LEADER, policy, deadline).await.1 {
             Attempt::Answered(Ok(_)) => Ok(()),
             // An earlier attempt removed the member, and its response was lost.
-            Attempt::Answered(Err(Refused::Change { why: Why::UnknownMember, .. }))
-                if begun && is_removal =>
-            {
-                Ok(())
-            }
+            Attempt::Answered(Err(Refused::Change {
+                why: ChangeRejection::UnknownMember, ..
+            })) if begun && is_removal => Ok(()),
             Attempt::NotSent
             | Attempt::Lost
             | Attempt::Answered(Err(
@@ -145,7 +144,7 @@ impl<M> Client<M> {
     /// # Errors
     ///
     /// If no node responds in time.
-    pub async fn outcome(&self, position: EntryPosition) -> Result<Fate, CommandError> {
+    pub async fn outcome(&self, position: EntryPosition) -> Result<CommitStatus, CommandError> {
         let deadline = Instant::now() + self.timeout;
         let (instance, place) = (position.instance.0, position.place());
         let ask = Ask::Fate { instance, position: place };
@@ -154,8 +153,10 @@ impl<M> Client<M> {
             Err(CommandError::Timeout { outcome: Outcome::NotApplied, position: None });
         let mut again = |attempt: &Attempt| {
             let try_next = match attempt {
-                Attempt::Answered(Ok(word)) if matches!(decode_fate(word), Ok(Fate::Undecided)) => {
-                    last_known = Ok(Fate::Undecided);
+                Attempt::Answered(Ok(word))
+                    if matches!(decode_commit_status(word), Ok(CommitStatus::Undecided)) =>
+                {
+                    last_known = Ok(CommitStatus::Undecided);
                     true
                 }
                 Attempt::Answered(Err(Refused::Stopped { .. } | Refused::NotLeader { .. }))
@@ -167,7 +168,7 @@ impl<M> Client<M> {
         };
         let policy = Policy::IdempotentWhile(&mut again);
         match self.cluster.retry(&ask, Route::LEADER, policy, deadline).await.1 {
-            Attempt::Answered(Ok(word)) => decode_fate(&word),
+            Attempt::Answered(Ok(word)) => decode_commit_status(&word),
             Attempt::Answered(Err(
                 Refused::Timeout { .. } | Refused::Stopped { .. } | Refused::NotLeader { .. },
             ))
@@ -193,7 +194,7 @@ impl<M> Client<M> {
     /// # Errors
     ///
     /// If the snapshot fails or the timeout expires. The snapshot continues after a timeout.
-    pub async fn snapshot(&self, address: &str) -> Result<Taken, SnapshotError> {
+    pub async fn snapshot(&self, address: &str) -> Result<TakenSnapshot, SnapshotError> {
         match self.cluster.retry_at(address, &Ask::Snapshot, Instant::now() + self.timeout).await {
             Attempt::Answered(answer) => decode_taken(&answer?),
             Attempt::NotSent | Attempt::Lost => Err(SnapshotError::Disconnected),
@@ -224,7 +225,8 @@ mod tests {
 
     #[test]
     fn rejected_retry_of_started_membership_change_has_unknown_outcome() {
-        let refused = || ChangeError::Refused { why: Why::InProgress, message: String::new() };
+        let refused =
+            || ChangeError::Refused { why: ChangeRejection::InProgress, message: String::new() };
         for error in [refused(), ChangeError::Timeout { begun: false }] {
             assert_eq!(
                 merge_change_outcome(false, error.clone()).outcome(),

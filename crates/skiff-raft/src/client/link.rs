@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    InstanceId, Refused, Why,
+    ChangeRejection, InstanceId, Refused,
     core::NodeId,
     transport::{
         Ask, Body, Connection, ConnectionError, Consistency, Envelope, Hello, Inbox, NotSent,
@@ -234,7 +234,7 @@ impl Link {
             let message = format!(
                 "the node at {address} runs a release of Skiff that cannot {action}: upgrade it"
             );
-            Refused::Change { why: Why::TooOld, message }
+            Refused::Change { why: ChangeRejection::TooOld, message }
         })
     }
 

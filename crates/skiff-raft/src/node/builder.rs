@@ -11,8 +11,8 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Admission, Encoded, Event, InstanceId, KeepsNothing, MachineError, Policy, Queries, Snapshots,
-    State,
+    Admission, Encoded, Event, InstanceId, MachineError, Policy, Queries, Snapshots, State,
+    Stateless,
     storage::{OnLostData, Persistence},
     transport::Transport,
 };
@@ -34,7 +34,7 @@ use crate::{
 /// The defaults give a single-node cluster with a generated name, in-memory storage and an
 /// in-process transport.
 #[must_use]
-pub struct Builder<M: Snapshots = KeepsNothing> {
+pub struct Builder<M: Snapshots = Stateless> {
     options: Options,
     /// Whether the cluster's name was set, so that a certificate does not supply it.
     has_cluster: bool,
@@ -56,7 +56,7 @@ impl Builder {
         Self {
             options: Options::default(),
             has_cluster: false,
-            machine: MachineSource::ready(KeepsNothing),
+            machine: MachineSource::ready(Stateless),
             transport: None,
             persistence: None,
             hooks: Hooks::default(),
@@ -66,7 +66,7 @@ impl Builder {
 }
 
 impl<M: Snapshots> Builder<M> {
-    /// The state machine to replicate. Default: [`KeepsNothing`], which answers each command with
+    /// The state machine to replicate. Default: [`Stateless`], which answers each command with
     /// its index.
     pub fn state_machine<N: Snapshots>(self, machine: N) -> Builder<N> {
         self.with_machine(MachineSource::ready(machine))

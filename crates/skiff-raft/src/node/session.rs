@@ -18,7 +18,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A session, from [`Node::session`]. It runs one command at a time and numbers them. The cluster
 /// caches each response until the session's next command. A command whose outcome is unknown can
-/// therefore be [retried](Self::retry), through this node or [another](Self::through), and still
+/// therefore be [retried](Self::retry), through this node or [another](Self::switch_to), and still
 /// executes once.
 ///
 /// An idle session expires after its [timeout](crate::Options::session_timeout), measured in log
@@ -64,7 +64,7 @@ impl<M: Snapshots> Session<M> {
     }
 
     /// Continues the session through another node of the same cluster.
-    pub fn through(&mut self, node: &Node<M>) {
+    pub fn switch_to(&mut self, node: &Node<M>) {
         self.node = node.clone();
     }
 

@@ -3,7 +3,7 @@
 use std::{mem, path::Path};
 
 use skiff_replica::{
-    Applier, Apply, MachineFormat, Mark, Snapshots, Standing,
+    Applier, Apply, Checkpoint, MachineFormat, Snapshots, Standing,
     core::{NodeId, Payload},
     storage::{SnapshotInfo, SnapshotMeta, SnapshotStream},
 };
@@ -41,7 +41,8 @@ pub fn backup<M: Snapshots>(
     let mut meta = survivor.snapshot().info().meta.clone();
     check_machine_format(&MachineFormat::of::<M>(), &meta).map_err(replay)?;
     let mut applier = Applier::new(machine);
-    let mark = Mark::new(meta.instance, NodeId::default(), meta.position, meta.membership.clone());
+    let mark =
+        Checkpoint::new(meta.instance, NodeId::default(), meta.position, meta.membership.clone());
     let mut content = SnapshotStream::new(survivor.snapshot());
     applier.restore_from(&mut content, mark.with_version(meta.machine_version)).map_err(replay)?;
     let (mut entries, mut bytes) = (Vec::new(), 0);

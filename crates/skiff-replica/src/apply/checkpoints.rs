@@ -3,7 +3,7 @@
 use skiff_core::{self as core, Entry, Index, Instant, Position};
 
 use super::Member;
-use crate::{error::ReplicaError, job::Job, local::Local, machine::Mark};
+use crate::{error::ReplicaError, job::Job, local::Local, machine::Checkpoint};
 
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
@@ -90,11 +90,11 @@ impl Member {
         }
     }
 
-    fn next_checkpoint(&self, local: &Local) -> Option<Box<Mark>> {
+    fn next_checkpoint(&self, local: &Local) -> Option<Box<Checkpoint>> {
         let is_new = local.settings.marks.kept && self.submitted > self.checkpoints.newest;
         let point = (is_new && self.is_at_apply_position()).then(|| self.raft.mark_point());
         let (position, membership) = point??;
-        Some(Box::new(Mark::new(local.instance(), local.id(), position, membership)))
+        Some(Box::new(Checkpoint::new(local.instance(), local.id(), position, membership)))
     }
 
     pub(crate) fn checkpointed(
@@ -141,7 +141,7 @@ mod tests {
         }
         let [Job::Checkpoint { mark }] = &started[..] else { panic!("{started:?}") };
         member.checkpointed(mark.position, Ok(()), &mut cx.local).unwrap();
-        let is_next = |next: &Mark| next.position.index == member.submitted();
+        let is_next = |next: &Checkpoint| next.position.index == member.submitted();
         assert!(matches!(&jobs(&mut cx)[..], [Job::Checkpoint { mark }] if is_next(mark)));
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     job::Job,
     local::Local,
     log_io::store_failed,
-    machine::Mark,
+    machine::Checkpoint,
     types::GENESIS,
 };
 
@@ -188,7 +188,8 @@ impl Joining {
         if let Some(newest) = &self.newest {
             return Job::RestoreSnapshot { position: newest.meta.position, node };
         }
-        let mark = Mark::new(local.instance(), node, genesis.position, genesis.membership.clone());
+        let mark =
+            Checkpoint::new(local.instance(), node, genesis.position, genesis.membership.clone());
         let mark = Box::new(mark.with_version(genesis.machine_version));
         Job::Restore { content: genesis.content.clone(), mark }
     }

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 use super::{
     code,
-    reason::{Leader, Why, leader_from},
+    reason::{ChangeRejection, Leader, leader_from},
 };
 
 /// Why a membership change failed.
@@ -23,7 +23,7 @@ pub enum ChangeError {
     #[error("{message}")]
     Refused {
         /// The machine-readable reason.
-        why: Why,
+        why: ChangeRejection,
         /// The problem and its remedy.
         message: String,
     },

@@ -7,7 +7,7 @@ use super::{
     change::ChangeError,
     code,
     reason::{
-        NoSnapshot, Why, leader_from, position_from, transfer_code, transfer_failure,
+        ChangeRejection, NoSnapshot, leader_from, position_from, transfer_code, transfer_failure,
         transfer_outcome,
     },
     refused::Refused,
@@ -74,7 +74,7 @@ impl From<wire::Refusal> for Refused {
                 if let Some(why) = transfer_failure(code) {
                     return Self::NotTransferred { why };
                 }
-                if let Some(why) = Why::from_code(code) {
+                if let Some(why) = ChangeRejection::from_code(code) {
                     return Self::Change { why, message: refusal.message };
                 }
                 if let Some(why) = NoSnapshot::from_code(code) {

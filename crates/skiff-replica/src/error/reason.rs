@@ -70,7 +70,7 @@ pub(super) fn leader_hint(leader: Option<&Leader>) -> String {
 /// Why a membership change was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Why {
+pub enum ChangeRejection {
     /// Another change is in progress.
     InProgress,
     /// No member has this name.
@@ -97,22 +97,22 @@ pub enum Why {
     Fixed,
 }
 
-pub(super) const CHANGE_CODES: [(Why, &str); 12] = [
-    (Why::InProgress, "ECHANGEINPROGRESS"),
-    (Why::UnknownMember, "EUNKNOWNMEMBER"),
-    (Why::NameTaken, "ENAMETAKEN"),
-    (Why::AddressTaken, "EADDRESSTAKEN"),
-    (Why::AlreadyVoter, "EALREADYVOTER"),
-    (Why::LastVoter, "ELASTVOTER"),
-    (Why::Unready, "EUNREADY"),
-    (Why::NobodyThere, "ENOBODYTHERE"),
-    (Why::NotFresh, "ENOTFRESH"),
-    (Why::TooOld, "ETOOOLD"),
-    (Why::Learner, "ELEARNER"),
-    (Why::Fixed, "EFIXED"),
+pub(super) const CHANGE_CODES: [(ChangeRejection, &str); 12] = [
+    (ChangeRejection::InProgress, "ECHANGEINPROGRESS"),
+    (ChangeRejection::UnknownMember, "EUNKNOWNMEMBER"),
+    (ChangeRejection::NameTaken, "ENAMETAKEN"),
+    (ChangeRejection::AddressTaken, "EADDRESSTAKEN"),
+    (ChangeRejection::AlreadyVoter, "EALREADYVOTER"),
+    (ChangeRejection::LastVoter, "ELASTVOTER"),
+    (ChangeRejection::Unready, "EUNREADY"),
+    (ChangeRejection::NobodyThere, "ENOBODYTHERE"),
+    (ChangeRejection::NotFresh, "ENOTFRESH"),
+    (ChangeRejection::TooOld, "ETOOOLD"),
+    (ChangeRejection::Learner, "ELEARNER"),
+    (ChangeRejection::Fixed, "EFIXED"),
 ];
 
-impl Why {
+impl ChangeRejection {
     /// The machine-readable error code.
     #[must_use]
     pub fn code(self) -> &'static str {

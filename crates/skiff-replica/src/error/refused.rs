@@ -5,7 +5,7 @@ use skiff_transport::{self as wire, Outcome};
 
 use super::{
     code,
-    reason::{EntryPosition, Leader, NoSnapshot, Why, transfer_outcome},
+    reason::{ChangeRejection, EntryPosition, Leader, NoSnapshot, transfer_outcome},
 };
 
 /// Why a request failed. Converts into the error type of each operation.
@@ -89,7 +89,7 @@ pub enum Refused {
     /// The membership change was rejected.
     Change {
         /// The machine-readable reason.
-        why: Why,
+        why: ChangeRejection,
         /// The problem and its remedy.
         message: String,
     },

@@ -32,7 +32,7 @@ fn reasons() -> Vec<(Refused, Outcome)> {
         (Refused::NotTransferred { why: TransferFailure::NotTaken }, Unknown),
         (Refused::NotTransferred { why: TransferFailure::Silent }, NotApplied),
         (Refused::Unsupported { what: what() }, NotApplied),
-        (Refused::Change { why: Why::LastVoter, message: message() }, NotApplied),
+        (Refused::Change { why: ChangeRejection::LastVoter, message: message() }, NotApplied),
         (Refused::NoSnapshot { why: NoSnapshot::Failed, message: message() }, NotApplied),
         (Refused::Other(other(NotApplied)), NotApplied),
         (Refused::Other(other(Unknown)), Unknown),

@@ -8,7 +8,8 @@ use skiff_storage::InstanceId;
 use thiserror::Error;
 
 use super::{
-    Answer, Batch, Encoded, Mark, Opened, Progress, Queries, SnapshotWriter, Snapshots, Stored,
+    Answer, Batch, Checkpoint, Encoded, Opened, Progress, Queries, SnapshotWriter, Snapshots,
+    Stored,
 };
 use crate::{
     error::{Outcome, Refused},
@@ -90,7 +91,7 @@ impl<M: Snapshots> Applier<M> {
     /// # Errors
     ///
     /// If the state machine fails, or its applied index differs from the mark's.
-    pub fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
+    pub fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.ensure_applied(mark.position.index)?;
         let mark = mark.with_sessions(self.sessions.encode()).with_version(M::VERSION);
         let result = catch(|| self.machine.checkpoint(mark));
@@ -321,12 +322,16 @@ impl<M: Snapshots> Applier<M> {
 
     /// Replaces the state with `content`, written by version `mark.version`, and resumes after the
     /// mark. Except in the initial snapshot, `content` starts with the [sessions](Sessions::head).
-    pub fn restore(&mut self, content: &[u8], mark: Mark) -> Result<(), MachineError> {
+    pub fn restore(&mut self, content: &[u8], mark: Checkpoint) -> Result<(), MachineError> {
         self.restore_from(&mut &content[..], mark)
     }
 
     /// Like [`restore`](Self::restore), but reads from a stream.
-    pub fn restore_from(&mut self, from: &mut dyn Read, mark: Mark) -> Result<(), MachineError> {
+    pub fn restore_from(
+        &mut self,
+        from: &mut dyn Read,
+        mark: Checkpoint,
+    ) -> Result<(), MachineError> {
         let (instance, applied) = (mark.instance, mark.position.index);
         let (mut from, machine) = (from, &mut self.machine);
         let mut sessions = Sessions::default();

@@ -7,7 +7,7 @@ use skiff_storage::{
     StoreError,
 };
 
-use super::{Applier, Mark, SnapshotWriter, Snapshots};
+use super::{Applier, Checkpoint, SnapshotWriter, Snapshots};
 use crate::{
     error::NotKept,
     types::{MachineError, Piece, catch},
@@ -112,6 +112,6 @@ pub fn restore_snapshot<M: Snapshots>(
     let source = store.open(position).map_err(MachineError::new)?;
     source.verify().map_err(MachineError::new)?;
     let SnapshotMeta { instance, membership, machine_version, .. } = source.info().meta.clone();
-    let mark = Mark::new(instance, node, position, membership).with_version(machine_version);
+    let mark = Checkpoint::new(instance, node, position, membership).with_version(machine_version);
     applier.restore_from(&mut SnapshotStream::new(&*source), mark)
 }

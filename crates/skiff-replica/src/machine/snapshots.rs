@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Batch, Mark, Opened, StateMachine, codec};
+use super::{Batch, Checkpoint, Opened, StateMachine, codec};
 use crate::types::MachineError;
 
 /// The [`Snapshots::CODEC`] of a serde state.
@@ -66,11 +66,11 @@ pub trait Snapshots: StateMachine {
         &mut self,
         from: &mut dyn Read,
         version: u32,
-        mark: Mark,
+        mark: Checkpoint,
     ) -> Result<(), MachineError>;
 
     /// The state machine's contents on opening (`lastAppliedCommitIndex` in the 2014 API). It must
-    /// read data of an older [`Mark::version`], or migrate it in one transaction with the mark. The
+    /// read data of an older [`Checkpoint::version`], or migrate it in one transaction with the mark. The
     /// node refuses to start on newer data.
     #[doc(alias = "lastAppliedCommitIndex")]
     fn opened_at(&self) -> Opened {
@@ -86,7 +86,7 @@ pub trait Snapshots: StateMachine {
     /// # Errors
     ///
     /// If the data cannot be made durable. The node stops.
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
+    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         let _ = mark;
         Ok(())
     }
@@ -125,7 +125,12 @@ impl<M: StateMachine + Clone + Serialize + DeserializeOwned> Snapshots for M {
         }))
     }
 
-    fn restore(&mut self, from: &mut dyn Read, version: u32, _: Mark) -> Result<(), MachineError> {
+    fn restore(
+        &mut self,
+        from: &mut dyn Read,
+        version: u32,
+        _: Checkpoint,
+    ) -> Result<(), MachineError> {
         let mut bytes = Vec::new();
         from.take(1).read_to_end(&mut bytes)?;
         let restored = if Self::VERIFY_SNAPSHOTS || codec::is_extended(&bytes) {

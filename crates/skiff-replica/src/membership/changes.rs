@@ -10,7 +10,7 @@ use skiff_transport::{Joins, MemberChange, Newcomer, Standing};
 use super::admission::newcomer;
 use crate::{
     context::Context,
-    error::{Outcome, Refused, Why},
+    error::{ChangeRejection, Outcome, Refused},
     event::Refusal,
     peers::Links,
     requests::{ChangeRequest, Operation, Stage, validation::lacks_application_api},
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Why a change cannot be made.
-type Invalid = (Why, String);
+type Invalid = (ChangeRejection, String);
 
 /// Starts a change on the leader; elsewhere forwards it or holds it.
 pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &mut Context) {
@@ -33,7 +33,7 @@ pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &m
     if let (ChangeRequest::Demote { .. }, Some(leader)) = (&change, raft.leader())
         && let Some(message) = lacks_application_api(leader, "demote a voter", cx.links())
     {
-        return cx.refuse(token, Refused::Change { why: Why::TooOld, message });
+        return cx.refuse(token, Refused::Change { why: ChangeRejection::TooOld, message });
     }
     if !cx.requests.has_hops_left(token, &cx.local) {
         return cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() });
@@ -67,7 +67,7 @@ fn demote(token: Token, name: String, raft: &mut Raft, cx: &mut Context) {
     let is_old = |id, node| cx.peers.feature_level(id, node, &cx.local) < APPLICATION_API;
     let found = find(&name, members).and_then(|id| match members.nodes.get(&id) {
         Some(node) if members.is_voter(id) && is_old(id, node) => Err((
-            Why::TooOld,
+            ChangeRejection::TooOld,
             format!(
                 "`{name}` is not known to run a release that can be demoted: upgrade and start it"
             ),
@@ -112,7 +112,7 @@ fn retry_in_doubt(token: Token, change: ChangeRequest, cx: &mut Context) {
 /// Refuses a change, unless it is a retried removal whose first attempt succeeded.
 fn refuse(token: Token, change: &ChangeRequest, refused: Refused, cx: &mut Context) {
     let is_gone = change.removes().is_some()
-        && matches!(refused, Refused::Change { why: Why::UnknownMember, .. });
+        && matches!(refused, Refused::Change { why: ChangeRejection::UnknownMember, .. });
     if is_gone && cx.requests.is_in_doubt(token) {
         return cx.respond(token, Bytes::new());
     }
@@ -153,7 +153,7 @@ fn find(name: &str, members: &Membership) -> Result<NodeId, Invalid> {
     member_named(members, name).ok_or_else(|| {
         let names: Vec<_> = members.nodes.values().map(|node| format!("`{}`", node.name)).collect();
         (
-            Why::UnknownMember,
+            ChangeRejection::UnknownMember,
             format!("no member is named `{name}`; the members are {}", names.join(", ")),
         )
     })
@@ -184,7 +184,7 @@ fn node_at(
             if !is_learner && (old.is_some() || !members.contains(node)) =>
         {
             Err((
-                Why::Learner,
+                ChangeRejection::Learner,
                 format!(
                     "`{name}` at {address} was started as a learner: add it as one, or restart it without --learner"
                 ),
@@ -196,10 +196,13 @@ fn node_at(
             Ok(Some((peer.node, Node { name, address: address.to_owned(), level })))
         }
         None if peer.hello.standing == Standing::Removed => Err((
-            Why::NotFresh,
+            ChangeRejection::NotFresh,
             format!("`{name}` at {address} was removed from the cluster: start it with --rejoin"),
         )),
-        None => Err((Why::NotFresh, format!("`{name}` at {address} already belongs to a cluster"))),
+        None => Err((
+            ChangeRejection::NotFresh,
+            format!("`{name}` at {address} already belongs to a cluster"),
+        )),
     }
 }
 
@@ -236,7 +239,10 @@ pub(crate) fn name_taken(address: &str, reason: &Refusal, cx: &mut Context) {
     for token in inviting(address, cx) {
         cx.refuse(
             token,
-            Refused::Change { why: Why::NameTaken, message: rejected_at(address, reason) },
+            Refused::Change {
+                why: ChangeRejection::NameTaken,
+                message: rejected_at(address, reason),
+            },
         );
     }
 }
@@ -249,7 +255,7 @@ pub(crate) fn unanswered(change: &MemberChange, links: &Links) -> Refused {
         Some(reason) => rejected_at(address, reason),
         None => format!("no response from {address}: start a node there with this cluster's name"),
     };
-    Refused::Change { why: Why::NobodyThere, message }
+    Refused::Change { why: ChangeRejection::NobodyThere, message }
 }
 
 fn rejected_at(address: &str, reason: impl fmt::Display) -> String {
@@ -285,42 +291,43 @@ pub(crate) fn rejected(
         Reject::LeadershipLost { .. } => return retry_in_doubt(token, change, cx),
         Reject::ChangeInProgress => {
             let message = "another membership change is in progress: retry when it has finished";
-            (Why::InProgress, message.to_owned())
+            (ChangeRejection::InProgress, message.to_owned())
         }
         Reject::UnknownNode { node } => {
-            (Why::UnknownMember, format!("{} is not a member", name(node)))
+            (ChangeRejection::UnknownMember, format!("{} is not a member", name(node)))
         }
         Reject::WasRemoved { .. } => (
-            Why::NotFresh,
+            ChangeRejection::NotFresh,
             "that node was removed from the cluster: start it with --rejoin".to_owned(),
         ),
         Reject::TooOld { node } => (
-            Why::TooOld,
+            ChangeRejection::TooOld,
             format!("{} does not support the cluster's feature level: upgrade it", name(node)),
         ),
         Reject::NameTaken { by } => (
-            Why::NameTaken,
+            ChangeRejection::NameTaken,
             format!("member {} already has this name: replace or remove it", name(by)),
         ),
         Reject::AddressTaken { by } => (
-            Why::AddressTaken,
+            ChangeRejection::AddressTaken,
             format!("member {} already has this address: replace or remove it", name(by)),
         ),
         Reject::AlreadyVoter { node } => {
-            (Why::AlreadyVoter, format!("{} is already a voter", name(node)))
+            (ChangeRejection::AlreadyVoter, format!("{} is already a voter", name(node)))
         }
-        Reject::LastVoter { node } => {
-            (Why::LastVoter, format!("{} is the last voter: add another voter first", name(node)))
-        }
+        Reject::LastVoter { node } => (
+            ChangeRejection::LastVoter,
+            format!("{} is the last voter: add another voter first", name(node)),
+        ),
         Reject::Unready { node } => (
-            Why::Unready,
+            ChangeRejection::Unready,
             format!(
                 "this change would lose quorum, because {} is unreachable or lagging: restart it \
                  or check its connection",
                 name(node)
             ),
         ),
-        Reject::FixedMembership => (Why::Fixed, reason.to_string()),
+        Reject::FixedMembership => (ChangeRejection::Fixed, reason.to_string()),
         Reject::Stopped { .. } => {
             return cx
                 .refuse(token, Refused::Stopped { outcome: Outcome::Unknown, position: None });
@@ -346,8 +353,9 @@ mod tests {
             cx.requests.open(token, core::Instant(u64::MAX));
             route(token, MemberChange::Remove { name: "gone".into() }.into(), &mut raft, &mut cx);
         }
-        let unknown =
-            |reason: &_| matches!(reason, Refused::Change { why: Why::UnknownMember, .. });
+        let unknown = |reason: &_| {
+            matches!(reason, Refused::Change { why: ChangeRejection::UnknownMember, .. })
+        };
         assert!(
             matches!(&jobs(&mut cx)[..], [Job::Refuse { reason, .. }, Job::Respond { .. }] if unknown(reason))
         );

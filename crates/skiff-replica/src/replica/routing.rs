@@ -6,7 +6,7 @@ use skiff_transport::{Answer, Ask, Consistency, Envelope, Request, SessionAsk};
 
 use super::{Replica, phase::Phase, report};
 use crate::{
-    commit_status::Fate,
+    commit_status::CommitStatus,
     error::{NoSnapshot, Refused},
     job::Job,
     membership::{
@@ -144,9 +144,13 @@ impl Replica {
             }
             (Operation::CommitStatus(position), phase) => {
                 let status = match (cx.local.identity.instance, phase) {
-                    (Some(ours), _) if !ours.may_be(position.instance) => Fate::OtherInstance,
-                    (Some(_), Phase::Member(member)) => member.raft.fate(position.place()).into(),
-                    _ => Fate::Undecided,
+                    (Some(ours), _) if !ours.may_be(position.instance) => {
+                        CommitStatus::OtherInstance
+                    }
+                    (Some(_), Phase::Member(member)) => {
+                        member.raft.commit_status(position.place()).into()
+                    }
+                    _ => CommitStatus::Undecided,
                 };
                 cx.respond(token, Bytes::from_static(status.as_str().as_bytes()));
             }

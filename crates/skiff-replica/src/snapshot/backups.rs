@@ -15,7 +15,7 @@ use crate::{
     job::Job,
     local::{Local, SECOND},
     requests::{BackupRead, Stage},
-    taken_snapshot::Taken,
+    taken_snapshot::TakenSnapshot,
 };
 
 /// Under a rate limit, a backup gets at least this many chunks a second, so that none times out.
@@ -115,7 +115,10 @@ impl Backups {
             } else if waiter.is_backup {
                 self.start_backup(waiter.token, newest.clone(), false, cx);
             } else {
-                cx.respond(waiter.token, Taken::new(position, newest.size, existed).encode());
+                cx.respond(
+                    waiter.token,
+                    TakenSnapshot::new(position, newest.size, existed).encode(),
+                );
             }
         }
         !self.waiters.is_empty()

@@ -5,8 +5,8 @@ use std::{any::Any, sync::Arc, vec};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, Applier, Apply, ApplyError, Encoded, Index, MachineError, Mark, Outcome, Position,
-    Refused, Sessions, Settings, SnapshotWriter, Snapshots, Token,
+    Answer, Applier, Apply, ApplyError, Checkpoint, Encoded, Index, MachineError, Outcome,
+    Position, Refused, Sessions, Settings, SnapshotWriter, Snapshots, Token,
     core::{Config, NodeId},
     restore_snapshot,
     storage::SnapshotStore,
@@ -69,8 +69,8 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn digest(&self, index: Index) -> Result<Option<u64>, MachineError>;
     fn scrub(&self) -> Option<Scrub>;
     fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>);
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError>;
-    fn restore(&mut self, content: &[u8], mark: Mark) -> Result<(), MachineError>;
+    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError>;
+    fn restore(&mut self, content: &[u8], mark: Checkpoint) -> Result<(), MachineError>;
     fn restore_snapshot(
         &mut self,
         store: &dyn SnapshotStore,
@@ -140,11 +140,11 @@ impl<M: Snapshots> Machine for Applier<M> {
         self.on_corruption(report);
     }
 
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
+    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.checkpoint(mark)
     }
 
-    fn restore(&mut self, content: &[u8], mark: Mark) -> Result<(), MachineError> {
+    fn restore(&mut self, content: &[u8], mark: Checkpoint) -> Result<(), MachineError> {
         self.restore(content, mark)
     }
 

@@ -13,8 +13,8 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
-    Apply, ApplyError, CommandError, Event, Index, Input, MachineError, Mark, NotKept, Outcome,
-    Position, Refused, SessionEntry, Sessions, Token,
+    Apply, ApplyError, Checkpoint, CommandError, Event, Index, Input, MachineError, NotKept,
+    Outcome, Position, Refused, SessionEntry, Sessions, Token,
     core::{Entry, NodeId, Payload},
     is_remote,
     storage::{LogReader, SnapshotMeta, SnapshotStore},
@@ -60,9 +60,9 @@ pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
 pub(crate) enum Work {
     Apply { apply: Apply, callers: Option<BatchWaiters> },
     Capture,
-    Restore { content: Bytes, mark: Box<Mark> },
+    Restore { content: Bytes, mark: Box<Checkpoint> },
     RestoreSnapshot { position: Position, node: NodeId },
-    Checkpoint { mark: Box<Mark> },
+    Checkpoint { mark: Box<Checkpoint> },
     TakeSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader> },
     StreamSnapshot { meta: Box<SnapshotMeta>, streams: BackupStreams },
     Digest { index: Index },
@@ -334,7 +334,7 @@ impl MachineTask {
         self.mailbox.input(Input::Captured { result });
     }
 
-    async fn restore(&mut self, content: &Bytes, mark: Mark) {
+    async fn restore(&mut self, content: &Bytes, mark: Checkpoint) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let result = machine.restore(content, mark);
         self.state_replaced(&*machine);
@@ -361,7 +361,7 @@ impl MachineTask {
     }
 
     /// Makes the state machine's data durable. Blocks this task or thread.
-    async fn checkpoint(&self, mark: Mark) -> Result<(), String> {
+    async fn checkpoint(&self, mark: Checkpoint) -> Result<(), String> {
         let position = mark.position;
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
         if let Err(reason) = &result {

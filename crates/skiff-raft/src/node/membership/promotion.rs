@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use skiff_replica::{ChangeError, MemberChange, Why};
+use skiff_replica::{ChangeError, ChangeRejection, MemberChange};
 use tokio::time::{Instant, sleep};
 
 use crate::status::{MemberRole, MemberStatus, Role, Status};
@@ -55,22 +55,24 @@ impl Status {
             let names: Vec<_> = self.members.iter().map(|member| quoted(&member.name)).collect();
             let (name, names) = (quoted(name), names.join(", "));
             let message = format!("no member is named {name}; the members are {names}");
-            return refuse(Why::UnknownMember, message);
+            return refuse(ChangeRejection::UnknownMember, message);
         };
         let is_connected = self.id == name
             || self.peers.iter().any(|peer| peer.connected && peer.id.as_deref() == Some(name));
         let name = quoted(name);
         match member.role() {
-            MemberRole::Leaving => refuse(Why::InProgress, format!("{name} is being removed")),
+            MemberRole::Leaving => {
+                refuse(ChangeRejection::InProgress, format!("{name} is being removed"))
+            }
             _ if is_replacing => Err(ChangeError::Timeout { begun: true }),
             // Another node may be waiting at the address of a member that is down.
             MemberRole::Voter if address.is_empty() || !is_connected => Ok(None),
             _ if address.is_empty() => refuse(
-                Why::NobodyThere,
+                ChangeRejection::NobodyThere,
                 format!("learner {name} has no address: restart it with a listen address"),
             ),
             _ if !is_connected => refuse(
-                Why::Unready,
+                ChangeRejection::Unready,
                 format!(
                     "learner {name} at {} is not connected to {}, so it was not promoted: start \
                      it or check its connection, then try again",
@@ -86,7 +88,7 @@ impl Status {
     /// Whether waiting cannot help: only the leader's membership is certain to be current.
     fn is_final(&self, error: &ChangeError) -> bool {
         self.role() == Role::Leader
-            && !matches!(error, ChangeError::Refused { why: Why::Unready, .. })
+            && !matches!(error, ChangeError::Refused { why: ChangeRejection::Unready, .. })
     }
 }
 

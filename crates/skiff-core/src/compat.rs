@@ -1,0 +1,13 @@
+//! Released names and methods that have a successor. The rest of the crate does not use them.
+
+/// The former name of [`CommitStatus`].
+pub use crate::CommitStatus as Fate;
+use crate::{CommitStatus, Position, Raft};
+
+impl Raft {
+    /// The former name of [`commit_status`](Self::commit_status).
+    #[must_use]
+    pub fn fate(&self, position: Position) -> CommitStatus {
+        self.commit_status(position)
+    }
+}
