@@ -33,14 +33,14 @@ use crate::{
     platform,
     snapshot::{
         content::Content,
-        head::{self, Head},
+        header::{self, Head},
     },
 };
 
 /// The file name suffix of an incomplete backup.
 pub const UNFINISHED: &str = ".unfinished";
 /// The read size for verification, in bytes.
-const PIECE: usize = 256 << 10;
+const CHUNK: usize = 256 << 10;
 
 /// A backup that is being written to a temporary file. It gets its final name only after
 /// [`complete`](Self::complete) and [`place`](CompleteBackup::place). Dropping it earlier removes
@@ -69,8 +69,8 @@ impl BackupWriter {
     pub fn create(path: &Path, cluster: &str, info: &SnapshotInfo) -> Result<Self, StoreError> {
         let (disk, name) = split_path(path)?;
         // A concurrent backup may be writing to the same path.
-        let own = getrandom::u32().map_err(|error| StoreError::Other(error.to_string()))?;
-        let unfinished = format!("{name}.{own:08x}{UNFINISHED}");
+        let random = getrandom::u32().map_err(|error| StoreError::Other(error.to_string()))?;
+        let unfinished = format!("{name}.{random:08x}{UNFINISHED}");
         remove_abandoned(&disk, &name);
         let mut writer = Self::begin(disk, (&name, unfinished), cluster, info)?;
         writer.lock = platform::try_lock_file(&writer.unfinished());
@@ -113,7 +113,7 @@ impl<D: Disk> BackupWriter<D> {
     ) -> Result<Self, StoreError> {
         let created = disk.create(&unfinished);
         let file = created.map_err(|error| failed(&disk, "create", &unfinished, error))?;
-        let head = head::encode(&info.meta, Some(cluster), 0, 0).len() as u64;
+        let head = header::encode(&info.meta, Some(cluster), 0, 0).len() as u64;
         Ok(Self {
             name: name.to_owned(),
             cluster: cluster.to_owned(),
@@ -149,7 +149,7 @@ impl<D: Disk> BackupWriter<D> {
     /// Takes the content written so far as the intended one, for a backup whose size and checksum
     /// were not known in advance.
     pub fn accept_content(&mut self) -> &SnapshotInfo {
-        (self.info.size, self.info.checksum) = self.content.found();
+        (self.info.size, self.info.checksum) = self.content.size_and_crc();
         &self.info
     }
 
@@ -160,12 +160,12 @@ impl<D: Disk> BackupWriter<D> {
     /// If the size or checksum differs from the expected one, as written or as read back, or if the
     /// disk fails.
     pub fn complete(self) -> Result<CompleteBackup<D>, StoreError> {
-        let (found, expected) = (self.content.found(), (self.info.size, self.info.checksum));
+        let (found, expected) = (self.content.size_and_crc(), (self.info.size, self.info.checksum));
         if found != expected {
             return Err(StoreError::not_as_expected(self.info.meta.position, found, expected));
         }
         let (size, checksum) = found;
-        let head = head::encode(&self.info.meta, Some(&self.cluster), size, checksum);
+        let head = header::encode(&self.info.meta, Some(&self.cluster), size, checksum);
         self.content.complete(&head).map_err(|(action, error)| self.failed(action, error))?;
         Backup::of(self.disk.clone(), &self.unfinished)?.verify()?;
         Ok(CompleteBackup { writer: self })
@@ -275,16 +275,16 @@ impl<D: Disk> SnapshotSource for Backup<D> {
 
     fn verify(&self) -> Result<(), StoreError> {
         let Head { info, length, .. } = &self.head;
-        let there = self.end.saturating_sub(*length);
+        let actual = self.end.saturating_sub(*length);
         let corrupt = |offset: u64, reason: String| {
             let (path, index) = (self.path.clone(), Some(info.meta.position.index));
             Err(StoreError::Corrupt { path, offset, index, reason })
         };
-        if there != info.size {
-            let reason = format!("its content has {there} bytes, expected {}", info.size);
+        if actual != info.size {
+            let reason = format!("its content has {actual} bytes, expected {}", info.size);
             return corrupt(self.end.min(length + info.size), reason);
         }
-        let found = measure(|offset| self.read_at(offset, PIECE))?;
+        let found = measure(|offset| self.read_at(offset, CHUNK))?;
         if found != (info.size, info.checksum) {
             return corrupt(*length, "the checksum of its content is wrong".to_owned());
         }
@@ -298,8 +298,8 @@ fn split_path(path: &Path) -> Result<(FileDisk, String), StoreError> {
     let name = name.ok_or_else(|| {
         StoreError::Misuse(format!("{} is not a valid file name", path.display()))
     })?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    Ok((FileDisk::new(folder.unwrap_or_else(|| Path::new("."))), name.to_owned()))
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    Ok((FileDisk::new(parent.unwrap_or_else(|| Path::new("."))), name.to_owned()))
 }
 
 fn failed<D: Disk>(disk: &D, action: &'static str, name: &str, error: io::Error) -> StoreError {

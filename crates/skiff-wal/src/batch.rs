@@ -8,7 +8,7 @@ use crc32c::{crc32c, crc32c_append};
 use skiff_core::{HardState, Index, NodeId, Position, Term};
 
 use crate::{
-    place::{Alignment, LogId, Place, ZERO_PAGE, whole_sectors},
+    location::{Alignment, LogId, Place, ZERO_PAGE, whole_sectors},
     record::{self, Record},
 };
 
@@ -77,8 +77,8 @@ impl BatchHeader {
     /// Returns the seed of this batch's checksum chain. It binds the records to the previous batch
     /// and to this write attempt (batch number and boot counter).
     fn seed(&self) -> u32 {
-        let tied = crc32c_append(self.chain_in, &self.number.to_le_bytes());
-        crc32c_append(tied, &self.boot.to_le_bytes())
+        let seed = crc32c_append(self.chain_in, &self.number.to_le_bytes());
+        crc32c_append(seed, &self.boot.to_le_bytes())
     }
 
     fn encode(&self, alignment: Alignment) -> [u8; HEADER] {
@@ -166,18 +166,18 @@ impl BatchHeader {
     }
 
     /// Verifies and decodes the records in `payload`, each with its offset in the payload.
-    pub(crate) fn records<'a>(&self, payload: &'a [u8]) -> Result<Vec<(u32, Record<'a>)>, Flaw> {
+    pub(crate) fn records<'a>(&self, payload: &'a [u8]) -> Result<Vec<(u32, Record<'a>)>, Defect> {
         let (mut rest, mut chain) = (payload, self.seed());
         let seed = record::entry_seed(self.log, self.place.segment);
         let mut records = Vec::new();
         while !rest.is_empty() {
             // A batch's length is 32 bits wide.
             let at = u32::try_from(payload.len() - rest.len()).unwrap_or(u32::MAX);
-            let flaw = |reason| Flaw { at, reason };
-            records.push((at, record::take(&mut rest, seed, &mut chain).map_err(flaw)?));
+            let defect = |reason| Defect { at, reason };
+            records.push((at, record::decode(&mut rest, seed, &mut chain).map_err(defect)?));
         }
         if chain != self.chain_out || records.len() != self.records as usize {
-            return Err(Flaw { at: self.length, reason: "a batch is missing records" });
+            return Err(Defect { at: self.length, reason: "a batch is missing records" });
         }
         Ok(records)
     }
@@ -185,7 +185,7 @@ impl BatchHeader {
 
 /// A defect in a batch's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Flaw {
+pub(crate) struct Defect {
     /// The byte offset in the payload.
     pub(crate) at: u32,
     pub(crate) reason: &'static str,
@@ -193,14 +193,14 @@ pub(crate) struct Flaw {
 
 /// A batch under construction.
 #[derive(Debug)]
-pub(crate) struct Draft {
+pub(crate) struct BatchBuilder {
     /// Space for the header, followed by the records.
     bytes: Vec<u8>,
     records: u32,
     alignment: Alignment,
 }
 
-impl Draft {
+impl BatchBuilder {
     pub(crate) fn new() -> Self {
         Self::aligned(Alignment::Page)
     }
@@ -235,7 +235,7 @@ impl Draft {
     /// Appends a record and returns its offset in the payload.
     pub(crate) fn push(&mut self, record: &Record<'_>) -> u32 {
         let at = u32::try_from(self.len()).unwrap_or(u32::MAX);
-        record::put(&mut self.bytes, record);
+        record::encode(&mut self.bytes, record);
         self.records += 1;
         at
     }
@@ -259,10 +259,10 @@ mod tests {
     use super::*;
 
     fn sealed(header: BatchHeader) -> (Vec<u8>, BatchHeader) {
-        let mut draft = Draft::new();
-        draft.push(&Record::TruncateFrom(Index(5)));
-        draft.push(&Record::NextSegment(6));
-        let (bytes, header) = draft.seal(header);
+        let mut batch = BatchBuilder::new();
+        batch.push(&Record::TruncateFrom(Index(5)));
+        batch.push(&Record::NextSegment(6));
+        let (bytes, header) = batch.seal(header);
         (bytes.to_vec(), header)
     }
 
@@ -314,8 +314,8 @@ mod tests {
         assert!(written.records(payload).is_ok());
         let other_number = BatchHeader { number: 10, ..header() };
         let other_boot = BatchHeader { boot: 4, ..header() };
-        let other_past = BatchHeader { chain_in: 78, ..header() };
-        for other in [other_number, other_boot, other_past] {
+        let other_chain = BatchHeader { chain_in: 78, ..header() };
+        for other in [other_number, other_boot, other_chain] {
             let (_, other) = sealed(other);
             assert!(other.records(payload).is_err(), "{other:?}");
         }

@@ -12,18 +12,18 @@ use skiff_storage::{Identity, Standing, StoreError};
 
 use crate::{
     disk::{Disk, LockError},
-    identity::{self, Kept},
-    presence::Presence,
+    file_watch::FileWatch,
+    identity::{self, IdentityFile},
     synced::SyncedFile,
 };
 
 pub(crate) struct Directory<D: Disk> {
     disk: D,
-    kept: Mutex<Kept>,
+    stored: Mutex<IdentityFile>,
     /// The number of the last batch that was synced.
     synced: AtomicU64,
     synced_file: Mutex<Option<SyncedFile<D>>>,
-    presence: Arc<Presence<D>>,
+    watch: Arc<FileWatch<D>>,
     failure: OnceLock<String>,
     _lock: D::Lock,
 }
@@ -31,21 +31,21 @@ pub(crate) struct Directory<D: Disk> {
 impl<D: Disk> Directory<D> {
     /// Locks the directory or reports the holder. The caller then
     /// [sets the identity](Self::cache_identity).
-    pub(crate) fn take(disk: D) -> Result<Self, StoreError> {
+    pub(crate) fn lock(disk: D) -> Result<Self, StoreError> {
         let lock = disk.lock().map_err(|error| match error {
             LockError::Held(holder) => StoreError::Locked { path: disk.path(""), holder },
             LockError::Io(error) => StoreError::io("open", disk.path(""), error),
         })?;
-        let (kept, synced, synced_file, failure) = Default::default();
-        let presence = Arc::new(Presence::new(disk.clone()));
-        Ok(Self { disk, kept, synced, synced_file, presence, failure, _lock: lock })
+        let (stored, synced, synced_file, failure) = Default::default();
+        let watch = Arc::new(FileWatch::new(disk.clone()));
+        Ok(Self { disk, stored, synced, synced_file, watch, failure, _lock: lock })
     }
 
-    /// Updates the in-memory state to `kept`, the current contents of IDENTITY.
-    pub(crate) fn cache_identity(&self, kept: Kept) {
-        self.has_synced(kept.synced);
-        self.presence.set_member(kept.identity.standing == Standing::Member);
-        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = kept;
+    /// Updates the in-memory state to `stored`, the current contents of IDENTITY.
+    pub(crate) fn cache_identity(&self, stored: IdentityFile) {
+        self.set_synced(stored.synced);
+        self.watch.set_member(stored.identity.standing == Standing::Member);
+        *self.stored.lock().unwrap_or_else(PoisonError::into_inner) = stored;
     }
 
     pub(crate) const fn disk(&self) -> &D {
@@ -63,11 +63,11 @@ impl<D: Disk> Directory<D> {
 
     /// Like [`check`](Self::check), and also fails while files are known to be missing.
     pub(crate) fn check_writable(&self) -> Result<(), StoreError> {
-        self.check().and_then(|()| self.presence.check())
+        self.check().and_then(|()| self.watch.check())
     }
 
-    pub(crate) const fn presence(&self) -> &Arc<Presence<D>> {
-        &self.presence
+    pub(crate) const fn watch(&self) -> &Arc<FileWatch<D>> {
+        &self.watch
     }
 
     pub(crate) fn set_synced_file(&self, file: SyncedFile<D>) {
@@ -85,7 +85,7 @@ impl<D: Disk> Directory<D> {
 
     /// Records an error and poisons the store unless the error is recoverable.
     pub(crate) fn failed(&self, error: StoreError) -> StoreError {
-        let error = self.presence.explain(error);
+        let error = self.watch.explain(error);
         if !error.is_recoverable() {
             self.poison(&error.to_string());
         }
@@ -99,33 +99,33 @@ impl<D: Disk> Directory<D> {
         });
     }
 
-    pub(crate) fn has_synced(&self, batch: u64) {
+    pub(crate) fn set_synced(&self, batch: u64) {
         self.synced.store(batch, Ordering::Release);
     }
 
     /// Returns the contents of IDENTITY, updated with the last synced batch.
-    pub(crate) fn kept(&self) -> Kept {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Kept { synced: self.synced.load(Ordering::Acquire), ..kept }
+    pub(crate) fn stored(&self) -> IdentityFile {
+        let stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        IdentityFile { synced: self.synced.load(Ordering::Acquire), ..stored }
     }
 
     /// Records the last synced batch in IDENTITY.
     pub(crate) fn mark_synced(&self) -> Result<(), StoreError> {
-        let identity = self.kept.lock().unwrap_or_else(PoisonError::into_inner).identity.clone();
+        let identity = self.stored.lock().unwrap_or_else(PoisonError::into_inner).identity.clone();
         self.identify(&identity)
     }
 
     /// Replaces the identity durably. The boot counter never decreases.
     pub(crate) fn identify(&self, identity: &Identity) -> Result<(), StoreError> {
         self.check()?;
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let boot = identity.boot.max(kept.identity.boot);
+        let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let boot = identity.boot.max(stored.identity.boot);
         let identity = Identity { boot, ..identity.clone() };
         let synced = self.synced.load(Ordering::Acquire);
-        let new = Kept { identity, log: kept.log, synced, aside: 0 };
+        let new = IdentityFile { identity, log: stored.log, synced, aside: 0 };
         identity::write(&self.disk, &new).map_err(|error| self.failed(error))?;
-        self.presence.set_member(new.identity.standing == Standing::Member);
-        *kept = new;
+        self.watch.set_member(new.identity.standing == Standing::Member);
+        *stored = new;
         Ok(())
     }
 }

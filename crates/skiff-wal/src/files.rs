@@ -7,8 +7,8 @@ use skiff_storage::StoreError;
 use crate::{
     disk::{self, Disk, DiskFile},
     identity,
-    place::{Alignment, Place, whole_pages},
-    quarantine::ASIDE,
+    location::{Alignment, Place, whole_pages},
+    quarantine::QUARANTINE,
     segment::{self, BadHeader, FORMAT, RESERVE, SegmentHeader},
     snapshot, successor, synced, tail_copy,
 };
@@ -76,12 +76,12 @@ impl Files {
                     .segments
                     .extend(stat_segment(disk, name, number)?.map(|segment| (number, segment)));
             } else if let Some(number) = segment::repair_number(&name) {
-                found.mends.extend(stat_segment(disk, name, number)?.map(|mend| (number, mend)));
+                found.mends.extend(stat_segment(disk, name, number)?.map(|file| (number, file)));
             } else if let Some(name) = snapshot::Name::parse(&name) {
                 found.snapshots.push(name);
             } else if is_unfinished(&name) {
                 found.unfinished.push(name);
-            } else if !holds_node_data(&name) && name != LOCK && !name.starts_with(ASIDE) {
+            } else if !holds_node_data(&name) && name != LOCK && !name.starts_with(QUARANTINE) {
                 found.strangers.push(name);
             }
         }

@@ -9,7 +9,7 @@ use skiff_storage::{Identity, InstanceId, Standing, StoreError};
 
 use crate::{
     disk::{self, Disk, DiskFile, exhaustion_error},
-    place::LogId,
+    location::LogId,
     segment::FORMAT,
 };
 
@@ -35,7 +35,9 @@ pub struct Kept {
     pub aside: u64,
 }
 
-impl Kept {
+pub(crate) type IdentityFile = Kept;
+
+impl IdentityFile {
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.put_slice(MAGIC);
@@ -64,24 +66,24 @@ impl Kept {
         out
     }
 
-    fn decode(bytes: &[u8]) -> Result<(Self, u32), Unreadable> {
-        let damaged = || Unreadable::Damaged("the identity is truncated or malformed");
+    fn decode(bytes: &[u8]) -> Result<(Self, u32), DecodeError> {
+        let malformed = || DecodeError::Corrupt("the identity is truncated or malformed");
         let mut from = bytes;
-        let magic = bytes.get(..MAGIC.len()).ok_or_else(damaged)?;
+        let magic = bytes.get(..MAGIC.len()).ok_or_else(malformed)?;
         from.advance(MAGIC.len());
-        let checksum = from.try_get_u32_le().map_err(|_| damaged())?;
-        let format = from.try_get_u32_le().map_err(|_| damaged())?;
+        let checksum = from.try_get_u32_le().map_err(|_| malformed())?;
+        let format = from.try_get_u32_le().map_err(|_| malformed())?;
         if magic != MAGIC {
-            return Err(Unreadable::Damaged("its magic number is wrong"));
+            return Err(DecodeError::Corrupt("its magic number is wrong"));
         }
         // In every format the checksum covers the version, so a bit flip cannot fake a newer one.
         if checksum != crc32c(&bytes[CHECKED_FROM..]) {
-            return Err(Unreadable::Damaged("its checksum is wrong"));
+            return Err(DecodeError::Corrupt("its checksum is wrong"));
         }
         if format > FORMAT {
-            return Err(Unreadable::Newer(format));
+            return Err(DecodeError::Newer(format));
         }
-        Ok((Self::fields(from).ok_or_else(damaged)?, format))
+        Ok((Self::fields(from).ok_or_else(malformed)?, format))
     }
 
     fn fields(mut from: &[u8]) -> Option<Self> {
@@ -107,8 +109,8 @@ impl Kept {
     }
 }
 
-enum Unreadable {
-    Damaged(&'static str),
+enum DecodeError {
+    Corrupt(&'static str),
     Newer(u32),
 }
 
@@ -120,21 +122,23 @@ fn take_text(from: &mut &[u8]) -> Option<String> {
 }
 
 /// Reads the directory's IDENTITY file; `None` if it does not exist.
-pub(crate) fn read<D: Disk>(disk: &D) -> Result<Option<Kept>, StoreError> {
-    Ok(read_with_format(disk)?.map(|(kept, _)| kept))
+pub(crate) fn read<D: Disk>(disk: &D) -> Result<Option<IdentityFile>, StoreError> {
+    Ok(read_with_format(disk)?.map(|(stored, _)| stored))
 }
 
 /// Like [`read`], with the format version of the directory.
-pub(crate) fn read_with_format<D: Disk>(disk: &D) -> Result<Option<(Kept, u32)>, StoreError> {
+pub(crate) fn read_with_format<D: Disk>(
+    disk: &D,
+) -> Result<Option<(IdentityFile, u32)>, StoreError> {
     let path = disk.path(NAME);
     let bytes = match content(disk) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(StoreError::io("read", path, error)),
     };
-    Kept::decode(&bytes).map(Some).map_err(|unreadable| match unreadable {
-        Unreadable::Newer(found) => StoreError::NewerFormat { path, found, known: FORMAT },
-        Unreadable::Damaged(reason) => {
+    IdentityFile::decode(&bytes).map(Some).map_err(|unreadable| match unreadable {
+        DecodeError::Newer(found) => StoreError::NewerFormat { path, found, known: FORMAT },
+        DecodeError::Corrupt(reason) => {
             StoreError::Corrupt { path, offset: 0, index: None, reason: reason.to_owned() }
         }
     })
@@ -151,8 +155,8 @@ pub(crate) fn content<D: Disk>(disk: &D) -> io::Result<Vec<u8>> {
 }
 
 /// Replaces the identity durably.
-pub(crate) fn write<D: Disk>(disk: &D, kept: &Kept) -> Result<(), StoreError> {
-    replace(disk, NAME, &[&kept.encode()])
+pub(crate) fn write<D: Disk>(disk: &D, stored: &IdentityFile) -> Result<(), StoreError> {
+    replace(disk, NAME, &[&stored.encode()])
 }
 
 /// The file name suffix of an incomplete file.

@@ -1,8 +1,8 @@
 //! Read-only inspection of a data directory. It takes no lock, changes nothing, and works on a
 //! directory that is corrupt or in use.
 
-mod loose;
 mod read_only;
+mod salvage;
 mod survey;
 
 use std::{io, path::PathBuf};
@@ -15,8 +15,8 @@ use crate::{
     batch::{BatchHeader, HEADER},
     disk::{Disk, files::FileDisk},
     files::{self, Files, Found},
-    identity::{self, Kept},
-    place::{LogId, Place},
+    identity::{self, IdentityFile},
+    location::{LogId, Place},
     record::Record,
     recovery::{self, Recovery},
     segment::{self, BadHeader, SegmentHeader},
@@ -30,7 +30,7 @@ use crate::{
 #[derive(Debug)]
 pub struct Inspection<D: Disk = FileDisk> {
     disk: Glass<D>,
-    identity: Result<Option<Kept>, StoreError>,
+    identity: Result<Option<IdentityFile>, StoreError>,
     watermark: Option<Watermark>,
     files: Files,
     /// The error from a file that cannot be opened, which also prevents opening the log.
@@ -111,20 +111,21 @@ impl<D: Disk> Inspection<D> {
     ///
     /// If the directory cannot be listed. Corrupt files are not an error here.
     pub fn of(disk: D) -> Result<Self, StoreError> {
-        let disk = Glass::before(disk);
+        let disk = Glass::new(disk);
         // Read before the log, which a running node may extend in the meantime.
         let identity = identity::read_with_format(&disk);
-        let kept = identity.as_ref().ok().and_then(Option::as_ref);
+        let stored = identity.as_ref().ok().and_then(Option::as_ref);
         // The format check reports it if one of these two files cannot be opened.
-        let watermark = kept.and_then(|(kept, format)| Watermark::read(&disk, kept, *format).ok());
+        let watermark =
+            stored.and_then(|(stored, format)| Watermark::read(&disk, stored, *format).ok());
         let copy = tail_copy::read(&disk).unwrap_or_default();
-        let copy = copy.filter(|copy| kept.is_none_or(|(kept, _)| kept.log == copy.log));
+        let copy = copy.filter(|copy| stored.is_none_or(|(stored, _)| stored.log == copy.log));
         let disk = disk.with_copy(copy);
         let (files, shut) = match Files::find(&disk) {
             Ok(files) => (files, None),
             Err(error) => (Files::find(&disk.lenient())?, Some(error)),
         };
-        let identity = identity.map(|found| found.map(|(kept, _)| kept));
+        let identity = identity.map(|found| found.map(|(stored, _)| stored));
         Ok(Self { disk, identity, watermark, files, shut })
     }
 
@@ -142,7 +143,7 @@ impl<D: Disk> Inspection<D> {
     /// If `IDENTITY` is unreadable or corrupt, or has a newer format.
     pub fn identity(&self) -> Result<Option<&Identity>, StoreError> {
         match &self.identity {
-            Ok(kept) => Ok(kept.as_ref().map(|kept| &kept.identity)),
+            Ok(stored) => Ok(stored.as_ref().map(|stored| &stored.identity)),
             Err(error) => Err(error.clone()),
         }
     }
@@ -168,17 +169,17 @@ impl<D: Disk> Inspection<D> {
     pub fn snapshots(&self) -> Vec<(PathBuf, Result<SnapshotMeta, StoreError>)> {
         let mut names = self.files.snapshots.clone();
         names.sort_unstable();
-        let look = |name: snapshot::Name| {
+        let verify = |name: snapshot::Name| {
             (name, snapshot::examine(&self.disk, name).map(|info| info.meta))
         };
-        let looked = names.into_iter().map(look);
+        let results = names.into_iter().map(verify);
         // A running node may have removed an old snapshot since the listing.
-        let is_gone = |name: snapshot::Name| match self.disk.list() {
+        let is_removed = |name: snapshot::Name| match self.disk.list() {
             Ok(names) => !names.contains(&name.file()),
             Err(_) => false,
         };
-        looked
-            .filter(|(name, meta)| meta.is_ok() || !is_gone(*name))
+        results
+            .filter(|(name, meta)| meta.is_ok() || !is_removed(*name))
             .map(|(name, meta)| (self.disk.path(&name.file()), meta))
             .collect()
     }
@@ -225,8 +226,8 @@ impl<D: Disk> Inspection<D> {
     /// As [`examine`](Self::examine).
     pub fn check(&self) -> Result<Examined, StoreError> {
         let Some(recovery) = self.recover(false)? else { return Ok(Examined::default()) };
-        let is_mend = |number: &&u64| self.files.mends.contains_key(number);
-        let mended = recovery.segments.keys().filter(is_mend).count();
+        let is_repair = |number: &&u64| self.files.mends.contains_key(number);
+        let mended = recovery.segments.keys().filter(is_repair).count();
         let left_over = self.files.mends.len() - mended;
         Ok(Examined { recovered: recovery.recovered, mended, left_over })
     }
@@ -237,27 +238,27 @@ impl<D: Disk> Inspection<D> {
         let disk = self.disk.lenient();
         let start = self.start().unwrap_or_default();
         let failure = self.replay().err().filter(|_| start.is_some());
-        Survey::make(&disk, &self.files, start, failure.as_ref())
+        Survey::scan(&disk, &self.files, start, failure.as_ref())
     }
 
     /// Runs recovery without writing; `None` if the directory has no log yet.
     fn recover(&self, strictly: bool) -> Result<Option<Recovery>, StoreError> {
-        let Some((kept, recovery)) = self.replay()? else { return Ok(None) };
+        let Some((stored, recovery)) = self.replay()? else { return Ok(None) };
         if strictly {
             recovery.check_no_gaps()?;
         }
-        recovery::check_snapshot(&self.disk, kept, &recovery, &self.files)?;
+        recovery::check_snapshot(&self.disk, stored, &recovery, &self.files)?;
         Ok(Some(recovery))
     }
 
-    fn replay(&self) -> Result<Option<(&Kept, Recovery)>, StoreError> {
+    fn replay(&self) -> Result<Option<(&IdentityFile, Recovery)>, StoreError> {
         if let Some(error) = &self.shut {
             return Err(error.clone());
         }
         self.files.check_format(&self.disk)?;
-        let kept = match &self.identity {
+        let stored = match &self.identity {
             Err(error) => return Err(error.clone()),
-            Ok(Some(kept)) => kept,
+            Ok(Some(stored)) => stored,
             Ok(None) if !self.files.was_used() => {
                 return Ok(None);
             }
@@ -267,20 +268,20 @@ impl<D: Disk> Inspection<D> {
             }
         };
         // Opening would create an empty log, after it has finished a pending quarantine.
-        if kept.identity.boot == 0 || kept.aside > 0 {
+        if stored.identity.boot == 0 || stored.aside > 0 {
             return Ok(None);
         }
-        let watermark = self.watermark.unwrap_or_else(|| Watermark::of(kept));
-        let recovery = recovery::recover(&self.disk, kept, watermark, &self.files)?;
-        Ok(Some((kept, recovery)))
+        let watermark = self.watermark.unwrap_or_else(|| Watermark::of(stored));
+        let recovery = recovery::recover(&self.disk, stored, watermark, &self.files)?;
+        Ok(Some((stored, recovery)))
     }
 
-    /// Calls `show` for each item in the log, including batches that follow corruption.
+    /// Calls `visit` for each item in the log, including batches that follow corruption.
     ///
     /// # Errors
     ///
     /// If a file cannot be read.
-    pub fn walk(&self, mut show: impl FnMut(Finding<'_>)) -> Result<(), StoreError> {
+    pub fn walk(&self, mut visit: impl FnMut(Finding<'_>)) -> Result<(), StoreError> {
         let Some((log, place)) = self.start()? else { return Ok(()) };
         let disk = self.disk.lenient();
         let mut walk = Walk::from(&disk, &self.files.segments, log, place);
@@ -289,18 +290,18 @@ impl<D: Disk> Inspection<D> {
             let end = match walk.step().map_err(|error| self.unreadable(error))? {
                 Step::Batch(batch) => {
                     newest = batch.header.number;
-                    self.show_batch(&batch, &mut show);
+                    self.visit_batch(&batch, &mut visit);
                     continue;
                 }
                 Step::End(end) => end,
             };
-            let behind = walk::scan_past_end(&disk, &self.files.segments, log, &end, newest)
+            let past_end = walk::scan_past_end(&disk, &self.files.segments, log, &end, newest)
                 .map_err(|error| self.unreadable(error))?;
-            let Some(later) = behind.later else {
-                show(self.end(&end));
+            let Some(later) = past_end.later else {
+                visit(self.end(&end));
                 return Ok(());
             };
-            show(Finding::Damage {
+            visit(Finding::Damage {
                 path: self.path(end.place),
                 offset: end.offset(),
                 reason: end.reason.text(),
@@ -331,10 +332,11 @@ impl<D: Disk> Inspection<D> {
             let headers = self.files.segments.values().filter_map(|found| found.header.ok());
             headers.map(|header| header.log)
         };
-        let kept = self.identity.as_ref().ok().and_then(Option::as_ref).map(|kept| kept.log);
+        let stored = self.identity.as_ref().ok().and_then(Option::as_ref).map(|stored| stored.log);
         // If IDENTITY belongs to another log, uses the ID in the segment headers instead.
-        let kept = kept.filter(|kept| logs().next().is_none() || logs().any(|log| log == *kept));
-        let log = kept.or_else(|| logs().next());
+        let stored =
+            stored.filter(|stored| logs().next().is_none() || logs().any(|log| log == *stored));
+        let log = stored.or_else(|| logs().next());
         let (Some(log), Some(oldest)) = (log, self.files.segments.keys().next()) else {
             return Ok(None);
         };
@@ -346,12 +348,12 @@ impl<D: Disk> Inspection<D> {
         Ok(Some((log, files::first_batch(&self.files.segments, first))))
     }
 
-    fn show_batch(&self, batch: &walk::Batch<'_>, show: &mut impl FnMut(Finding<'_>)) {
+    fn visit_batch(&self, batch: &walk::Batch<'_>, visit: &mut impl FnMut(Finding<'_>)) {
         let start = batch.header.place.offset + HEADER as u64;
         let records: Vec<_> =
             batch.records.iter().map(|(at, record)| (start + u64::from(*at), *record)).collect();
         let path = self.path(batch.header.place);
-        show(Finding::Batch { path, header: &batch.header, records: &records });
+        visit(Finding::Batch { path, header: &batch.header, records: &records });
     }
 
     fn end(&self, end: &End) -> Finding<'static> {

@@ -1,47 +1,47 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 
+mod allocator;
 pub mod backup;
 mod batch;
-mod begins;
 mod directory;
 pub mod disk;
+mod file_watch;
 mod files;
-mod group;
+mod group_commit;
 mod identity;
 pub mod inspect;
+mod location;
 mod log;
 mod lost;
 mod monitor;
 mod open;
-mod place;
 mod platform;
-mod presence;
 mod quarantine;
+mod read_buffer;
 mod reader;
 mod record;
 mod recovery;
 mod repair;
 mod replay;
 mod segment;
+mod segment_starts;
 mod snapshot;
 mod store;
 mod successor;
-mod supply;
 mod synced;
 mod tail;
 mod tail_copy;
 mod walk;
-mod window;
 
 pub use batch::BatchHeader;
 pub use identity::Kept;
+pub use location::{LogId, Place};
 pub use log::{Appended, Log, Options};
 pub use lost::Lost;
 pub use open::Opened;
-pub use place::{LogId, Place};
 pub use reader::Reader;
 pub use record::{RawEntry, Record};
 pub use segment::{FORMAT, SegmentHeader};
-pub use snapshot::{Snapshots, head::FORMAT as SNAPSHOT_FORMAT};
+pub use snapshot::{Snapshots, header::FORMAT as SNAPSHOT_FORMAT};
 pub use store::DiskPersistence;

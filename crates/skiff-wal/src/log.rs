@@ -6,17 +6,17 @@ use skiff_core::{Entry, HardState, Index, Payload, Position, Write};
 use skiff_storage::{Identity, Span, StoreError};
 
 use crate::{
-    batch::{BatchHeader, Draft},
-    begins::Begins,
+    allocator::Allocator,
+    batch::{BatchBuilder, BatchHeader},
     directory::Directory,
     disk::{Disk, DiskFile, exhaustion_error},
-    group::Group,
+    group_commit::Group,
+    location::{Alignment, LogId, Place, whole_pages},
     lost::Lost,
-    place::{Alignment, LogId, Place, whole_pages},
     reader::{Reader, Shared},
     record::{self, RawEntry, Record},
-    segment::{self, FIRST_BATCH, Order, RESERVE, SIZE_MIN, Segment},
-    supply::Supply,
+    segment::{self, FIRST_BATCH, RESERVE, SIZE_MIN, Segment, SegmentRequest},
+    segment_starts::SegmentStarts,
     tail::{Change, Tail},
     walk::Link,
 };
@@ -71,20 +71,20 @@ pub struct Log<D: Disk> {
     /// The highest batch number ever used, including by discarded batches.
     pub(crate) highest: u64,
     pub(crate) first_segment: u64,
-    pub(crate) begins: Begins,
-    pub(crate) supply: Box<dyn Supply<D>>,
-    /// Whether the next segment has been requested from the supply.
-    pub(crate) is_ordered: bool,
+    pub(crate) starts: SegmentStarts,
+    pub(crate) allocator: Box<dyn Allocator<D>>,
+    /// Whether the next segment has been requested from the allocator.
+    pub(crate) is_requested: bool,
     pub(crate) next_segment: u64,
-    pub(crate) next_mend: u64,
+    pub(crate) next_repair: u64,
     /// Whether the log has gaps. Appends are rejected until repair: their predecessor is unknown.
-    pub(crate) has_holes: bool,
+    pub(crate) has_gaps: bool,
     /// The index of the last missing entry.
-    pub(crate) missing_to: Index,
+    pub(crate) last_missing: Index,
     /// Files that can be recycled as segments.
     pub(crate) spare: Vec<String>,
     pub(crate) group: Group,
-    /// Declared last, so that the lock is released only after the thread of `supply` has ended.
+    /// Declared last, so that the lock is released only after the thread of `allocator` has ended.
     pub(crate) directory: Arc<Directory<D>>,
 }
 
@@ -94,17 +94,17 @@ impl<D: Disk> Log<D> {
     pub fn append(&mut self, writes: &[Write]) -> Appended {
         self.group.start(self.hard_state);
         // A reset discards the whole log, including its gaps.
-        let begins_anew = writes.first().is_some_and(|write| write.begin_after.is_some());
+        let is_reset = writes.first().is_some_and(|write| write.begin_after.is_some());
         // A compaction through the last missing entry also removes all gaps.
-        let covers = |base: Position| base.index >= self.missing_to && writes.len() == 1;
+        let covers = |base: Position| base.index >= self.last_missing && writes.len() == 1;
         let covers = writes.first().and_then(|write| write.compact_to).is_some_and(covers);
-        let check = if self.has_holes && !begins_anew && !covers {
+        let check = if self.has_gaps && !is_reset && !covers {
             Err(StoreError::Misuse("the log has gaps; repair them before appending".to_owned()))
         } else {
             self.directory.check_writable()
         };
         let result = check.and_then(|()| self.append_all(writes));
-        let error = result.err().map(|error| self.judge(error));
+        let error = result.err().map(|error| self.classify_failure(error));
         Appended { durable: self.group.durable, error }
     }
 
@@ -128,11 +128,11 @@ impl<D: Disk> Log<D> {
             payload: &entry.payload.body(),
         }));
         self.group.complete = 1;
-        self.flush().map_err(|error| self.judge(error))
+        self.flush().map_err(|error| self.classify_failure(error))
     }
 
     /// Classifies a failure. Poisons the log if it is fatal or part of a write is already durable.
-    fn judge(&self, error: StoreError) -> StoreError {
+    fn classify_failure(&self, error: StoreError) -> StoreError {
         if matches!(error, StoreError::Misuse(_)) {
             return error;
         }
@@ -148,7 +148,7 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn reader(&self) -> Reader<D> {
         Reader::new(self.directory.disk().clone(), self.log, Arc::clone(&self.shared))
-            .with_presence(self.directory.presence())
+            .with_watch(self.directory.watch())
     }
 
     /// Records outside the log how far it is synced, so that the loss of its tail is detected.
@@ -181,13 +181,13 @@ impl<D: Disk> Log<D> {
             return;
         }
         self.group.start(self.hard_state);
-        self.group.draft.push(&Record::Closed);
+        self.group.batch.push(&Record::Closed);
         // Prevents requesting another segment, which would never be written.
-        self.is_ordered = true;
-        let has_room = self.offset + self.group.draft.span() + RESERVE <= self.current.size;
+        self.is_requested = true;
+        let has_space = self.offset + self.group.batch.span() + RESERVE <= self.current.size;
         // Corruption may destroy both the marker and the preceding batch, so IDENTITY also records
         // that batch as synced. If either write fails, the result equals dropping the log.
-        let _marked = self.directory.mark_synced().and_then(|()| match has_room {
+        let _marked = self.directory.mark_synced().and_then(|()| match has_space {
             true => self.flush(),
             false => Ok(()),
         });
@@ -216,21 +216,21 @@ impl<D: Disk> Log<D> {
                 Ok(after) => span = after,
                 Err(misuse) => {
                     // The preceding writes are valid, so they are still persisted.
-                    self.flush_any()?;
+                    self.flush_pending()?;
                     return Err(misuse);
                 }
             }
-            self.draft(write)?;
+            self.add_write(write)?;
         }
-        self.flush_any()
+        self.flush_pending()
     }
 
     /// Adds a write to the batch, flushing and starting a new batch whenever it grows too large.
-    fn draft(&mut self, write: &Write) -> Result<(), StoreError> {
+    fn add_write(&mut self, write: &Write) -> Result<(), StoreError> {
         if let Some(base) = write.begin_after {
-            self.flush_any()?;
-            self.group.begins_anew = self.tail.last.index > Index::ZERO || self.has_holes;
-            self.has_holes = false;
+            self.flush_pending()?;
+            self.group.is_reset = self.tail.last.index > Index::ZERO || self.has_gaps;
+            self.has_gaps = false;
             self.group.push(&Record::BeginAfter(base));
         }
         if let Some(base) = write.compact_to {
@@ -238,18 +238,18 @@ impl<D: Disk> Log<D> {
         }
         // A truncation and its first replacement entry share a batch. After corruption, recovery
         // could not determine the last position of a log that was only truncated.
-        let mut follows_cut = false;
+        let mut follows_truncation = false;
         if let Some(from) = write.truncate_from {
             let first = write
                 .entries
                 .first()
                 .map_or(0, |entry| record::entry_len(entry.payload.body().len()));
-            let length = self.group.draft.len() + record::HEAD + 8 + first;
+            let length = self.group.batch.len() + record::HEAD + 8 + first;
             if length > self.options.batch_size() && write.begin_after.is_none() {
-                self.flush_any()?;
+                self.flush_pending()?;
             }
             self.group.push(&Record::TruncateFrom(from));
-            follows_cut = true;
+            follows_truncation = true;
         }
         let mut has_begun = write.begin_after.is_some() || write.truncate_from.is_some();
         let mut is_split = false;
@@ -262,8 +262,8 @@ impl<D: Disk> Log<D> {
                     &encoded
                 }
             };
-            let length = self.group.draft.len() + record::entry_len(payload.len());
-            let may_split = !mem::take(&mut follows_cut) && !self.group.draft.is_empty();
+            let length = self.group.batch.len() + record::entry_len(payload.len());
+            let may_split = !mem::take(&mut follows_truncation) && !self.group.batch.is_empty();
             if length > self.options.batch_size() && may_split {
                 self.flush()?;
                 is_split |= has_begun;
@@ -282,8 +282,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    fn flush_any(&mut self) -> Result<(), StoreError> {
-        if self.group.draft.is_empty() && self.group.complete == 0 {
+    fn flush_pending(&mut self) -> Result<(), StoreError> {
+        if self.group.batch.is_empty() && self.group.complete == 0 {
             return Ok(());
         }
         self.flush()
@@ -291,28 +291,28 @@ impl<D: Disk> Log<D> {
 
     /// Makes the batch durable.
     fn flush(&mut self) -> Result<(), StoreError> {
-        let span = self.group.draft.span();
+        let span = self.group.batch.span();
         let fits = self.offset + span + RESERVE <= self.current.size;
-        if self.group.begins_anew || !fits {
+        if self.group.is_reset || !fits {
             self.roll(span)?;
         }
-        let first = if self.group.begins_anew { self.current.number } else { self.first_needed() };
+        let first = if self.group.is_reset { self.current.number } else { self.first_needed() };
         let header = self.header(self.group.hard_state, first);
-        let (bytes, header) = self.group.draft.seal(header);
-        let written = put(&self.directory, &self.current, bytes, self.offset);
+        let (bytes, header) = self.group.batch.seal(header);
+        let written = write_batch(&self.directory, &self.current, bytes, self.offset);
         self.highest = header.number;
         written?;
         self.apply_durable_batch(&header);
         self.group.flushed();
-        if !self.is_ordered && self.offset > self.current.size / 2 {
-            self.order(self.options.segment_size());
+        if !self.is_requested && self.offset > self.current.size / 2 {
+            self.request_segment(self.options.segment_size());
         }
         Ok(())
     }
 
     /// Returns the oldest segment still needed once this batch is durable.
     fn first_needed(&self) -> u64 {
-        let first = self.group.compacted().and_then(|base| self.begins.first(base));
+        let first = self.group.compacted().and_then(|base| self.starts.first(base));
         self.first_segment.max(first.unwrap_or_default())
     }
 
@@ -320,23 +320,23 @@ impl<D: Disk> Log<D> {
     /// recovery detects its loss.
     fn roll(&mut self, span: u64) -> Result<(), StoreError> {
         let next = self.next_segment_for(span)?;
-        let mut draft = Draft::new();
-        draft.push(&Record::NextSegment(next.number));
+        let mut batch = BatchBuilder::new();
+        batch.push(&Record::NextSegment(next.number));
         let header = self.header(self.hard_state, self.first_segment);
-        let (bytes, header) = draft.seal(header);
-        let written = put(&self.directory, &self.current, bytes, self.offset);
+        let (bytes, header) = batch.seal(header);
+        let written = write_batch(&self.directory, &self.current, bytes, self.offset);
         self.highest = header.number;
         if let Err(error) = written {
             self.spare.push(segment::name(next.number));
             return Err(error);
         }
         self.link = Link::after(&header);
-        self.directory.has_synced(header.number);
+        self.directory.set_synced(header.number);
         let mut visible = self.shared.write();
         visible.segments.insert(next.number, next.size);
-        visible.left = next.size;
+        visible.free_bytes = next.size;
         drop(visible);
-        self.directory.presence().watch_segment(&next);
+        self.directory.watch().watch_segment(&next);
         self.current = next;
         self.is_segment_empty = true;
         self.offset = FIRST_BATCH;
@@ -346,8 +346,8 @@ impl<D: Disk> Log<D> {
     /// Returns a segment with enough space for a batch of `span` bytes.
     fn next_segment_for(&mut self, span: u64) -> Result<Segment<D::File>, StoreError> {
         let needed = FIRST_BATCH + span + RESERVE;
-        if self.is_ordered {
-            match self.take() {
+        if self.is_requested {
+            match self.take_segment() {
                 Ok(next) if self.is_deleted(&next) => {}
                 Ok(next) if next.size >= needed => return Ok(next),
                 Ok(next) => self.spare.push(segment::name(next.number)),
@@ -356,8 +356,8 @@ impl<D: Disk> Log<D> {
                 Err(error) => return Err(error),
             }
         }
-        self.order(needed.max(self.options.segment_size()));
-        self.take()
+        self.request_segment(needed.max(self.options.segment_size()));
+        self.take_segment()
     }
 
     /// Whether a segment that was prepared in advance has been deleted or replaced since.
@@ -366,10 +366,10 @@ impl<D: Disk> Log<D> {
         matches!(self.directory.disk().is_same_file(&name, &next.file), Ok(false))
     }
 
-    /// Takes the requested segment from the supply.
-    fn take(&mut self) -> Result<Segment<D::File>, StoreError> {
-        self.is_ordered = false;
-        let taken = self.supply.take();
+    /// Takes the requested segment from the allocator.
+    fn take_segment(&mut self) -> Result<Segment<D::File>, StoreError> {
+        self.is_requested = false;
+        let taken = self.allocator.take();
         if taken.as_ref().is_err_and(StoreError::is_recoverable) {
             // No segment was created. Reusing its number keeps retries from consuming numbers.
             self.next_segment -= 1;
@@ -398,36 +398,36 @@ impl<D: Disk> Log<D> {
         self.link = Link::after(header);
         self.offset = header.end(Alignment::Page).offset;
         self.hard_state = header.hard_state;
-        self.directory.has_synced(header.number);
+        self.directory.set_synced(header.number);
         if mem::take(&mut self.is_segment_empty) {
-            self.begins.first_batch(header);
+            self.starts.first_batch(header);
         }
         let mut visible = self.shared.write();
         for change in self.group.changes.drain(..) {
-            self.begins.make(change);
-            self.tail.make(change);
-            visible.extents.make(header.place, change);
+            self.starts.apply(change);
+            self.tail.apply(change);
+            visible.extents.apply(header.place, change);
             if !matches!(change, Change::Append(..)) {
-                visible.cuts += 1;
+                visible.version += 1;
             }
         }
         visible.span = self.tail.span();
-        visible.left = self.current.size.saturating_sub(self.offset);
+        visible.free_bytes = self.current.size.saturating_sub(self.offset);
         if header.first_segment > self.first_segment {
             self.first_segment = header.first_segment;
             let kept = visible.segments.split_off(&self.first_segment);
-            let given_up = mem::replace(&mut visible.segments, kept);
-            self.spare.extend(given_up.into_keys().map(segment::name));
+            let obsolete = mem::replace(&mut visible.segments, kept);
+            self.spare.extend(obsolete.into_keys().map(segment::name));
             drop(visible);
             self.remove_spare();
         }
     }
 
     /// Requests the next segment, so that it is ready when the current one is full.
-    fn order(&mut self, size: u64) {
-        self.is_ordered = true;
-        let order = self.next_segment_request(size);
-        self.supply.order(order);
+    fn request_segment(&mut self, size: u64) {
+        self.is_requested = true;
+        let request = self.next_segment_request(size);
+        self.allocator.request(request);
         self.remove_spare();
     }
 
@@ -441,24 +441,24 @@ impl<D: Disk> Log<D> {
         let kept = if is_ample && !disk.is_copy_on_write() { SPARE_MAX } else { SPARE_MIN };
         let too_many = self.spare.split_off(self.spare.len().min(kept));
         if !too_many.is_empty() {
-            self.supply.remove(too_many);
+            self.allocator.remove(too_many);
         }
     }
 
-    fn next_segment_request(&mut self, size: u64) -> Order {
+    fn next_segment_request(&mut self, size: u64) -> SegmentRequest {
         let number = self.next_segment;
         self.next_segment += 1;
         // A spare file of the default size cannot be recycled as a larger segment.
         let reuse = if size > self.options.segment_size() { None } else { self.spare.pop() };
-        Order { log: self.log, number, size, reuse }
+        SegmentRequest { log: self.log, number, size, reuse }
     }
 
     /// Writes the first batch after opening. It supersedes any torn write, and its number exceeds
     /// all numbers seen.
-    pub(crate) fn mark_opening(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn write_open_marker(&mut self) -> Result<(), StoreError> {
         self.group.start(self.hard_state);
         let highest = self.highest;
-        self.group.draft.push(&Record::Opened { highest });
+        self.group.batch.push(&Record::Opened { highest });
         self.flush()
     }
 }
@@ -480,7 +480,7 @@ impl<D: Disk> fmt::Debug for Log<D> {
 }
 
 /// Writes a batch and syncs it.
-fn put<D: Disk>(
+fn write_batch<D: Disk>(
     directory: &Directory<D>,
     segment: &Segment<D::File>,
     bytes: &[u8],
@@ -489,10 +489,10 @@ fn put<D: Disk>(
     let disk = directory.disk();
     let name = segment::name(segment.number);
     if let Err(error) = segment.file.write_at(bytes, offset) {
-        // A batch of which the end is missing is never valid, and the next one, of another number,
-        // goes to the same place: it is as if nothing had been written.
-        if let Some(short) = exhaustion_error(&error, disk.path("")) {
-            return Err(short);
+        // Running out of space is recoverable: the partial batch is invalid, and the next batch,
+        // which has a new number, overwrites it.
+        if let Some(shortage) = exhaustion_error(&error, disk.path("")) {
+            return Err(shortage);
         }
         return Err(directory.failed(StoreError::io("write", disk.path(&name), error)));
     }
@@ -504,8 +504,8 @@ fn put<D: Disk>(
 
 /// Validates `write` and returns the log's span after it.
 pub(crate) fn check(span: Span, write: &Write) -> Result<Span, StoreError> {
-    match write.entries.iter().find_map(|entry| unwritable(entry).map(|why| (entry, why))) {
-        Some((entry, why)) => Err(StoreError::Misuse(format!("entry {} {why}", entry.index))),
+    match write.entries.iter().find_map(|entry| unwritable(entry).map(|reason| (entry, reason))) {
+        Some((entry, reason)) => Err(StoreError::Misuse(format!("entry {} {reason}", entry.index))),
         None => span.after(write),
     }
 }

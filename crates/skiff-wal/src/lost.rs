@@ -7,16 +7,16 @@ use skiff_core::NodeId;
 use skiff_storage::{Identity, OnLostData, Opening, Recovered, Span, Standing, StoreError};
 
 use crate::{
+    allocator::{Allocator, OnDemand},
     directory::Directory,
     disk::Disk,
     identity,
+    location::LogId,
     log::Options,
-    open::{self, New, Opened},
-    place::LogId,
+    open::{self, Opened, Setup},
     reader::{Reader, Shared, Visible},
     segment,
     snapshot::Snapshots,
-    supply::{OnDemand, Supply},
     tail::Extents,
 };
 
@@ -53,13 +53,13 @@ impl<D: Disk> Lost<D> {
         if !error.is_damage() || opening.on_lost_data == OnLostData::Refuse {
             return Err(error);
         }
-        let directory = Arc::new(Directory::take(disk)?);
-        let kept = identity::read(directory.disk()).ok().flatten();
-        let identity = match kept {
+        let directory = Arc::new(Directory::lock(disk)?);
+        let stored = identity::read(directory.disk()).ok().flatten();
+        let identity = match stored {
             None => Identity { boot: 0, ..opening.fresh() },
-            Some(kept) => {
-                let identity = opening.reopen(&kept.identity)?;
-                directory.cache_identity(kept);
+            Some(stored) => {
+                let identity = opening.reopen(&stored.identity)?;
+                directory.cache_identity(stored);
                 identity
             }
         };
@@ -78,7 +78,7 @@ impl<D: Disk> Lost<D> {
     /// Wraps the directory of an open log that is being abandoned in its current state.
     pub(crate) fn of(directory: &Arc<Directory<D>>) -> Self {
         let (directory, reason) = (Arc::clone(directory), String::new());
-        let identity = directory.kept().identity;
+        let identity = directory.stored().identity;
         Self { directory, identity, reason }
     }
 
@@ -116,8 +116,8 @@ impl<D: Disk> Lost<D> {
             span: Span::default(),
             extents: Extents::default(),
             segments: segments.collect(),
-            cuts: 0,
-            left: 0,
+            version: 0,
+            free_bytes: 0,
             step: 0,
         };
         Reader::new(disk, LogId::default(), Arc::new(Shared::new(visible)))
@@ -146,17 +146,17 @@ impl<D: Disk> Lost<D> {
         identity: &Identity,
         options: Options,
     ) -> Result<Opened<D>, StoreError> {
-        let supply = Box::new(OnDemand::new(self.directory.disk().clone()));
-        self.rejoin_with(identity, options, supply)
+        let allocator = Box::new(OnDemand::new(self.directory.disk().clone()));
+        self.rejoin_with(identity, options, allocator)
     }
 
     pub(crate) fn rejoin_with(
         &self,
         identity: &Identity,
         options: Options,
-        supply: Box<dyn Supply<D>>,
+        allocator: Box<dyn Allocator<D>>,
     ) -> Result<Opened<D>, StoreError> {
-        let new = New { directory: Arc::clone(&self.directory), options, supply };
-        open::begin_anew(new, identity.clone())
+        let setup = Setup { directory: Arc::clone(&self.directory), options, allocator };
+        open::rejoin(setup, identity.clone())
     }
 }

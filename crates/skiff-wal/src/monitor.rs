@@ -30,7 +30,7 @@ impl Monitor {
                 // The directory logs a lasting failure and returns it from the next write.
                 let _ = directory.record_synced();
                 if tick % INTERVALS_PER_PROBE == 0 {
-                    let _ = directory.presence().probe();
+                    let _ = directory.watch().probe();
                 }
             }
         };

@@ -6,23 +6,23 @@ use skiff_core::{Entry, HardState, Index, Position};
 use skiff_storage::{Identity, LogReader, OnLostData, Opening, Recovered, Standing, StoreError};
 
 use crate::{
+    allocator::{Allocator, OnDemand},
     batch::BatchHeader,
-    begins::Begins,
     directory::Directory,
     disk::Disk,
     files::Files,
-    group::Group,
-    identity::{self, Kept},
+    group_commit::Group,
+    identity::{self, IdentityFile},
     inspect::Glass,
+    location::{Alignment, Place},
     log::{Log, Options},
-    place::{Alignment, Place},
     quarantine,
     reader::{Shared, Visible},
     recovery::{self, Recovery},
     repair,
-    segment::{self, FIRST_BATCH, FORMAT, Order, Segment},
+    segment::{self, FIRST_BATCH, FORMAT, Segment, SegmentRequest},
+    segment_starts::SegmentStarts,
     snapshot::Snapshots,
-    supply::{OnDemand, Supply},
     synced::{SyncedFile, Watermark},
     tail::{Extents, Tail},
     tail_copy::{self, TailCopy},
@@ -50,49 +50,55 @@ impl<D: Disk> Log<D> {
     /// If the directory is in use, belongs to another node or cluster, has a newer format, or has
     /// lost synced data. The data is unchanged in these cases.
     pub fn open(disk: D, opening: &Opening, options: Options) -> Result<Opened<D>, StoreError> {
-        let supply = Box::new(OnDemand::new(disk.clone()));
-        Self::open_with(disk, opening, options, supply)
+        let allocator = Box::new(OnDemand::new(disk.clone()));
+        Self::open_with(disk, opening, options, allocator)
     }
 
     pub(crate) fn open_with(
         disk: D,
         opening: &Opening,
         options: Options,
-        supply: Box<dyn Supply<D>>,
+        allocator: Box<dyn Allocator<D>>,
     ) -> Result<Opened<D>, StoreError> {
-        let new = New { directory: Arc::new(Directory::take(disk.clone())?), options, supply };
+        let setup =
+            Setup { directory: Arc::new(Directory::lock(disk.clone())?), options, allocator };
         let found = identity::read_with_format(&disk);
         if let Err(error @ StoreError::NewerFormat { .. }) = found {
             return Err(error);
         }
-        let log = found.as_ref().ok().and_then(Option::as_ref).map(|(kept, _)| kept.log);
+        let log = found.as_ref().ok().and_then(Option::as_ref).map(|(stored, _)| stored.log);
         let copy = tail_copy::read(&disk)?.filter(|copy| Some(copy.log) == log);
-        let view = Glass::before(disk.clone()).with_copy(copy);
+        let view = Glass::new(disk.clone()).with_copy(copy);
         let files = Files::find(&view)?;
-        // Also if IDENTITY is corrupt: a newer version's files must not be quarantined.
+        // Checked even if IDENTITY is corrupt: a newer version's files must not be quarantined.
         files.check_format(&view)?;
-        let (kept, format) = found?.map_or((None, FORMAT), |(kept, format)| (Some(kept), format));
-        if let Some(begun) = kept.as_ref().filter(|kept| kept.aside > 0) {
-            return quarantine_and_create(new, again(opening, begun)?, begun.aside);
+        let (stored, format) =
+            found?.map_or((None, FORMAT), |(stored, format)| (Some(stored), format));
+        if let Some(pending) = stored.as_ref().filter(|stored| stored.aside > 0) {
+            return quarantine_and_create(
+                setup,
+                resumed_identity(opening, pending)?,
+                pending.aside,
+            );
         }
-        let is_out = |kept: &&Kept| kept.identity.standing.is_out();
-        if let Some(removed) = kept.as_ref().filter(is_out).filter(|_| opening.rejoin) {
+        let is_out = |stored: &&IdentityFile| stored.identity.standing.is_out();
+        if let Some(removed) = stored.as_ref().filter(is_out).filter(|_| opening.rejoin) {
             // The node keeps its name, but the other members see a new node.
             let name = opening.reopen(&removed.identity)?.name;
-            return begin_anew(new, Identity { name, ..opening.fresh() });
+            return rejoin(setup, Identity { name, ..opening.fresh() });
         }
-        let mut opened = match kept {
-            Some(kept) if kept.identity.boot > 0 => {
-                reopen(new, opening, &kept, format, &view, &files)
+        let mut opened = match stored {
+            Some(stored) if stored.identity.boot > 0 => {
+                reopen(setup, opening, &stored, format, &view, &files)
             }
             None if files.was_used() => {
                 let reason = "IDENTITY is missing, but log or snapshot files exist".to_owned();
                 Err(StoreError::Lost { path: disk.path(""), reason })
             }
-            Some(kept) if kept.identity.instance.is_some() => {
-                create(new, again(opening, &kept)?, &files)
+            Some(stored) if stored.identity.instance.is_some() => {
+                create(setup, resumed_identity(opening, &stored)?, &files)
             }
-            _ => create(new, opening.fresh(), &files),
+            _ => create(setup, opening.fresh(), &files),
         }?;
         for name in &files.strangers {
             let remark = format!("{name} is not a Skiff file and is ignored");
@@ -104,36 +110,36 @@ impl<D: Disk> Log<D> {
 
 /// Returns the identity for resuming an interrupted reset. The boot counter is at least 2, because
 /// other members may already know the node's first boot.
-fn again(opening: &Opening, kept: &Kept) -> Result<Identity, StoreError> {
-    let identity = opening.reopen(&kept.identity)?;
+fn resumed_identity(opening: &Opening, stored: &IdentityFile) -> Result<Identity, StoreError> {
+    let identity = opening.reopen(&stored.identity)?;
     Ok(Identity { boot: identity.boot.max(2), ..identity })
 }
 
 /// The resources and options for opening a log.
-pub(crate) struct New<D: Disk> {
+pub(crate) struct Setup<D: Disk> {
     pub(crate) directory: Arc<Directory<D>>,
     pub(crate) options: Options,
-    pub(crate) supply: Box<dyn Supply<D>>,
+    pub(crate) allocator: Box<dyn Allocator<D>>,
 }
 
 /// Quarantines the directory's data and creates a new log for the first boot of `identity`.
-pub(crate) fn begin_anew<D: Disk>(
-    new: New<D>,
+pub(crate) fn rejoin<D: Disk>(
+    setup: Setup<D>,
     identity: Identity,
 ) -> Result<Opened<D>, StoreError> {
-    let kept = quarantine::begin(new.directory.disk(), &identity, new.options.fresh_log)?;
-    quarantine_and_create(new, identity, kept.aside)
+    let stored = quarantine::begin(setup.directory.disk(), &identity, setup.options.fresh_log)?;
+    quarantine_and_create(setup, identity, stored.aside)
 }
 
 /// Quarantines the previous node's files and creates a log. IDENTITY already names the new owner.
 fn quarantine_and_create<D: Disk>(
-    new: New<D>,
+    setup: Setup<D>,
     identity: Identity,
     number: u64,
 ) -> Result<Opened<D>, StoreError> {
-    let disk = new.directory.disk().clone();
+    let disk = setup.directory.disk().clone();
     let prefix = quarantine::finish(&disk, number)?;
-    let mut opened = create(new, identity, &Files::find(&disk)?)?;
+    let mut opened = create(setup, identity, &Files::find(&disk)?)?;
     let remark = format!("the previous data is quarantined in files named {prefix}...");
     opened.recovered.remarks.push(remark);
     Ok(opened)
@@ -141,20 +147,25 @@ fn quarantine_and_create<D: Disk>(
 
 /// Creates a log. Until it is complete, a zero boot counter in IDENTITY marks it as disposable.
 fn create<D: Disk>(
-    new: New<D>,
+    setup: Setup<D>,
     identity: Identity,
     files: &Files,
 ) -> Result<Opened<D>, StoreError> {
-    let (disk, log) = (new.directory.disk().clone(), new.options.fresh_log);
-    let unmade = Identity { boot: 0, ..identity.clone() };
-    identity::write(&disk, &Kept { identity: unmade, log, synced: 0, aside: 0 })?;
+    let (disk, log) = (setup.directory.disk().clone(), setup.options.fresh_log);
+    let incomplete = Identity { boot: 0, ..identity.clone() };
+    identity::write(&disk, &IdentityFile { identity: incomplete, log, synced: 0, aside: 0 })?;
     for found in files.segments.values() {
         let removed = disk.remove(&found.name);
         removed.map_err(|error| StoreError::io("remove", disk.path(&found.name), error))?;
     }
     let next_segment = files.segments.keys().next_back().map_or(1, |number| number + 1);
-    let order = Order { log, number: next_segment, size: new.options.segment_size(), reuse: None };
-    let current = segment::make(&disk, &order)?;
+    let request = SegmentRequest {
+        log,
+        number: next_segment,
+        size: setup.options.segment_size(),
+        reuse: None,
+    };
+    let current = segment::allocate(&disk, &request)?;
     let synced_file = SyncedFile::create(&disk, log, 0)?;
     let recovery = Recovery {
         recovered: Recovered::default(),
@@ -166,16 +177,16 @@ fn create<D: Disk>(
         end: Place { segment: current.number, offset: FIRST_BATCH },
         highest: 0,
         segments: [(current.number, current.size)].into(),
-        begins: Begins::default(),
-        left_over: Vec::new(),
+        starts: SegmentStarts::default(),
+        obsolete: Vec::new(),
         needs_time: false,
-        pieces: None,
+        fragments_end: None,
         next_segment: next_segment + 1,
-        next_mend: segment::REPAIR_BIT,
+        next_repair: segment::REPAIR_BIT,
     };
-    let kept = Kept { identity: identity.clone(), log, synced: 0, aside: 0 };
-    let (mut log, recovered) = start(new, kept, synced_file, recovery)?;
-    log.mark_opening()?;
+    let stored = IdentityFile { identity: identity.clone(), log, synced: 0, aside: 0 };
+    let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
+    log.write_open_marker()?;
     log.identify(&identity)?;
     let snapshots = Snapshots::new(Arc::clone(log.directory()));
     Ok(Opened { identity, recovered, log, snapshots })
@@ -183,44 +194,44 @@ fn create<D: Disk>(
 
 /// Opens an existing log: verifies all of it, makes its tail durable, then writes a new batch.
 fn reopen<D: Disk>(
-    new: New<D>,
+    setup: Setup<D>,
     opening: &Opening,
-    kept: &Kept,
+    stored: &IdentityFile,
     format: u32,
     view: &Glass<D>,
     files: &Files,
 ) -> Result<Opened<D>, StoreError> {
-    let disk = new.directory.disk().clone();
-    let identity = opening.reopen(&kept.identity)?;
+    let disk = setup.directory.disk().clone();
+    let identity = opening.reopen(&stored.identity)?;
     if identity.standing == Standing::Lost {
         let reason =
             "it is a stale copy, older than the state that other members have seen".to_owned();
         return Err(StoreError::Lost { path: disk.path(""), reason });
     }
-    let watermark = Watermark::read(view, kept, format)?;
-    let recovery = recovery::recover(view, kept, watermark, files)?;
+    let watermark = Watermark::read(view, stored, format)?;
+    let recovery = recovery::recover(view, stored, watermark, files)?;
     if opening.on_lost_data == OnLostData::Refuse {
         recovery.check_no_gaps()?;
     }
-    recovery::check_snapshot(&disk, kept, &recovery, files)?;
+    recovery::check_snapshot(&disk, stored, &recovery, files)?;
     for name in &files.unfinished {
         drop(disk.remove(name));
     }
     let mut synced_file = match format {
-        FORMAT => SyncedFile::open(&disk, kept.log, watermark.batch)?,
-        _ => upgrade(&disk, kept, watermark)?,
+        FORMAT => SyncedFile::open(&disk, stored.log, watermark.batch)?,
+        _ => upgrade(&disk, stored, watermark)?,
     };
     make_durable(&disk, view.copy(), &recovery.last, watermark.batch, &mut synced_file)?;
     let synced = recovery.link.number.max(recovery.last.number).max(watermark.batch);
-    let kept = Kept { identity: identity.clone(), log: kept.log, synced, aside: 0 };
-    identity::write(&disk, &kept)?;
-    let (end, pieces) = (recovery.end, recovery.pieces);
-    let (mut log, recovered) = start(new, kept, synced_file, recovery)?;
-    log.mark_opening()?;
+    let stored = IdentityFile { identity: identity.clone(), log: stored.log, synced, aside: 0 };
+    identity::write(&disk, &stored)?;
+    let (end, fragments_end) = (recovery.end, recovery.fragments_end);
+    let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
+    log.write_open_marker()?;
     // The marker holds no data. Leaving it unrecorded lets an operator restore an intact copy of
     // the segment from before this start.
-    log.directory.has_synced(synced);
-    if let Some(to) = pieces.filter(|_| log.current.number == end.segment) {
+    log.directory.set_synced(synced);
+    if let Some(to) = fragments_end.filter(|_| log.current.number == end.segment) {
         wipe(&log, to)?;
     }
     let snapshots = Snapshots::new(Arc::clone(log.directory()));
@@ -231,16 +242,16 @@ fn reopen<D: Disk>(
 /// what is written next. Existing batches stay where they are.
 fn upgrade<D: Disk>(
     disk: &D,
-    kept: &Kept,
+    stored: &IdentityFile,
     watermark: Watermark,
 ) -> Result<SyncedFile<D>, StoreError> {
-    let synced_file = SyncedFile::create(disk, kept.log, watermark.batch)?;
-    identity::write(disk, kept)?;
+    let synced_file = SyncedFile::create(disk, stored.log, watermark.batch)?;
+    identity::write(disk, stored)?;
     Ok(synced_file)
 }
 
-/// Makes sure that the last batch is on the disk: the kernel shows it even if its sync failed in
-/// the previous process.
+/// Makes the last batch durable. It is readable from the page cache even if its sync failed in the
+/// previous process.
 fn make_durable<D: Disk>(
     disk: &D,
     interrupted: Option<&TailCopy>,
@@ -265,20 +276,20 @@ fn make_durable<D: Disk>(
 /// recovery would report them again.
 fn wipe<D: Disk>(log: &Log<D>, to: u64) -> Result<(), StoreError> {
     let disk = log.directory.disk();
-    let wiped = segment::fill(&*log.current.file, log.offset, to);
+    let wiped = segment::write_zeros(&*log.current.file, log.offset, to);
     let name = segment::name(log.current.number);
     wiped.map_err(|error| StoreError::io("wipe the end of", disk.path(&name), error))
 }
 
 fn start<D: Disk>(
-    new: New<D>,
-    kept: Kept,
+    setup: Setup<D>,
+    stored: IdentityFile,
     synced_file: SyncedFile<D>,
     recovery: Recovery,
 ) -> Result<(Log<D>, Recovered), StoreError> {
-    let New { directory, options, supply } = new;
+    let Setup { directory, options, allocator } = setup;
     let disk = directory.disk();
-    let Recovery { mut recovered, tail, mut extents, last, end, begins, .. } = recovery;
+    let Recovery { mut recovered, tail, mut extents, last, end, starts, .. } = recovery;
     let offset = Alignment::Page.round_up(end.offset);
     extents.split();
     let name = segment::name(end.segment);
@@ -290,17 +301,17 @@ fn start<D: Disk>(
     let current = Segment { number: end.segment, size, file: Arc::new(file) };
     let segments = recovery.segments;
     let (span, step) = (tail.span(), options.segment_size());
-    let left = size.saturating_sub(offset);
-    let visible = Visible { span, extents, segments, cuts: 0, left, step };
+    let free_bytes = size.saturating_sub(offset);
+    let visible = Visible { span, extents, segments, version: 0, free_bytes, step };
     let shared = Arc::new(Shared::new(visible));
-    let next_mend = recovery.next_mend;
+    let next_repair = recovery.next_repair;
     let mut log = Log {
-        supply,
-        next_mend,
-        has_holes: !recovered.holes.is_empty(),
-        missing_to: missing_to(&recovered),
-        log: kept.log,
-        boot: kept.identity.boot,
+        allocator,
+        next_repair,
+        has_gaps: !recovered.holes.is_empty(),
+        last_missing: last_missing(&recovered),
+        log: stored.log,
+        boot: stored.identity.boot,
         directory: Arc::clone(&directory),
         options,
         shared,
@@ -311,18 +322,18 @@ fn start<D: Disk>(
         link: recovery.link,
         highest: recovery.highest,
         first_segment: last.first_segment,
-        begins,
-        is_ordered: false,
+        starts,
+        is_requested: false,
         next_segment: recovery.next_segment,
         spare: Vec::new(),
         group: Group::new(),
         tail,
     };
-    directory.cache_identity(kept);
-    directory.presence().watch_log(&log.shared, &synced_file.file);
-    directory.presence().watch_segment(&log.current);
+    directory.cache_identity(stored);
+    directory.watch().watch_log(&log.shared, &synced_file.file);
+    directory.watch().watch_segment(&log.current);
     directory.set_synced_file(synced_file);
-    log.supply.remove(recovery.left_over);
+    log.allocator.remove(recovery.obsolete);
     if recovery.needs_time {
         log.find_time(&mut recovered)?;
     }
@@ -330,8 +341,8 @@ fn start<D: Disk>(
 }
 
 /// Returns the index of the last missing entry, or zero if there are no gaps.
-fn missing_to(recovered: &Recovered) -> Index {
-    recovered.holes.last().map(|hole| hole.last.index).unwrap_or_default()
+fn last_missing(recovered: &Recovered) -> Index {
+    recovered.holes.last().map(|gap| gap.last.index).unwrap_or_default()
 }
 
 impl<D: Disk> Log<D> {
@@ -351,8 +362,8 @@ impl<D: Disk> Log<D> {
                 "repair entries must be non-empty, contiguous and within the log".to_owned(),
             ));
         }
-        let number = self.next_mend;
-        self.next_mend += 1;
+        let number = self.next_repair;
+        self.next_repair += 1;
         repair::write(self.directory.disk(), self.log, number, prev, entries)
     }
 
@@ -383,17 +394,17 @@ impl<D: Disk> Log<D> {
         self.directory.check()?;
         let disk = self.directory.disk();
         let files = Files::find(disk)?;
-        let kept = self.directory.kept();
-        let recovery = recovery::recover(disk, &kept, Watermark::of(&kept), &files)?;
-        let Recovery { mut recovered, tail, extents, segments, needs_time, begins, .. } = recovery;
+        let stored = self.directory.stored();
+        let recovery = recovery::recover(disk, &stored, Watermark::of(&stored), &files)?;
+        let Recovery { mut recovered, tail, extents, segments, needs_time, starts, .. } = recovery;
         let mut visible = self.shared.write();
         (visible.span, visible.extents) = (tail.span(), extents);
         visible.segments = segments;
-        visible.cuts += 1;
+        visible.version += 1;
         drop(visible);
-        (self.tail, self.begins) = (tail, begins);
-        self.has_holes = !recovered.holes.is_empty();
-        self.missing_to = missing_to(&recovered);
+        (self.tail, self.starts) = (tail, starts);
+        self.has_gaps = !recovered.holes.is_empty();
+        self.last_missing = last_missing(&recovered);
         if needs_time {
             self.find_time(&mut recovered)?;
         }

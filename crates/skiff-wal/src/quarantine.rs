@@ -11,17 +11,21 @@ use skiff_storage::{Identity, StoreError};
 use crate::{
     disk::Disk,
     files,
-    identity::{self, Kept},
-    place::LogId,
+    identity::{self, IdentityFile},
+    location::LogId,
 };
 
 /// The file name prefix of quarantined files.
-pub(crate) const ASIDE: &str = "aside-";
+pub(crate) const QUARANTINE: &str = "aside-";
 
 /// Assigns the directory to `next`, with the log ID `log`. Keeps a copy of the old IDENTITY.
-pub(crate) fn begin<D: Disk>(disk: &D, next: &Identity, log: LogId) -> Result<Kept, StoreError> {
+pub(crate) fn begin<D: Disk>(
+    disk: &D,
+    next: &Identity,
+    log: LogId,
+) -> Result<IdentityFile, StoreError> {
     let number = |name: &String| {
-        let rest = name.strip_prefix(ASIDE)?;
+        let rest = name.strip_prefix(QUARANTINE)?;
         rest.split_once('-')?.0.parse::<u64>().ok()
     };
     let names = disk.list().map_err(|error| failed(disk, error))?;
@@ -33,9 +37,9 @@ pub(crate) fn begin<D: Disk>(disk: &D, next: &Identity, log: LogId) -> Result<Ke
         identity::replace(disk, &old, &[&bytes])?;
     }
     let identity = Identity { boot: 0, ..next.clone() };
-    let kept = Kept { identity, log, synced: 0, aside };
-    identity::write(disk, &kept)?;
-    Ok(kept)
+    let stored = IdentityFile { identity, log, synced: 0, aside };
+    identity::write(disk, &stored)?;
+    Ok(stored)
 }
 
 /// Renames Skiff's and the state machine's files. Returns the prefix of the new names.
@@ -44,17 +48,17 @@ pub(crate) fn finish<D: Disk>(disk: &D, number: u64) -> Result<String, StoreErro
         let mut names = disk.list()?;
         names.sort_unstable();
         names.retain(|name| files::holds_node_data(name) && name != identity::NAME);
-        for held in &names {
-            disk.rename(held, &name(number, held))?;
+        for file in &names {
+            disk.rename(file, &name(number, file))?;
         }
         disk.sync_dir()
     };
     done().map_err(|error| failed(disk, error))?;
-    Ok(format!("{ASIDE}{number}-"))
+    Ok(format!("{QUARANTINE}{number}-"))
 }
 
 fn name(number: u64, name: &str) -> String {
-    format!("{ASIDE}{number}-{name}")
+    format!("{QUARANTINE}{number}-{name}")
 }
 
 fn failed<D: Disk>(disk: &D, error: io::Error) -> StoreError {

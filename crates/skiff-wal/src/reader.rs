@@ -12,12 +12,12 @@ use skiff_storage::{LogReader, Room, Span, StoreError};
 use crate::{
     batch::{self, BatchHeader, HEADER},
     disk::{self, Disk, DiskFile},
-    place::{LogId, Place},
-    presence::Presence,
+    file_watch::FileWatch,
+    location::{LogId, Place},
+    read_buffer::ReadBuffer,
     record::Record,
     segment,
     tail::{Extent, Extents, GAP_SEGMENT},
-    window::Window,
 };
 
 /// The part of the log that readers can see. Only durable data is visible.
@@ -27,9 +27,9 @@ pub(crate) struct Visible {
     /// Maps each segment number to the size available for batches, in bytes.
     pub(crate) segments: BTreeMap<u64, u64>,
     /// Incremented on truncation or segment removal, so that in-flight reads restart.
-    pub(crate) cuts: u64,
+    pub(crate) version: u64,
     /// Free bytes in the current segment.
-    pub(crate) left: u64,
+    pub(crate) free_bytes: u64,
     /// The size of the next segment.
     pub(crate) step: u64,
 }
@@ -56,13 +56,13 @@ pub struct Reader<D: Disk> {
     log: LogId,
     shared: Arc<Shared>,
     /// `None` if the log is not open for writing.
-    presence: Option<Arc<Presence<D>>>,
+    watch: Option<Arc<FileWatch<D>>>,
 }
 
 impl<D: Disk> Clone for Reader<D> {
     fn clone(&self) -> Self {
-        let (shared, presence) = (Arc::clone(&self.shared), self.presence.clone());
-        Self { disk: self.disk.clone(), log: self.log, shared, presence }
+        let (shared, watch) = (Arc::clone(&self.shared), self.watch.clone());
+        Self { disk: self.disk.clone(), log: self.log, shared, watch }
     }
 }
 
@@ -79,13 +79,13 @@ impl<D: Disk> LogReader for Reader<D> {
     fn read(&self, from: Index, to: Index, bytes_max: usize) -> Result<Vec<Entry>, StoreError> {
         let to = to.max(from.next());
         loop {
-            let cuts = self.shared.read().cuts;
-            match self.try_read(from, to, bytes_max, cuts) {
+            let version = self.shared.read().version;
+            match self.try_read(from, to, bytes_max, version) {
                 Ok(Some(entries)) => return Ok(entries),
-                // If `cuts` changed, the error may be due to a recycled segment, so retry.
-                Err(error) if self.shared.read().cuts == cuts => {
-                    let Some(presence) = &self.presence else { return Err(error) };
-                    return Err(presence.explain(error));
+                // If `version` changed, the error may be due to a recycled segment, so retry.
+                Err(error) if self.shared.read().version == version => {
+                    let Some(watch) = &self.watch else { return Err(error) };
+                    return Err(watch.explain(error));
                 }
                 Ok(None) | Err(_) => {}
             }
@@ -93,7 +93,7 @@ impl<D: Disk> LogReader for Reader<D> {
     }
 
     fn check_present(&self) -> Result<(), StoreError> {
-        self.presence.as_ref().map_or(Ok(()), |presence| presence.probe())
+        self.watch.as_ref().map_or(Ok(()), |watch| watch.probe())
     }
 
     /// Counts the disk's free space. Unless an overwrite takes new blocks, also counts the rest of
@@ -101,18 +101,18 @@ impl<D: Disk> LogReader for Reader<D> {
     fn room(&self) -> Option<Room> {
         let space = self.disk.space().ok()??;
         let names = self.disk.list().unwrap_or_default();
-        let (left, step, used, ahead) = {
+        let (free_bytes, step, used, spare) = {
             let visible = self.shared.read();
-            let is_ahead = |number| !visible.segments.contains_key(&number);
-            let ahead = names.iter().filter(|name| segment::number(name).is_some_and(is_ahead));
+            let is_spare = |number| !visible.segments.contains_key(&number);
+            let spare = names.iter().filter(|name| segment::number(name).is_some_and(is_spare));
             let used: u64 = visible.segments.values().sum();
-            (visible.left, visible.step, used, ahead.collect::<Vec<_>>())
+            (visible.free_bytes, visible.step, used, spare.collect::<Vec<_>>())
         };
         // A file removed since the listing is already free space.
-        let sizes = ahead.into_iter().filter_map(|name| self.disk.open(name).ok()?.size().ok());
-        let ahead = sizes.sum::<u64>();
-        let own = if self.disk.is_copy_on_write() { 0 } else { left + ahead };
-        let log = used + ahead;
+        let sizes = spare.into_iter().filter_map(|name| self.disk.open(name).ok()?.size().ok());
+        let spare = sizes.sum::<u64>();
+        let own = if self.disk.is_copy_on_write() { 0 } else { free_bytes + spare };
+        let log = used + spare;
         let free = space.free + own;
         Some(Room { path: self.disk.path(""), free, own, total: space.total, step, log })
     }
@@ -120,33 +120,33 @@ impl<D: Disk> LogReader for Reader<D> {
 
 impl<D: Disk> Reader<D> {
     pub(crate) const fn new(disk: D, log: LogId, shared: Arc<Shared>) -> Self {
-        Self { disk, log, shared, presence: None }
+        Self { disk, log, shared, watch: None }
     }
 
-    pub(crate) fn with_presence(self, presence: &Arc<Presence<D>>) -> Self {
-        Self { presence: Some(Arc::clone(presence)), ..self }
+    pub(crate) fn with_watch(self, watch: &Arc<FileWatch<D>>) -> Self {
+        Self { watch: Some(Arc::clone(watch)), ..self }
     }
 
-    /// Returns `None` if `cuts` changed during the read.
+    /// Returns `None` if `version` changed during the read.
     fn try_read(
         &self,
         from: Index,
         to: Index,
         bytes_max: usize,
-        cuts: u64,
+        version: u64,
     ) -> Result<Option<Vec<Entry>>, StoreError> {
-        let mut wanted = Wanted { next: from, to, bytes_left: bytes_max, entries: Vec::new() };
-        let mut window = Window::for_reading(self.disk.clone(), bytes_max);
+        let mut request = Request { next: from, to, bytes_left: bytes_max, entries: Vec::new() };
+        let mut buffer = ReadBuffer::for_reading(self.disk.clone(), bytes_max);
         loop {
-            window.clear();
+            buffer.clear();
             let (extents, end, sizes) = {
                 let visible = self.shared.read();
                 visible.span.check(from)?;
-                if visible.cuts != cuts {
+                if visible.version != version {
                     return Ok(None);
                 }
                 let end = to.min(visible.span.last.next());
-                let (extents, end) = visible.extents.of(wanted.next, end, EXTENTS);
+                let (extents, end) = visible.extents.find(request.next, end, EXTENTS);
                 let size = |extent: &Extent| visible.segments.get(&extent.segment).copied();
                 let sizes: Vec<Option<u64>> = extents.iter().map(size).collect();
                 (extents, end, sizes)
@@ -154,15 +154,15 @@ impl<D: Disk> Reader<D> {
             for (at, (extent, size)) in extents.iter().zip(sizes).enumerate() {
                 let extent_end = extents.get(at + 1).map_or(end, |next| next.first);
                 let Some(size) = size else {
-                    return Err(self.gone(extent, wanted.next));
+                    return Err(self.missing(extent, request.next));
                 };
-                let read = self.read_extent(&mut window, size, extent, extent_end, &mut wanted)?;
+                let read = self.read_extent(&mut buffer, size, extent, extent_end, &mut request)?;
                 if read == Progress::Full {
-                    return Ok(Some(wanted.entries));
+                    return Ok(Some(request.entries));
                 }
             }
-            if wanted.next >= to || extents.len() < EXTENTS {
-                return Ok(Some(wanted.entries));
+            if request.next >= to || extents.len() < EXTENTS {
+                return Ok(Some(request.entries));
             }
         }
     }
@@ -170,21 +170,21 @@ impl<D: Disk> Reader<D> {
     /// Reads the entries of an extent up to `end`.
     fn read_extent(
         &self,
-        window: &mut Window<D>,
+        buffer: &mut ReadBuffer<D>,
         size: u64,
         extent: &Extent,
         end: Index,
-        wanted: &mut Wanted,
+        request: &mut Request,
     ) -> Result<Progress, StoreError> {
         let (mut place, mut skip, mut next) = (extent.place(), extent.skip, extent.first);
         while next < end {
             let failed =
                 |error| disk::failed("read", self.disk.path(&segment::name(place.segment)), error);
-            let batch = batch_at(window, size, self.log, place).map_err(failed)?;
-            let (header, bytes) = batch.map_err(|reason| self.damaged(place, next, reason))?;
-            let records = header.records(&bytes[HEADER..]).map_err(|flaw| {
-                let offset = place.offset + HEADER as u64 + u64::from(flaw.at);
-                self.damaged(Place { offset, ..place }, next, flaw.reason)
+            let batch = batch_at(buffer, size, self.log, place).map_err(failed)?;
+            let (header, bytes) = batch.map_err(|reason| self.corrupt(place, next, reason))?;
+            let records = header.records(&bytes[HEADER..]).map_err(|defect| {
+                let offset = place.offset + HEADER as u64 + u64::from(defect.at);
+                self.corrupt(Place { offset, ..place }, next, defect.reason)
             })?;
             for (_, record) in records.iter().filter(|(at, _)| *at >= skip) {
                 let Record::Entry(raw) = record else { continue };
@@ -192,33 +192,33 @@ impl<D: Disk> Reader<D> {
                     break;
                 }
                 if raw.position.index != next {
-                    return Err(self.damaged(place, next, "a different entry is stored here"));
+                    return Err(self.corrupt(place, next, "a different entry is stored here"));
                 }
                 next = next.next();
-                if raw.position.index < wanted.next {
+                if raw.position.index < request.next {
                     continue;
                 }
                 let entry = raw.to_entry().map_err(|_| {
-                    self.damaged(place, raw.position.index, "an entry is malformed")
+                    self.corrupt(place, raw.position.index, "an entry is malformed")
                 })?;
-                if wanted.take(entry) == Progress::Full {
+                if request.push(entry) == Progress::Full {
                     return Ok(Progress::Full);
                 }
             }
             (place, skip) = (header.end(batch::alignment(bytes)), 0);
         }
-        Ok(Progress::GoesOn)
+        Ok(Progress::Continue)
     }
 
-    fn gone(&self, extent: &Extent, index: Index) -> StoreError {
+    fn missing(&self, extent: &Extent, index: Index) -> StoreError {
         if extent.segment != GAP_SEGMENT {
-            return self.damaged(extent.place(), index, "the entry's segment is missing");
+            return self.corrupt(extent.place(), index, "the entry's segment is missing");
         }
         let reason = "the entry was lost to corruption".to_owned();
         StoreError::Corrupt { path: self.disk.path(""), offset: 0, index: Some(index), reason }
     }
 
-    fn damaged(&self, place: Place, index: Index, reason: &str) -> StoreError {
+    fn corrupt(&self, place: Place, index: Index, reason: &str) -> StoreError {
         StoreError::Corrupt {
             path: self.disk.path(&segment::name(place.segment)),
             offset: place.offset,
@@ -230,20 +230,20 @@ impl<D: Disk> Reader<D> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    GoesOn,
+    Continue,
     Full,
 }
 
 /// The entries read so far, and the remaining range and byte budget.
-struct Wanted {
+struct Request {
     next: Index,
     to: Index,
     bytes_left: usize,
     entries: Vec<Entry>,
 }
 
-impl Wanted {
-    fn take(&mut self, entry: Entry) -> Progress {
+impl Request {
+    fn push(&mut self, entry: Entry) -> Progress {
         let size = entry.size();
         if size > self.bytes_left && !self.entries.is_empty() {
             return Progress::Full;
@@ -251,23 +251,23 @@ impl Wanted {
         self.bytes_left = self.bytes_left.saturating_sub(size);
         self.next = entry.index.next();
         self.entries.push(entry);
-        if self.next >= self.to { Progress::Full } else { Progress::GoesOn }
+        if self.next >= self.to { Progress::Full } else { Progress::Continue }
     }
 }
 
 fn batch_at<D: Disk>(
-    window: &mut Window<D>,
+    buffer: &mut ReadBuffer<D>,
     size: u64,
     log: LogId,
     place: Place,
 ) -> io::Result<Result<(BatchHeader, &[u8]), &'static str>> {
-    let bytes = window.get(place, size, HEADER)?;
+    let bytes = buffer.get(place, size, HEADER)?;
     let header = match BatchHeader::decode(bytes, log, place) {
         Ok(header) => header,
         Err(reason) => return Ok(Err(reason)),
     };
     let length = HEADER + header.length as usize;
-    let bytes = window.get(place, size, length)?;
+    let bytes = buffer.get(place, size, length)?;
     if bytes.len() < length {
         return Ok(Err("a batch is truncated"));
     }

@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 use crc32c::{crc32c, crc32c_append};
 use skiff_core::{Entry, Index, LogTime, Malformed, Payload, Position, Term};
 
-use crate::place::LogId;
+use crate::location::LogId;
 
 /// Length, type, reserved bytes, link.
 pub(crate) const HEAD: usize = 12;
@@ -82,7 +82,7 @@ pub(crate) const fn entry_len(payload: usize) -> usize {
 }
 
 /// Appends a record whose checksums are not filled in yet.
-pub(crate) fn put(out: &mut Vec<u8>, record: &Record<'_>) {
+pub(crate) fn encode(out: &mut Vec<u8>, record: &Record<'_>) {
     match record {
         Record::Entry(entry) => {
             put_head(out, kind::ENTRY, ENTRY + entry.payload.len());
@@ -166,7 +166,7 @@ pub(crate) fn entry_seed(log: LogId, segment: u64) -> u32 {
 }
 
 /// Verifies and consumes the first record of `rest`, and advances `chain`.
-pub(crate) fn take<'a>(
+pub(crate) fn decode<'a>(
     rest: &mut &'a [u8],
     seed: u32,
     chain: &mut u32,

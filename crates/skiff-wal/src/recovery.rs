@@ -16,18 +16,19 @@ use skiff_storage::{Recovered, Standing, StoreError};
 
 use crate::{
     batch::BatchHeader,
-    begins::Begins,
     disk::Disk,
     files::{self, Files, Found},
-    identity::Kept,
-    place::{LogId, Place},
-    repair::Mends,
-    replay::{self, Damage, Nonsense, Replay},
-    segment, snapshot,
+    identity::IdentityFile,
+    location::{LogId, Place},
+    read_buffer::ReadBuffer,
+    repair::RepairFiles,
+    replay::{self, Corruption, Inconsistency, Replay},
+    segment,
+    segment_starts::SegmentStarts,
+    snapshot,
     synced::{self, Watermark},
     tail::{Extents, Tail},
     walk::{self, End, Link, Reason, Step, Walk},
-    window::Window,
 };
 
 /// The result of a successful recovery.
@@ -49,25 +50,25 @@ pub(crate) struct Recovery {
     /// Maps each segment of the log to the size available for batches, in bytes.
     pub(crate) segments: BTreeMap<u64, u64>,
     /// The segments at which the log could begin.
-    pub(crate) begins: Begins,
+    pub(crate) starts: SegmentStarts,
     /// Segments that are no longer, or not yet, part of the log. They may not be fully durable, so
     /// they are never recycled.
-    pub(crate) left_over: Vec<String>,
+    pub(crate) obsolete: Vec<String>,
     /// Whether the last entry's time is unknown because later entries were truncated.
     pub(crate) needs_time: bool,
     /// The end offset of any fragments of a dropped batch after the end of the log.
-    pub(crate) pieces: Option<u64>,
+    pub(crate) fragments_end: Option<u64>,
     /// Segment numbers from this one on have never been used.
     pub(crate) next_segment: u64,
     /// Repair file numbers from this one on have never been used.
-    pub(crate) next_mend: u64,
+    pub(crate) next_repair: u64,
 }
 
 impl Recovery {
     /// Fails if the log has a gap.
     pub(crate) fn check_no_gaps(&self) -> Result<(), StoreError> {
         match self.recovered.holes.first() {
-            Some(hole) => Err(hole.to_error()),
+            Some(gap) => Err(gap.to_error()),
             None => Ok(()),
         }
     }
@@ -75,22 +76,24 @@ impl Recovery {
 
 pub(crate) fn recover<D: Disk>(
     disk: &D,
-    kept: &Kept,
+    stored: &IdentityFile,
     watermark: Watermark,
     files: &Files,
 ) -> Result<Recovery, StoreError> {
-    let search = Search { disk, log: kept.log, segments: &files.segments, mends: &files.mends };
-    let first = search.first_segment()?;
-    let mends = Mends::load(disk, kept.log, files).map_err(|error| search.unreadable(error))?;
-    let mut replay = Replay::new(&mends);
+    let log_files =
+        LogFiles { disk, log: stored.log, segments: &files.segments, repairs: &files.mends };
+    let first = log_files.first_segment()?;
+    let repairs =
+        RepairFiles::load(disk, stored.log, files).map_err(|error| log_files.unreadable(error))?;
+    let mut replay = Replay::new(&repairs);
     let place = files::first_batch(&files.segments, first);
-    let mut walk = Walk::from(disk, &files.segments, kept.log, place);
+    let mut walk = Walk::from(disk, &files.segments, stored.log, place);
     // Read an invalid batch twice: a transient misread must not drop acknowledged data.
     let mut is_read_twice = false;
-    let (end, last, behind) = loop {
-        let end = match walk.step().map_err(|error| search.unreadable(error))? {
+    let (end, last, past_end) = loop {
+        let end = match walk.step().map_err(|error| log_files.unreadable(error))? {
             Step::Batch(batch) => {
-                replay.take(&batch).map_err(|flaw| search.nonsense(flaw))?;
+                replay.apply_batch(&batch).map_err(|defect| log_files.inconsistent(defect))?;
                 is_read_twice = false;
                 continue;
             }
@@ -102,53 +105,53 @@ pub(crate) fn recover<D: Disk>(
             Step::End(end) => end,
         };
         let last = replay.last.unwrap_or_default();
-        let behind = walk::scan_past_end(disk, &files.segments, kept.log, &end, last.number);
-        let mut behind = behind.map_err(|error| search.unreadable(error))?;
+        let past_end = walk::scan_past_end(disk, &files.segments, stored.log, &end, last.number);
+        let mut past_end = past_end.map_err(|error| log_files.unreadable(error))?;
         // A batch is written only after the previous one is synced, so a later batch proves that
         // this is corruption and not a torn tail.
-        if let Some(later) = behind.later {
-            replay.skip(search.damage(&end, &later), end.reason == Reason::Unlinked);
+        if let Some(later) = past_end.later {
+            replay.skip(log_files.corruption(&end, &later), end.reason == Reason::Unlinked);
             walk.resume(later.place);
             // Reading restarts there, so a read error that still matters is recorded again.
-            drop(walk.failure());
+            drop(walk.take_error());
             is_read_twice = false;
             continue;
         }
         // An unreadable region could hold anything, including the last synced batch.
         let mut unread = Vec::new();
-        if let Some(failure) = walk.failure().or_else(|| behind.failure.take()) {
-            if !search.is_bare(&end) {
-                return Err(search.unreadable(failure));
+        if let Some(failure) = walk.take_error().or_else(|| past_end.failure.take()) {
+            if !log_files.is_unwritten(&end) {
+                return Err(log_files.unreadable(failure));
             }
             unread.push(format!("data after the end of the log cannot be read: {failure}"));
         }
         if replay.last.is_none() {
             let proof = "and no valid batch remains at the start of the log";
-            return Err(search.corrupt(&end, Index::ZERO, proof));
+            return Err(log_files.corrupt(&end, Index::ZERO, proof));
         }
         // The header of a torn batch newer than the watermark describes the log before it.
-        let is_told = end.header.is_some_and(|torn| torn.number > watermark.batch);
+        let is_newer = end.header.is_some_and(|torn| torn.number > watermark.batch);
         let synced =
-            if is_told { Watermark { batch: last.number, ..watermark } } else { watermark };
-        search.judge(&end, &last, synced, replay.recovered.last.index)?;
+            if is_newer { Watermark { batch: last.number, ..watermark } } else { watermark };
+        log_files.check_end(&end, &last, synced, replay.recovered.last.index)?;
         replay.recovered.remarks.extend(unread);
-        break (end, last, behind);
+        break (end, last, past_end);
     };
     let torn = end.header.filter(|torn| torn.number > last.number);
     if let Some(torn) = torn
         && replay.end_before(&torn).is_none()
     {
-        return Err(search.corrupt(&end, torn.synced.index, "and the log ends before its base"));
+        return Err(log_files.corrupt(&end, torn.synced.index, "and the log ends before its base"));
     }
-    if let Some(Damage { path, offset, reason }) = replay.take_tail_corruption() {
+    if let Some(Corruption { path, offset, reason }) = replay.take_tail_corruption() {
         let index = Some(replay.recovered.last.index.next());
         return Err(StoreError::Corrupt { path, offset, index, reason });
     }
     if replay.has_missing_prefix() {
-        return Err(search.corrupt(&end, Index::ZERO, "and the first entries are missing"));
+        return Err(log_files.corrupt(&end, Index::ZERO, "and the first entries are missing"));
     }
-    let pieces = behind.bytes_to.filter(|_| !search.is_recycled(end.place.segment));
-    let mut remarks = search.remarks(&end, pieces);
+    let fragments_end = past_end.data_end.filter(|_| !log_files.is_recycled(end.place.segment));
+    let mut remarks = log_files.remarks(&end, fragments_end);
     if watermark.is_degraded {
         remarks.push(format!(
             "{} is missing or corrupt, so a loss of entries after index {} cannot be ruled out; \
@@ -157,8 +160,8 @@ pub(crate) fn recover<D: Disk>(
             replay.recovered.last.index
         ));
     }
-    let mut recovery = search.gather(replay, last, end.place, behind.highest, remarks);
-    recovery.pieces = pieces;
+    let mut recovery = log_files.finish(replay, last, end.place, past_end.highest, remarks);
+    recovery.fragments_end = fragments_end;
     recovery.link = torn.as_ref().map_or(recovery.link, Link::before);
     Ok(recovery)
 }
@@ -169,18 +172,18 @@ pub(crate) fn first_segment<D: Disk>(
     log: LogId,
     files: &Files,
 ) -> Result<u64, StoreError> {
-    Search { disk, log, segments: &files.segments, mends: &files.mends }.first_segment()
+    LogFiles { disk, log, segments: &files.segments, repairs: &files.mends }.first_segment()
 }
 
 /// Checks that a snapshot covers the base of a member's log.
 pub(crate) fn check_snapshot<D: Disk>(
     disk: &D,
-    kept: &Kept,
+    stored: &IdentityFile,
     recovery: &Recovery,
     files: &Files,
 ) -> Result<(), StoreError> {
     let base = recovery.tail.base.index;
-    let is_member = kept.identity.standing == Standing::Member;
+    let is_member = stored.identity.standing == Standing::Member;
     if is_member && base > Index::ZERO && !snapshot::covers(files, base) {
         let reason = format!("the log begins after index {base}, which no snapshot covers");
         return Err(StoreError::Lost { path: disk.path(""), reason });
@@ -188,14 +191,14 @@ pub(crate) fn check_snapshot<D: Disk>(
     Ok(())
 }
 
-struct Search<'a, D: Disk> {
+struct LogFiles<'a, D: Disk> {
     disk: &'a D,
     log: LogId,
     segments: &'a BTreeMap<u64, Found>,
-    mends: &'a BTreeMap<u64, Found>,
+    repairs: &'a BTreeMap<u64, Found>,
 }
 
-impl<D: Disk> Search<'_, D> {
+impl<D: Disk> LogFiles<'_, D> {
     /// Returns the log's first segment, as recorded in the newest intact batch.
     fn first_segment(&self) -> Result<u64, StoreError> {
         for (number, found) in self.segments.iter().rev() {
@@ -234,7 +237,7 @@ impl<D: Disk> Search<'_, D> {
     }
 
     /// Validates an end that no newer batch follows. Fails unless it is clean or a torn tail.
-    fn judge(
+    fn check_end(
         &self,
         end: &End,
         last: &BatchHeader,
@@ -254,7 +257,7 @@ impl<D: Disk> Search<'_, D> {
                 ));
             }
             Reason::Unlinked => return Err(self.corrupt(end, index, "although it was synced")),
-            Reason::NoBatch(_) | Reason::Damaged { .. } => {}
+            Reason::NoBatch(_) | Reason::Corrupt { .. } => {}
         }
         self.check_length(end.place.segment)?;
         if last.number < synced.batch {
@@ -268,8 +271,8 @@ impl<D: Disk> Search<'_, D> {
     }
 
     /// Describes the corruption at `end`, given a later batch that proves it was synced.
-    fn damage(&self, end: &End, later: &BatchHeader) -> Damage {
-        Damage {
+    fn corruption(&self, end: &End, later: &BatchHeader) -> Corruption {
+        Corruption {
             path: self.disk.path(&self.name(end.place.segment)),
             offset: end.offset(),
             reason: format!(
@@ -284,25 +287,25 @@ impl<D: Disk> Search<'_, D> {
 
     /// Whether the sector at `end` is readable and no batch was ever written to it. Batches are
     /// contiguous, so any data after it, even if unreadable, is not part of the log.
-    fn is_bare(&self, end: &End) -> bool {
+    fn is_unwritten(&self, end: &End) -> bool {
         let Some(found) = self.segments.get(&end.place.segment) else { return false };
-        let mut window = Window::for_reading(self.disk.clone(), 0);
-        let sector = window.get(end.place, found.size, 512);
-        let is_old = self.is_recycled(end.place.segment);
-        let is_bare = |bytes: &[u8]| is_old || bytes.iter().all(|byte| *byte == 0);
-        end.header.is_none() && sector.is_ok_and(is_bare)
+        let mut buffer = ReadBuffer::for_reading(self.disk.clone(), 0);
+        let sector = buffer.get(end.place, found.size, 512);
+        let is_recycled = self.is_recycled(end.place.segment);
+        let is_unwritten = |bytes: &[u8]| is_recycled || bytes.iter().all(|byte| *byte == 0);
+        end.header.is_none() && sector.is_ok_and(is_unwritten)
     }
 
     /// Detects a truncated segment. Its length is synced before use, so a crash cannot shorten it.
     fn check_length(&self, segment: u64) -> Result<(), StoreError> {
         let found = self.segments.get(&segment);
-        let made = found.and_then(|found| found.header.ok()).map_or(0, |header| header.size);
+        let expected = found.and_then(|found| found.header.ok()).map_or(0, |header| header.size);
         let size = found.map_or(0, |found| found.size);
-        if size >= made {
+        if size >= expected {
             return Ok(());
         }
         let name = self.name(segment);
-        Err(self.lost(format!("{name} was truncated to {size} of its {made} bytes")))
+        Err(self.lost(format!("{name} was truncated to {size} of its {expected} bytes")))
     }
 
     /// Whether the unwritten part of the segment holds stale bytes.
@@ -311,7 +314,7 @@ impl<D: Disk> Search<'_, D> {
         header.is_some_and(|header| header.recycled)
     }
 
-    fn remarks(&self, end: &End, pieces: Option<u64>) -> Vec<String> {
+    fn remarks(&self, end: &End, fragments_end: Option<u64>) -> Vec<String> {
         let name = self.name(end.place.segment);
         let cause = "this is expected after a crash during a write; if the disk corrupted it \
                      instead, it may have been acknowledged";
@@ -324,7 +327,7 @@ impl<D: Disk> Search<'_, D> {
                 end.place.offset,
                 end.reason.text(),
             ));
-        } else if pieces.is_some() {
+        } else if fragments_end.is_some() {
             remarks.push(format!(
                 "fragments of the last write at byte {} of {name} are dropped: {cause}",
                 end.place.offset
@@ -333,7 +336,7 @@ impl<D: Disk> Search<'_, D> {
         remarks
     }
 
-    fn gather(
+    fn finish(
         &self,
         replay: Replay<'_>,
         last: BatchHeader,
@@ -342,51 +345,51 @@ impl<D: Disk> Search<'_, D> {
         remarks: Vec<String>,
     ) -> Recovery {
         let mut recovered = replay.recovered;
-        recovered.remarks.extend(replay.damages.iter().map(|damage| {
+        recovered.remarks.extend(replay.corruptions.iter().map(|corruption| {
             format!(
                 "{} is corrupt at byte {}: {}",
-                damage.path.display(),
-                damage.offset,
-                damage.reason
+                corruption.path.display(),
+                corruption.offset,
+                corruption.reason
             )
         }));
         recovered.remarks.extend(remarks);
-        recovered.hard_state = replay::not_before(recovered.hard_state, &recovered);
-        let (mut segments, mut left_over) = (BTreeMap::new(), Vec::new());
-        let is_damaged = !replay.damages.is_empty();
+        recovered.hard_state = replay::raise_term(recovered.hard_state, &recovered);
+        let (mut segments, mut obsolete) = (BTreeMap::new(), Vec::new());
+        let is_corrupt = !replay.corruptions.is_empty();
         for (number, found) in self.segments {
             let header = found.header.ok();
             let is_used = replay.visited.contains(number) || *number == end.segment;
             if is_used && *number >= last.first_segment {
                 let size = header.map_or(found.size, |header| header.size);
                 segments.insert(*number, size);
-            } else if is_damaged && (last.first_segment..end.segment).contains(number) {
+            } else if is_corrupt && (last.first_segment..end.segment).contains(number) {
                 // Keep it: it may be a completely corrupt segment of the log.
             } else if header.is_none_or(|header| header.log == self.log) {
-                left_over.push(found.name.clone());
+                obsolete.push(found.name.clone());
             } else {
                 recovered
                     .remarks
                     .push(format!("{} belongs to another log and is ignored", found.name));
             }
         }
-        for (number, found) in self.mends {
+        for (number, found) in self.repairs {
             if replay.used.contains(number) {
                 segments.insert(*number, found.size);
-            } else if !is_damaged {
+            } else if !is_corrupt {
                 // With corruption present, a repair file may only appear unused due to a misread.
-                left_over.push(found.name.clone());
+                obsolete.push(found.name.clone());
             }
         }
         let newest = self.segments.keys().next_back();
-        let newest_mend = self.mends.keys().next_back();
+        let newest_repair = self.repairs.keys().next_back();
         let is_known = recovered.last == recovered.base || !recovered.holes.is_empty();
         Recovery {
             needs_time: replay.needs_time && !is_known,
             tail: Tail::of(&recovered),
             recovered,
             extents: replay.extents,
-            begins: replay.begins,
+            starts: replay.starts,
             last,
             link: Link::after(&last),
             end,
@@ -394,10 +397,11 @@ impl<D: Disk> Search<'_, D> {
                 && end == files::first_batch(self.segments, end.segment),
             highest: highest.max(last.number),
             segments,
-            left_over,
-            pieces: None,
+            obsolete,
+            fragments_end: None,
             next_segment: newest.map_or(1, |number| number.saturating_add(1)),
-            next_mend: newest_mend.map_or(segment::REPAIR_BIT, |number| number.saturating_add(1)),
+            next_repair: newest_repair
+                .map_or(segment::REPAIR_BIT, |number| number.saturating_add(1)),
         }
     }
 
@@ -423,12 +427,12 @@ impl<D: Disk> Search<'_, D> {
         }
     }
 
-    fn nonsense(&self, flaw: Nonsense) -> StoreError {
+    fn inconsistent(&self, defect: Inconsistency) -> StoreError {
         StoreError::Corrupt {
-            path: self.disk.path(&self.name(flaw.place.segment)),
-            offset: flaw.place.offset,
-            index: Some(flaw.index),
-            reason: flaw.reason.to_owned(),
+            path: self.disk.path(&self.name(defect.place.segment)),
+            offset: defect.place.offset,
+            index: Some(defect.index),
+            reason: defect.reason.to_owned(),
         }
     }
 }

@@ -11,11 +11,11 @@ use skiff_core::{Entry, Index, Malformed, Position, Term};
 use skiff_storage::StoreError;
 
 use crate::{
-    batch::{BatchHeader, Draft},
+    batch::{BatchBuilder, BatchHeader},
     disk::{Disk, DiskFile, exhaustion_error},
     files::Files,
     identity::UNFINISHED,
-    place::{Alignment, LogId, Place, whole_sectors},
+    location::{Alignment, LogId, Place, whole_sectors},
     record::{RawEntry, Record},
     replay::without_command,
     segment::{self, SegmentHeader},
@@ -28,7 +28,7 @@ const FIRST_BATCH: u64 = ALIGNMENT.first_batch();
 
 /// A loaded repair file.
 #[derive(Debug)]
-pub(crate) struct Mend {
+pub(crate) struct RepairFile {
     /// The location of its batch.
     pub(crate) place: Place,
     /// The position that precedes its first entry.
@@ -39,43 +39,43 @@ pub(crate) struct Mend {
 
 /// All valid repair files, keyed by last position.
 #[derive(Debug, Default)]
-pub(crate) struct Mends {
-    pieces: BTreeMap<(Index, Term), Mend>,
+pub(crate) struct RepairFiles {
+    files: BTreeMap<(Index, Term), RepairFile>,
 }
 
-impl Mends {
+impl RepairFiles {
     pub(crate) fn load<D: Disk>(disk: &D, log: LogId, files: &Files) -> io::Result<Self> {
-        let mut mends = Self::default();
+        let mut repairs = Self::default();
         for number in files.mends.keys() {
             let place = Place { segment: *number, offset: FIRST_BATCH };
             let mut walk = Walk::from(disk, &files.mends, log, place);
             // Skips the file header: the batch header identifies its own log and location.
             walk.resume(place);
             // Retries once: a transient bad read must not discard what may be the last copy.
-            let mut read = read_piece(&mut walk)?;
+            let mut read = read_file(&mut walk)?;
             if read.is_none() {
                 walk.discard_buffer();
-                read = read_piece(&mut walk)?;
+                read = read_file(&mut walk)?;
             }
-            let last = read.as_ref().and_then(|mend| mend.entries.last());
+            let last = read.as_ref().and_then(|file| file.entries.last());
             // A corrupt repair file is skipped, so its entries are requested again.
-            if let (Some(Position { index, term }), Some(mend)) =
+            if let (Some(Position { index, term }), Some(file)) =
                 (last.map(|(_, entry)| entry.position()), read)
             {
-                mends.pieces.insert((index, term), mend);
+                repairs.files.insert((index, term), file);
             }
         }
-        Ok(mends)
+        Ok(repairs)
     }
 
     /// Returns the repair file whose last entry is at `last`.
-    pub(crate) fn ending_with(&self, last: Position) -> Option<&Mend> {
-        self.pieces.get(&(last.index, last.term))
+    pub(crate) fn ending_with(&self, last: Position) -> Option<&RepairFile> {
+        self.files.get(&(last.index, last.term))
     }
 }
 
 /// Reads the next batch of `walk` as a repair file; `None` unless it is a valid batch of entries.
-fn read_piece<D: Disk>(walk: &mut Walk<'_, D>) -> io::Result<Option<Mend>> {
+fn read_file<D: Disk>(walk: &mut Walk<'_, D>) -> io::Result<Option<RepairFile>> {
     let Step::Batch(batch) = walk.step()? else { return Ok(None) };
     let entries = batch.records.iter().map(|(at, record)| match record {
         Record::Entry(raw) => without_command(raw).map(|entry| (*at, entry)),
@@ -83,7 +83,7 @@ fn read_piece<D: Disk>(walk: &mut Walk<'_, D>) -> io::Result<Option<Mend>> {
     });
     let entries: Result<Vec<_>, _> = entries.collect();
     let (place, prev) = (batch.header.place, batch.header.base);
-    Ok(entries.ok().map(|entries| Mend { place, prev, entries }))
+    Ok(entries.ok().map(|entries| RepairFile { place, prev, entries }))
 }
 
 /// Writes a repair file durably. `entries` must be contiguous and follow `prev`.
@@ -95,9 +95,9 @@ pub(crate) fn write<D: Disk>(
     entries: &[Entry],
 ) -> Result<(), StoreError> {
     let (name, place) = (segment::name(number), Place { segment: number, offset: FIRST_BATCH });
-    let mut draft = Draft::aligned(ALIGNMENT);
+    let mut batch = BatchBuilder::aligned(ALIGNMENT);
     for entry in entries {
-        draft.push(&Record::Entry(RawEntry {
+        batch.push(&Record::Entry(RawEntry {
             position: entry.position(),
             time: entry.time,
             kind: entry.payload.kind(),
@@ -105,7 +105,7 @@ pub(crate) fn write<D: Disk>(
         }));
     }
     let header = BatchHeader { log, place, base: prev, synced: prev, ..BatchHeader::default() };
-    let (bytes, _) = draft.seal(header);
+    let (bytes, _) = batch.seal(header);
     let size = whole_sectors(FIRST_BATCH + bytes.len() as u64);
     let head = SegmentHeader { log, number, size, recycled: false };
     let unfinished = format!("{name}{}", UNFINISHED);

@@ -12,16 +12,16 @@ use skiff_storage::{Hole, Recovered};
 
 use crate::{
     batch::{BatchHeader, HEADER},
-    begins::Begins,
-    place::Place,
+    location::Place,
     record::{RawEntry, Record},
-    repair::{Mend, Mends},
+    repair::{RepairFile, RepairFiles},
+    segment_starts::SegmentStarts,
     tail::{Change, Extents},
     walk::Batch,
 };
 
 /// A batch that has valid checksums but inconsistent contents.
-pub(crate) struct Nonsense {
+pub(crate) struct Inconsistency {
     pub(crate) place: Place,
     pub(crate) index: Index,
     pub(crate) reason: &'static str,
@@ -29,22 +29,22 @@ pub(crate) struct Nonsense {
 
 /// Corruption of synced data.
 #[derive(Clone, Debug)]
-pub(crate) struct Damage {
+pub(crate) struct Corruption {
     pub(crate) path: PathBuf,
     pub(crate) offset: u64,
     pub(crate) reason: String,
 }
 
 pub(crate) struct Replay<'a> {
-    mends: &'a Mends,
+    repairs: &'a RepairFiles,
     pub(crate) recovered: Recovered,
     pub(crate) extents: Extents,
-    pub(crate) begins: Begins,
+    pub(crate) starts: SegmentStarts,
     /// The last index when the oldest remaining segment was started. Replay must later show that
     /// the log was compacted up to it.
     started_at: Option<Index>,
     /// The index up to which the log is known to be compacted.
-    given_up: Index,
+    compacted: Index,
     /// The last batch.
     pub(crate) last: Option<BatchHeader>,
     /// The segments that hold batches.
@@ -52,40 +52,40 @@ pub(crate) struct Replay<'a> {
     /// Whether the last entry's time is unknown because later entries were truncated.
     pub(crate) needs_time: bool,
     /// All corruption found so far.
-    pub(crate) damages: Vec<Damage>,
+    pub(crate) corruptions: Vec<Corruption>,
     /// Whether corruption precedes the next batch.
-    is_after_damage: bool,
+    follows_corruption: bool,
     /// Set after a truncation in or before a gap. The next entry or batch reveals the log's end.
-    cut_at: Option<Damage>,
+    truncated_gap: Option<Corruption>,
     /// The repair files in use.
     pub(crate) used: BTreeSet<u64>,
 }
 
 impl<'a> Replay<'a> {
-    pub(crate) fn new(mends: &'a Mends) -> Self {
+    pub(crate) fn new(repairs: &'a RepairFiles) -> Self {
         Self {
-            mends,
+            repairs,
             recovered: Recovered::default(),
             extents: Extents::default(),
-            begins: Begins::default(),
+            starts: SegmentStarts::default(),
             started_at: None,
-            given_up: Index::ZERO,
+            compacted: Index::ZERO,
             last: None,
             visited: BTreeSet::new(),
             needs_time: false,
-            damages: Vec::new(),
-            is_after_damage: false,
-            cut_at: None,
+            corruptions: Vec::new(),
+            follows_corruption: false,
+            truncated_gap: None,
             used: BTreeSet::new(),
         }
     }
 
     /// Records corruption after the last batch. If the following batch does not link to it, the
     /// last batch may itself be stale, so its entries are discarded.
-    pub(crate) fn skip(&mut self, damage: Damage, is_unlinked: bool) {
-        self.damages.push(damage);
-        self.is_after_damage = true;
-        self.begins.lose();
+    pub(crate) fn skip(&mut self, corruption: Corruption, is_unlinked: bool) {
+        self.corruptions.push(corruption);
+        self.follows_corruption = true;
+        self.starts.clear();
         if let Some(last) = self.last.filter(|_| is_unlinked) {
             self.truncate_suffix(last.synced.index.max(self.recovered.base.index).next());
         }
@@ -93,33 +93,33 @@ impl<'a> Replay<'a> {
 
     /// Whether uncompacted entries are missing before the first segment.
     pub(crate) fn has_missing_prefix(&self) -> bool {
-        self.started_at.is_some_and(|index| self.given_up < index)
+        self.started_at.is_some_and(|index| self.compacted < index)
     }
 
     /// Takes the corruption, if any, that leaves the log's last entry unknown.
-    pub(crate) fn take_tail_corruption(&mut self) -> Option<Damage> {
-        self.cut_at.take()
+    pub(crate) fn take_tail_corruption(&mut self) -> Option<Corruption> {
+        self.truncated_gap.take()
     }
 
-    pub(crate) fn take(&mut self, batch: &Batch<'_>) -> Result<(), Nonsense> {
+    pub(crate) fn apply_batch(&mut self, batch: &Batch<'_>) -> Result<(), Inconsistency> {
         let header = batch.header;
-        let nonsense = |at: u32, index: Index, reason| {
+        let inconsistent = |at: u32, index: Index, reason| {
             let offset = header.place.offset + HEADER as u64 + u64::from(at);
-            Err(Nonsense { place: Place { offset, ..header.place }, index, reason })
+            Err(Inconsistency { place: Place { offset, ..header.place }, index, reason })
         };
-        if self.go_on(&header).is_none() {
-            return nonsense(0, header.synced.index, "a batch ends the log before its base");
+        if self.advance_to(&header).is_none() {
+            return inconsistent(0, header.synced.index, "a batch ends the log before its base");
         }
-        let begins = matches!(batch.records.first(), Some((_, Record::BeginAfter(_))));
-        if self.last.is_none() && self.damages.is_empty() && header.previous != 0 && !begins {
+        let is_reset = matches!(batch.records.first(), Some((_, Record::BeginAfter(_))));
+        if self.last.is_none() && self.corruptions.is_empty() && header.previous != 0 && !is_reset {
             if header.first_segment >= header.place.segment {
-                return nonsense(0, Index::ZERO, "the first entries of the log are missing");
+                return inconsistent(0, Index::ZERO, "the first entries of the log are missing");
             }
             self.start_at(&header);
         }
-        self.given_up = self.given_up.max(header.base.index);
+        self.compacted = self.compacted.max(header.base.index);
         if batch.is_first {
-            self.begins.first_batch(&header);
+            self.starts.first_batch(&header);
         }
         if matches!(batch.records.first(), Some((_, Record::Opened { .. }))) {
             self.extents.split();
@@ -128,18 +128,18 @@ impl<'a> Replay<'a> {
             let Some(change) = Change::of(*at, record) else { continue };
             let index = self.recovered.last.index.next();
             if let Change::Append(position, _) = change
-                && let Some(cut) = self.cut_at.take()
+                && let Some(corruption) = self.truncated_gap.take()
             {
-                if self.end_with(position, cut).is_some() {
+                if self.end_with(position, corruption).is_some() {
                     continue;
                 }
-                return nonsense(*at, index, "a record is out of sequence");
+                return inconsistent(*at, index, "a record is out of sequence");
             }
-            if !self.follows(change) {
-                return nonsense(*at, index, "a record is out of sequence");
+            if !self.is_valid(change) {
+                return inconsistent(*at, index, "a record is out of sequence");
             }
-            if self.make(header.place, change, record).is_err() {
-                return nonsense(*at, index, "an entry's payload is malformed for its kind");
+            if self.apply(header.place, change, record).is_err() {
+                return inconsistent(*at, index, "an entry's payload is malformed for its kind");
             }
         }
         self.recovered.hard_state = header.hard_state;
@@ -151,9 +151,9 @@ impl<'a> Replay<'a> {
     /// Applies the valid header of a torn last batch. The data before it was synced, but may be
     /// corrupt. Returns `None` if the header is inconsistent with the log.
     pub(crate) fn end_before(&mut self, torn: &BatchHeader) -> Option<()> {
-        let is_after_damage = self.is_after_damage;
-        self.go_on(torn)?;
-        if is_after_damage {
+        let follows_corruption = self.follows_corruption;
+        self.advance_to(torn)?;
+        if follows_corruption {
             // The header reflects all earlier votes. A new vote in it was never sent to a peer.
             self.recovered.hard_state = torn.hard_state;
         }
@@ -164,23 +164,23 @@ impl<'a> Replay<'a> {
     fn start_at(&mut self, header: &BatchHeader) {
         self.started_at = Some(header.synced.index);
         self.recovered.begin_after(header.synced);
-        self.extents.make(header.place, Change::BeginAfter(header.synced));
+        self.extents.apply(header.place, Change::BeginAfter(header.synced));
     }
 
     /// Advances to a batch, possibly after corruption. Returns `None` if it is inconsistent.
-    fn go_on(&mut self, header: &BatchHeader) -> Option<()> {
-        let is_after_damage = std::mem::take(&mut self.is_after_damage);
-        let damage = self.damages.last().cloned().filter(|_| is_after_damage);
-        match damage {
-            Some(damage) => {
+    fn advance_to(&mut self, header: &BatchHeader) -> Option<()> {
+        let follows_corruption = std::mem::take(&mut self.follows_corruption);
+        let corruption = self.corruptions.last().cloned().filter(|_| follows_corruption);
+        match corruption {
+            Some(corruption) => {
                 if header.base != self.recovered.base && !self.is_compacted_later(header.base) {
                     self.apply_lost_base(header);
                 }
-                self.cut_at = None;
-                self.end_with(header.synced, damage)
+                self.truncated_gap = None;
+                self.end_with(header.synced, corruption)
             }
-            None => match self.cut_at.take() {
-                Some(cut) => self.end_with(header.synced, cut),
+            None => match self.truncated_gap.take() {
+                Some(corruption) => self.end_with(header.synced, corruption),
                 None => Some(()),
             },
         }
@@ -200,41 +200,41 @@ impl<'a> Replay<'a> {
             self.compact_to(header.place, base);
         } else {
             self.recovered.begin_after(base);
-            self.extents.make(header.place, Change::BeginAfter(base));
+            self.extents.apply(header.place, Change::BeginAfter(base));
         }
     }
 
     fn compact_to(&mut self, place: Place, base: Position) {
         self.recovered.compact_to(base);
-        self.extents.make(place, Change::CompactTo(base));
-        let begins = |hole: &&Hole| hole.first == base.index.next();
-        if let Some(hole) = self.recovered.holes.first().filter(begins) {
-            self.extents.start_with_gap(hole);
+        self.extents.apply(place, Change::CompactTo(base));
+        let is_at_start = |gap: &&Hole| gap.first == base.index.next();
+        if let Some(gap) = self.recovered.holes.first().filter(is_at_start) {
+            self.extents.start_with_gap(gap);
         }
     }
 
     /// Whether the log continues after `base`: either it holds that entry, or the entry was written
     /// in a gap, possibly replacing another.
     fn can_compact_to(&self, base: Position) -> bool {
-        let follows = |hole: &Hole| hole.last.index > base.index && hole.last.term >= base.term;
+        let follows = |gap: &Hole| gap.last.index > base.index && gap.last.term >= base.term;
         base.index > self.recovered.base.index
             && (self.holds(base) || self.recovered.holes.iter().any(follows))
     }
 
     /// Makes `last` the last entry, using repair files or a gap for entries lost to corruption.
     /// Returns `None` if the log would end before its base.
-    fn end_with(&mut self, last: Position, damage: Damage) -> Option<()> {
+    fn end_with(&mut self, last: Position, corruption: Corruption) -> Option<()> {
         if self.holds(last) {
             self.truncate_suffix(last.index.next());
             return Some(());
         }
-        let (mut end, mut pieces) = (last, Vec::new());
+        let (mut end, mut repairs) = (last, Vec::new());
         let base = self.recovered.base;
         let fits = |prev: Position| prev.index > base.index || prev == base;
-        let next = |end| self.mends.ending_with(end).filter(|piece| fits(piece.prev));
-        while let Some(piece) = next(end).filter(|_| !self.holds(end)) {
-            pieces.push(piece);
-            end = piece.prev;
+        let next = |end| self.repairs.ending_with(end).filter(|repair| fits(repair.prev));
+        while let Some(repair) = next(end).filter(|_| !self.holds(end)) {
+            repairs.push(repair);
+            end = repair.prev;
         }
         if self.holds(end) {
             self.truncate_suffix(end.index.next());
@@ -243,13 +243,13 @@ impl<'a> Replay<'a> {
             if first <= self.recovered.base.index {
                 return None;
             }
-            let Damage { path, offset, reason } = damage;
+            let Corruption { path, offset, reason } = corruption;
             self.recovered.open_hole(Hole { first, last: end, path, offset, reason });
-            let first = self.recovered.holes.last().map_or(first, |hole| hole.first);
-            self.extents.open_hole(first);
+            let first = self.recovered.holes.last().map_or(first, |gap| gap.first);
+            self.extents.open_gap(first);
             self.needs_time = true;
         }
-        pieces.iter().rev().for_each(|piece| self.append(piece));
+        repairs.iter().rev().for_each(|repair| self.append(repair));
         Some(())
     }
 
@@ -261,21 +261,21 @@ impl<'a> Replay<'a> {
     fn truncate_suffix(&mut self, from: Index) {
         self.needs_time |= from <= self.recovered.last.index;
         self.recovered.truncate_from(from);
-        self.extents.make(Place::default(), Change::TruncateFrom(from));
-        self.begins.make(Change::TruncateFrom(from));
+        self.extents.apply(Place::default(), Change::TruncateFrom(from));
+        self.starts.apply(Change::TruncateFrom(from));
     }
 
-    fn append(&mut self, piece: &Mend) {
-        self.used.insert(piece.place.segment);
-        for (at, entry) in &piece.entries {
+    fn append(&mut self, repair: &RepairFile) {
+        self.used.insert(repair.place.segment);
+        for (at, entry) in &repair.entries {
             self.recovered.append(entry);
-            self.extents.make(piece.place, Change::Append(entry.position(), *at));
+            self.extents.apply(repair.place, Change::Append(entry.position(), *at));
             self.needs_time = false;
         }
     }
 
     /// Whether a change is valid in the log's current state.
-    fn follows(&self, change: Change) -> bool {
+    fn is_valid(&self, change: Change) -> bool {
         match change {
             Change::BeginAfter(_) => true,
             Change::CompactTo(base) => {
@@ -287,25 +287,30 @@ impl<'a> Replay<'a> {
         }
     }
 
-    fn make(&mut self, place: Place, change: Change, record: &Record<'_>) -> Result<(), Malformed> {
-        self.begins.make(change);
+    fn apply(
+        &mut self,
+        place: Place,
+        change: Change,
+        record: &Record<'_>,
+    ) -> Result<(), Malformed> {
+        self.starts.apply(change);
         match record {
             Record::Entry(raw) => {
                 self.recovered.append(&without_command(raw)?);
                 self.needs_time = false;
-                self.extents.make(place, change);
+                self.extents.apply(place, change);
             }
             Record::TruncateFrom(from) => {
-                let cuts = |hole: &&Hole| *from <= hole.last.index;
-                let cut = self.recovered.holes.iter().find(cuts).map(Damage::of);
-                self.cut_at = cut.or_else(|| self.cut_at.take());
+                let is_truncated = |gap: &&Hole| *from <= gap.last.index;
+                let corruption = self.recovered.holes.iter().find(is_truncated).map(Corruption::of);
+                self.truncated_gap = corruption.or_else(|| self.truncated_gap.take());
                 self.needs_time |= *from <= self.recovered.last.index;
                 self.recovered.truncate_from(*from);
                 let from = self.recovered.last.index.next().min(*from);
-                self.extents.make(place, Change::TruncateFrom(from));
+                self.extents.apply(place, Change::TruncateFrom(from));
             }
             Record::CompactTo(base) => {
-                self.given_up = self.given_up.max(base.index);
+                self.compacted = self.compacted.max(base.index);
                 if base.index > self.recovered.base.index {
                     self.compact_to(place, *base);
                 }
@@ -313,9 +318,9 @@ impl<'a> Replay<'a> {
             Record::BeginAfter(base) => {
                 self.started_at = None;
                 self.needs_time = false;
-                self.cut_at = None;
+                self.truncated_gap = None;
                 self.recovered.begin_after(*base);
-                self.extents.make(place, change);
+                self.extents.apply(place, change);
             }
             Record::NextSegment(_) | Record::Opened { .. } | Record::Closed => {}
         }
@@ -323,9 +328,9 @@ impl<'a> Replay<'a> {
     }
 }
 
-impl Damage {
-    fn of(hole: &Hole) -> Self {
-        let Hole { path, offset, reason, .. } = hole;
+impl Corruption {
+    fn of(gap: &Hole) -> Self {
+        let Hole { path, offset, reason, .. } = gap;
         Self { path: path.clone(), offset: *offset, reason: reason.clone() }
     }
 }
@@ -340,7 +345,7 @@ pub(crate) fn without_command(raw: &RawEntry<'_>) -> Result<Entry, Malformed> {
 
 /// Raises the term to that of the last entry. A lower term means that a write was torn between its
 /// batches. The node has not voted in the entry's term, or the batch with the vote would exist.
-pub(crate) fn not_before(hard_state: HardState, recovered: &Recovered) -> HardState {
+pub(crate) fn raise_term(hard_state: HardState, recovered: &Recovered) -> HardState {
     if hard_state.term < recovered.last.term {
         HardState { term: recovered.last.term, vote: None }
     } else {

@@ -8,7 +8,7 @@ use skiff_storage::StoreError;
 
 use crate::{
     disk::{Disk, DiskFile, exhaustion_error},
-    place::{Alignment, LogId, PAGE, whole_pages},
+    location::{Alignment, LogId, PAGE, whole_pages},
 };
 
 const MAGIC: &[u8; 8] = b"SKIFFSEG";
@@ -20,7 +20,7 @@ const RECYCLED: u64 = 1;
 const PREFIX: &str = "log-";
 /// Marks the number of a repair file, which has the segment format but is not in the segment chain.
 pub(crate) const REPAIR_BIT: u64 = 1 << 63;
-const MEND_PREFIX: &str = "mend-";
+const REPAIR_PREFIX: &str = "mend-";
 /// The offset of the first batch in a new segment.
 pub(crate) const FIRST_BATCH: u64 = Alignment::Page.first_batch();
 /// Space reserved in each segment for the batch that links to the next segment.
@@ -91,7 +91,7 @@ pub(crate) fn name(number: u64) -> String {
     if number & REPAIR_BIT == 0 {
         format!("{PREFIX}{number:020}")
     } else {
-        format!("{MEND_PREFIX}{:020}", number & !REPAIR_BIT)
+        format!("{REPAIR_PREFIX}{:020}", number & !REPAIR_BIT)
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn number(file_name: &str) -> Option<u64> {
 
 /// Parses the number from a repair file's name.
 pub(crate) fn repair_number(file_name: &str) -> Option<u64> {
-    parse(file_name, MEND_PREFIX, REPAIR_BIT)
+    parse(file_name, REPAIR_PREFIX, REPAIR_BIT)
 }
 
 fn parse(file_name: &str, prefix: &str, kind: u64) -> Option<u64> {
@@ -122,7 +122,7 @@ pub(crate) struct Segment<F> {
 
 /// A request to create a segment.
 #[derive(Clone, Debug)]
-pub(crate) struct Order {
+pub(crate) struct SegmentRequest {
     pub(crate) log: LogId,
     pub(crate) number: u64,
     pub(crate) size: u64,
@@ -131,13 +131,16 @@ pub(crate) struct Order {
 }
 
 /// Creates a segment durably. On failure, tries to remove the file.
-pub(crate) fn make<D: Disk>(disk: &D, order: &Order) -> Result<Segment<D::File>, StoreError> {
-    let name = name(order.number);
-    let made = match &order.reuse {
-        Some(old) => recycle(disk, order, old, &name),
-        None => create(disk, order, &name),
+pub(crate) fn allocate<D: Disk>(
+    disk: &D,
+    request: &SegmentRequest,
+) -> Result<Segment<D::File>, StoreError> {
+    let name = name(request.number);
+    let result = match &request.reuse {
+        Some(old) => recycle(disk, request, old, &name),
+        None => create(disk, request, &name),
     };
-    made.map_err(|error| {
+    result.map_err(|error| {
         // Best effort: no batch links to the file, so the next open also removes it.
         let _ = disk.remove(&name);
         exhaustion_error(&error, disk.path(""))
@@ -147,53 +150,55 @@ pub(crate) fn make<D: Disk>(disk: &D, order: &Order) -> Result<Segment<D::File>,
 
 fn recycle<D: Disk>(
     disk: &D,
-    order: &Order,
+    request: &SegmentRequest,
     old: &str,
     name: &str,
 ) -> io::Result<Segment<D::File>> {
     match disk.rename(old, name) {
         // The file was removed in the meantime.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return create(disk, order, name),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return create(disk, request, name);
+        }
         renamed => renamed?,
     }
     let file = disk.open(name)?;
     let size = file.size()? / PAGE * PAGE;
-    if size < order.size {
-        return create(disk, order, name);
+    if size < request.size {
+        return create(disk, request, name);
     }
-    finish(disk, order, file, size, true)
+    finish(disk, request, file, size, true)
 }
 
-fn create<D: Disk>(disk: &D, order: &Order, name: &str) -> io::Result<Segment<D::File>> {
+fn create<D: Disk>(disk: &D, request: &SegmentRequest, name: &str) -> io::Result<Segment<D::File>> {
     let file = disk.create(name)?;
-    let size = whole_pages(order.size);
-    fill(&file, 0, size)?;
-    finish(disk, order, file, size, false)
+    let size = whole_pages(request.size);
+    write_zeros(&file, 0, size)?;
+    finish(disk, request, file, size, false)
 }
 
 fn finish<D: Disk>(
     disk: &D,
-    order: &Order,
+    request: &SegmentRequest,
     file: D::File,
     size: u64,
     recycled: bool,
 ) -> io::Result<Segment<D::File>> {
-    let header = SegmentHeader { log: order.log, number: order.number, size, recycled };
+    let header = SegmentHeader { log: request.log, number: request.number, size, recycled };
     file.write_at(&header.encode(Alignment::Page), 0)?;
     file.sync()?;
     // Without a durable directory entry, a power cut could lose the segment and its batches.
     disk.sync_dir()?;
-    Ok(Segment { number: order.number, size, file: Arc::new(file) })
+    Ok(Segment { number: request.number, size, file: Arc::new(file) })
 }
 
 /// Writes zeros from `from` to `to`. Syncs after each chunk, so that concurrent log writes never
 /// wait for a large flush.
-pub(crate) fn fill(file: &impl DiskFile, from: u64, to: u64) -> io::Result<()> {
-    const PIECE: usize = 256 << 10;
-    let zeros = vec![0; PIECE.min(usize::try_from(to.saturating_sub(from)).unwrap_or(PIECE))];
+pub(crate) fn write_zeros(file: &impl DiskFile, from: u64, to: u64) -> io::Result<()> {
+    const CHUNK: usize = 256 << 10;
+    let zeros = vec![0; CHUNK.min(usize::try_from(to.saturating_sub(from)).unwrap_or(CHUNK))];
     let mut at = from;
     while at < to {
-        let count = usize::try_from(to - at).unwrap_or(PIECE).min(zeros.len());
+        let count = usize::try_from(to - at).unwrap_or(CHUNK).min(zeros.len());
         file.write_at(&zeros[..count], at)?;
         at += count as u64;
         if at < to {

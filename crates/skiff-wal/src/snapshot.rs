@@ -1,7 +1,7 @@
 //! Snapshot files. Each is named after its log position and installed atomically.
 
 pub(crate) mod content;
-pub(crate) mod head;
+pub(crate) mod header;
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +16,7 @@ use skiff_storage::{
 
 use self::{
     content::Content,
-    head::{BadHead, Head},
+    header::{Head, HeaderError},
 };
 use crate::{
     directory::Directory,
@@ -27,9 +27,9 @@ use crate::{
 
 const PREFIX: &str = "snapshot-";
 /// Snapshots to retain: the newest, and its predecessor in case the newest proves corrupt.
-const KEPT: usize = 2;
+const RETAINED: usize = 2;
 /// Chunk size for verification reads.
-const PIECE: usize = 256 << 10;
+const CHUNK: usize = 256 << 10;
 
 /// The name of a snapshot file. Ordered from oldest to newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,7 +85,7 @@ impl<D: Disk> SnapshotStore for Snapshots<D> {
 
     fn open(&self, position: Position) -> Result<Box<dyn SnapshotSource>, StoreError> {
         let source = Source::open(self.directory.disk(), Name::of(position));
-        Ok(Box::new(source.map_err(|error| self.directory.presence().explain(error))?))
+        Ok(Box::new(source.map_err(|error| self.directory.watch().explain(error))?))
     }
 
     fn positions(&self) -> Result<Vec<Position>, StoreError> {
@@ -107,11 +107,11 @@ impl<D: Disk> Snapshots<D> {
             name,
             meta: meta.clone(),
             content: None,
-            is_placed: false,
+            is_published: false,
         };
         let created = sink.disk().create(&sink.unfinished());
         let file = created.map_err(|error| sink.failed("write", error))?;
-        let head = head::encode(meta, None, 0, 0).len() as u64;
+        let head = header::encode(meta, None, 0, 0).len() as u64;
         sink.content = Some(Content::new(file, head));
         Ok(sink)
     }
@@ -125,11 +125,11 @@ fn names<D: Disk>(disk: &D) -> Result<Vec<Name>, StoreError> {
 }
 
 /// Removes all but the newest snapshots and the bootstrap snapshot, on a best-effort basis.
-/// `placed` is always kept, because newer snapshots may be left over from another cluster.
-fn remove_old<D: Disk>(disk: &D, placed: &Name) {
+/// `published` is always kept, because newer snapshots may be left over from another cluster.
+fn remove_old<D: Disk>(disk: &D, published: &Name) {
     let names = names(disk).unwrap_or_default();
-    let old = names.iter().filter(|name| name.index > Index(1)).rev().skip(KEPT);
-    for name in old.filter(|name| *name != placed) {
+    let old = names.iter().filter(|name| name.index > Index(1)).rev().skip(RETAINED);
+    for name in old.filter(|name| *name != published) {
         let _ = disk.remove(&name.file());
     }
 }
@@ -146,7 +146,7 @@ pub(crate) struct Sink<D: Disk> {
     meta: SnapshotMeta,
     /// `None` until the file is created.
     content: Option<Content<D::File>>,
-    is_placed: bool,
+    is_published: bool,
 }
 
 impl<D: Disk> Sink<D> {
@@ -168,37 +168,37 @@ impl<D: Disk> Sink<D> {
     }
 
     /// Returns the size and checksum of the content.
-    fn found(&self) -> (u64, u32) {
-        self.content.as_ref().map_or((0, 0), Content::found)
+    fn size_and_crc(&self) -> (u64, u32) {
+        self.content.as_ref().map_or((0, 0), Content::size_and_crc)
     }
 
     /// Makes the whole snapshot durable under its temporary name.
     pub(crate) fn complete(&self, expected: Option<(u64, u32)>) -> Result<(), StoreError> {
         self.directory.check()?;
-        let found = self.found();
+        let found = self.size_and_crc();
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(StoreError::not_as_expected(self.meta.position, found, expected));
         }
-        let head = head::encode(&self.meta, None, found.0, found.1);
+        let head = header::encode(&self.meta, None, found.0, found.1);
         let done = self.content.as_ref().map_or(Ok(()), |content| content.complete(&head));
         done.map_err(|(action, error)| self.failed(action, error))
     }
 
     /// Durably renames the snapshot to its final name.
-    pub(crate) fn place(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn publish(&mut self) -> Result<(), StoreError> {
         let (file, unfinished) = (self.name.file(), self.unfinished());
-        let was_there = names(self.disk())?.contains(&self.name);
+        let existed = names(self.disk())?.contains(&self.name);
         let disk = self.directory.disk();
         let moved = disk.rename(&unfinished, &file).and_then(|()| disk.sync_dir());
         moved.map_err(|error| {
             // The new name may be visible yet never become durable. Remove it, so that the next
             // process does not rely on it.
-            if !was_there {
+            if !existed {
                 let _ = disk.remove(&file);
             }
             self.directory.failed(StoreError::io("replace", disk.path(&file), error))
         })?;
-        self.is_placed = true;
+        self.is_published = true;
         Ok(())
     }
 }
@@ -215,16 +215,16 @@ impl<D: Disk> SnapshotSink for Sink<D> {
         expected: Option<(u64, u32)>,
     ) -> Result<SnapshotInfo, StoreError> {
         self.complete(expected)?;
-        self.place()?;
+        self.publish()?;
         remove_old(self.disk(), &self.name);
-        let (size, checksum) = self.found();
+        let (size, checksum) = self.size_and_crc();
         Ok(SnapshotInfo { meta: self.meta.clone(), size, checksum })
     }
 }
 
 impl<D: Disk> Drop for Sink<D> {
     fn drop(&mut self) {
-        if self.content.is_some() && !self.is_placed {
+        if self.content.is_some() && !self.is_published {
             let _ = self.disk().remove(&self.unfinished());
         }
         lock(&self.writing).remove(&self.name);
@@ -256,12 +256,12 @@ impl<D: Disk> Source<D> {
         let file = disk.open(&name.file()).map_err(failed)?;
         let end = file.size().map_err(failed)?;
         let head = Head::read(&file, end, &path).map_err(|bad| match bad {
-            BadHead::Damaged(offset, reason) => corrupt(disk, name, offset, reason),
-            BadHead::Failed(error) => error,
+            HeaderError::Corrupt(offset, reason) => corrupt(disk, name, offset, reason),
+            HeaderError::Failed(error) => error,
         })?;
         let Head { info, length, .. } = head;
         if Name::of(info.meta.position) != name {
-            return Err(corrupt(disk, name, head::FIXED as u64, "its name and header differ"));
+            return Err(corrupt(disk, name, header::FIXED as u64, "its name and header differ"));
         }
         Ok(Self { disk: disk.clone(), name, file, info, head: length, end })
     }
@@ -294,7 +294,7 @@ impl<D: Disk> SnapshotSource for Source<D> {
 
     fn verify(&self) -> Result<(), StoreError> {
         let length = self.end.saturating_sub(self.head);
-        let found = measure(|offset| self.read_at(offset, PIECE))?;
+        let found = measure(|offset| self.read_at(offset, CHUNK))?;
         if length == self.info.size && found == (self.info.size, self.info.checksum) {
             return Ok(());
         }

@@ -14,15 +14,15 @@ use skiff_storage::{
 };
 
 use crate::{
+    allocator::Preallocator,
     directory::Directory,
     disk::{Disk, files::FileDisk},
+    location::LogId,
     log::{self, Log, Options},
     lost::Lost,
     monitor::Monitor,
-    place::LogId,
     reader::Reader,
     successor,
-    supply::Ahead,
 };
 
 /// A storage provider that keeps a node's data in a directory.
@@ -57,8 +57,8 @@ impl<D: Disk> DiskPersistence<D> {
 impl<D: Disk> Persistence for DiskPersistence<D> {
     fn open(&self, opening: &Opening) -> Result<Store, StoreError> {
         let (disk, segment_size) = (self.disk.anew(), self.segment_size);
-        let supply = Box::new(Ahead::new(disk.clone())?);
-        let opened = Log::open_with(disk.clone(), opening, options(segment_size)?, supply);
+        let allocator = Box::new(Preallocator::new(disk.clone())?);
+        let opened = Log::open_with(disk.clone(), opening, options(segment_size)?, allocator);
         match opened {
             Ok(opened) => {
                 let log = DiskLog::new(opened.log, opened.recovered, segment_size)?;
@@ -82,7 +82,7 @@ fn options(segment_size: u64) -> Result<Options, StoreError> {
     Ok(Options { segment_size, fresh_log: LogId(u128::from_le_bytes(random)) })
 }
 
-/// The open log. Dropping it completes the accepted writes and appends a close mark.
+/// The open log. Dropping it completes the accepted writes and appends a close marker.
 struct DiskLog<D: Disk> {
     queue: Arc<Queue<D>>,
     reader: Reader<D>,
@@ -104,7 +104,7 @@ struct Queue<D: Disk> {
 struct Waiting {
     writes: Vec<Write>,
     done: Vec<Done>,
-    /// What the log will hold once all accepted writes are durable.
+    /// The log's index range once all accepted writes are durable.
     span: Span,
     is_closing: bool,
     /// The writer sleeps, or is about to.
@@ -127,8 +127,8 @@ impl<D: Disk> DiskLog<D> {
     }
 
     /// Returns the log, unless the writer has started or the log is lost.
-    fn still(&mut self, what: &str) -> Result<&mut Log<D>, StoreError> {
-        let written = || StoreError::Misuse(format!("a written or lost log cannot be {what}"));
+    fn idle_log(&mut self, action: &str) -> Result<&mut Log<D>, StoreError> {
+        let written = || StoreError::Misuse(format!("a written or lost log cannot be {action}"));
         self.log.as_deref_mut().ok_or_else(written)
     }
 
@@ -154,24 +154,24 @@ impl<D: Disk> LogStore for DiskLog<D> {
         if let Some(recovered) = self.recovered.take() {
             return Ok(recovered);
         }
-        let recovered = self.still("reloaded")?.reload()?;
+        let recovered = self.idle_log("reloaded")?.reload()?;
         self.queue.lock().span = Span { base: recovered.base.index, last: recovered.last.index };
         Ok(recovered)
     }
 
     fn mend(&mut self, prev: Position, entries: &[Entry]) -> Result<(), StoreError> {
-        self.still("repaired")?.mend(prev, entries)
+        self.idle_log("repaired")?.mend(prev, entries)
     }
 
     fn end_with(&mut self, entry: &Entry) -> Result<(), StoreError> {
-        self.still("repaired")?.end_with(entry)
+        self.idle_log("repaired")?.end_with(entry)
     }
 
     fn write(&mut self, write: Write, done: Done) -> Result<Written, StoreError> {
         self.queue.directory.check()?;
         // Write inline while the log has gaps: it is reloaded once a snapshot covers them.
-        let is_mended = |log: &&mut Box<Log<D>>| log.has_holes && write.begin_after.is_none();
-        if let Some(log) = self.log.as_mut().filter(is_mended) {
+        let is_in_repair = |log: &&mut Box<Log<D>>| log.has_gaps && write.begin_after.is_none();
+        if let Some(log) = self.log.as_mut().filter(is_in_repair) {
             return log.append(&[write]).error.map_or(Ok(Written::Done), Err);
         }
         self.start()?;
@@ -209,9 +209,9 @@ impl<D: Disk> LogStore for DiskLog<D> {
         }
         (self.monitor, self.log) = (None, None);
         let directory = &self.queue.directory;
-        let supply = Box::new(Ahead::new(directory.disk().clone())?);
+        let allocator = Box::new(Preallocator::new(directory.disk().clone())?);
         let options = options(self.segment_size)?;
-        let opened = Lost::of(directory).rejoin_with(identity, options, supply)?;
+        let opened = Lost::of(directory).rejoin_with(identity, options, allocator)?;
         *self = Self::new(opened.log, opened.recovered, self.segment_size)?;
         self.load()
     }
@@ -219,7 +219,7 @@ impl<D: Disk> LogStore for DiskLog<D> {
 
 impl<D: Disk> Drop for DiskLog<D> {
     fn drop(&mut self) {
-        // First, so that the close mark is never recorded: losing it must stay harmless.
+        // Stopped first, so that SYNCED never covers the close marker, whose loss must be harmless.
         self.monitor = None;
         if let Some(log) = self.log.take() {
             log.close();

@@ -12,8 +12,8 @@ use skiff_storage::StoreError;
 
 use crate::{
     disk::{self, Disk, DiskFile},
-    identity::{self, Kept},
-    place::{LogId, PAGE, ZERO_PAGE},
+    identity::{self, IdentityFile},
+    location::{LogId, PAGE, ZERO_PAGE},
     segment::FORMAT,
 };
 
@@ -81,23 +81,29 @@ pub(crate) struct Watermark {
 }
 
 impl Watermark {
-    pub(crate) const fn of(kept: &Kept) -> Self {
-        Self { batch: kept.synced, source: identity::NAME, is_degraded: false }
+    pub(crate) const fn of(stored: &IdentityFile) -> Self {
+        Self { batch: stored.synced, source: identity::NAME, is_degraded: false }
     }
 
     /// The higher of the watermarks in IDENTITY and SYNCED, in a directory of this format.
-    pub(crate) fn read<D: Disk>(disk: &D, kept: &Kept, format: u32) -> Result<Self, StoreError> {
+    pub(crate) fn read<D: Disk>(
+        disk: &D,
+        stored: &IdentityFile,
+        format: u32,
+    ) -> Result<Self, StoreError> {
         let file = disk::open_if_present(disk, NAME)?;
-        let [first, second] = file.map(|file| read_batches(&file, kept.log)).unwrap_or_default();
+        let [first, second] = file.map(|file| read_batches(&file, stored.log)).unwrap_or_default();
         Ok(match first.max(second) {
-            Some(batch) if batch > kept.synced => Self { batch, source: NAME, is_degraded: false },
-            Some(_) => Self::of(kept),
-            None => Self { is_degraded: format > 1, ..Self::of(kept) },
+            Some(batch) if batch > stored.synced => {
+                Self { batch, source: NAME, is_degraded: false }
+            }
+            Some(_) => Self::of(stored),
+            None => Self { is_degraded: format > 1, ..Self::of(stored) },
         })
     }
 }
 
-/// The open file.
+/// The open SYNCED file.
 pub(crate) struct SyncedFile<D: Disk> {
     pub(crate) file: Arc<D::File>,
     log: LogId,

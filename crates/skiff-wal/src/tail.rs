@@ -4,7 +4,7 @@ use skiff_core::{Index, Position, Term};
 use skiff_storage::{Hole, Recovered, Span};
 
 use crate::{
-    place::{Place, SECTOR},
+    location::{Place, SECTOR},
     record::Record,
 };
 
@@ -49,7 +49,7 @@ impl Tail {
     }
 
     /// Applies a change. Returns `false` if it is invalid in the current state.
-    pub(crate) fn make(&mut self, change: Change) -> bool {
+    pub(crate) fn apply(&mut self, change: Change) -> bool {
         match change {
             Change::BeginAfter(base) => {
                 self.terms.clear();
@@ -119,16 +119,16 @@ impl Extent {
 pub(crate) struct Extents {
     extents: Vec<Extent>,
     /// Whether the next entry must begin a new extent, for example after a truncation.
-    is_cut: bool,
+    must_split: bool,
 }
 
 impl Extents {
     /// Applies a change made by the batch at `place`.
-    pub(crate) fn make(&mut self, place: Place, change: Change) {
+    pub(crate) fn apply(&mut self, place: Place, change: Change) {
         match change {
             Change::BeginAfter(_) => {
                 self.extents.clear();
-                self.is_cut = true;
+                self.must_split = true;
             }
             Change::CompactTo(base) => {
                 let needed = self.extents.partition_point(|one| one.first <= base.index.next());
@@ -136,20 +136,20 @@ impl Extents {
             }
             Change::TruncateFrom(from) => {
                 while self.extents.pop_if(|extent| extent.first >= from).is_some() {}
-                self.is_cut = true;
+                self.must_split = true;
             }
             Change::Append(position, skip) => {
-                let goes_on = !self.is_cut
+                let continues = !self.must_split
                     && self.extents.last().is_some_and(|last| {
                         last.segment == place.segment && place.offset - last.place().offset < EXTENT
                     });
-                if !goes_on {
+                if !continues {
                     // Segments are far shorter than 2^32 sectors.
                     let sector = u32::try_from(place.offset / SECTOR).unwrap_or(u32::MAX);
                     let (first, segment) = (position.index, place.segment);
                     self.extents.push(Extent { first, segment, sector, skip });
                 }
-                self.is_cut = false;
+                self.must_split = false;
             }
         }
     }
@@ -157,28 +157,28 @@ impl Extents {
     /// Makes the next entry begin an extent. Opening a log of format 1 leaves a gap up to the next
     /// page, and an extent must not span it.
     pub(crate) const fn split(&mut self) {
-        self.is_cut = true;
+        self.must_split = true;
     }
 
     /// Marks the entries from `first` on as lost to corruption.
-    pub(crate) fn open_hole(&mut self, first: Index) {
-        self.make(Place::default(), Change::TruncateFrom(first));
+    pub(crate) fn open_gap(&mut self, first: Index) {
+        self.apply(Place::default(), Change::TruncateFrom(first));
         self.extents.push(Extent { first, segment: GAP_SEGMENT, sector: 0, skip: 0 });
-        self.is_cut = true;
+        self.must_split = true;
     }
 
-    /// Makes `hole` the start of the log, discarding the extents before it.
-    pub(crate) fn start_with_gap(&mut self, hole: &Hole) {
-        let after = self.extents.partition_point(|extent| extent.first <= hole.last.index);
+    /// Makes `gap` the start of the log, discarding the extents before it.
+    pub(crate) fn start_with_gap(&mut self, gap: &Hole) {
+        let after = self.extents.partition_point(|extent| extent.first <= gap.last.index);
         self.extents.drain(..after.saturating_sub(1));
         if let Some(extent) = self.extents.first_mut() {
-            extent.first = hole.first;
+            extent.first = gap.first;
         }
     }
 
     /// Returns up to `max` extents that hold the entries from `from` to `to`, and an exclusive
     /// upper bound on the indexes in the last of them.
-    pub(crate) fn of(&self, from: Index, to: Index, max: usize) -> (Vec<Extent>, Index) {
+    pub(crate) fn find(&self, from: Index, to: Index, max: usize) -> (Vec<Extent>, Index) {
         let after = self.extents.partition_point(|extent| extent.first <= from);
         let all = &self.extents[after.saturating_sub(1)..];
         let count = all.partition_point(|extent| extent.first < to).min(max);
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     fn append(extents: &mut Extents, place: Place, index: u64) {
-        extents.make(place, Change::Append(Position::new(1, index), 0));
+        extents.apply(place, Change::Append(Position::new(1, index), 0));
     }
 
     #[test]
@@ -205,7 +205,7 @@ mod tests {
             append(&mut extents, place, index + 1);
         }
         assert!(extents.extents.len() < 8_000, "{}", extents.extents.len());
-        let (found, end) = extents.of(Index(500_000), Index(500_001), 10);
+        let (found, end) = extents.find(Index(500_000), Index(500_001), 10);
         assert_eq!((found.len(), end), (1, Index(500_001)));
         assert!(found[0].first <= Index(500_000) && found[0].first > Index(500_000 - 128));
     }
@@ -215,14 +215,14 @@ mod tests {
         let mut extents = Extents::default();
         let place = |sector| Place { segment: 1, offset: sector * SECTOR };
         (1..10).for_each(|index| append(&mut extents, place(index), index));
-        extents.make(place(10), Change::TruncateFrom(Index(4)));
+        extents.apply(place(10), Change::TruncateFrom(Index(4)));
         append(&mut extents, place(10), 4);
-        let (found, end) = extents.of(Index(3), Index(9), 10);
+        let (found, end) = extents.find(Index(3), Index(9), 10);
         let places: Vec<_> = found.iter().map(|extent| (extent.first.0, extent.place())).collect();
         assert_eq!(places, [(1, place(1)), (4, place(10))]);
         assert_eq!(end, Index(9));
-        extents.make(place(11), Change::BeginAfter(Position::new(3, 20)));
+        extents.apply(place(11), Change::BeginAfter(Position::new(3, 20)));
         append(&mut extents, place(11), 21);
-        assert_eq!(extents.of(Index(21), Index(22), 10).0[0].place(), place(11));
+        assert_eq!(extents.find(Index(21), Index(22), 10).0[0].place(), place(11));
     }
 }

@@ -1,9 +1,9 @@
 //! Makes the last batch durable at start-up without endangering it.
 //!
-//! After a failed sync, the kernel may show a batch that never reaches the disk unless it is written
-//! again. But the batch may equally be durable and acknowledged, and an interrupted rewrite can
-//! destroy its pages. So they are first copied to the file TAIL. While that exists, recovery reads
-//! the pages from it. An outdated copy is harmless: the pages of a batch never change.
+//! After a failed sync, a batch may be readable from the page cache but never reach the disk unless
+//! it is rewritten. It may also be durable and acknowledged, and an interrupted rewrite can destroy
+//! its pages. They are therefore first copied to the file TAIL, from which recovery reads them. An
+//! outdated copy is harmless: the pages of a batch never change.
 
 use std::io;
 
@@ -15,7 +15,7 @@ use crate::{
     batch::{self, BatchHeader, HEADER},
     disk::{self, Disk, DiskFile},
     identity,
-    place::{Alignment, LogId, PAGE, Place},
+    location::{Alignment, LogId, PAGE, Place},
     record::Record,
     segment::{self, FORMAT},
 };
@@ -35,7 +35,7 @@ pub(crate) struct TailCopy {
     bytes: Vec<u8>,
 }
 
-/// The copy in the directory. A corrupt one is ignored.
+/// Reads the file TAIL; `None` if it is missing or corrupt.
 pub(crate) fn read<D: Disk>(disk: &D) -> Result<Option<TailCopy>, StoreError> {
     let Some(file) = disk::open_if_present(disk, NAME)? else { return Ok(None) };
     let failed = |error| StoreError::io("read", disk.path(NAME), error);
@@ -76,15 +76,15 @@ pub(crate) fn rewrite<D: Disk>(
     let file = disk.open(&segment::name(last.place.segment)).map_err(failed)?;
     let (copy, kind) = TailCopy::of(&file, last).map_err(failed)?;
     match kind {
-        // Losing a close mark loses nothing, but one of format 1 shares its page.
-        Kind::Data | Kind::CloseMark(Alignment::Sector) => copy.replace(disk, last, saved),
-        Kind::CloseMark(Alignment::Page) => copy.write_to(&file).map_err(failed),
+        // A close marker needs no copy, except in format 1, where it shares its page with data.
+        Kind::Data | Kind::CloseMarker(Alignment::Sector) => copy.replace(disk, last, saved),
+        Kind::CloseMarker(Alignment::Page) => copy.write_to(&file).map_err(failed),
     }
 }
 
 enum Kind {
     Data,
-    CloseMark(Alignment),
+    CloseMarker(Alignment),
 }
 
 impl TailCopy {
@@ -102,7 +102,7 @@ impl TailCopy {
             {
                 let alignment = batch::alignment(batch);
                 let kind = match records[..] {
-                    [(_, Record::Closed)] => Kind::CloseMark(alignment),
+                    [(_, Record::Closed)] => Kind::CloseMarker(alignment),
                     _ => Kind::Data,
                 };
                 let padded = alignment.round_up(bytes.len() as u64);
@@ -152,7 +152,7 @@ impl TailCopy {
         self.restore(disk)
     }
 
-    /// `None` if this is not a copy of that batch.
+    /// Whether the batch holds more than a marker; `None` if this is not a copy of that batch.
     fn holds_data_of(&self, header: &BatchHeader) -> Option<bool> {
         let start = header.place.offset.checked_sub(self.place.offset)?;
         let batch = self.bytes.get(usize::try_from(start).ok()?..)?;

@@ -6,10 +6,10 @@ use crate::{
     batch::{self, BatchHeader, HEADER, MAGIC},
     disk::Disk,
     files::{self, Found},
-    place::{Alignment, LogId, Place, SECTOR, ZERO_PAGE, whole_pages},
+    location::{Alignment, LogId, Place, SECTOR, ZERO_PAGE, whole_pages},
+    read_buffer::ReadBuffer,
     record::Record,
     segment::BadHeader,
-    window::Window,
 };
 
 /// Links a batch to its predecessor.
@@ -52,7 +52,7 @@ impl End {
     /// Returns the offset of the defect in the segment.
     pub(crate) const fn offset(&self) -> u64 {
         match self.reason {
-            Reason::Damaged { offset, .. } => offset,
+            Reason::Corrupt { offset, .. } => offset,
             Reason::Header(_) | Reason::NoSegment => 0,
             Reason::NoBatch(_) | Reason::Unlinked => self.place.offset,
         }
@@ -71,7 +71,7 @@ pub(crate) enum Reason {
     /// The batch here does not link to the previous batch.
     Unlinked,
     /// The batch is corrupt at this offset in its segment.
-    Damaged { offset: u64, reason: &'static str },
+    Corrupt { offset: u64, reason: &'static str },
 }
 
 impl Reason {
@@ -79,7 +79,7 @@ impl Reason {
         match self {
             Self::NoSegment => "the segment is missing",
             Self::Unlinked => "the batch before this one is missing",
-            Self::Header(reason) | Self::NoBatch(reason) | Self::Damaged { reason, .. } => reason,
+            Self::Header(reason) | Self::NoBatch(reason) | Self::Corrupt { reason, .. } => reason,
         }
     }
 }
@@ -97,8 +97,8 @@ pub(crate) struct Walk<'a, D: Disk> {
     /// The expected link. If `None`, any valid batch at `place` is accepted.
     link: Option<Link>,
     /// The segment that is read even if its header is corrupt.
-    forgiven: Option<u64>,
-    window: Window<D>,
+    resumed_segment: Option<u64>,
+    buffer: ReadBuffer<D>,
 }
 
 impl<'a, D: Disk> Walk<'a, D> {
@@ -109,24 +109,24 @@ impl<'a, D: Disk> Walk<'a, D> {
         log: LogId,
         place: Place,
     ) -> Self {
-        let window = Window::new(disk.clone());
-        Self { segments, log, place, link: None, forgiven: None, window }
+        let buffer = ReadBuffer::new(disk.clone());
+        Self { segments, log, place, link: None, resumed_segment: None, buffer }
     }
 
     /// Resumes after corruption at the batch at `place`, without checking its link.
     pub(crate) fn resume(&mut self, place: Place) {
-        (self.place, self.link, self.forgiven) = (place, None, Some(place.segment));
-        self.window.clear();
+        (self.place, self.link, self.resumed_segment) = (place, None, Some(place.segment));
+        self.buffer.clear();
     }
 
     /// Takes the first read error since the previous call.
-    pub(crate) const fn failure(&mut self) -> Option<io::Error> {
-        self.window.failure()
+    pub(crate) const fn take_error(&mut self) -> Option<io::Error> {
+        self.buffer.take_error()
     }
 
     /// Discards buffered data, so that the next step reads from disk.
     pub(crate) fn discard_buffer(&mut self) {
-        self.window.clear();
+        self.buffer.clear();
     }
 
     /// Skips the rest of the page if the batches of format 1 end here and the log continues on the
@@ -137,7 +137,7 @@ impl<'a, D: Disk> Walk<'a, D> {
             return Ok(());
         };
         let gap = usize::try_from(next.offset - self.place.offset).unwrap_or_default();
-        let bytes = self.window.get(self.place, found.end(), gap + HEADER)?;
+        let bytes = self.buffer.get(self.place, found.end(), gap + HEADER)?;
         let bytes = bytes.get(gap..).unwrap_or_default();
         if batch::alignment(bytes) == Alignment::Page
             && let Ok(header) = BatchHeader::decode(bytes, self.log, next)
@@ -157,12 +157,12 @@ impl<'a, D: Disk> Walk<'a, D> {
             return end(Reason::NoSegment, None);
         };
         if let Some(reason) = bad_segment(found, self.log, place.segment)
-            && self.forgiven != Some(place.segment)
+            && self.resumed_segment != Some(place.segment)
         {
             return end(Reason::Header(reason), None);
         }
         let size = found.end();
-        let bytes = self.window.get(place, size, HEADER)?;
+        let bytes = self.buffer.get(place, size, HEADER)?;
         let header = match BatchHeader::decode(bytes, self.log, place) {
             Ok(header) => header,
             Err(reason) => return end(Reason::NoBatch(reason), None),
@@ -177,10 +177,10 @@ impl<'a, D: Disk> Walk<'a, D> {
             _ => {}
         }
         let length = header.length as usize;
-        let bytes = self.window.get(place, size, HEADER + length)?;
+        let bytes = self.buffer.get(place, size, HEADER + length)?;
         let payload = bytes.get(HEADER..).unwrap_or_default();
         if payload.len() < length {
-            let reason = Reason::Damaged { offset: size, reason: "a batch is truncated" };
+            let reason = Reason::Corrupt { offset: size, reason: "a batch is truncated" };
             return end(reason, Some(header));
         }
         match header.records(payload) {
@@ -197,9 +197,9 @@ impl<'a, D: Disk> Walk<'a, D> {
                 let is_first = place.offset == found.alignment.first_batch();
                 Ok(Step::Batch(Batch { header, is_first, records }))
             }
-            Err(flaw) => {
-                let offset = place.offset + HEADER as u64 + u64::from(flaw.at);
-                end(Reason::Damaged { offset, reason: flaw.reason }, Some(header))
+            Err(defect) => {
+                let offset = place.offset + HEADER as u64 + u64::from(defect.at);
+                end(Reason::Corrupt { offset, reason: defect.reason }, Some(header))
             }
         }
     }
@@ -217,13 +217,13 @@ fn bad_segment(found: &Found, log: LogId, number: u64) -> Option<&'static str> {
 
 /// The result of scanning from the end of a walk onwards.
 #[derive(Debug, Default)]
-pub(crate) struct Behind {
+pub(crate) struct PastEnd {
     /// The first batch header after the end that is newer than the batches before it.
     pub(crate) later: Option<BatchHeader>,
     /// The highest batch number found.
     pub(crate) highest: u64,
     /// The end of the non-zero data in the same segment, rounded up to a page.
-    pub(crate) bytes_to: Option<u64>,
+    pub(crate) data_end: Option<u64>,
     /// The first read error.
     pub(crate) failure: Option<io::Error>,
 }
@@ -236,12 +236,12 @@ pub(crate) fn scan_past_end<D: Disk>(
     log: LogId,
     end: &End,
     above: u64,
-) -> io::Result<Behind> {
-    let (place, mut behind) = (end.place, Behind::default());
+) -> io::Result<PastEnd> {
+    let (place, mut past_end) = (end.place, PastEnd::default());
     // A header at the end itself may be the torn batch, unless the reason rules out a torn write.
     let counts_here = match end.reason {
         Reason::NoSegment | Reason::Header(_) | Reason::Unlinked => true,
-        Reason::NoBatch(_) | Reason::Damaged { .. } => false,
+        Reason::NoBatch(_) | Reason::Corrupt { .. } => false,
     };
     for (number, found) in segments.range(place.segment..) {
         let is_same = *number == place.segment;
@@ -249,41 +249,42 @@ pub(crate) fn scan_past_end<D: Disk>(
         let from = Place { segment: *number, offset: from };
         let failure = headers(disk, found, log, from, |at, header, is_zero| {
             if is_same && !is_zero {
-                behind.bytes_to = Some(whole_pages(at.offset + SECTOR).min(found.size));
+                past_end.data_end = Some(whole_pages(at.offset + SECTOR).min(found.size));
             }
             if let Some(header) = header {
-                behind.highest = behind.highest.max(header.number);
-                if (at != place || counts_here) && header.number > above && behind.later.is_none() {
-                    behind.later = Some(header);
+                past_end.highest = past_end.highest.max(header.number);
+                if (at != place || counts_here) && header.number > above && past_end.later.is_none()
+                {
+                    past_end.later = Some(header);
                 }
             }
         })?;
-        behind.failure = behind.failure.take().or(failure);
+        past_end.failure = past_end.failure.take().or(failure);
     }
-    Ok(behind)
+    Ok(past_end)
 }
 
-/// Calls `show` for each page of a segment (each sector in format 1), with the batch header that
+/// Calls `visit` for each page of a segment (each sector in format 1), with the batch header that
 /// begins there and whether the page is all zeros. Returns the first read error that was skipped.
 pub(crate) fn headers<D: Disk>(
     disk: &D,
     found: &Found,
     log: LogId,
     from: Place,
-    mut show: impl FnMut(Place, Option<BatchHeader>, bool),
+    mut visit: impl FnMut(Place, Option<BatchHeader>, bool),
 ) -> io::Result<Option<io::Error>> {
     let step = found.alignment.round_up(1);
     let zeros = &ZERO_PAGE[..usize::try_from(step).unwrap_or_default()];
-    let mut window = Window::new(disk.clone());
+    let mut buffer = ReadBuffer::new(disk.clone());
     // Also scan past the declared size: data there is unexpected, and therefore significant.
     let size = found.size;
     let mut place = from;
     while place.offset < size {
-        let bytes = window.get(place, size, zeros.len())?;
+        let bytes = buffer.get(place, size, zeros.len())?;
         let is_batch = bytes.starts_with(MAGIC);
         let header = if is_batch { BatchHeader::decode(bytes, log, place).ok() } else { None };
-        show(place, header, bytes == &zeros[..bytes.len()]);
+        visit(place, header, bytes == &zeros[..bytes.len()]);
         place.offset += step;
     }
-    Ok(window.failure())
+    Ok(buffer.take_error())
 }

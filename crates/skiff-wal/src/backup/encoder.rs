@@ -3,7 +3,7 @@
 use crc32c::crc32c_append;
 use skiff_storage::{SnapshotInfo, StoreError};
 
-use crate::snapshot::head;
+use crate::snapshot::header;
 
 /// Provides the header of a backup, and verifies the content that the caller writes after it.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ impl<'a> BackupEncoder<'a> {
     /// Returns the bytes that precede the content, for the cluster named `cluster`.
     #[must_use]
     pub fn header(&self, cluster: &str) -> Vec<u8> {
-        head::encode(&self.info.meta, Some(cluster), self.info.size, self.info.checksum)
+        header::encode(&self.info.meta, Some(cluster), self.info.size, self.info.checksum)
     }
 
     /// Records the next chunk of the content. Returns the size so far.

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use crc32c::crc32c_append;
 use skiff_storage::{SnapshotInfo, StoreError};
 
-use super::PIECE;
-use crate::snapshot::head::{BadHead, FIXED, Head};
+use super::CHUNK;
+use crate::snapshot::header::{FIXED, Head, HeaderError};
 
 /// The header's length is read before its checksum can be verified, so it needs a limit.
 const HEADER_BYTES_MAX: usize = 64 << 20;
@@ -33,7 +33,7 @@ impl<R> fmt::Debug for BackupReader<R> {
 }
 
 impl<R: Read> BackupReader<R> {
-    /// Reads and verifies the header. Errors call the input `path`.
+    /// Reads and verifies the header. `path` names the input in errors.
     ///
     /// # Errors
     ///
@@ -41,9 +41,12 @@ impl<R: Read> BackupReader<R> {
     pub fn new(mut from: R, path: &Path) -> Result<Self, StoreError> {
         let read = |_, length| {
             if length > HEADER_BYTES_MAX {
-                return Err(BadHead::Damaged(FIXED as u64 - 4, "its header length is too large"));
+                return Err(HeaderError::Corrupt(
+                    FIXED as u64 - 4,
+                    "its header length is too large",
+                ));
             }
-            read_up_to(&mut from, length, path).map_err(BadHead::Failed)
+            read_up_to(&mut from, length, path).map_err(HeaderError::Failed)
         };
         let head = Head::read_with(read, path).map_err(|bad| bad.into_error(path))?;
         Ok(Self { from, path: path.to_owned(), head, size: 0, checksum: 0 })
@@ -76,7 +79,7 @@ impl<R: Read> BackupReader<R> {
             }
             return Ok(Bytes::new());
         }
-        let length = usize::try_from(expected - self.size).unwrap_or(PIECE).min(PIECE);
+        let length = usize::try_from(expected - self.size).unwrap_or(CHUNK).min(CHUNK);
         let chunk = read_up_to(&mut self.from, length, &self.path)?;
         self.size += chunk.len() as u64;
         self.checksum = crc32c_append(self.checksum, &chunk);
@@ -98,7 +101,7 @@ impl<R: Read> BackupReader<R> {
 
 /// Reads `length` bytes, or fewer at the end of the input.
 fn read_up_to(from: &mut impl Read, length: usize, path: &Path) -> Result<Vec<u8>, StoreError> {
-    let mut bytes = Vec::with_capacity(length.min(PIECE));
+    let mut bytes = Vec::with_capacity(length.min(CHUNK));
     let read = from.take(length as u64).read_to_end(&mut bytes);
     read.map(|_| bytes).map_err(|error| StoreError::io("read", path, error))
 }

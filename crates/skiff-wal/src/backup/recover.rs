@@ -1,7 +1,7 @@
 //! Turns a survivor's directory into that of the only member of a new instance.
 //!
 //! 1. The new files are written under staged names. A crash leaves the directory as it was.
-//! 2. `IDENTITY` is copied aside and replaced by the new identity, marked as lost. From here on no
+//! 2. `IDENTITY` is backed up and replaced by the new identity, marked as lost. From here on no
 //!    node serves from the directory, and a second run continues the recovery.
 //! 3. The original files are quarantined. Moving the report to join them records that.
 //! 4. The staged files get their real names, `IDENTITY` last.
@@ -15,9 +15,9 @@ use super::{Restore, Survivor, restore::create_member, staging::Staging};
 use crate::{
     directory::Directory,
     disk::{self, Disk, files::FileDisk},
-    identity::{self, Kept},
+    identity::{self, IdentityFile},
     log::Log,
-    quarantine::{self, ASIDE},
+    quarantine::{self, QUARANTINE},
     successor,
 };
 
@@ -42,7 +42,7 @@ impl<D: Disk> LockedDirectory<D> {
     ///
     /// If a node uses it.
     pub fn lock(disk: D) -> Result<Self, StoreError> {
-        Directory::take(disk).map(Self)
+        Directory::lock(disk).map(Self)
     }
 
     /// Makes `member` the only member of a new instance with the survivor's data. Membership
@@ -73,11 +73,11 @@ impl<D: Disk> LockedDirectory<D> {
         let number = self.last_quarantine()? + 1;
         // Written even if empty: its name reserves the number.
         let original = identity::content(disk).unwrap_or_default();
-        identity::replace(disk, &format!("{ASIDE}{number}-{}", identity::NAME), &[&original])?;
+        identity::replace(disk, &format!("{QUARANTINE}{number}-{}", identity::NAME), &[&original])?;
         let identity = Identity { standing: Standing::Lost, ..staged };
         identity::write(
             disk,
-            &Kept { identity, log: member.options.fresh_log, ..Kept::default() },
+            &IdentityFile { identity, log: member.options.fresh_log, ..IdentityFile::default() },
         )?;
         self.finish_recovery()
     }
@@ -94,7 +94,7 @@ impl<D: Disk> LockedDirectory<D> {
             return Err(StoreError::Misuse("no recovery was interrupted".to_owned()));
         }
         let number = self.last_quarantine()?;
-        let prefix = format!("{ASIDE}{number}-");
+        let prefix = format!("{QUARANTINE}{number}-");
         // A process that was killed may have left its last step unsynced.
         let staged = disk.sync_dir().and_then(|()| staging.list());
         let staged = staged.map_err(|error| self.failed(error))?;
@@ -129,10 +129,11 @@ impl<D: Disk> LockedDirectory<D> {
         if is_recovery_interrupted(disk) {
             return Err(StoreError::Misuse("an interrupted recovery must be finished".to_owned()));
         }
-        let kept = identity::read(disk)?.filter(|kept| kept.identity.standing == Standing::Lost);
-        let Some(mut kept) = kept else { return Ok(false) };
-        kept.identity.standing = Standing::Member;
-        identity::write(disk, &kept).map(|()| true)
+        let stored =
+            identity::read(disk)?.filter(|stored| stored.identity.standing == Standing::Lost);
+        let Some(mut stored) = stored else { return Ok(false) };
+        stored.identity.standing = Standing::Member;
+        identity::write(disk, &stored).map(|()| true)
     }
 
     /// Overrides the mark of a superseded node. Returns whether the directory had the mark.
@@ -149,7 +150,7 @@ impl<D: Disk> LockedDirectory<D> {
 
     fn last_quarantine(&self) -> Result<u64, StoreError> {
         let number =
-            |name: &String| name.strip_prefix(ASIDE)?.split_once('-')?.0.parse::<u32>().ok();
+            |name: &String| name.strip_prefix(QUARANTINE)?.split_once('-')?.0.parse::<u32>().ok();
         let names = self.0.disk().list().map_err(|error| self.failed(error))?;
         Ok(names.iter().filter_map(number).max().map_or(0, u64::from))
     }

@@ -10,7 +10,7 @@ use skiff_storage::{
 };
 use thiserror::Error;
 
-use super::{Backup, BackupReader, PIECE};
+use super::{Backup, BackupReader, CHUNK};
 use crate::{
     disk::Disk,
     files, identity,
@@ -137,7 +137,7 @@ fn close<D: Disk>(disk: &D, created: Option<Opened<D>>) -> Result<Identity, Rest
 /// Removes the files of a failed restore of `node`, unless another process has taken the directory.
 fn roll_back<D: Disk>(disk: &D, node: NodeId, keeps_lock_file: bool) -> Option<()> {
     let _lock = disk.lock().ok()?;
-    let owner = identity::read(disk).ok()?.map(|kept| kept.identity.node);
+    let owner = identity::read(disk).ok()?.map(|stored| stored.identity.node);
     if owner.is_some_and(|owner| owner != node) {
         return None;
     }
@@ -162,7 +162,7 @@ pub(super) fn create_member<D: Disk>(
     backup: &dyn SnapshotSource,
     restore: &Restore,
 ) -> Result<Option<Opened<D>>, StoreError> {
-    create_from(disk, backup.info(), &mut |offset| backup.read_at(offset, PIECE), restore)
+    create_from(disk, backup.info(), &mut |offset| backup.read_at(offset, CHUNK), restore)
 }
 
 /// Like [`create_member`]. `read` returns the content at consecutive offsets, then an empty chunk.
@@ -192,15 +192,15 @@ fn create_from<D: Disk>(
     let mut sink = opened.snapshots.begin(&meta(&info.meta, restore))?;
     let mut offset = 0;
     loop {
-        let piece = read(offset)?;
-        if piece.is_empty() {
+        let chunk = read(offset)?;
+        if chunk.is_empty() {
             break;
         }
-        sink.write(&piece)?;
-        offset += piece.len() as u64;
+        sink.write(&chunk)?;
+        offset += chunk.len() as u64;
     }
     sink.complete(Some((info.size, info.checksum)))?;
-    sink.place()?;
+    sink.publish()?;
     drop(sink);
     Ok(Some(Opened { identity, ..opened }))
 }

@@ -154,7 +154,7 @@ impl<D: Disk> Survivor<D> {
     fn follows_corruption(&self, index: Index) -> bool {
         let mut holes = self.survey.holes().iter();
         index > self.survey.last().index
-            || holes.any(|hole| (hole.first..=hole.last.index).contains(&index))
+            || holes.any(|gap| (gap.first..=gap.last.index).contains(&index))
     }
 }
 

@@ -48,7 +48,7 @@ impl FileDisk {
         self.locked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn folder(&self) -> io::Result<Arc<Folder>> {
+    fn dir(&self) -> io::Result<Arc<Folder>> {
         self.pinned().map_or_else(|| Folder::open(&self.path).map(Arc::new), Ok)
     }
 
@@ -59,7 +59,7 @@ impl FileDisk {
 
     fn file(&self, name: &str, access: Access) -> io::Result<File> {
         match self.pinned() {
-            Some(folder) => folder.directory.open_file(name, access),
+            Some(dir) => dir.directory.open_file(name, access),
             None => platform::open_file(&self.path.join(name), access),
         }
     }
@@ -96,10 +96,10 @@ impl Disk for FileDisk {
 
     fn lock(&self) -> Result<FileLock, LockError> {
         create_dir(&self.path)?;
-        let folder = Arc::new(Folder::open(&self.path)?);
-        *self.locked() = Some(Arc::clone(&folder));
-        let Some(lock) = folder.directory.try_lock(LOCK)? else {
-            return Err(LockError::Held(holder(&folder.directory)));
+        let dir = Arc::new(Folder::open(&self.path)?);
+        *self.locked() = Some(Arc::clone(&dir));
+        let Some(lock) = dir.directory.try_lock(LOCK)? else {
+            return Err(LockError::Held(holder(&dir.directory)));
         };
         lock.file.set_len(0)?;
         platform::write_all_at(&lock.file, format!("{}\n", process::id()).as_bytes(), 0)?;
@@ -107,8 +107,8 @@ impl Disk for FileDisk {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        match self.folder() {
-            Ok(folder) => folder.directory.list(),
+        match self.dir() {
+            Ok(dir) => dir.directory.list(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error),
         }
@@ -129,39 +129,39 @@ impl Disk for FileDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         match self.pinned() {
-            Some(folder) => folder.directory.rename(from, to),
+            Some(dir) => dir.directory.rename(from, to),
             None => fs::rename(self.path.join(from), self.path.join(to)),
         }
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         match self.pinned() {
-            Some(folder) => folder.directory.remove(name),
+            Some(dir) => dir.directory.remove(name),
             None => fs::remove_file(self.path.join(name)),
         }
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.folder()?.sync()
+        self.dir()?.sync()
     }
 
     fn space(&self) -> io::Result<Option<Space>> {
-        let space = self.folder()?.directory.space()?;
+        let space = self.dir()?.directory.space()?;
         // Some file systems report no size.
         Ok((space.total > 0).then_some(space))
     }
 
     fn is_copy_on_write(&self) -> bool {
-        self.folder().is_ok_and(|folder| folder.directory.is_copy_on_write())
+        self.dir().is_ok_and(|dir| dir.directory.is_copy_on_write())
     }
 
     fn is_in_place(&self) -> io::Result<bool> {
-        let Some(folder) = self.pinned() else { return Ok(true) };
-        false_if_absent(folder.directory.is_at(&folder.path))
+        let Some(dir) = self.pinned() else { return Ok(true) };
+        false_if_absent(dir.directory.is_at(&dir.path))
     }
 
     fn is_same_file(&self, name: &str, file: &OpenFile) -> io::Result<bool> {
-        false_if_absent(self.folder()?.directory.is_same_file(name, &file.0))
+        false_if_absent(self.dir()?.directory.is_same_file(name, &file.0))
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -185,15 +185,15 @@ fn create_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
-    let above = dir.parent().filter(|above| !above.as_os_str().is_empty());
-    if let Some(above) = above {
-        create_dir(above)?;
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    if let Some(parent) = parent {
+        create_dir(parent)?;
     }
     match Directory::create(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
         result => result?,
     }
-    Directory::open(above.unwrap_or_else(|| Path::new(".")))?.sync()
+    Directory::open(parent.unwrap_or_else(|| Path::new(".")))?.sync()
 }
 
 /// Describes the lock holder, using the process ID in the lock file.
@@ -246,9 +246,9 @@ impl DiskFile for OpenFile {
     }
 
     fn sync_and_rest(&self) -> io::Result<()> {
-        let began = Instant::now();
+        let start = Instant::now();
         self.sync()?;
-        thread::sleep(began.elapsed().min(SYNC_PAUSE_MAX));
+        thread::sleep(start.elapsed().min(SYNC_PAUSE_MAX));
         Ok(())
     }
 }

@@ -6,7 +6,7 @@
 //! and sectors survive. Nothing depends on randomness or time.
 
 mod content;
-mod damage;
+mod corruption;
 mod faults;
 mod file;
 mod image;
@@ -19,7 +19,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use self::state::{Pending, Renamed, State};
+use self::state::{DirOp, Pending, State};
 pub use self::{
     file::SimFile,
     image::Image,
@@ -69,13 +69,13 @@ impl SimDisk {
         for pending in state.pending() {
             let described = pending.describe();
             state.persist_surviving(&pending, &fate(&described));
-            if let Pending::Written(file, written) = &pending
+            if let Pending::WriteOp(file, written) = &pending
                 && let Some(content) = state.files.get_mut(file)
             {
                 content.destroy_pages(written, |page| destroy(&described, page));
             }
         }
-        state.lose_memory();
+        state.drop_cache();
     }
 
     /// Like [`crash`](Self::crash), with reordering. `order` receives all unsynced operations and
@@ -89,12 +89,12 @@ impl SimDisk {
         let mut state = self.state();
         let pending = state.pending();
         let described: Vec<Unsynced> = pending.iter().map(Pending::describe).collect();
-        for place in order(&described) {
-            if let (Some(pending), Some(described)) = (pending.get(place), described.get(place)) {
+        for index in order(&described) {
+            if let (Some(pending), Some(described)) = (pending.get(index), described.get(index)) {
                 state.persist_surviving(pending, &fate(described));
             }
         }
-        state.lose_memory();
+        state.drop_cache();
     }
 
     /// Simulates killing the process without a power failure. All writes remain visible.
@@ -142,7 +142,7 @@ impl Disk for SimDisk {
         if state.holder.is_some() {
             return Err(LockError::Held("another simulated node".to_owned()));
         }
-        state.is_gone = false;
+        state.is_removed = false;
         state.holders += 1;
         state.holder = Some(state.holders);
         Ok(SimLock { disk: self.clone(), holder: state.holders })
@@ -167,7 +167,7 @@ impl Disk for SimDisk {
         let file = state.new_file();
         let name: Arc<str> = name.into();
         let opened = SimFile::open(self, &mut state, Arc::clone(&name), file);
-        state.rename(Renamed::Create { name, file });
+        state.record_dir_op(DirOp::Create { name, file });
         Ok(opened)
     }
 
@@ -175,7 +175,7 @@ impl Disk for SimDisk {
         let mut state = self.state();
         state.change_directory()?;
         let file = *state.names.get(from).ok_or(io::ErrorKind::NotFound)?;
-        state.rename(Renamed::Rename { from: from.into(), to: to.into(), file });
+        state.record_dir_op(DirOp::Rename { from: from.into(), to: to.into(), file });
         Ok(())
     }
 
@@ -183,7 +183,7 @@ impl Disk for SimDisk {
         let mut state = self.state();
         state.change_directory()?;
         let file = *state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
-        state.rename(Renamed::Remove { name: name.into(), file });
+        state.record_dir_op(DirOp::Remove { name: name.into(), file });
         Ok(())
     }
 
@@ -198,11 +198,11 @@ impl Disk for SimDisk {
         let state = self.state();
         let used = state.used();
         let space = |limit: u64| Space { free: limit.saturating_sub(used), total: limit.max(used) };
-        Ok(state.faults.room.map(space))
+        Ok(state.faults.capacity.map(space))
     }
 
     fn is_in_place(&self) -> io::Result<bool> {
-        Ok(!self.state().is_gone)
+        Ok(!self.state().is_removed)
     }
 
     fn is_same_file(&self, name: &str, file: &SimFile) -> io::Result<bool> {

@@ -20,7 +20,7 @@ pub(crate) struct Glass<D> {
 
 impl<D: Disk> Glass<D> {
     /// Creates a strict view: failing to open a file is an error, as when opening the log.
-    pub(crate) const fn before(disk: D) -> Self {
+    pub(crate) const fn new(disk: D) -> Self {
         Self { disk, is_lenient: false, copy: None }
     }
 
@@ -41,16 +41,16 @@ impl<D: Disk> Glass<D> {
 
 /// A read-only file.
 #[derive(Debug)]
-pub(crate) enum Shown<F> {
+pub(crate) enum ReadOnlyFile<F> {
     Open(F),
     /// Part of it is read from the copy.
     Overlaid(F, Arc<TailCopy>),
     /// The file could not be opened, for this reason.
-    Shut(io::ErrorKind, String),
+    Unreadable(io::ErrorKind, String),
 }
 
 impl<D: Disk> Disk for Glass<D> {
-    type File = Shown<D::File>;
+    type File = ReadOnlyFile<D::File>;
     type Lock = Infallible;
 
     fn lock(&self) -> Result<Infallible, LockError> {
@@ -65,12 +65,12 @@ impl<D: Disk> Disk for Glass<D> {
         match self.disk.open(name) {
             Ok(file) => Ok(match &self.copy {
                 Some(copy) if segment::name(copy.place.segment) == name => {
-                    Shown::Overlaid(file, Arc::clone(copy))
+                    ReadOnlyFile::Overlaid(file, Arc::clone(copy))
                 }
-                _ => Shown::Open(file),
+                _ => ReadOnlyFile::Open(file),
             }),
             Err(error) if self.is_lenient && error.kind() != io::ErrorKind::NotFound => {
-                Ok(Shown::Shut(error.kind(), error.to_string()))
+                Ok(ReadOnlyFile::Unreadable(error.kind(), error.to_string()))
             }
             Err(error) => Err(error),
         }
@@ -97,11 +97,11 @@ impl<D: Disk> Disk for Glass<D> {
     }
 }
 
-impl<F: DiskFile> DiskFile for Shown<F> {
+impl<F: DiskFile> DiskFile for ReadOnlyFile<F> {
     fn size(&self) -> io::Result<u64> {
         match self {
             Self::Open(file) | Self::Overlaid(file, _) => file.size(),
-            Self::Shut(..) => Ok(0),
+            Self::Unreadable(..) => Ok(0),
         }
     }
 
@@ -114,7 +114,7 @@ impl<F: DiskFile> DiskFile for Shown<F> {
                 let is_covered = copy.overlay(into, at) == into.len();
                 read.or_else(|error| if is_covered { Ok(into.len()) } else { Err(error) })
             }
-            Self::Shut(kind, reason) => Err(io::Error::new(*kind, reason.clone())),
+            Self::Unreadable(kind, reason) => Err(io::Error::new(*kind, reason.clone())),
         }
     }
 
@@ -141,15 +141,15 @@ mod tests {
         let disk = SimDisk::new();
         disk.create("a").unwrap().write_at(b"old", 0).unwrap();
         let before = disk.counts();
-        let glass = Glass::before(disk.clone()).lenient();
-        let file = glass.open("a").unwrap();
+        let view = Glass::new(disk.clone()).lenient();
+        let file = view.open("a").unwrap();
         assert!(file.write_at(b"new", 0).is_err() && file.sync().is_err());
-        assert!(glass.create("a").is_err() && glass.remove("a").is_err());
-        assert!(glass.rename("a", "b").is_err() && glass.sync_dir().is_err());
-        assert!(glass.lock().is_err());
+        assert!(view.create("a").is_err() && view.remove("a").is_err());
+        assert!(view.rename("a", "b").is_err() && view.sync_dir().is_err());
+        assert!(view.lock().is_err());
         assert_eq!(disk.counts(), before);
         let mut read = [0; 3];
         assert_eq!(file.read_at(&mut read, 0).unwrap(), 3);
-        assert_eq!((&read, glass.list().unwrap()), (b"old", vec!["a".to_owned()]));
+        assert_eq!((&read, view.list().unwrap()), (b"old", vec!["a".to_owned()]));
     }
 }

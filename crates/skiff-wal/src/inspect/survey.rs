@@ -8,23 +8,23 @@ use std::{fmt, path::PathBuf, sync::Arc};
 use skiff_core::{Entry, Index, Position, Term};
 use skiff_storage::{Hole, LogReader, Recovered, StoreError};
 
-use super::{loose::Loose, read_only::Glass};
+use super::{read_only::Glass, salvage::Salvaged};
 use crate::{
     batch::BatchHeader,
     disk::Disk,
     files::Files,
-    place::{LogId, Place},
+    location::{LogId, Place},
     reader::{Reader, Shared, Visible},
     record::Record,
-    repair::Mends,
-    replay::{Damage, Replay},
+    repair::RepairFiles,
+    replay::{Corruption, Replay},
     segment,
     tail::Tail,
     walk::{self, Batch, End, Reason, Step, Walk},
 };
 
 /// Chunk size for reads.
-const PIECE: usize = 1 << 20;
+const CHUNK: usize = 1 << 20;
 
 /// The readable contents of a possibly corrupt log.
 pub struct Survey<D: Disk> {
@@ -32,9 +32,9 @@ pub struct Survey<D: Disk> {
     log: LogId,
     reader: Reader<Glass<D>>,
     recovered: Recovered,
-    loose: Loose,
+    salvaged: Salvaged,
     /// Entries salvaged from an incomplete batch at the end of the log.
-    rest: Loose,
+    salvaged_tail: Salvaged,
     torn: Option<Torn>,
     lost_end: Option<String>,
 }
@@ -91,35 +91,41 @@ impl<D: Disk> fmt::Debug for Survey<D> {
 
 impl<D: Disk> Survey<D> {
     /// Scans the log from `start`. `failure` is the error from opening the log, if any.
-    pub(super) fn make(
+    pub(super) fn scan(
         disk: &Glass<D>,
         files: &Files,
         start: Option<(LogId, Place)>,
         failure: Option<&StoreError>,
     ) -> Self {
         let log = start.map(|(log, _)| log).unwrap_or_default();
-        let mends = Mends::load(disk, log, files).unwrap_or_default();
-        let replay = Replay::new(&mends);
-        let loose = Loose::default();
-        let mut going = Going { disk, log, files, replay, loose, newest: 0 };
-        let end = start.and_then(|(_, place)| going.replay_batches(place));
-        let mut rest = Loose::default();
-        end.iter().for_each(|end| rest.gather(disk, log, files, end));
-        let torn = end.and_then(|end| going.torn(&end));
-        let loose = going.loose;
-        let Replay { recovered, extents, .. } = going.replay;
+        let repairs = RepairFiles::load(disk, log, files).unwrap_or_default();
+        let replay = Replay::new(&repairs);
+        let salvaged = Salvaged::default();
+        let mut scan = Scan { disk, log, files, replay, salvaged, newest: 0 };
+        let end = start.and_then(|(_, place)| scan.replay_batches(place));
+        let mut salvaged_tail = Salvaged::default();
+        end.iter().for_each(|end| salvaged_tail.scan(disk, log, files, end));
+        let torn = end.and_then(|end| scan.torn(&end));
+        let salvaged = scan.salvaged;
+        let Replay { recovered, extents, .. } = scan.replay;
         let all = files.segments.iter().chain(&files.mends);
         let segments = all.map(|(number, found)| (*number, found.size)).collect();
         let span = Tail::of(&recovered).span();
-        let shared =
-            Arc::new(Shared::new(Visible { span, extents, segments, cuts: 0, left: 0, step: 0 }));
+        let shared = Arc::new(Shared::new(Visible {
+            span,
+            extents,
+            segments,
+            version: 0,
+            free_bytes: 0,
+            step: 0,
+        }));
         Self {
             disk: disk.clone(),
             log,
             reader: Reader::new(disk.clone(), log, shared),
             recovered,
-            loose,
-            rest,
+            salvaged,
+            salvaged_tail,
             torn: torn.filter(|_| failure.is_none()),
             lost_end: failure.map(ToString::to_string),
         }
@@ -150,41 +156,41 @@ impl<D: Disk> Survey<D> {
         self.torn.as_ref()
     }
 
-    /// Calls `show` once for each readable entry and each missing range, in index order.
-    pub fn parts(&self, mut show: impl FnMut(Part)) {
-        let mut show = Merged { missing: None, show: &mut show };
+    /// Calls `visit` once for each readable entry and each missing range, in index order.
+    pub fn parts(&self, mut visit: impl FnMut(Part)) {
+        let mut visit = Merger { missing: None, visit: &mut visit };
         let mut next = self.recovered.base.index.next();
-        for hole in &self.recovered.holes {
-            self.report_range(next, hole.first, &mut show);
-            let reason = hole.to_error().to_string();
-            self.hole(&self.loose, hole.first, hole.last, &reason, &mut show);
-            next = hole.last.index.next();
+        for gap in &self.recovered.holes {
+            self.report_range(next, gap.first, &mut visit);
+            let reason = gap.to_error().to_string();
+            self.report_gap(&self.salvaged, gap.first, gap.last, &reason, &mut visit);
+            next = gap.last.index.next();
         }
-        self.report_range(next, self.recovered.last.index.next(), &mut show);
+        self.report_range(next, self.recovered.last.index.next(), &mut visit);
         if let Some(reason) = &self.lost_end {
             let mut first = self.recovered.last.index.next();
-            if let Some(last) = self.rest.last().filter(|last| last.index >= first) {
-                self.hole(&self.rest, first, last, reason, &mut show);
+            if let Some(last) = self.salvaged_tail.last().filter(|last| last.index >= first) {
+                self.report_gap(&self.salvaged_tail, first, last, reason, &mut visit);
                 first = last.index.next();
             }
-            show.flush();
+            visit.flush();
             let reason = reason.clone();
-            show.missing = Some(Part::Missing { first, last: None, last_term: None, reason });
+            visit.missing = Some(Part::Missing { first, last: None, last_term: None, reason });
         }
-        show.flush();
+        visit.flush();
     }
 
     /// Whether no data is missing after `index`, so that the entry cannot have been replaced.
     fn is_certain(&self, index: Index) -> bool {
-        let behind = |hole: &Hole| index >= hole.last.index;
-        self.lost_end.is_none() && self.recovered.holes.last().is_none_or(behind)
+        let is_after = |gap: &Hole| index >= gap.last.index;
+        self.lost_end.is_none() && self.recovered.holes.last().is_none_or(is_after)
     }
 
     /// Reports a range of entries that are all expected to be readable.
-    fn report_range(&self, from: Index, to: Index, show: &mut Merged<'_>) {
+    fn report_range(&self, from: Index, to: Index, visit: &mut Merger<'_>) {
         let mut next = from;
         while next < to {
-            let mut read = self.reader.read(next, to, PIECE);
+            let mut read = self.reader.read(next, to, CHUNK);
             if read.is_err() {
                 // The error may concern a later entry, so retry with this one alone.
                 read = self.reader.read(next, next.next(), 0);
@@ -194,7 +200,7 @@ impl<D: Disk> Survey<D> {
                     for entry in entries {
                         next = entry.index.next();
                         let is_certain = self.is_certain(entry.index);
-                        show.take(Part::Entry { entry, is_certain });
+                        visit.push(Part::Entry { entry, is_certain });
                     }
                     continue;
                 }
@@ -202,87 +208,87 @@ impl<D: Disk> Survey<D> {
                 Err(error) => error.to_string(),
             };
             let last_term = self.recovered.term_at(next);
-            show.take(Part::Missing { first: next, last: Some(next), last_term, reason });
+            visit.push(Part::Missing { first: next, last: Some(next), last_term, reason });
             next = next.next();
         }
     }
 
     /// Reports a range lost to corruption, including any salvaged entries in it.
-    fn hole(
+    fn report_gap(
         &self,
-        loose: &Loose,
+        salvaged: &Salvaged,
         first: Index,
         last: Position,
         reason: &str,
-        show: &mut Merged<'_>,
+        visit: &mut Merger<'_>,
     ) {
-        let missing = |first, last: Position, show: &mut Merged<'_>| {
+        let missing = |first, last: Position, visit: &mut Merger<'_>| {
             let (last_term, reason) = (Some(last.term), reason.to_owned());
             let last = Some(last.index);
-            show.take(Part::Missing { first, last, last_term, reason });
+            visit.push(Part::Missing { first, last, last_term, reason });
         };
         let mut next = first;
-        while let Some(entry) = loose.next(&self.disk, self.log, next, last) {
+        while let Some(entry) = salvaged.next(&self.disk, self.log, next, last) {
             if next < entry.index {
-                missing(next, Position { index: entry.index.prev(), ..last }, show);
+                missing(next, Position { index: entry.index.prev(), ..last }, visit);
             }
             next = entry.index.next();
             // Index and term identify an entry uniquely.
             let is_certain = entry.position() == last && self.is_certain(entry.index);
             let is_last = entry.index == last.index;
-            show.take(Part::Entry { entry, is_certain });
+            visit.push(Part::Entry { entry, is_certain });
             if is_last {
                 return;
             }
         }
-        missing(next, last, show);
+        missing(next, last, visit);
     }
 }
 
 /// Forwards parts, merging adjacent missing ranges that have the same reason.
-struct Merged<'a> {
+struct Merger<'a> {
     missing: Option<Part>,
-    show: &'a mut dyn FnMut(Part),
+    visit: &'a mut dyn FnMut(Part),
 }
 
-impl Merged<'_> {
-    fn take(&mut self, part: Part) {
+impl Merger<'_> {
+    fn push(&mut self, part: Part) {
         match (&mut self.missing, part) {
             (
                 Some(Part::Missing { last, last_term, reason, .. }),
-                Part::Missing { last: next, last_term: term, reason: why, .. },
-            ) if *reason == why => (*last, *last_term) = (next, term),
+                Part::Missing { last: next, last_term: term, reason: other, .. },
+            ) if *reason == other => (*last, *last_term) = (next, term),
             (_, part @ Part::Missing { .. }) => {
                 self.flush();
                 self.missing = Some(part);
             }
             (_, part) => {
                 self.flush();
-                (self.show)(part);
+                (self.visit)(part);
             }
         }
     }
 
     fn flush(&mut self) {
         if let Some(part) = self.missing.take() {
-            (self.show)(part);
+            (self.visit)(part);
         }
     }
 }
 
 /// The state of a scan in progress.
-struct Going<'a, D: Disk> {
+struct Scan<'a, D: Disk> {
     disk: &'a Glass<D>,
     log: LogId,
     files: &'a Files,
     replay: Replay<'a>,
     /// Entries salvaged from corrupt batches.
-    loose: Loose,
+    salvaged: Salvaged,
     /// The number of the newest valid batch.
     newest: u64,
 }
 
-impl<D: Disk> Going<'_, D> {
+impl<D: Disk> Scan<'_, D> {
     /// Replays all valid batches and returns where they end.
     fn replay_batches(&mut self, place: Place) -> Option<End> {
         let mut walk = Walk::from(self.disk, &self.files.segments, self.log, place);
@@ -290,7 +296,7 @@ impl<D: Disk> Going<'_, D> {
         loop {
             let end = match walk.step().ok()? {
                 Step::Batch(batch) => {
-                    self.take(&batch);
+                    self.apply_batch(&batch);
                     is_read_twice = false;
                     continue;
                 }
@@ -302,40 +308,41 @@ impl<D: Disk> Going<'_, D> {
                 Step::End(end) => end,
             };
             let segments = &self.files.segments;
-            let behind = walk::scan_past_end(self.disk, segments, self.log, &end, self.newest);
-            let Some(later) = behind.ok().and_then(|behind| behind.later) else {
+            let past_end = walk::scan_past_end(self.disk, segments, self.log, &end, self.newest);
+            let Some(later) = past_end.ok().and_then(|past_end| past_end.later) else {
                 return Some(end);
             };
-            self.loose.gather(self.disk, self.log, self.files, &end);
-            self.replay.skip(self.damage(&end, &later), end.reason == Reason::Unlinked);
+            self.salvaged.scan(self.disk, self.log, self.files, &end);
+            self.replay.skip(self.corruption(&end, &later), end.reason == Reason::Unlinked);
             walk.resume(later.place);
             is_read_twice = false;
         }
     }
 
-    fn take(&mut self, batch: &Batch<'_>) {
+    fn apply_batch(&mut self, batch: &Batch<'_>) {
         let header = batch.header;
         self.newest = self.newest.max(header.number);
-        let is_untouched = self.replay.last.is_none() && self.replay.damages.is_empty();
-        let begins = matches!(batch.records.first(), Some((_, Record::BeginAfter(_))));
+        let is_untouched = self.replay.last.is_none() && self.replay.corruptions.is_empty();
+        let is_reset = matches!(batch.records.first(), Some((_, Record::BeginAfter(_))));
         // Batches missing before a segment other than the log's first were compacted.
         let is_first = header.first_segment >= header.place.segment;
-        if is_untouched && header.previous != 0 && !begins && is_first {
+        if is_untouched && header.previous != 0 && !is_reset && is_first {
             self.record_corruption(header.place, "the preceding batches are missing");
         }
-        if let Err(nonsense) = self.replay.take(batch) {
-            self.record_corruption(nonsense.place, nonsense.reason);
+        if let Err(inconsistent) = self.replay.apply_batch(batch) {
+            self.record_corruption(inconsistent.place, inconsistent.reason);
         }
     }
 
     fn record_corruption(&mut self, place: Place, reason: &str) {
         let path = self.disk.path(&segment::name(place.segment));
-        self.replay.skip(Damage { path, offset: place.offset, reason: reason.to_owned() }, false);
+        self.replay
+            .skip(Corruption { path, offset: place.offset, reason: reason.to_owned() }, false);
     }
 
-    fn damage(&self, end: &End, later: &BatchHeader) -> Damage {
+    fn corruption(&self, end: &End, later: &BatchHeader) -> Corruption {
         let proof = segment::name(later.place.segment);
-        Damage {
+        Corruption {
             path: self.disk.path(&segment::name(end.place.segment)),
             offset: end.offset(),
             reason: format!(
@@ -351,7 +358,7 @@ impl<D: Disk> Going<'_, D> {
     fn torn(&mut self, end: &End) -> Option<Torn> {
         let header = end.header.filter(|header| header.number > self.newest)?;
         // The header describes the log before the batch, even if that part is corrupt.
-        let _contradicts = self.replay.end_before(&header);
+        let _is_consistent = self.replay.end_before(&header);
         Some(Torn {
             path: self.disk.path(&segment::name(end.place.segment)),
             offset: end.place.offset,

@@ -113,7 +113,7 @@ impl Directory {
     pub(crate) fn space(&self) -> io::Result<Space> {
         #[cfg(not(target_vendor = "apple"))]
         let (size, found) = rustix::fs::fstatvfs(&self.0).map(|it| (it.f_frsize, it))?;
-        // `fstatvfs` counts blocks in 32 bits there.
+        // On macOS, `fstatvfs` counts blocks in only 32 bits.
         #[cfg(target_vendor = "apple")]
         let (size, found) = rustix::fs::fstatfs(&self.0).map(|it| (u64::from(it.f_bsize), it))?;
         let bytes = |blocks: u64| blocks.saturating_mul(size);
@@ -210,13 +210,13 @@ mod tests {
 
     #[test]
     fn space_and_descriptor_shortages_are_distinguished_from_io_errors() {
-        let said = |errno: Errno| exhaustion_error(&errno.into(), PathBuf::from("there"));
-        assert!(matches!(said(Errno::NOSPC), Some(StoreError::Full { .. })));
-        assert!(matches!(said(Errno::DQUOT), Some(StoreError::Full { .. })));
+        let classify = |errno: Errno| exhaustion_error(&errno.into(), PathBuf::from("there"));
+        assert!(matches!(classify(Errno::NOSPC), Some(StoreError::Full { .. })));
+        assert!(matches!(classify(Errno::DQUOT), Some(StoreError::Full { .. })));
         for errno in [Errno::MFILE, Errno::NFILE] {
-            let error = said(errno).unwrap_or_else(|| panic!("{errno} is final"));
+            let error = classify(errno).unwrap_or_else(|| panic!("{errno} is final"));
             assert!(error.is_recoverable() && error.to_string().contains("ulimit"), "{error}");
         }
-        assert!(said(Errno::IO).is_none());
+        assert!(classify(Errno::IO).is_none());
     }
 }

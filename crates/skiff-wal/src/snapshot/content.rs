@@ -33,7 +33,7 @@ impl<F: DiskFile> Content<F> {
     }
 
     /// Returns the size and checksum of the content.
-    pub(crate) const fn found(&self) -> (u64, u32) {
+    pub(crate) const fn size_and_crc(&self) -> (u64, u32) {
         (self.size, self.checksum)
     }
 

@@ -8,22 +8,22 @@ use super::unsynced::{Fate, PAGE, SECTOR, sectors_of};
 /// that is only read.
 #[derive(Debug, Default)]
 pub(super) struct Content {
-    pub(super) seen: Arc<Vec<u8>>,
+    pub(super) visible: Arc<Vec<u8>>,
     pub(super) synced: Arc<Vec<u8>>,
     /// The file's most recent durable name.
     pub(super) synced_name: Option<Arc<str>>,
     /// Unsynced writes, in order.
-    pub(super) unsynced: Vec<Written>,
+    pub(super) unsynced: Vec<WriteOp>,
     /// The start offsets of unreadable sectors.
-    pub(super) broken: Vec<u64>,
+    pub(super) bad_sectors: Vec<u64>,
     /// Written since the last crash.
-    pub(super) is_changed: bool,
+    pub(super) is_dirty: bool,
     /// Cloned by each handle.
     pub(super) handles: Arc<()>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Written {
+pub(super) struct WriteOp {
     /// The sequence number among all operations.
     pub(super) number: u64,
     /// The file's name when it was opened.
@@ -31,12 +31,12 @@ pub(super) struct Written {
     pub(super) at: u64,
     pub(super) bytes: Box<[u8]>,
     /// The actual destination, if the write is misdirected.
-    pub(super) astray: Option<Astray>,
+    pub(super) misdirected: Option<Destination>,
 }
 
 /// The destination of a misdirected write.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Astray {
+pub(super) struct Destination {
     /// `None` if the write is lost.
     pub(super) file: Option<u64>,
     pub(super) at: u64,
@@ -46,12 +46,12 @@ pub(super) struct Astray {
 impl Clone for Content {
     fn clone(&self) -> Self {
         Self {
-            seen: Arc::clone(&self.seen),
+            visible: Arc::clone(&self.visible),
             synced: Arc::clone(&self.synced),
             synced_name: self.synced_name.clone(),
             unsynced: self.unsynced.clone(),
-            broken: self.broken.clone(),
-            is_changed: self.is_changed,
+            bad_sectors: self.bad_sectors.clone(),
+            is_dirty: self.is_dirty,
             handles: Arc::default(),
         }
     }
@@ -60,11 +60,11 @@ impl Clone for Content {
 impl Content {
     /// Creates a file whose visible and durable content is `bytes`.
     pub(super) fn synced(bytes: Arc<Vec<u8>>) -> Self {
-        Self { seen: Arc::clone(&bytes), synced: bytes, ..Self::default() }
+        Self { visible: Arc::clone(&bytes), synced: bytes, ..Self::default() }
     }
 
     pub(super) fn len(&self) -> u64 {
-        self.seen.len() as u64
+        self.visible.len() as u64
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -72,7 +72,7 @@ impl Content {
     }
 
     /// Applies the sectors of a write that `fate` keeps to the durable image.
-    pub(super) fn land(&mut self, bytes: &[u8], at: u64, fate: &Fate) {
+    pub(super) fn persist(&mut self, bytes: &[u8], at: u64, fate: &Fate) {
         let synced = Arc::make_mut(&mut self.synced);
         match fate {
             Fate::Keep => write(synced, at, bytes),
@@ -90,7 +90,7 @@ impl Content {
     /// Fills each page that `written` touches with the byte that `destroy` returns for it, if any.
     pub(super) fn destroy_pages(
         &mut self,
-        written: &Written,
+        written: &WriteOp,
         mut destroy: impl FnMut(usize) -> Option<u8>,
     ) {
         let at = usize::try_from(written.at).unwrap_or(usize::MAX);
@@ -104,41 +104,41 @@ impl Content {
         }
     }
 
-    pub(super) fn lose_memory(&mut self) {
+    pub(super) fn drop_cache(&mut self) {
         self.unsynced.clear();
-        self.seen = Arc::clone(&self.synced);
-        self.is_changed = false;
+        self.visible = Arc::clone(&self.synced);
+        self.is_dirty = false;
     }
 
     pub(super) fn write_cached(&mut self, bytes: &[u8], at: u64) {
-        write(Arc::make_mut(&mut self.seen), at, bytes);
+        write(Arc::make_mut(&mut self.visible), at, bytes);
         // A drive remaps a bad sector when it is written.
-        if !self.broken.is_empty() {
+        if !self.bad_sectors.is_empty() {
             let written = at..at + bytes.len() as u64;
-            self.broken.retain(|sector| !overlap(&written, *sector));
+            self.bad_sectors.retain(|sector| !overlap(&written, *sector));
         }
     }
 
-    pub(super) fn is_broken(&self, at: u64, len: usize) -> bool {
+    pub(super) fn is_unreadable(&self, at: u64, len: usize) -> bool {
         let read = at..at + len as u64;
-        self.broken.iter().any(|sector| overlap(&read, *sector))
+        self.bad_sectors.iter().any(|sector| overlap(&read, *sector))
     }
 
     /// Corrupts durable bytes. The change is visible except where unsynced writes cover it. Returns
     /// `false` if the range contains no durable byte.
-    pub(super) fn damage(&mut self, range: Range<u64>, change: impl Fn(u8) -> u8) -> bool {
+    pub(super) fn corrupt(&mut self, range: Range<u64>, change: impl Fn(u8) -> u8) -> bool {
         let end = range.end.min(self.synced.len() as u64);
         if range.start >= end {
             return false;
         }
-        let places = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
+        let offset = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
         for at in range.start..end {
-            let byte = change(self.synced[places(at)]);
-            Arc::make_mut(&mut self.synced)[places(at)] = byte;
-            let covers = |one: &Written| (one.at..one.at + one.bytes.len() as u64).contains(&at);
+            let byte = change(self.synced[offset(at)]);
+            Arc::make_mut(&mut self.synced)[offset(at)] = byte;
+            let covers = |one: &WriteOp| (one.at..one.at + one.bytes.len() as u64).contains(&at);
             let is_covered = self.unsynced.iter().any(covers);
             if !is_covered && at < self.len() {
-                Arc::make_mut(&mut self.seen)[places(at)] = byte;
+                Arc::make_mut(&mut self.visible)[offset(at)] = byte;
             }
         }
         true

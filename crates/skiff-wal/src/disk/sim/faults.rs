@@ -14,7 +14,7 @@ pub(super) struct Faults {
     fail_read: Option<u64>,
     stale: Vec<Stale>,
     pub(super) halt_after: Option<u64>,
-    pub(super) room: Option<u64>,
+    pub(super) capacity: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -97,7 +97,7 @@ impl SimDisk {
     /// Limits the total size of all files to `bytes`; `None` removes the limit. A write that
     /// exceeds the limit writes the bytes that fit and then fails.
     pub fn limit(&self, bytes: Option<u64>) {
-        self.state().faults.room = bytes;
+        self.state().faults.capacity = bytes;
     }
 }
 
@@ -117,12 +117,12 @@ impl Faults {
     }
 
     /// Returns the destination of this write if it is misdirected.
-    pub(super) fn astray(&mut self) -> Option<(Arc<str>, u64)> {
-        let planned = self.misdirect.as_mut()?;
-        if !count_down(&mut planned.nth) {
+    pub(super) fn misdirected(&mut self) -> Option<(Arc<str>, u64)> {
+        let fault = self.misdirect.as_mut()?;
+        if !count_down(&mut fault.nth) {
             return None;
         }
-        self.misdirect.take().map(|planned| (planned.name, planned.at))
+        self.misdirect.take().map(|fault| (fault.name, fault.at))
     }
 
     pub(super) fn fails_read(&mut self) -> bool {
@@ -146,8 +146,8 @@ impl Faults {
                 continue;
             }
             for byte in start..end {
-                let place = usize::try_from(byte).unwrap_or(usize::MAX);
-                let old = stale.content.get(place).copied().unwrap_or(0);
+                let index = usize::try_from(byte).unwrap_or(usize::MAX);
+                let old = stale.content.get(index).copied().unwrap_or(0);
                 read[usize::try_from(byte - at).unwrap_or(usize::MAX)] = old;
             }
         }
@@ -156,12 +156,12 @@ impl Faults {
 }
 
 /// Decrements the countdown and returns `true` if the fault triggers on this operation.
-fn count_down(planned: &mut Option<u64>) -> bool {
-    let Some(left) = planned else { return false };
+fn count_down(fault: &mut Option<u64>) -> bool {
+    let Some(left) = fault else { return false };
     *left = left.saturating_sub(1);
     let now = *left == 0;
     if now {
-        *planned = None;
+        *fault = None;
     }
     now
 }

@@ -47,12 +47,12 @@ impl DiskFile for SimFile {
             return Err(io::Error::other("the read failed"));
         }
         let Some(content) = state.files.get(&self.file) else { return Ok(0) };
-        let start = usize::try_from(at).unwrap_or(usize::MAX).min(content.seen.len());
-        let count = into.len().min(content.seen.len() - start);
-        if content.is_broken(at, count) {
+        let start = usize::try_from(at).unwrap_or(usize::MAX).min(content.visible.len());
+        let count = into.len().min(content.visible.len() - start);
+        if content.is_unreadable(at, count) {
             return Err(io::Error::other("the sector cannot be read"));
         }
-        into[..count].copy_from_slice(&content.seen[start..start + count]);
+        into[..count].copy_from_slice(&content.visible[start..start + count]);
         state.faults.make_stale(self.file, at, &mut into[..count]);
         Ok(count)
     }
@@ -65,10 +65,10 @@ impl DiskFile for SimFile {
             self.write(&mut state, &bytes[..bytes.len() / 2], at);
             return Err(io::Error::other("the write failed"));
         }
-        if let Some(room) = state.faults.room {
+        if let Some(capacity) = state.faults.capacity {
             let before = state.files.get(&self.file).map_or(0, Content::len);
             let growth = (at + bytes.len() as u64).saturating_sub(before);
-            let missing = (state.used() + growth).saturating_sub(room).min(growth);
+            let missing = (state.used() + growth).saturating_sub(capacity).min(growth);
             if missing > 0 {
                 let missing = usize::try_from(missing).unwrap_or(usize::MAX).min(bytes.len());
                 self.write(&mut state, &bytes[..bytes.len() - missing], at);

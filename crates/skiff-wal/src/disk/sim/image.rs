@@ -34,7 +34,7 @@ impl SimDisk {
         let mut state = self.state();
         let files = image.files.iter();
         let files = files.map(|(file, bytes)| (*file, Content::synced(Arc::clone(bytes))));
-        state.is_gone = false;
+        state.is_removed = false;
         state.replace(&image.names, files.collect());
     }
 }

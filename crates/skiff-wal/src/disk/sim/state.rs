@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    content::{Astray, Content, Written},
+    content::{Content, Destination, WriteOp},
     faults::Faults,
     unsynced::{Fate, Unsynced, UnsyncedCount},
 };
@@ -40,21 +40,21 @@ pub(super) struct State {
     /// Keyed by file number.
     pub(super) files: BTreeMap<u64, Content>,
     /// Unsynced directory operations, each with its sequence number among all operations.
-    pub(super) renamed: Vec<(u64, Renamed)>,
+    pub(super) dir_ops: Vec<(u64, DirOp)>,
     /// The number of unsynced writes across all files.
     unsynced_writes: usize,
     operations: u64,
     next_file: u64,
     /// The files and names that may differ between the images. A crash visits only these.
-    changed_files: Vec<u64>,
-    changed_names: Vec<Arc<str>>,
+    dirty_files: Vec<u64>,
+    dirty_names: Vec<Arc<str>>,
     /// The number of directory operations since the last scan for unlinked files.
-    renames: usize,
+    dir_ops_since_scan: usize,
     /// The ID of the current lock holder.
     pub(super) holder: Option<u64>,
     pub(super) holders: u64,
     /// Whether the directory was removed and has not been recreated.
-    pub(super) is_gone: bool,
+    pub(super) is_removed: bool,
     /// The process generation. A crash increments it, which invalidates all open files.
     pub(super) life: u64,
     pub(super) faults: Faults,
@@ -63,7 +63,7 @@ pub(super) struct State {
 
 /// A directory operation.
 #[derive(Clone, Debug)]
-pub(super) enum Renamed {
+pub(super) enum DirOp {
     Create { name: Arc<str>, file: u64 },
     Rename { from: Arc<str>, to: Arc<str>, file: u64 },
     Remove { name: Arc<str>, file: u64 },
@@ -71,8 +71,8 @@ pub(super) enum Renamed {
 
 /// An operation that was not synced.
 pub(super) enum Pending {
-    Written(u64, Written),
-    Renamed(Renamed),
+    WriteOp(u64, WriteOp),
+    DirOp(DirOp),
 }
 
 impl State {
@@ -98,69 +98,69 @@ impl State {
     /// Like `change`, but also fails if the directory was removed.
     pub(super) fn change_directory(&mut self) -> io::Result<()> {
         self.change()?;
-        if self.is_gone { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
+        if self.is_removed { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
     }
 
     pub(super) fn write(&mut self, file: u64, name: &Arc<str>, bytes: &[u8], at: u64) {
-        let astray = self
+        let misdirected = self
             .faults
-            .astray()
-            .map(|(name, at)| Astray { file: self.names.get(&*name).copied(), at });
-        if let Some(astray) = astray.and_then(|astray| astray.file) {
-            self.changed(astray);
+            .misdirected()
+            .map(|(name, at)| Destination { file: self.names.get(&*name).copied(), at });
+        if let Some(misdirected) = misdirected.and_then(|misdirected| misdirected.file) {
+            self.mark_dirty(misdirected);
         }
         let number = self.operation();
-        let content = self.changed(file);
+        let content = self.mark_dirty(file);
         content.write_cached(bytes, at);
         let (name, bytes) = (Arc::clone(name), bytes.into());
-        content.unsynced.push(Written { number, name, at, bytes, astray });
+        content.unsynced.push(WriteOp { number, name, at, bytes, misdirected });
         self.unsynced_writes += 1;
     }
 
     /// Marks a file as dirty and returns it.
-    fn changed(&mut self, file: u64) -> &mut Content {
+    fn mark_dirty(&mut self, file: u64) -> &mut Content {
         let content = self.files.entry(file).or_default();
-        if !content.is_changed {
-            content.is_changed = true;
-            self.changed_files.push(file);
+        if !content.is_dirty {
+            content.is_dirty = true;
+            self.dirty_files.push(file);
         }
         content
     }
 
-    pub(super) fn rename(&mut self, renamed: Renamed) {
-        self.renames += 1;
-        self.changed_names.extend(renamed.names().cloned());
-        renamed.make(&mut self.names);
+    pub(super) fn record_dir_op(&mut self, op: DirOp) {
+        self.dir_ops_since_scan += 1;
+        self.dirty_names.extend(op.names().cloned());
+        op.apply(&mut self.names);
         let number = self.operation();
-        self.renamed.push((number, renamed));
+        self.dir_ops.push((number, op));
     }
 
-    fn land(&mut self, file: u64, written: &Written, fate: &Fate) {
-        let straight = Astray { file: Some(file), at: written.at };
-        let Astray { file, at } = written.astray.unwrap_or(straight);
+    fn persist(&mut self, file: u64, written: &WriteOp, fate: &Fate) {
+        let intended = Destination { file: Some(file), at: written.at };
+        let Destination { file, at } = written.misdirected.unwrap_or(intended);
         if let Some(content) = file.and_then(|file| self.files.get_mut(&file)) {
-            content.land(&written.bytes, at, fate);
+            content.persist(&written.bytes, at, fate);
         }
     }
 
     /// Applies a directory operation to the durable image. A file never has two durable names,
     /// regardless of which earlier operations survived.
-    fn persist_name(&mut self, renamed: &Renamed) {
-        let (names, file) = (&mut self.durable_names, renamed.file());
+    fn persist_name(&mut self, op: &DirOp) {
+        let (names, file) = (&mut self.durable_names, op.file());
         let content = self.files.entry(file).or_default();
         let has_name =
             content.synced_name.as_ref().is_some_and(|name| names.get(name) == Some(&file));
-        match renamed {
+        match op {
             // A later rename is already durable.
-            Renamed::Create { .. } if has_name => return,
-            Renamed::Create { name, .. } => content.synced_name = Some(Arc::clone(name)),
-            Renamed::Rename { to, .. } => {
+            DirOp::Create { .. } if has_name => return,
+            DirOp::Create { name, .. } => content.synced_name = Some(Arc::clone(name)),
+            DirOp::Rename { to, .. } => {
                 let before = content.synced_name.replace(Arc::clone(to));
                 before.into_iter().for_each(|before| remove(names, &before, file));
             }
-            Renamed::Remove { .. } => {}
+            DirOp::Remove { .. } => {}
         }
-        renamed.make(names);
+        op.apply(names);
     }
 
     /// Makes a file's writes durable. If the sync fails, they never become durable.
@@ -168,27 +168,27 @@ impl State {
         let outcome = self.faults.sync();
         let Some(content) = self.files.get_mut(&file) else { return outcome.map(drop) };
         self.unsynced_writes -= content.unsynced.len();
-        let mut astray = Vec::new();
+        let mut misdirected = Vec::new();
         // Reuse the allocation for later writes.
         let mut unsynced = mem::take(&mut content.unsynced);
         for written in unsynced.drain(..) {
-            match (&outcome, written.astray) {
-                (Ok(true), None) => content.land(&written.bytes, written.at, &Fate::Keep),
-                (Ok(true), Some(_)) => astray.push(written),
+            match (&outcome, written.misdirected) {
+                (Ok(true), None) => content.persist(&written.bytes, written.at, &Fate::Keep),
+                (Ok(true), Some(_)) => misdirected.push(written),
                 (Ok(false) | Err(_), _) => {}
             }
         }
         content.unsynced = unsynced;
-        astray.iter().for_each(|written| self.land(file, written, &Fate::Keep));
+        misdirected.iter().for_each(|written| self.persist(file, written, &Fate::Keep));
         outcome.map(drop)
     }
 
     /// Makes directory operations durable. If the sync fails, they never become durable.
     pub(super) fn sync_names(&mut self) -> io::Result<()> {
         let outcome = self.faults.sync();
-        let renamed = mem::take(&mut self.renamed);
+        let ops = mem::take(&mut self.dir_ops);
         if matches!(outcome, Ok(true)) {
-            renamed.iter().for_each(|(_, renamed)| self.persist_name(renamed));
+            ops.iter().for_each(|(_, op)| self.persist_name(op));
         }
         self.drop_unlinked();
         outcome.map(drop)
@@ -197,60 +197,60 @@ impl State {
     /// Drops files that can no longer be reached. The scan is amortized, because visiting all files
     /// on every call would be slow in a large directory.
     pub(super) fn drop_unlinked(&mut self) {
-        if self.renames <= self.files.len() / 2 {
+        if self.dir_ops_since_scan <= self.files.len() / 2 {
             return;
         }
-        self.renames = 0;
+        self.dir_ops_since_scan = 0;
         let mut named: BTreeSet<u64> = self.names.values().copied().collect();
         named.extend(self.durable_names.values());
-        named.extend(self.renamed.iter().map(|(_, renamed)| renamed.file()));
+        named.extend(self.dir_ops.iter().map(|(_, op)| op.file()));
         let unsynced = &mut self.unsynced_writes;
         self.files.retain(|file, content| {
-            let stays = named.contains(file) || content.is_open();
-            *unsynced -= if stays { 0 } else { content.unsynced.len() };
-            stays
+            let is_live = named.contains(file) || content.is_open();
+            *unsynced -= if is_live { 0 } else { content.unsynced.len() };
+            is_live
         });
     }
 
     /// Returns all unsynced operations, in order.
     pub(super) fn pending(&self) -> Vec<Pending> {
-        let changed = self.changed_files.iter();
+        let changed = self.dirty_files.iter();
         let written = changed.flat_map(|file| {
             let each = self.files.get(file).into_iter().flat_map(|content| &content.unsynced);
-            each.map(|written| (written.number, Pending::Written(*file, written.clone())))
+            each.map(|written| (written.number, Pending::WriteOp(*file, written.clone())))
         });
-        let renamed = self.renamed.iter();
-        let renamed = renamed.map(|(number, renamed)| (*number, Pending::Renamed(renamed.clone())));
-        let mut all: Vec<(u64, Pending)> = written.chain(renamed).collect();
+        let ops = self.dir_ops.iter();
+        let ops = ops.map(|(number, op)| (*number, Pending::DirOp(op.clone())));
+        let mut all: Vec<(u64, Pending)> = written.chain(ops).collect();
         all.sort_unstable_by_key(|(number, _)| *number);
         all.into_iter().map(|(_, pending)| pending).collect()
     }
 
     pub(super) const fn unsynced_count(&self) -> UnsyncedCount {
-        UnsyncedCount { writes: self.unsynced_writes, names: self.renamed.len() }
+        UnsyncedCount { writes: self.unsynced_writes, names: self.dir_ops.len() }
     }
 
     /// Applies the part of an operation that survives a crash to the durable image.
     pub(super) fn persist_surviving(&mut self, pending: &Pending, fate: &Fate) {
         match pending {
-            Pending::Written(file, written) => self.land(*file, written, fate),
-            Pending::Renamed(renamed) if fate.keeps(0) => self.persist_name(renamed),
-            Pending::Renamed(_) => {}
+            Pending::WriteOp(file, written) => self.persist(*file, written, fate),
+            Pending::DirOp(op) if fate.keeps(0) => self.persist_name(op),
+            Pending::DirOp(_) => {}
         }
     }
 
     /// Resets the visible image to the durable one and ends the process.
-    pub(super) fn lose_memory(&mut self) {
-        self.renamed.clear();
-        for name in mem::take(&mut self.changed_names) {
+    pub(super) fn drop_cache(&mut self) {
+        self.dir_ops.clear();
+        for name in mem::take(&mut self.dirty_names) {
             match self.durable_names.get(&name) {
                 Some(file) => drop(self.names.insert(name, *file)),
                 None => drop(self.names.remove(&name)),
             }
         }
-        for file in mem::take(&mut self.changed_files) {
+        for file in mem::take(&mut self.dirty_files) {
             let Some(content) = self.files.get_mut(&file) else { continue };
-            content.lose_memory();
+            content.drop_cache();
         }
         self.unsynced_writes = 0;
         self.end_process();
@@ -264,7 +264,7 @@ impl State {
         for (name, file) in names {
             self.files.entry(*file).or_default().synced_name = Some(Arc::clone(name));
         }
-        self.lose_memory();
+        self.drop_cache();
     }
 
     pub(super) fn end_process(&mut self) {
@@ -273,7 +273,7 @@ impl State {
         self.faults = Faults::default();
     }
 
-    pub(super) fn seen(&self, name: &str) -> Option<&Content> {
+    pub(super) fn visible(&self, name: &str) -> Option<&Content> {
         self.files.get(self.names.get(name)?)
     }
 
@@ -286,7 +286,7 @@ impl State {
     }
 }
 
-impl Renamed {
+impl DirOp {
     const fn file(&self) -> u64 {
         match self {
             Self::Create { file, .. } | Self::Rename { file, .. } | Self::Remove { file, .. } => {
@@ -305,7 +305,7 @@ impl Renamed {
 
     /// Applies the operation to `names`. A rename or removal unlinks the old name only if that name
     /// still refers to the same file.
-    fn make(&self, names: &mut Names) {
+    fn apply(&self, names: &mut Names) {
         match self {
             Self::Create { name, file } => {
                 names.insert(Arc::clone(name), *file);
@@ -328,18 +328,14 @@ fn remove(names: &mut Names, name: &str, file: u64) {
 impl Pending {
     pub(super) fn describe(&self) -> Unsynced {
         match self {
-            Self::Written(_, Written { name, at, bytes, .. }) => {
+            Self::WriteOp(_, WriteOp { name, at, bytes, .. }) => {
                 Unsynced::Write { name: Arc::clone(name), at: *at, len: bytes.len() }
             }
-            Self::Renamed(Renamed::Create { name, .. }) => {
-                Unsynced::Create { name: Arc::clone(name) }
-            }
-            Self::Renamed(Renamed::Rename { from, to, .. }) => {
+            Self::DirOp(DirOp::Create { name, .. }) => Unsynced::Create { name: Arc::clone(name) },
+            Self::DirOp(DirOp::Rename { from, to, .. }) => {
                 Unsynced::Rename { from: Arc::clone(from), to: Arc::clone(to) }
             }
-            Self::Renamed(Renamed::Remove { name, .. }) => {
-                Unsynced::Remove { name: Arc::clone(name) }
-            }
+            Self::DirOp(DirOp::Remove { name, .. }) => Unsynced::Remove { name: Arc::clone(name) },
         }
     }
 }

@@ -53,14 +53,14 @@ impl Unsynced {
     /// operation other than a write has one part.
     #[must_use]
     pub fn tear(&self, unit: usize, mut keeps: impl FnMut(usize) -> bool) -> Fate {
-        let per_piece = (unit / SECTOR).max(1);
+        let per_part = (unit / SECTOR).max(1);
         let skew = match self {
-            Self::Write { at, .. } => (at / SECTOR as u64) % per_piece as u64,
+            Self::Write { at, .. } => (at / SECTOR as u64) % per_part as u64,
             Self::Create { .. } | Self::Rename { .. } | Self::Remove { .. } => 0,
         };
         let skew = usize::try_from(skew).unwrap_or(0);
-        let pieces = (skew + self.sectors()).div_ceil(per_piece);
-        let kept = (0..pieces).flat_map(|piece| vec![keeps(piece); per_piece]);
+        let parts = (skew + self.sectors()).div_ceil(per_part);
+        let kept = (0..parts).flat_map(|part| vec![keeps(part); per_part]);
         Fate::Tear(kept.skip(skew).take(self.sectors()).collect())
     }
 }
@@ -120,19 +120,19 @@ mod tests {
         // Sectors 6 to 17: two in the first page, eight in the second, two in the third.
         let write = write(6 * 512 + 100, 11 * 512);
         assert_eq!(write.sectors(), 12);
-        let mut asked = Vec::new();
-        let fate = write.tear(PAGE, |piece| {
-            asked.push(piece);
-            piece != 1
+        let mut visited = Vec::new();
+        let fate = write.tear(PAGE, |part| {
+            visited.push(part);
+            part != 1
         });
-        assert_eq!(asked, [0, 1, 2]);
+        assert_eq!(visited, [0, 1, 2]);
         let kept: Vec<bool> = (6..18).map(|sector| !(8..16).contains(&sector)).collect();
         assert_eq!(fate, Fate::Tear(kept));
     }
 
     #[test]
     fn sectors_are_torn_one_by_one() {
-        let fate = write(1_000, 1_000).tear(SECTOR, |piece| piece == 2);
+        let fate = write(1_000, 1_000).tear(SECTOR, |part| part == 2);
         assert_eq!(fate, Fate::Tear(vec![false, false, true]));
         assert_eq!(write(0, 0).tear(SECTOR, |_| true), Fate::Tear(Vec::new()));
     }
@@ -141,7 +141,7 @@ mod tests {
     fn non_write_operation_tears_as_one_unit() {
         let create = Unsynced::Create { name: "a".into() };
         for unit in [SECTOR, PAGE] {
-            assert_eq!(create.tear(unit, |piece| piece == 0), Fate::Tear(vec![true]));
+            assert_eq!(create.tear(unit, |part| part == 0), Fate::Tear(vec![true]));
         }
     }
 }

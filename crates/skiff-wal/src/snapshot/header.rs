@@ -29,15 +29,15 @@ pub(crate) struct Head {
 
 /// A failure to read a header. Corruption carries its byte offset.
 #[derive(Clone, Debug)]
-pub(crate) enum BadHead {
-    Damaged(u64, &'static str),
+pub(crate) enum HeaderError {
+    Corrupt(u64, &'static str),
     Failed(StoreError),
 }
 
-impl BadHead {
+impl HeaderError {
     pub(crate) fn into_error(self, path: &Path) -> StoreError {
         match self {
-            Self::Damaged(offset, reason) => {
+            Self::Corrupt(offset, reason) => {
                 let (path, reason) = (path.to_owned(), reason.to_owned());
                 StoreError::Corrupt { path, offset, index: None, reason }
             }
@@ -48,23 +48,23 @@ impl BadHead {
 
 impl Head {
     /// Reads and verifies the header of a file that is `end` bytes long.
-    pub(crate) fn read(file: &impl DiskFile, end: u64, path: &Path) -> Result<Self, BadHead> {
-        let failed = |error| BadHead::Failed(StoreError::io("read", path, error));
+    pub(crate) fn read(file: &impl DiskFile, end: u64, path: &Path) -> Result<Self, HeaderError> {
+        let failed = |error| HeaderError::Failed(StoreError::io("read", path, error));
         let read = |at: usize, length: usize| {
             let mut bytes = vec![0; length.min(usize::try_from(end).unwrap_or(usize::MAX))];
             let read = disk::read_at(file, &mut bytes, at as u64).map_err(failed)?;
             bytes.truncate(read);
-            Ok::<_, BadHead>(bytes)
+            Ok::<_, HeaderError>(bytes)
         };
         Self::read_with(read, path)
     }
 
     /// Reads and verifies a header through consecutive calls of `read(offset, length)`.
     pub(crate) fn read_with(
-        mut read: impl FnMut(usize, usize) -> Result<Vec<u8>, BadHead>,
+        mut read: impl FnMut(usize, usize) -> Result<Vec<u8>, HeaderError>,
         path: &Path,
-    ) -> Result<Self, BadHead> {
-        let corrupt = |offset: usize, reason| Err(BadHead::Damaged(offset as u64, reason));
+    ) -> Result<Self, HeaderError> {
+        let corrupt = |offset: usize, reason| Err(HeaderError::Corrupt(offset as u64, reason));
         let fixed = read(0, FIXED)?;
         if let Some(reason) = foreign_format(&fixed) {
             return corrupt(0, reason);
@@ -92,9 +92,9 @@ impl Head {
         if format > FORMAT {
             let path = path.to_owned();
             let newer = StoreError::NewerFormat { path, found: format, known: FORMAT };
-            return Err(BadHead::Failed(newer));
+            return Err(HeaderError::Failed(newer));
         }
-        let Some((meta, cluster)) = parts_of(&head[FIXED..]) else {
+        let Some((meta, cluster)) = decode_meta(&head[FIXED..]) else {
             return corrupt(FIXED, "its header is malformed");
         };
         let info = SnapshotInfo { meta, size, checksum: content_checksum };
@@ -164,7 +164,7 @@ fn put_part(out: &mut Vec<u8>, part: &[u8]) {
     out.put_slice(part);
 }
 
-fn parts_of(mut from: &[u8]) -> Option<(SnapshotMeta, Option<String>)> {
+fn decode_meta(mut from: &[u8]) -> Option<(SnapshotMeta, Option<String>)> {
     let instance = InstanceId(from.try_get_u128_le().ok()?);
     let index = Index(from.try_get_u64_le().ok()?);
     let term = Term(from.try_get_u64_le().ok()?);

@@ -10,32 +10,32 @@ use crate::{batch::BatchHeader, tail::Change};
 /// log is compacted through that index, earlier segments are obsolete. Truncating entries that
 /// precede a segment disqualifies it: replay from there could not apply the truncation.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Begins {
-    began: BTreeMap<u64, Index>,
+pub(crate) struct SegmentStarts {
+    candidates: BTreeMap<u64, Index>,
 }
 
-impl Begins {
+impl SegmentStarts {
     /// Records the first batch of a segment.
     pub(crate) fn first_batch(&mut self, header: &BatchHeader) {
-        self.began.insert(header.place.segment, header.synced.index);
+        self.candidates.insert(header.place.segment, header.synced.index);
     }
 
     /// Applies a change made by a batch.
-    pub(crate) fn make(&mut self, change: Change) {
+    pub(crate) fn apply(&mut self, change: Change) {
         match change {
-            Change::BeginAfter(_) => self.began.clear(),
-            Change::TruncateFrom(from) => self.began.retain(|_, last| *last < from),
+            Change::BeginAfter(_) => self.candidates.clear(),
+            Change::TruncateFrom(from) => self.candidates.retain(|_, last| *last < from),
             Change::CompactTo(_) | Change::Append(..) => {}
         }
     }
 
     /// Drops all candidates after batches, and their unknown changes, were lost to corruption.
-    pub(crate) fn lose(&mut self) {
-        self.began.clear();
+    pub(crate) fn clear(&mut self) {
+        self.candidates.clear();
     }
 
     /// Returns the newest segment that can be the first of a log compacted through `base`.
     pub(crate) fn first(&self, base: Index) -> Option<u64> {
-        self.began.iter().rev().find(|(_, last)| **last <= base).map(|(segment, _)| *segment)
+        self.candidates.iter().rev().find(|(_, last)| **last <= base).map(|(segment, _)| *segment)
     }
 }

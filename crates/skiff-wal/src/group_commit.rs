@@ -4,15 +4,15 @@ use std::mem;
 
 use skiff_core::{HardState, Index};
 
-use crate::{batch::Draft, record::Record, tail::Change};
+use crate::{batch::BatchBuilder, record::Record, tail::Change};
 
 /// The batch under construction and the progress of its writes.
 pub(crate) struct Group {
-    pub(crate) draft: Draft,
+    pub(crate) batch: BatchBuilder,
     pub(crate) changes: Vec<Change>,
     pub(crate) hard_state: HardState,
     /// Whether this batch resets the log, and so must start a new segment.
-    pub(crate) begins_anew: bool,
+    pub(crate) is_reset: bool,
     /// The number of writes that this batch completes.
     pub(crate) complete: usize,
     /// The number of writes that are durable.
@@ -24,10 +24,10 @@ pub(crate) struct Group {
 impl Group {
     pub(crate) fn new() -> Self {
         Self {
-            draft: Draft::new(),
+            batch: BatchBuilder::new(),
             changes: Vec::new(),
             hard_state: HardState::default(),
-            begins_anew: false,
+            is_reset: false,
             complete: 0,
             durable: 0,
             is_split: false,
@@ -35,15 +35,15 @@ impl Group {
     }
 
     pub(crate) fn start(&mut self, hard_state: HardState) {
-        self.draft.clear();
+        self.batch.clear();
         self.changes.clear();
         self.hard_state = hard_state;
-        self.begins_anew = false;
+        self.is_reset = false;
         (self.complete, self.durable, self.is_split) = (0, 0, false);
     }
 
     pub(crate) fn push(&mut self, record: &Record<'_>) {
-        let at = self.draft.push(record);
+        let at = self.batch.push(record);
         self.changes.extend(Change::of(at, record));
     }
 
@@ -56,8 +56,8 @@ impl Group {
     }
 
     pub(crate) fn flushed(&mut self) {
-        self.draft.clear();
-        self.begins_anew = false;
+        self.batch.clear();
+        self.is_reset = false;
         self.durable += mem::take(&mut self.complete);
         self.is_split = false;
     }

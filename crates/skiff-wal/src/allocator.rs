@@ -9,13 +9,13 @@ use skiff_storage::StoreError;
 
 use crate::{
     disk::Disk,
-    segment::{self, Order, Segment},
+    segment::{self, Segment, SegmentRequest},
 };
 
 /// Creates segments, either on demand or ahead of time in the background.
-pub(crate) trait Supply<D: Disk>: Send {
+pub(crate) trait Allocator<D: Disk>: Send {
     /// Requests a segment. At most one request is outstanding at a time.
-    fn order(&mut self, order: Order);
+    fn request(&mut self, request: SegmentRequest);
 
     /// Returns the requested segment, blocking until it is ready.
     fn take(&mut self) -> Result<Segment<D::File>, StoreError>;
@@ -28,25 +28,25 @@ pub(crate) trait Supply<D: Disk>: Send {
 #[derive(Debug)]
 pub(crate) struct OnDemand<D> {
     disk: D,
-    order: Option<Order>,
+    request: Option<SegmentRequest>,
 }
 
 impl<D: Disk> OnDemand<D> {
     pub(crate) const fn new(disk: D) -> Self {
-        Self { disk, order: None }
+        Self { disk, request: None }
     }
 }
 
-impl<D: Disk> Supply<D> for OnDemand<D> {
-    fn order(&mut self, order: Order) {
-        self.order = Some(order);
+impl<D: Disk> Allocator<D> for OnDemand<D> {
+    fn request(&mut self, request: SegmentRequest) {
+        self.request = Some(request);
     }
 
     fn take(&mut self) -> Result<Segment<D::File>, StoreError> {
-        let order = self.order.take();
-        let order =
-            order.ok_or_else(|| StoreError::Misuse("no segment was requested".to_owned()))?;
-        segment::make(&self.disk, &order)
+        let request = self.request.take();
+        let request =
+            request.ok_or_else(|| StoreError::Misuse("no segment was requested".to_owned()))?;
+        segment::allocate(&self.disk, &request)
     }
 
     fn remove(&mut self, names: Vec<String>) {
@@ -61,28 +61,28 @@ fn remove<D: Disk>(disk: &D, names: &[String]) {
 
 /// Preallocates segments on a background thread, so that the log writer does not wait for megabytes
 /// of zeros to be synced.
-pub(crate) struct Ahead<D: Disk> {
+pub(crate) struct Preallocator<D: Disk> {
     tasks: Option<Sender<Task>>,
-    made: Receiver<Result<Segment<D::File>, StoreError>>,
+    results: Receiver<Result<Segment<D::File>, StoreError>>,
     thread: Option<JoinHandle<()>>,
 }
 
 enum Task {
-    Make(Order),
+    Create(SegmentRequest),
     Remove(Vec<String>),
 }
 
-impl<D: Disk> Ahead<D> {
+impl<D: Disk> Preallocator<D> {
     pub(crate) fn new(disk: D) -> Result<Self, StoreError> {
-        let (tasks, to_do) = mpsc::channel();
-        let (tell, made) = mpsc::channel();
+        let (tasks, queue) = mpsc::channel();
+        let (sender, results) = mpsc::channel();
         let path = disk.path("");
         let work = move || {
-            for task in to_do {
+            for task in queue {
                 match task {
-                    Task::Make(order) => {
+                    Task::Create(request) => {
                         // The receiver is gone only if the store is closing.
-                        let _ = tell.send(segment::make(&disk, &order));
+                        let _ = sender.send(segment::allocate(&disk, &request));
                     }
                     Task::Remove(names) => remove(&disk, &names),
                 }
@@ -90,7 +90,7 @@ impl<D: Disk> Ahead<D> {
         };
         let thread = thread::Builder::new().name("skiff-segments".to_owned()).spawn(work);
         let thread = thread.map_err(|error| StoreError::io("start a thread for", path, error))?;
-        Ok(Self { tasks: Some(tasks), made, thread: Some(thread) })
+        Ok(Self { tasks: Some(tasks), results, thread: Some(thread) })
     }
 
     fn send(&self, task: Task) {
@@ -99,14 +99,14 @@ impl<D: Disk> Ahead<D> {
     }
 }
 
-impl<D: Disk> Supply<D> for Ahead<D> {
-    fn order(&mut self, order: Order) {
-        self.send(Task::Make(order));
+impl<D: Disk> Allocator<D> for Preallocator<D> {
+    fn request(&mut self, request: SegmentRequest) {
+        self.send(Task::Create(request));
     }
 
     fn take(&mut self) -> Result<Segment<D::File>, StoreError> {
-        let gone = |_| StoreError::Other("the segment preallocation thread has died".to_owned());
-        self.made.recv().map_err(gone)?
+        let died = |_| StoreError::Other("the segment preallocation thread has died".to_owned());
+        self.results.recv().map_err(died)?
     }
 
     fn remove(&mut self, names: Vec<String>) {
@@ -114,7 +114,7 @@ impl<D: Disk> Supply<D> for Ahead<D> {
     }
 }
 
-impl<D: Disk> Drop for Ahead<D> {
+impl<D: Disk> Drop for Preallocator<D> {
     fn drop(&mut self) {
         self.tasks = None;
         if let Some(thread) = self.thread.take() {

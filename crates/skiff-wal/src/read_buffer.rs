@@ -7,48 +7,48 @@ use std::io;
 
 use crate::{
     disk::{self, Disk, DiskFile},
-    place::Place,
+    location::Place,
     segment,
 };
 
-pub(crate) struct Window<D: Disk> {
+pub(crate) struct ReadBuffer<D: Disk> {
     disk: D,
     /// The read-ahead size, limited by the length of the file.
-    piece: usize,
+    read_ahead: usize,
     file: Option<(u64, D::File)>,
     /// The most recently read bytes, beginning at offset `start`.
     bytes: Vec<u8>,
     start: u64,
     /// Whether to skip unreadable sectors instead of failing.
-    reads_around: bool,
+    skips_errors: bool,
     failure: Option<io::Error>,
 }
 
-impl<D: Disk> Window<D> {
+impl<D: Disk> ReadBuffer<D> {
     const CHUNK_MIN: usize = 16 << 10;
     const CHUNK_MAX: usize = 256 << 10;
 
-    /// Creates a window for scanning whole segments.
+    /// Creates a buffer for scanning whole segments.
     pub(crate) fn new(disk: D) -> Self {
-        Self { reads_around: true, ..Self::for_reading(disk, Self::CHUNK_MAX) }
+        Self { skips_errors: true, ..Self::for_reading(disk, Self::CHUNK_MAX) }
     }
 
-    /// Creates a window for reading about `bytes` bytes.
+    /// Creates a buffer for reading about `bytes` bytes.
     pub(crate) fn for_reading(disk: D, bytes: usize) -> Self {
-        let piece = bytes.clamp(Self::CHUNK_MIN, Self::CHUNK_MAX);
+        let read_ahead = bytes.clamp(Self::CHUNK_MIN, Self::CHUNK_MAX);
         Self {
             disk,
-            piece,
+            read_ahead,
             file: None,
             bytes: Vec::new(),
             start: 0,
-            reads_around: false,
+            skips_errors: false,
             failure: None,
         }
     }
 
     /// Takes the first read error that was skipped, if any.
-    pub(crate) const fn failure(&mut self) -> Option<io::Error> {
+    pub(crate) const fn take_error(&mut self) -> Option<io::Error> {
         self.failure.take()
     }
 
@@ -66,7 +66,7 @@ impl<D: Disk> Window<D> {
         let is_open = self.file.as_ref().is_some_and(|(segment, _)| *segment == place.segment);
         let end = self.start + self.bytes.len() as u64;
         if !is_open || at < self.start || at + len as u64 > end {
-            let ahead = len.max(self.piece).min(left);
+            let ahead = len.max(self.read_ahead).min(left);
             let loaded = self.load(place, ahead);
             if loaded.is_err() && len < ahead {
                 // The error may be in the read-ahead, beyond the requested range.
@@ -86,7 +86,7 @@ impl<D: Disk> Window<D> {
             Some((segment, file)) if segment == place.segment => file,
             _ => match self.disk.open(&segment::name(place.segment)) {
                 // A leftover file that has since been removed.
-                Err(error) if self.reads_around && error.kind() == io::ErrorKind::NotFound => {
+                Err(error) if self.skips_errors && error.kind() == io::ErrorKind::NotFound => {
                     return Ok(());
                 }
                 opened => opened?,
@@ -95,7 +95,7 @@ impl<D: Disk> Window<D> {
         // Unlike `resize`, this is fast in unoptimised builds too.
         self.bytes = vec![0; len];
         let read = match disk::read_at(&file, &mut self.bytes, place.offset) {
-            Err(error) if self.reads_around => {
+            Err(error) if self.skips_errors => {
                 self.failure.get_or_insert(error);
                 Ok(read_sectors(&file, &mut self.bytes, place.offset))
             }

@@ -8,14 +8,14 @@ impl SimDisk {
     /// Flips bit `bit` (0 to 7) of the durable byte at offset `at`. The change is visible unless an
     /// unsynced write covers the byte. Returns `false` if the byte does not exist.
     pub fn flip_bit(&self, name: &str, at: u64, bit: u8) -> bool {
-        self.damage(name, at..at.saturating_add(1), |byte| byte ^ 1 << (bit % 8))
+        self.corrupt(name, at..at.saturating_add(1), |byte| byte ^ 1 << (bit % 8))
     }
 
     /// Zeroes the durable sector that contains offset `at`. The change is visible except where
     /// unsynced writes cover it. Returns `false` if the sector does not exist.
     pub fn zero_sector(&self, name: &str, at: u64) -> bool {
         let start = at / SECTOR as u64 * SECTOR as u64;
-        self.damage(name, start..start.saturating_add(SECTOR as u64), |_| 0)
+        self.corrupt(name, start..start.saturating_add(SECTOR as u64), |_| 0)
     }
 
     /// Makes the sector that contains offset `at` unreadable until it is written again, even across
@@ -24,12 +24,12 @@ impl SimDisk {
         let mut state = self.state();
         let Some(file) = state.names.get(name).copied() else { return false };
         let Some(content) = state.files.get_mut(&file) else { return false };
-        content.broken.push(at / SECTOR as u64 * SECTOR as u64);
+        content.bad_sectors.push(at / SECTOR as u64 * SECTOR as u64);
         true
     }
 
-    fn damage(&self, name: &str, range: Range<u64>, change: impl Fn(u8) -> u8) -> bool {
-        self.state().durable(name).is_some_and(|content| content.damage(range, change))
+    fn corrupt(&self, name: &str, range: Range<u64>, change: impl Fn(u8) -> u8) -> bool {
+        self.state().durable(name).is_some_and(|content| content.corrupt(range, change))
     }
 
     /// Sets a file's visible and durable content, bypassing faults and counters. For corrupting
@@ -45,7 +45,7 @@ impl SimDisk {
         state.durable_names.insert(Arc::clone(&name), file);
         let content = Arc::new(content);
         let file = state.files.entry(file).or_default();
-        (file.seen, file.synced) = (Arc::clone(&content), content);
+        (file.visible, file.synced) = (Arc::clone(&content), content);
         file.synced_name = Some(name);
     }
 
@@ -64,9 +64,9 @@ impl SimDisk {
         let mut state = self.state();
         state.names.clear();
         state.durable_names.clear();
-        state.renamed.clear();
+        state.dir_ops.clear();
         state.holder = None;
-        state.is_gone = true;
+        state.is_removed = true;
         state.drop_unlinked();
     }
 
@@ -87,6 +87,6 @@ impl SimDisk {
     /// Returns a file's visible content.
     #[must_use]
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
-        self.state().seen(name).map(|content| content.seen.to_vec())
+        self.state().visible(name).map(|content| content.visible.to_vec())
     }
 }

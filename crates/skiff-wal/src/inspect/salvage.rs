@@ -11,10 +11,10 @@ use crate::{
     batch::HEADER,
     disk::Disk,
     files::Files,
-    place::{LogId, Place},
+    location::{LogId, Place},
+    read_buffer::ReadBuffer,
     record::{self, HEAD, RawEntry},
     walk::{End, Reason},
-    window::Window,
 };
 
 /// The record type of an entry.
@@ -27,26 +27,26 @@ const SCAN_BYTES_MAX: usize = 64 << 20;
 
 /// The locations of entries that may survive only in corrupt batches.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Loose {
-    found: BTreeMap<Index, (Position, Place, usize)>,
+pub(super) struct Salvaged {
+    entries: BTreeMap<Index, (Position, Place, usize)>,
 }
 
-impl Loose {
+impl Salvaged {
     /// Scans the invalid batch at `end` for intact entries.
-    pub(super) fn gather<D: Disk>(&mut self, disk: &D, log: LogId, files: &Files, end: &End) {
+    pub(super) fn scan<D: Disk>(&mut self, disk: &D, log: LogId, files: &Files, end: &End) {
         let Some(found) = files.segments.get(&end.place.segment) else { return };
         let length = match (end.reason, end.header) {
-            (Reason::Damaged { .. }, Some(header)) => header.length as usize,
+            (Reason::Corrupt { .. }, Some(header)) => header.length as usize,
             (Reason::NoBatch(_), _) => SCAN_BYTES_MAX,
             _ => return,
         };
         let place = Place { offset: end.place.offset + HEADER as u64, ..end.place };
-        let mut window = Window::new(disk.clone());
-        let head = window.get(place, found.end(), HEAD).ok();
+        let mut buffer = ReadBuffer::new(disk.clone());
+        let head = buffer.get(place, found.end(), HEAD).ok();
         if head.is_none_or(|head| next(head).is_none() && head.iter().all(|byte| *byte == 0)) {
             return; // Nothing was ever written here.
         }
-        let Ok(payload) = window.get(place, found.end(), length) else { return };
+        let Ok(payload) = buffer.get(place, found.end(), length) else { return };
         let seed = record::entry_seed(log, place.segment);
         let (mut rest, mut offset) = (payload, place.offset);
         while let Some((body, after)) = next(rest) {
@@ -55,7 +55,7 @@ impl Loose {
                 && let Some(raw) = entry(body, seed)
             {
                 let at = Place { offset, ..place };
-                self.found.insert(raw.position.index, (raw.position, at, size));
+                self.entries.insert(raw.position.index, (raw.position, at, size));
             }
             offset += size as u64;
             rest = after;
@@ -80,10 +80,10 @@ impl Loose {
                 position.term <= to.term
             }
         };
-        let within = self.found.range(from..=to.index);
+        let within = self.entries.range(from..=to.index);
         within.filter(|(_, (position, ..))| fits(*position)).find_map(|(_, (_, place, size))| {
-            let mut window = Window::for_reading(disk.clone(), *size);
-            let bytes = window.get(*place, place.offset + *size as u64, *size).ok()?;
+            let mut buffer = ReadBuffer::for_reading(disk.clone(), *size);
+            let bytes = buffer.get(*place, place.offset + *size as u64, *size).ok()?;
             let (body, _) = next(bytes)?;
             entry(body, record::entry_seed(log, place.segment))?.to_entry().ok()
         })
@@ -91,7 +91,7 @@ impl Loose {
 
     /// Returns the position of the salvaged entry with the highest index.
     pub(super) fn last(&self) -> Option<Position> {
-        self.found.values().next_back().map(|(position, ..)| *position)
+        self.entries.values().next_back().map(|(position, ..)| *position)
     }
 }
 

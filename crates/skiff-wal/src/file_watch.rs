@@ -17,7 +17,7 @@ use crate::{
     snapshot, synced,
 };
 
-pub(crate) struct Presence<D: Disk> {
+pub(crate) struct FileWatch<D: Disk> {
     disk: D,
     /// Never locked during I/O, since the commit path uses it.
     state: Mutex<State<D>>,
@@ -36,7 +36,7 @@ struct State<D: Disk> {
     missing: Option<String>,
 }
 
-impl<D: Disk> Presence<D> {
+impl<D: Disk> FileWatch<D> {
     pub(crate) fn new(disk: D) -> Self {
         let (log, synced, current) = Default::default();
         let state = State { log, synced, current, is_member: false, missing: None };
