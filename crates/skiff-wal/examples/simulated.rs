@@ -38,7 +38,7 @@ fn append(opened: &mut Opened<SimDisk>, index: u64) -> Result<(), StoreError> {
     opened.log.append(&[write(index)]).error.map_or(Ok(()), Err)
 }
 
-/// Appends without a crash, and then crashes, each after ten appends, not counting the openings.
+/// Times appends alone, then cycles of ten appends and a crash. Reopening is not timed.
 fn measure(segment_size: u64) -> Result<(Duration, Duration), StoreError> {
     let disk = SimDisk::new();
     let mut opened = open(&disk, segment_size)?;

@@ -1,4 +1,4 @@
-//! Backups and folders made from them, on a disk that loses its power at every place.
+//! Backup and restore, with a power cut after every disk operation.
 
 use skiff_core::{Index, LogTime, Membership, NodeId, Position, Term};
 use skiff_storage::{
@@ -15,7 +15,7 @@ use skiff_wal::{
 };
 
 const NAME: &str = "orders.backup";
-const PLACE: Position = Position::new(5, 100);
+const POSITION: Position = Position::new(5, 100);
 
 fn content() -> Vec<u8> {
     (0..3_000_u32).map(|number| number.to_le_bytes()[0]).collect()
@@ -24,7 +24,7 @@ fn content() -> Vec<u8> {
 fn info() -> SnapshotInfo {
     let meta = SnapshotMeta {
         instance: InstanceId(1),
-        position: PLACE,
+        position: POSITION,
         time: LogTime(77),
         membership: Membership::of([NodeId(1), NodeId(2), NodeId(3)]),
         terms: vec![(Index(1), Term(1)), (Index(40), Term(5))],
@@ -37,7 +37,7 @@ fn info() -> SnapshotInfo {
 
 fn write(disk: &SimDisk) -> Result<(), StoreError> {
     let mut writer = BackupWriter::on(disk.clone(), NAME, "orders", &info())?;
-    content().chunks(700).try_for_each(|piece| writer.write(piece))?;
+    content().chunks(700).try_for_each(|chunk| writer.write(chunk))?;
     writer.complete()?.place()
 }
 
@@ -47,7 +47,7 @@ fn written() -> SimDisk {
     disk
 }
 
-fn wish() -> Restore {
+fn new_member() -> Restore {
     Restore {
         cluster: "orders".to_owned(),
         name: "r".to_owned(),
@@ -79,11 +79,11 @@ fn a_backup_is_read_as_it_was_written() {
     assert_eq!(disk.list().unwrap(), [NAME]);
 }
 
-/// Two at the same time would write into each other's file, and the first would have been verified before that.
+/// With a shared temporary file, one backup could overwrite another that was already verified.
 #[test]
 fn concurrent_backups_to_one_path_do_not_interfere() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join(NAME);
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join(NAME);
     let begin = || BackupWriter::create(&path, "orders", &info());
     let mut first = begin().unwrap();
     first.write(&content()).unwrap();
@@ -95,11 +95,12 @@ fn concurrent_backups_to_one_path_do_not_interfere() {
     second.complete().unwrap().place().unwrap();
     Backup::open(&path).unwrap().verify().unwrap();
     drop(begin().unwrap());
-    let left: Vec<_> = folder.path().read_dir().unwrap().collect();
+    let left: Vec<_> = directory.path().read_dir().unwrap().collect();
     assert_eq!(left.len(), 1, "{left:?}");
 }
 
-/// It was taken for a newer format: a node was to be upgraded, and did not mend its snapshot.
+/// If this counted as a newer format, the node would demand an upgrade instead of repairing the
+/// file.
 #[test]
 fn flipped_backup_version_bit_is_reported_as_corruption() {
     for at in 12..16 {
@@ -143,35 +144,35 @@ fn backup_creation_is_atomic_across_power_cuts() {
 
 #[test]
 fn incomplete_or_oversized_backup_leaves_no_file() {
-    for (piece, what) in
+    for (chunk, case) in
         [(&content()[..2_999], "short"), (&[&content()[..], b"x"].concat(), "long")]
     {
         let disk = SimDisk::new();
         let mut writer = BackupWriter::on(disk.clone(), NAME, "orders", &info()).unwrap();
-        writer.write(piece).unwrap();
+        writer.write(chunk).unwrap();
         let error = writer.complete().unwrap_err();
-        assert!(error.to_string().contains(", expected "), "{what}: {error}");
-        assert!(disk.list().unwrap().is_empty(), "{what}");
+        assert!(error.to_string().contains(", expected "), "{case}: {error}");
+        assert!(disk.list().unwrap().is_empty(), "{case}");
     }
     let disk = SimDisk::new();
     drop(BackupWriter::on(disk.clone(), NAME, "orders", &info()).unwrap());
-    assert!(disk.list().unwrap().is_empty(), "given up, it leaves nothing behind");
+    assert!(disk.list().unwrap().is_empty(), "an abandoned backup left a file");
 }
 
 #[test]
-fn every_flipped_bit_of_a_backup_is_noticed() {
-    let sound = written().content(NAME).unwrap();
-    for byte in (0..sound.len()).filter(|at| *at < 300 || at % 97 == 0) {
-        let mut damaged = sound.clone();
-        damaged[byte] ^= 1 << (byte % 8);
+fn backup_bit_flips_and_truncation_are_detected() {
+    let intact = written().content(NAME).unwrap();
+    for byte in (0..intact.len()).filter(|at| *at < 300 || at % 97 == 0) {
+        let mut corrupted = intact.clone();
+        corrupted[byte] ^= 1 << (byte % 8);
         let disk = SimDisk::new();
-        disk.put(NAME, damaged);
+        disk.put(NAME, corrupted);
         let verified = Backup::of(disk, NAME).and_then(|backup| backup.verify());
         assert!(verified.is_err(), "byte {byte}");
     }
-    for length in (0..sound.len()).step_by(53) {
+    for length in (0..intact.len()).step_by(53) {
         let disk = SimDisk::new();
-        disk.put(NAME, sound[..length].to_vec());
+        disk.put(NAME, intact[..length].to_vec());
         let verified = Backup::of(disk, NAME).and_then(|backup| backup.verify());
         assert!(matches!(verified, Err(StoreError::Corrupt { .. })), "length {length}");
     }
@@ -181,15 +182,15 @@ fn every_flipped_bit_of_a_backup_is_noticed() {
 fn restore_creates_the_sole_member_of_a_new_instance() {
     let backup = Backup::of(written(), NAME).unwrap();
     let disk = SimDisk::new();
-    restore(disk.clone(), &backup, &wish()).unwrap();
-    let error = restore(disk.clone(), &backup, &wish()).unwrap_err();
+    restore(disk.clone(), &backup, &new_member()).unwrap();
+    let error = restore(disk.clone(), &backup, &new_member()).unwrap_err();
     assert!(matches!(error, RestoreError::NotEmpty { .. }), "{error}");
     let opened = open(&disk).unwrap();
     let identity = &opened.identity;
     assert_eq!((identity.standing, identity.node), (Standing::Member, NodeId(9)));
     assert_eq!(identity.instance, Some(InstanceId(2)));
     let (meta, state) = opened.snapshots.newest().unwrap().unwrap();
-    assert_eq!((meta.position, meta.instance, state), (PLACE, InstanceId(2), content().into()));
+    assert_eq!((meta.position, meta.instance, state), (POSITION, InstanceId(2), content().into()));
     assert_eq!(meta.membership.voters.iter().collect::<Vec<_>>(), [&NodeId(9)]);
     assert_eq!(meta.membership.nodes[&NodeId(9)].address, "r:1");
     assert_eq!((meta.time, meta.terms), (LogTime(77), vec![(Index(100), Term(5))]));
@@ -203,12 +204,12 @@ fn restoring_a_corrupt_backup_writes_nothing() {
     source.flip_bit(NAME, length - 1, 0);
     let backup = Backup::of(source, NAME).unwrap();
     let disk = SimDisk::new();
-    let error = restore(disk.clone(), &backup, &wish()).unwrap_err();
+    let error = restore(disk.clone(), &backup, &new_member()).unwrap_err();
     assert!(matches!(error, RestoreError::Store(StoreError::Corrupt { .. })), "{error}");
     assert!(disk.list().unwrap().is_empty());
 }
 
-/// Half a member would begin a cluster with the state of another, or with none.
+/// A partly restored member would start a cluster with a wrong or empty state.
 #[test]
 fn interrupted_restore_leaves_no_partial_member() {
     let backup = Backup::of(written(), NAME).unwrap();
@@ -216,7 +217,7 @@ fn interrupted_restore_leaves_no_partial_member() {
     for halt in 0.. {
         let disk = SimDisk::new();
         disk.halt_after(halt);
-        let is_done = restore(disk.clone(), &backup, &wish()).is_ok();
+        let is_done = restore(disk.clone(), &backup, &new_member()).is_ok();
         for choice in 0..16_u32 {
             let after = disk.fork();
             let mut nth = 0;
@@ -227,15 +228,15 @@ fn interrupted_restore_leaves_no_partial_member() {
             after.forget_faults();
             let opened = match open(&after) {
                 Ok(opened) => opened,
-                // Refused.
+                // An incomplete directory may fail to open.
                 Err(error) => {
                     assert!(!is_done, "after {halt} operations: {error}");
                     seen[0] += 1;
                     continue;
                 }
             };
-            let held = opened.snapshots.newest().unwrap();
-            match (opened.identity.standing, held) {
+            let snapshot = opened.snapshots.newest().unwrap();
+            match (opened.identity.standing, snapshot) {
                 (Standing::Member, Some((meta, state))) => {
                     assert_eq!((meta.instance, state), (InstanceId(2), content().into()));
                     assert_eq!(opened.identity.instance, Some(InstanceId(2)));

@@ -1,5 +1,4 @@
-//! The store on disk passes the suite, on real files and on simulated ones, with segments of several
-//! sizes.
+//! Runs the storage conformance suite on real and simulated disks, with several segment sizes.
 
 use skiff_storage::{Opening, Persistence, Store, StoreError, conformance};
 use skiff_wal::{DiskPersistence, disk::sim::SimDisk};

@@ -1,12 +1,12 @@
-//! One piece of damage to a folder that has seen a lot: it is noticed, or it does not matter. The log
-//! never comes back shorter, longer or older.
+//! Injects one corruption into a directory with a random history. It must be detected or harmless:
+//! the log never opens with missing, extra or outdated entries.
 
 use std::ops::Range;
 
 use skiff_storage::{SnapshotStore, StoreError};
 use skiff_wal::disk::sim::{Fate, Image, SimDisk};
 
-use super::lives::Life;
+use super::random_faults::Scenario;
 use crate::common::*;
 
 const KINDS: usize = 7;
@@ -15,77 +15,82 @@ const STALE: usize = 6;
 #[test]
 fn corruption_is_detected_or_harmless() {
     let mut outcomes = [(0, 0); KINDS];
-    for seed in 0..super::lives::lives() / 5 {
-        let mut life = Life::new(seed);
-        let steps = life.below(20) + 5;
-        let old = life.below(steps);
-        let mut image = life.disk.image();
+    for seed in 0..super::random_faults::runs() / 5 {
+        let mut scenario = Scenario::new(seed);
+        let steps = scenario.below(20) + 5;
+        let old = scenario.below(steps);
+        let mut image = scenario.disk.image();
         for step in 0..steps {
-            life.step();
+            scenario.step();
             if step == old {
-                image = life.disk.image();
+                image = scenario.disk.image();
             }
         }
-        life.settle();
+        scenario.shut_down();
         for (kind, outcome) in outcomes.iter_mut().enumerate() {
             for _ in 0..6 {
-                let disk = life.disk.fork();
-                let Some(told) = damage(&mut life, &disk, &image, kind) else { continue };
-                life.note(told);
-                let noticed =
-                    if kind == STALE { check_stale(&life, &disk) } else { check(&life, &disk) };
-                match noticed {
-                    Noticed::Yes => outcome.0 += 1,
-                    Noticed::No => outcome.1 += 1,
+                let disk = scenario.disk.fork();
+                let Some(description) = corrupt(&mut scenario, &disk, &image, kind) else {
+                    continue;
+                };
+                scenario.note(description);
+                let detected = if kind == STALE {
+                    check_stale(&scenario, &disk)
+                } else {
+                    check(&scenario, &disk)
+                };
+                match detected {
+                    Detected::Yes => outcome.0 += 1,
+                    Detected::No => outcome.1 += 1,
                 }
             }
         }
     }
-    println!("noticed and not noticed: {outcomes:?}");
-    assert!(outcomes[..STALE].iter().all(|(noticed, _)| *noticed > 0), "{outcomes:?}");
+    println!("detected and undetected: {outcomes:?}");
+    assert!(outcomes[..STALE].iter().all(|(detected, _)| *detected > 0), "{outcomes:?}");
 }
 
-enum Noticed {
+enum Detected {
     Yes,
     No,
 }
 
-/// Reads that were wrong for a while have not harmed what is there.
-fn check_stale(life: &Life, disk: &SimDisk) -> Noticed {
-    let opened = try_open(disk, life.size);
-    let noticed = if opened.is_ok() { Noticed::No } else { Noticed::Yes };
+/// Checks that stale reads during an open leave the stored data intact.
+fn check_stale(scenario: &Scenario, disk: &SimDisk) -> Detected {
+    let opened = try_open(disk, scenario.size);
+    let detected = if opened.is_ok() { Detected::No } else { Detected::Yes };
     drop(opened);
     disk.crash(|_| Fate::Drop);
-    let opened = open(disk, life.size);
-    assert_eq!(Model::of(&opened), life.now);
-    assert!(opened.identity.boot > life.identity.boot);
-    noticed
+    let opened = open(disk, scenario.size);
+    assert_eq!(Model::of(&opened), scenario.current);
+    assert!(opened.identity.boot > scenario.identity.boot);
+    detected
 }
 
-fn check(life: &Life, disk: &SimDisk) -> Noticed {
+fn check(scenario: &Scenario, disk: &SimDisk) -> Detected {
     let before = disk.counts().changes;
-    match try_open(disk, life.size) {
+    match try_open(disk, scenario.size) {
         Ok(opened) => {
-            assert_eq!(Model::of(&opened), life.now);
+            assert_eq!(Model::of(&opened), scenario.current);
             let identity = opened.identity.clone();
-            assert_eq!(identity.boot, life.identity.boot + 1);
+            assert_eq!(identity.boot, scenario.identity.boot + 1);
             assert_eq!((identity.standing, identity.instance), {
-                (life.identity.standing, life.identity.instance)
+                (scenario.identity.standing, scenario.identity.instance)
             });
             match opened.snapshots.newest() {
                 Ok(newest) => {
                     let newest = newest.map(|(meta, content)| (meta.position, content.to_vec()));
-                    // One that is not there cannot be missed unless the log needs it.
+                    // The loss of a snapshot is detectable only if the log depends on it.
                     let is_older = newest.as_ref().map(|(position, _)| position.index)
-                        < life.snapshot.as_ref().map(|(position, _)| position.index);
-                    assert!(newest == life.snapshot || is_older, "{newest:?}");
-                    Noticed::No
+                        < scenario.snapshot.as_ref().map(|(position, _)| position.index);
+                    assert!(newest == scenario.snapshot || is_older, "{newest:?}");
+                    Detected::No
                 }
                 Err(
                     StoreError::Corrupt { .. }
                     | StoreError::Io { .. }
                     | StoreError::NewerFormat { .. },
-                ) => Noticed::Yes,
+                ) => Detected::Yes,
                 Err(error) => panic!("{error}"),
             }
         }
@@ -95,23 +100,24 @@ fn check(life: &Life, disk: &SimDisk) -> Noticed {
             | StoreError::Io { .. }
             | StoreError::NewerFormat { .. },
         ) => {
-            assert_eq!(disk.counts().changes, before, "a refusal changed something");
-            Noticed::Yes
+            assert_eq!(disk.counts().changes, before, "a failed open modified the disk");
+            Detected::Yes
         }
         Err(error) => panic!("{error}"),
     }
 }
 
-/// Does something to a file; says what.
-fn damage(life: &mut Life, disk: &SimDisk, image: &Image, kind: usize) -> Option<String> {
+/// Corrupts a random file and describes the fault; `None` if the fault could not be applied.
+fn corrupt(scenario: &mut Scenario, disk: &SimDisk, image: &Image, kind: usize) -> Option<String> {
     let files = disk.synced_files();
-    let (name, length) = files[usize::try_from(life.below(files.len() as u64)).unwrap()].clone();
-    let at = life.below(length);
+    let (name, length) =
+        files[usize::try_from(scenario.below(files.len() as u64)).unwrap()].clone();
+    let at = scenario.below(length);
     let is_last = files.iter().rfind(|(name, _)| name.starts_with("log-"))?.0 == name;
     let sectors =
         |at: u64, count: u64| -> Range<u64> { at / 512 * 512..at / 512 * 512 + 512 * count };
     let done = match kind {
-        0 => disk.flip_bit(&name, at, life.below(8).to_le_bytes()[0]),
+        0 => disk.flip_bit(&name, at, scenario.below(8).to_le_bytes()[0]),
         1 => disk.zero_sector(&name, at),
         2 => {
             disk.take_away(&name);
@@ -124,8 +130,9 @@ fn damage(life: &mut Life, disk: &SimDisk, image: &Image, kind: usize) -> Option
             true
         }
         4 => {
-            let (other, length) = &files[usize::try_from(life.below(files.len() as u64)).unwrap()];
-            let from = life.below(length.div_ceil(512)) * 512;
+            let (other, length) =
+                &files[usize::try_from(scenario.below(files.len() as u64)).unwrap()];
+            let from = scenario.below(length.div_ceil(512)) * 512;
             let from = usize::try_from(from).unwrap();
             let other = disk.content(other)?;
             let sector = other.get(from..(from + 512).min(other.len()))?.to_vec();
@@ -138,13 +145,14 @@ fn damage(life: &mut Life, disk: &SimDisk, image: &Image, kind: usize) -> Option
         }
         5 => disk.break_sector(&name, at),
         _ => {
-            let reads = life.below(8);
-            let last = reads + 1 + life.below(3);
-            // Old bytes at the end of the log, again and again, are as good as a log that is older.
-            let count = if is_last { 1 } else { life.below(5) + 1 };
+            let reads = scenario.below(8);
+            let last = reads + 1 + scenario.below(3);
+            // Repeated stale reads of the tail are indistinguishable from an older log, so the last
+            // segment gets only one.
+            let count = if is_last { 1 } else { scenario.below(5) + 1 };
             let reads = if is_last { reads..reads + 1 } else { reads..last };
             disk.stale_reads(&name, sectors(at, count), image, reads)
         }
     };
-    done.then(|| format!("damage {kind} to {name} at {at}"))
+    done.then(|| format!("corruption {kind} of {name} at {at}"))
 }

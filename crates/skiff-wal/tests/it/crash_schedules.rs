@@ -1,4 +1,4 @@
-//! Single schedules, each of which has lost something once, or might.
+//! Specific sequences of disk faults that put acknowledged data at risk.
 
 use std::ops::Range;
 
@@ -8,8 +8,8 @@ use skiff_wal::disk::sim::{Fate, Image, SimDisk};
 
 use crate::common::*;
 
-/// The folder's sync fails: the snapshot's name is seen from then on, but it is not on the medium and
-/// never will be. A process that begins then must not build on it.
+/// After a failed directory sync, the snapshot's name would be visible but never durable, so the
+/// next process must not rely on it.
 #[test]
 fn snapshot_is_not_loaded_after_a_failed_directory_sync() {
     let disk = SimDisk::new();
@@ -26,14 +26,14 @@ fn snapshot_is_not_loaded_after_a_failed_directory_sync() {
         let opened = open(disk, TINY);
         opened.snapshots.newest().unwrap().map(|(meta, _)| meta.position.index.0)
     };
-    let shown = newest(&disk);
+    let loaded = newest(&disk);
     disk.crash(|_| Fate::Drop);
-    assert_eq!(newest(&disk), shown);
-    assert_eq!(shown, Some(1));
+    assert_eq!(newest(&disk), loaded);
+    assert_eq!(loaded, Some(1));
 }
 
-/// A log of two batches, of which nothing but themselves says that they were synced; and an image
-/// from before the second one, with the place where that stands.
+/// Returns a log with two writes that no other file records as synced, an image from before the
+/// second write, the byte range of that write, and the expected contents.
 fn two_batches() -> (SimDisk, Image, Range<u64>, Model) {
     let disk = SimDisk::new();
     let mut opened = open(&disk, 64 << 10);
@@ -48,15 +48,15 @@ fn two_batches() -> (SimDisk, Image, Range<u64>, Model) {
     (disk, before, from..to, model)
 }
 
-/// Where in the first segment nothing stands any more.
+/// Returns the end of the data in the first segment, rounded up to a sector.
 fn end_of(disk: &SimDisk) -> u64 {
     let content = disk.content(&segment(1)).unwrap();
     let last = content.iter().rposition(|byte| *byte != 0).unwrap();
     (last as u64 + 1).next_multiple_of(512)
 }
 
-/// A read that once gives what stood there before, whichever of all reads of an opening it is, is no
-/// reason to drop what was acknowledged, let alone to write the old bytes over it.
+/// Each read of an open in turn returns outdated bytes. Recovery must neither drop acknowledged
+/// entries nor write the outdated bytes back.
 #[test]
 fn a_stale_read_while_opening_destroys_nothing() {
     let (disk, before, range, model) = two_batches();
@@ -76,7 +76,7 @@ fn a_stale_read_while_opening_destroys_nothing() {
     assert!(stale > 3, "{stale} reads");
 }
 
-/// As when a copy of a folder was not copied to its end: the file is shorter than it ever was.
+/// Simulates an incomplete copy of a directory. A crash cannot shorten a segment.
 #[test]
 fn truncated_segment_is_reported_as_lost_or_corrupt() {
     let (disk, _, _, model) = two_batches();
@@ -94,8 +94,8 @@ fn truncated_segment_is_reported_as_lost_or_corrupt() {
     }
 }
 
-/// The process before could not sync a segment that it was making, and could not remove it either:
-/// nobody knows how much of the file is on the medium. The next one does not use it.
+/// A process could neither sync nor remove a new segment. The file may be only partly durable, so
+/// the next process must not use it.
 #[test]
 fn segment_is_not_used_after_its_creation_fails() {
     for (nth, halt) in (1..8).flat_map(|nth| (nth..4 * nth).map(move |halt| (nth, halt))) {
@@ -111,7 +111,7 @@ fn segment_is_not_used_after_its_creation_fails() {
         disk.kill();
         let mut opened = open(&disk, TINY);
         let found = Model::of(&opened);
-        assert!(model.during(&write).contains(&found), "{nth}, {halt}: {found:?}");
+        assert!(model.states_during(&write).contains(&found), "{nth}, {halt}: {found:?}");
         assert!(!is_durable || found == model.after(&write));
         model = found;
         let next = model.last().index.0 + 1;
@@ -125,17 +125,17 @@ fn segment_is_not_used_after_its_creation_fails() {
     }
 }
 
-/// Some failures of reads pass.
+/// Read errors can be transient.
 #[test]
 fn open_tolerates_any_single_read_failure() {
     let (disk, _, _, model) = two_batches();
     let mut opened = open(&disk, 64 << 10);
-    // So that the time of the last entry must be looked for.
-    put(&mut opened.log, cut(6, append(1, 6, 6)));
+    // After a truncation, recovery needs an extra read to find the last entry's time.
+    put(&mut opened.log, truncate(6, append(1, 6, 6)));
     let meta = SnapshotMeta { position: Position::new(1, 1), ..SnapshotMeta::default() };
     opened.snapshots.save(&meta, b"content").unwrap();
     drop(opened);
-    let model = model.after(&cut(6, append(1, 6, 6)));
+    let model = model.after(&truncate(6, append(1, 6, 6)));
     for nth in 1.. {
         let disk = disk.fork();
         disk.fail_read(nth);

@@ -1,5 +1,5 @@
-//! The bytes of each format. If a test in here fails, folders that people have
-//! can not be read any more: raise the format version and keep reading the old one.
+//! Golden bytes of each disk format. A failure here means that existing data directories may be
+//! unreadable: raise the format version and keep reading the old one.
 
 use std::fmt::Write as _;
 
@@ -13,8 +13,9 @@ use skiff_wal::{
 
 use crate::{common::*, upgrade::to_format_1};
 
-/// A folder with at least one of everything.
-fn folder() -> SimDisk {
+/// Returns a directory with an identity, a snapshot, a vote, a truncation and several kinds of
+/// entry.
+fn directory() -> SimDisk {
     let disk = SimDisk::new();
     let mut opened = open(&disk, 32 << 10);
     let mut membership = Membership::of([NodeId(7)]);
@@ -50,12 +51,12 @@ fn folder() -> SimDisk {
         entry(5, Payload::Unknown { kind: 9, body: Bytes::from_static(b"future") }),
     ];
     put(&mut opened.log, write);
-    put(&mut opened.log, cut(5, vote(3, 7)));
+    put(&mut opened.log, truncate(5, vote(3, 7)));
     close(opened);
     disk
 }
 
-/// The bytes of a file, sixteen a line, without lines of zeros.
+/// Returns a hex dump of a file, with 16 bytes per line and without all-zero lines.
 fn dump(disk: &SimDisk, name: &str) -> String {
     let mut out = String::new();
     for (line, bytes) in disk.content(name).unwrap().chunks(16).enumerate() {
@@ -79,17 +80,17 @@ fn dump_all(disk: &SimDisk) -> String {
 #[test]
 fn written_files_match_format_2() {
     assert_eq!(FORMAT, 2);
-    let all = dump_all(&folder());
+    let all = dump_all(&directory());
     assert_eq!(all, include_str!("../format/2.txt"), "\n{all}");
 }
 
 /// The upgrade tests depend on this.
 #[test]
 fn the_conversion_to_format_1_gives_the_released_bytes() {
-    assert_eq!(dump_all(&to_format_1(&folder())), include_str!("../format/1.txt"));
+    assert_eq!(dump_all(&to_format_1(&directory())), include_str!("../format/1.txt"));
 }
 
-/// Puts the files of a dump there.
+/// Creates the files of a hex dump on `disk`.
 fn restore(disk: &SimDisk, dump: &str) {
     let (mut name, mut content) = (String::new(), Vec::new());
     for line in dump.lines().chain(["end"]) {
@@ -128,17 +129,17 @@ fn format_1_can_be_read() {
     assert_eq!((meta.codec.as_str(), &content[..]), ("json", &b"{}"[..]));
 }
 
-const PIECE: &str = "mend-00000000000000000000";
+const REPAIR_FILE: &str = "mend-00000000000000000000";
 
-/// A log of three entries of which the second is damaged.
-fn damaged() -> SimDisk {
+/// Returns a log of three entries, the second of which is corrupt.
+fn corrupted() -> SimDisk {
     let disk = SimDisk::new();
     let mut opened = open(&disk, 32 << 10);
     (1..4).for_each(|index| put(&mut opened.log, append(1, index, index + 1)));
     close(opened);
     let name = "log-00000000000000000001";
     let mut content = disk.content(name).unwrap();
-    // The batches stand at page 1 (it was opened), 2, 3 and 4.
+    // Page 1 holds the open marker, and pages 2 to 4 hold one entry each.
     content[3 * 4_096] ^= 1;
     disk.put(name, content);
     disk
@@ -146,17 +147,17 @@ fn damaged() -> SimDisk {
 
 #[test]
 fn repair_file_is_written_in_format_1() {
-    let disk = damaged();
-    let mut opened = try_open_holed(&disk, 4_096).unwrap();
+    let disk = corrupted();
+    let mut opened = try_open_with_gaps(&disk, 4_096).unwrap();
     opened.log.mend(Position::new(1, 1), &[entry(1, 2, 30)]).unwrap();
-    let written = format!("{PIECE}\n{}", dump(&disk, PIECE));
-    assert_eq!(written, include_str!("../format/1-piece.txt"), "\n{written}");
+    let written = format!("{REPAIR_FILE}\n{}", dump(&disk, REPAIR_FILE));
+    assert_eq!(written, include_str!("../format/1-repair.txt"), "\n{written}");
 }
 
 #[test]
 fn repair_file_of_format_1_can_be_read() {
-    let disk = damaged();
-    restore(&disk, include_str!("../format/1-piece.txt"));
+    let disk = corrupted();
+    restore(&disk, include_str!("../format/1-repair.txt"));
     let opened = open(&disk, 4_096);
     let entries = (1..4).map(|index| entry(1, index, 30)).collect();
     let hard_state = append(1, 1, 1).hard_state;

@@ -1,5 +1,5 @@
-//! Disks that are full at one byte after the other: whatever did not fit, what was there is there, and when
-//! there is room again it goes on.
+//! Runs out of disk space at many different offsets. No stored data may be lost, and writes must
+//! succeed again once space is freed.
 
 use skiff_core::{Position, Write};
 use skiff_storage::{
@@ -15,10 +15,11 @@ use skiff_wal::{
 
 use crate::common::*;
 
-/// Each byte around the ends of pages, and some of those between.
-fn rooms(to: u64) -> impl Iterator<Item = u64> {
+/// The amounts of free space to test, below `to`: all near a page boundary, and a sample of the
+/// rest.
+fn free_spaces(to: u64) -> impl Iterator<Item = u64> {
     let step = 11 * (to / 2_400).max(1);
-    (0..to).filter(move |room| room % step == 0 || (room + 4) % 4_096 < 8)
+    (0..to).filter(move |space| space % step == 0 || (space + 4) % 4_096 < 8)
 }
 
 fn used(disk: &SimDisk) -> u64 {
@@ -26,7 +27,7 @@ fn used(disk: &SimDisk) -> u64 {
     names.iter().map(|name| disk.content(name).unwrap().len() as u64).sum()
 }
 
-/// A log whose segment has room for one small batch more.
+/// Returns a log whose segment has space for one more small batch.
 fn nearly_full_segment() -> (SimDisk, Model) {
     let disk = SimDisk::new();
     let mut opened = open(&disk, TINY);
@@ -35,54 +36,54 @@ fn nearly_full_segment() -> (SimDisk, Model) {
     (disk, Model::default().after(&write))
 }
 
-/// An open log on a disk that has room for so many bytes more.
-fn with_room(disk: &SimDisk, room: u64) -> (SimDisk, Opened<SimDisk>) {
+/// Opens the log on a copy of the disk, then leaves only `space` bytes free.
+fn open_with_space(disk: &SimDisk, space: u64) -> (SimDisk, Opened<SimDisk>) {
     let disk = disk.fork();
     let opened = open(&disk, TINY);
-    disk.limit(Some(used(&disk) + room));
+    disk.limit(Some(used(&disk) + space));
     (disk, opened)
 }
 
-/// What the medium holds, and what a process that begins now sees.
+/// Checks the log's contents after a power cut, and after a restart without one.
 #[track_caller]
-fn assert_holds(disk: &SimDisk, model: &Model, told: &str) {
-    for fate in [Fate::Drop, Fate::Keep] {
+fn assert_recovers(disk: &SimDisk, model: &Model, context: &str) {
+    for outcome in [Fate::Drop, Fate::Keep] {
         let image = disk.fork();
-        image.crash(|_| fate.clone());
-        assert_eq!(Model::of(&open(&image, TINY)), *model, "{told}");
+        image.crash(|_| outcome.clone());
+        assert_eq!(Model::of(&open(&image, TINY)), *model, "{context}");
     }
-    assert_eq!(Model::of(&open(&disk.fork(), TINY)), *model, "{told}");
+    assert_eq!(Model::of(&open(&disk.fork(), TINY)), *model, "{context}");
 }
 
 #[track_caller]
-fn assert_full<T>(result: Result<T, StoreError>, told: &str) {
+fn assert_full<T>(result: Result<T, StoreError>, context: &str) {
     match result.map(drop) {
         Err(StoreError::Full { .. }) => {}
-        other => panic!("{told}: {other:?}"),
+        other => panic!("{context}: {other:?}"),
     }
 }
 
 #[test]
 fn full_disk_during_segment_roll_is_recoverable() {
     let (disk, model) = nearly_full_segment();
-    let (mut refused, mut taken) = (0, 0);
-    for room in rooms(SMALLEST + 600) {
-        let told = format!("room for {room}");
-        let (disk, mut opened) = with_room(&disk, room);
+    let (mut refused, mut accepted) = (0, 0);
+    for space in free_spaces(SMALLEST + 600) {
+        let context = format!("{space} bytes free");
+        let (disk, mut opened) = open_with_space(&disk, space);
         let writes = [append(1, 2, 3), append(1, 3, 4)];
         let mut model = model.clone();
         for write in &writes {
             match try_put(&mut opened.log, write.clone()) {
                 Ok(()) => {
-                    taken += 1;
+                    accepted += 1;
                     model = model.after(write);
                 }
                 Err(error) => {
                     refused += 1;
-                    assert_full(Err::<(), _>(error), &told);
-                    assert_full(try_put(&mut opened.log, write.clone()), &told);
-                    if room % 2 == 0 {
-                        assert_holds(&disk, &model, &told);
+                    assert_full(Err::<(), _>(error), &context);
+                    assert_full(try_put(&mut opened.log, write.clone()), &context);
+                    if space % 2 == 0 {
+                        assert_recovers(&disk, &model, &context);
                     }
                     disk.limit(None);
                     put(&mut opened.log, write.clone());
@@ -91,24 +92,24 @@ fn full_disk_during_segment_roll_is_recoverable() {
             }
         }
         disk.crash(|_| Fate::Drop);
-        assert_eq!(Model::of(&open(&disk, TINY)), model, "{told}");
+        assert_eq!(Model::of(&open(&disk, TINY)), model, "{context}");
     }
-    assert!(refused > 200 && taken > 50, "{refused} refused, {taken} taken");
+    assert!(refused > 200 && accepted > 50, "{refused} refused, {accepted} taken");
 }
 
 #[test]
 fn full_disk_during_identity_write_keeps_the_old_identity() {
     let (disk, model) = nearly_full_segment();
     let mut refused = 0;
-    for room in rooms(200) {
-        let told = format!("room for {room}");
-        let (disk, mut opened) = with_room(&disk, room);
+    for space in free_spaces(200) {
+        let context = format!("{space} bytes free");
+        let (disk, mut opened) = open_with_space(&disk, space);
         let old = opened.identity.clone();
         let instance = Some(InstanceId(3));
         let new = Identity { standing: Standing::Member, instance, ..old.clone() };
         let Err(error) = opened.log.identify(&new) else { continue };
         refused += 1;
-        assert_full(Err::<(), _>(error), &told);
+        assert_full(Err::<(), _>(error), &context);
         let image = disk.fork();
         image.crash(|_| Fate::Keep);
         assert_eq!(open(&image, TINY).identity, Identity { boot: old.boot + 1, ..old });
@@ -136,16 +137,16 @@ fn full_disk_during_snapshot_save_is_recoverable() {
         opened.snapshots.save(&old, b"old").unwrap();
     }
     let mut refused = 0;
-    for room in rooms(500) {
-        let told = format!("room for {room}");
-        let (disk, mut opened) = with_room(&disk, room);
+    for space in free_spaces(500) {
+        let context = format!("{space} bytes free");
+        let (disk, mut opened) = open_with_space(&disk, space);
         let Err(error) = opened.snapshots.save(&new, &content) else { continue };
         refused += 1;
-        assert_full(Err::<(), _>(error), &told);
-        assert_eq!(newest(&opened).unwrap().0, old, "{told}");
+        assert_full(Err::<(), _>(error), &context);
+        assert_eq!(newest(&opened).unwrap().0, old, "{context}");
         let image = disk.fork();
         image.crash(|_| Fate::Keep);
-        assert_eq!(newest(&open(&image, TINY)).unwrap().0, old, "{told}");
+        assert_eq!(newest(&open(&image, TINY)).unwrap().0, old, "{context}");
         disk.limit(None);
         put(&mut opened.log, append(1, 2, 3));
         opened.snapshots.save(&new, &content).unwrap();
@@ -157,7 +158,7 @@ fn full_disk_during_snapshot_save_is_recoverable() {
     assert!((30..50).contains(&refused), "{refused}");
 }
 
-/// The numbers of all segments there are.
+/// Returns the numbers of all segment files, in ascending order.
 fn numbers(disk: &SimDisk) -> Vec<u64> {
     let names = disk.list().unwrap();
     let numbers = names.iter().filter_map(|name| name.strip_prefix("log-")?.parse().ok());
@@ -166,13 +167,13 @@ fn numbers(disk: &SimDisk) -> Vec<u64> {
     numbers
 }
 
-/// A node that tries again and again, for a day, does not go through its numbers; whatever had to
-/// become of the file, a part of it or nothing. Nor where room is lacking for a long segment only.
+/// Retries on a full disk must not use up segment numbers. The cases are no free space, space for
+/// part of a segment, and a large entry.
 #[test]
 fn failed_segment_creation_consumes_no_segment_number() {
-    for (room, size) in [(0, 30), (700, 30), (TINY, 3 * 2_048)] {
+    for (space, size) in [(0, 30), (700, 30), (TINY, 3 * 2_048)] {
         let (disk, mut model) = nearly_full_segment();
-        let (disk, mut opened) = with_room(&disk, room);
+        let (disk, mut opened) = open_with_space(&disk, space);
         let mut write = |index: u64| {
             let write = Write { entries: vec![entry(1, index, size)], ..append(1, index, index) };
             let result = try_put(&mut opened.log, write.clone());
@@ -184,17 +185,17 @@ fn failed_segment_creation_consumes_no_segment_number() {
         let first = (2..9).find(|index| write(*index).is_err()).unwrap();
         let (last, before) = (numbers(&disk).pop().unwrap(), used(&disk));
         for _ in 0..50 {
-            assert_full(write(first), "it is full");
-            assert_eq!(used(&disk), before, "nothing is left of it");
+            assert_full(write(first), "retry");
+            assert_eq!(used(&disk), before, "a partial segment remains");
         }
         disk.limit(None);
         write(first).unwrap();
-        assert_eq!(numbers(&disk).pop(), Some(last + 1), "room for {room}");
-        assert_holds(&disk, &model, "with room");
+        assert_eq!(numbers(&disk).pop(), Some(last + 1), "{space} bytes free");
+        assert_recovers(&disk, &model, "after freeing space");
     }
 }
 
-/// What is free on the disk, and all that the log has set aside already.
+/// The reported free space includes the unused parts of preallocated segments.
 #[test]
 fn log_reports_its_writable_space_as_free_space() {
     const PLENTY: u64 = 1 << 20;
@@ -203,30 +204,30 @@ fn log_reports_its_writable_space_as_free_space() {
     let reader = opened.log.reader();
     assert_eq!(reader.room(), None, "there is no limit");
     disk.limit(Some(PLENTY));
-    let room = reader.room().unwrap();
-    assert_eq!((room.total, room.step, room.path), (PLENTY, SMALLEST, disk.path("")));
-    let mut before = room.free;
+    let space = reader.room().unwrap();
+    assert_eq!((space.total, space.step, space.path), (PLENTY, SMALLEST, disk.path("")));
+    let mut before = space.free;
     let mut index = 1;
     while numbers(&disk).len() < 9 {
         put(&mut opened.log, append(1, index, index + 1));
         index += 1;
         let free = reader.room().unwrap().free;
-        // A batch, perhaps with the one that names the next segment; and the header of that.
+        // An append uses one batch, and on a rollover also a link batch and a segment header.
         assert!(free < before && before - free <= SMALLEST, "{before}, then {free}");
         before = free;
     }
-    // All but the last segment becomes free or is used again.
+    // After a reset, all segments but the last are deleted or recycled.
     let last = index - 1;
     put(&mut opened.log, begin_after(1, last, append(1, index, index + 1)));
     let free = reader.room().unwrap().free;
     assert!(free > before + 4 * SMALLEST, "{before}, then {free}");
     disk.limit(Some(0));
-    let room = reader.room().unwrap();
-    assert_eq!((room.total, room.free < 4 * SMALLEST), (used(&disk), true), "{room:?}");
-    assert!(room.free > 0, "what was set aside is still there");
+    let space = reader.room().unwrap();
+    assert_eq!((space.total, space.free < 4 * SMALLEST), (used(&disk), true), "{space:?}");
+    assert!(space.free > 0, "preallocated space must count as free");
 }
 
-/// Also where the mark of the opening needs a segment more.
+/// Includes the case in which the open marker needs a new segment.
 #[test]
 fn full_disk_during_open_loses_no_entries() {
     let (disk, mut model) = nearly_full_segment();
@@ -235,19 +236,19 @@ fn full_disk_during_open_loses_no_entries() {
         drop(opened);
         disk.kill();
         let mut refused = 0;
-        for room in rooms(SMALLEST + 8_500) {
-            let told = format!("{index} entries, room for {room}");
+        for space in free_spaces(SMALLEST + 8_500) {
+            let context = format!("{index} entries, {space} bytes free");
             let disk = disk.fork();
             let before = used(&disk);
-            disk.limit(Some(before + room));
+            disk.limit(Some(before + space));
             let Err(error) = try_open(&disk, TINY) else { continue };
             refused += 1;
-            assert_full(Err::<(), _>(error), &told);
-            assert!(used(&disk) <= before, "{told}: it has left {}", used(&disk) - before);
-            // Who tries again and again does no harm either.
-            if room % 2 == 0 {
-                (0..5).for_each(|_| assert_full(try_open(&disk, TINY), &told));
-                assert_holds_with_room(&disk, &model, &told);
+            assert_full(Err::<(), _>(error), &context);
+            assert!(used(&disk) <= before, "{context}: it has left {}", used(&disk) - before);
+            // Repeated failures to open lose nothing either.
+            if space % 2 == 0 {
+                (0..5).for_each(|_| assert_full(try_open(&disk, TINY), &context));
+                assert_recovers_with_space(&disk, &model, &context);
             }
         }
         assert!(refused > 8, "{refused}");
@@ -259,29 +260,33 @@ fn full_disk_during_open_loses_no_entries() {
 }
 
 #[track_caller]
-fn assert_holds_with_room(disk: &SimDisk, model: &Model, told: &str) {
+fn assert_recovers_with_space(disk: &SimDisk, model: &Model, context: &str) {
     let disk = disk.fork();
     disk.limit(None);
-    assert_holds(&disk, model, told);
+    assert_recovers(&disk, model, context);
 }
 
 #[test]
 fn full_disk_during_log_creation_is_recoverable() {
     let mut refused = 0;
-    for room in rooms(SMALLEST + 8_500) {
-        let told = format!("room for {room}");
+    for space in free_spaces(SMALLEST + 8_500) {
+        let context = format!("{space} bytes free");
         let disk = SimDisk::new();
-        disk.limit(Some(room));
+        disk.limit(Some(space));
         let Err(error) = try_open(&disk, TINY) else { continue };
         refused += 1;
-        assert_full(Err::<(), _>(error), &told);
-        assert_full(try_open(&disk, TINY), &told);
+        assert_full(Err::<(), _>(error), &context);
+        assert_full(try_open(&disk, TINY), &context);
         let power_cut = disk.fork();
-        power_cut.crash(|_| if room % 2 == 0 { Fate::Keep } else { Fate::Drop });
+        power_cut.crash(|_| if space % 2 == 0 { Fate::Keep } else { Fate::Drop });
         for disk in [power_cut, disk] {
             disk.limit(None);
             let mut opened = open(&disk, TINY);
-            assert_eq!((Model::of(&opened), opened.identity.boot), (Model::default(), 1), "{told}");
+            assert_eq!(
+                (Model::of(&opened), opened.identity.boot),
+                (Model::default(), 1),
+                "{context}"
+            );
             put(&mut opened.log, append(1, 1, 2));
         }
     }

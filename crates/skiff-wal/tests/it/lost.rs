@@ -1,5 +1,5 @@
-//! Folders that have lost more than can be mended: held as they are, then set aside, and nothing of them is ever
-//! gone.
+//! Directories whose data loss cannot be repaired. They stay locked and unchanged until their files
+//! are quarantined, and no file is deleted.
 
 use std::{collections::BTreeMap, fs, sync::mpsc};
 
@@ -17,16 +17,16 @@ use skiff_wal::{
 };
 
 use crate::common::{
-    TINY, append, begin_after, close, open, opening, options, put, random, try_open_holed,
+    TINY, append, begin_after, close, open, opening, options, put, random, try_open_with_gaps,
 };
 
 const INSTANCE: Option<InstanceId> = Some(InstanceId(0xfeed));
 
-fn mends() -> Opening {
+fn with_repair() -> Opening {
     Opening { on_lost_data: OnLostData::Mend, ..opening() }
 }
 
-/// The folder of a member with some segments and a snapshot.
+/// Returns a member's directory with several segments and a snapshot.
 fn member() -> SimDisk {
     let disk = SimDisk::new();
     let mut opened = open(&disk, TINY);
@@ -44,8 +44,8 @@ fn member() -> SimDisk {
     disk
 }
 
-/// What is in the folder, by the name that each file had before it was set aside.
-fn held(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
+/// Returns the content of each file, keyed by its name without the quarantine prefix.
+fn files(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
     let names = disk.list().unwrap().into_iter().filter(|name| name != "LOCK");
     let old = |name: &String| {
         let rest = name.strip_prefix("aside-").and_then(|rest| rest.split_once('-'));
@@ -54,54 +54,57 @@ fn held(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
     names.map(|name| (old(&name), disk.content(&name).unwrap())).collect()
 }
 
-/// Ways to lose so much that the folder cannot be opened.
+/// Returns directories that cannot be opened, each with a description of its data loss.
 fn losses() -> Vec<(&'static str, SimDisk)> {
-    let (nameless, illegible, logless, headless) = (member(), member(), member(), member());
-    nameless.take_away("IDENTITY");
-    illegible.flip_bit("IDENTITY", 40, 3);
+    let (no_identity, bad_identity, no_log, no_tail) = (member(), member(), member(), member());
+    no_identity.take_away("IDENTITY");
+    bad_identity.flip_bit("IDENTITY", 40, 3);
     let segments = |disk: &SimDisk| -> Vec<String> {
         let mut names = disk.list().unwrap();
         names.retain(|name| name.starts_with("log-"));
         names.sort();
         names
     };
-    segments(&logless).iter().for_each(|name| logless.take_away(name));
-    headless.take_away(segments(&headless).last().unwrap());
+    segments(&no_log).iter().for_each(|name| no_log.take_away(name));
+    no_tail.take_away(segments(&no_tail).last().unwrap());
     let all = [
-        ("IDENTITY gone", nameless),
-        ("IDENTITY damaged", illegible),
-        ("the log gone", logless),
-        ("its last segment gone", headless),
+        ("IDENTITY gone", no_identity),
+        ("IDENTITY corrupt", bad_identity),
+        ("the log gone", no_log),
+        ("its last segment gone", no_tail),
     ];
     all.into_iter().collect()
 }
 
 #[test]
 fn lost_directory_stays_locked_and_unchanged() {
-    for (what, disk) in losses() {
+    for (case, disk) in losses() {
         let before = disk.image();
-        let error = try_open_holed(&disk, TINY).unwrap_err();
-        assert!(error.is_damage(), "{what}: {error}");
+        let error = try_open_with_gaps(&disk, TINY).unwrap_err();
+        assert!(error.is_damage(), "{case}: {error}");
         let refused = Lost::keep(disk.clone(), &opening(), error.clone()).unwrap_err();
-        assert_eq!(refused.to_string(), error.to_string(), "{what}: losses are to be refused");
-        let lost = Lost::keep(disk.clone(), &mends(), error.clone()).unwrap();
+        assert_eq!(refused.to_string(), error.to_string(), "{case}: losses are to be refused");
+        let lost = Lost::keep(disk.clone(), &with_repair(), error.clone()).unwrap();
         assert_eq!(lost.identity().standing, Standing::Lost);
-        let is_known = !what.starts_with("IDENTITY");
-        assert_eq!(lost.identity().instance, INSTANCE.filter(|_| is_known), "{what}");
-        assert_eq!(lost.identity().node, NodeId(if is_known { 7 } else { 0 }), "{what}");
+        let is_known = !case.starts_with("IDENTITY");
+        assert_eq!(lost.identity().instance, INSTANCE.filter(|_| is_known), "{case}");
+        assert_eq!(lost.identity().node, NodeId(if is_known { 7 } else { 0 }), "{case}");
         assert_eq!(lost.recovered().remarks, [error.to_string()]);
-        assert!(try_open_holed(&disk, TINY).unwrap_err().to_string().contains("in use"), "{what}");
+        assert!(
+            try_open_with_gaps(&disk, TINY).unwrap_err().to_string().contains("in use"),
+            "{case}"
+        );
         drop(lost);
-        assert_eq!(held(&disk), {
+        assert_eq!(files(&disk), {
             let untouched = SimDisk::new();
             untouched.restore_image(&before);
-            held(&untouched)
+            files(&untouched)
         });
     }
 }
 
-/// The power fails within the setting aside. The folder is what it was, or the new node's; and each file is still
-/// there, under its old name or its new one.
+/// After the power cut, the directory is either still lost or belongs to the new node. Each file
+/// survives under its original or its quarantined name.
 #[test]
 fn power_cut_during_quarantine_loses_no_files() {
     let next = Identity {
@@ -112,15 +115,15 @@ fn power_cut_during_quarantine_loses_no_files() {
         node: NodeId(99),
         boot: 1,
     };
-    let (mut begun, mut still_lost, mut state) = (0, 0, 1);
-    for (what, damaged) in losses() {
-        let before = held(&damaged);
+    let (mut rejoined, mut still_lost, mut state) = (0, 0, 1);
+    for (case, corrupted) in losses() {
+        let before = files(&corrupted);
         for operations in 0..60 {
             for choice in 0..4 {
-                let disk = damaged.fork();
+                let disk = corrupted.fork();
                 disk.kill();
-                let error = try_open_holed(&disk, TINY).unwrap_err();
-                let lost = Lost::keep(disk.clone(), &mends(), error).unwrap();
+                let error = try_open_with_gaps(&disk, TINY).unwrap_err();
+                let lost = Lost::keep(disk.clone(), &with_repair(), error).unwrap();
                 disk.halt_after(operations);
                 let _halted = lost.begin_anew(&next, options(TINY));
                 drop(lost);
@@ -130,10 +133,10 @@ fn power_cut_during_quarantine_loses_no_files() {
                     _ if random(&mut state).is_multiple_of(2) => Fate::Keep,
                     _ => Fate::Drop,
                 });
-                let at = format!("{what}, {operations} operations, choice {choice}");
-                match try_open_holed(&disk, TINY) {
+                let at = format!("{case}, {operations} operations, choice {choice}");
+                match try_open_with_gaps(&disk, TINY) {
                     Ok(opened) => {
-                        begun += 1;
+                        rejoined += 1;
                         assert_eq!(opened.identity.node, next.node, "{at}");
                         assert_eq!(opened.identity.instance, INSTANCE, "{at}");
                         assert_eq!(opened.identity.standing, Standing::Fresh, "{at}");
@@ -142,60 +145,60 @@ fn power_cut_during_quarantine_loses_no_files() {
                     Err(error) => {
                         still_lost += 1;
                         assert!(error.is_damage(), "{at}: {error}");
-                        // It is asked again, and begins anew all the same.
-                        let lost = Lost::keep(disk.clone(), &mends(), error).unwrap();
+                        // A second attempt to rejoin succeeds.
+                        let lost = Lost::keep(disk.clone(), &with_repair(), error).unwrap();
                         lost.begin_anew(&next, options(TINY)).unwrap();
                     }
                 }
-                let after = held(&disk);
+                let after = files(&disk);
                 for (name, content) in before.iter().filter(|(name, _)| *name != "IDENTITY") {
                     let all: Vec<_> = disk.list().unwrap();
-                    let is_there = all.iter().any(|one| {
+                    let exists = all.iter().any(|one| {
                         one.ends_with(name.as_str()) && disk.content(one).as_ref() == Some(content)
                     });
-                    assert!(is_there, "{at}: {name} is gone from {all:?}, {:?}", after.len());
+                    assert!(exists, "{at}: {name} is gone from {all:?}, {:?}", after.len());
                 }
             }
         }
     }
-    assert!(begun > 100 && still_lost > 20, "{begun} {still_lost}");
+    assert!(rejoined > 100 && still_lost > 20, "{rejoined} {still_lost}");
 }
 
-/// As a node has it: by the traits, in a real folder, with its own files beside the log.
+/// Uses the storage traits as a node does, in a real directory that also holds state machine files.
 #[test]
 fn lost_store_is_reset_in_the_same_directory() {
-    let folder = tempfile::TempDir::new().unwrap();
-    let place = DiskPersistence::new(folder.path()).segment_size(64 << 10);
-    let mut store = place.open(&mends()).unwrap();
+    let directory = tempfile::TempDir::new().unwrap();
+    let persistence = DiskPersistence::new(directory.path()).segment_size(64 << 10);
+    let mut store = persistence.open(&with_repair()).unwrap();
     let identity =
         Identity { standing: Standing::Member, instance: INSTANCE, ..store.identity.clone() };
     store.log.identify(&identity).unwrap();
     drop(store);
-    fs::write(folder.path().join("machine-own"), b"data").unwrap();
-    let foreign = ["lost+found", "backups", "log-archive"].map(|name| folder.path().join(name));
+    fs::write(directory.path().join("machine-own"), b"data").unwrap();
+    let foreign = ["lost+found", "backups", "log-archive"].map(|name| directory.path().join(name));
     foreign.iter().for_each(|path| fs::create_dir(path).unwrap());
-    for file in fs::read_dir(folder.path()).unwrap() {
+    for file in fs::read_dir(directory.path()).unwrap() {
         let path = file.unwrap().path();
         if path.file_name().unwrap().to_string_lossy().starts_with("log-0") {
             fs::remove_file(path).unwrap();
         }
     }
-    let mut store = place.open(&mends()).unwrap();
+    let mut store = persistence.open(&with_repair()).unwrap();
     assert_eq!(store.identity.standing, Standing::Lost);
     assert!(store.log.load().unwrap().remarks[0].contains("log is missing"));
     let write = |store: &mut skiff_storage::Store| {
-        let (tell, told) = mpsc::channel();
-        let done = Done::new(move |result| tell.send(result).unwrap());
-        store.log.write(begin_after(1, 1, append(1, 2, 3)), done).map(|_| told.recv().unwrap())
+        let (sender, receiver) = mpsc::channel();
+        let done = Done::new(move |result| sender.send(result).unwrap());
+        store.log.write(begin_after(1, 1, append(1, 2, 3)), done).map(|_| receiver.recv().unwrap())
     };
     assert!(write(&mut store).unwrap_err().to_string().contains("lost"));
-    assert!(place.open(&mends()).is_err(), "it is held");
+    assert!(persistence.open(&with_repair()).is_err(), "the directory must stay locked");
     let next =
         Identity { standing: Standing::Fresh, node: NodeId(99), boot: 1, ..store.identity.clone() };
-    let begun = store.log.begin_anew(&next).unwrap();
-    assert!(begun.remarks[0].contains("aside-1-"), "{:?}", begun.remarks);
-    assert_eq!(fs::read(folder.path().join("aside-1-machine-own")).unwrap(), b"data");
-    assert!(folder.path().join("aside-1-IDENTITY").exists());
+    let rejoined = store.log.begin_anew(&next).unwrap();
+    assert!(rejoined.remarks[0].contains("aside-1-"), "{:?}", rejoined.remarks);
+    assert_eq!(fs::read(directory.path().join("aside-1-machine-own")).unwrap(), b"data");
+    assert!(directory.path().join("aside-1-IDENTITY").exists());
     assert!(foreign.iter().all(|path| path.exists()), "a foreign file was renamed");
     write(&mut store).unwrap().unwrap();
     assert_eq!(
@@ -203,6 +206,6 @@ fn lost_store_is_reset_in_the_same_directory() {
         1
     );
     drop(store);
-    let store = place.open(&mends()).unwrap();
+    let store = persistence.open(&with_repair()).unwrap();
     assert_eq!(store.identity, Identity { boot: 2, ..next });
 }

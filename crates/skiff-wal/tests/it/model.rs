@@ -1,5 +1,5 @@
-//! The log against a plain vector: whatever is done to it and whenever the power goes, it holds what
-//! was acknowledged and nothing that was not asked for.
+//! Compares the log with a vector of entries under random operations and power cuts. The log must
+//! hold every acknowledged write, and only writes that were submitted.
 
 use std::env;
 
@@ -18,44 +18,45 @@ use crate::common::*;
 
 /// A write, relative to where the log ends.
 #[derive(Clone, Debug)]
-struct Asked {
-    /// Begin anew, so far behind the end.
-    anew: Option<u64>,
-    /// Cut so many entries off, as far as they are there.
-    cut: u64,
+struct WriteSpec {
+    /// Resets the log to begin this many indexes after its current end.
+    reset: Option<u64>,
+    /// Truncates up to this many entries.
+    truncate: u64,
     /// The sizes of the entries to append.
     sizes: Vec<usize>,
-    /// Raise the term by this.
+    /// The increase of the term.
     term: u64,
     vote: Option<u128>,
 }
 
 #[derive(Clone, Debug)]
 enum Op {
-    Group(Vec<Asked>),
-    /// A group during which everything stops after so many operations; then the power goes, and the
-    /// seed decides what had reached the medium.
-    Crash(Vec<Asked>, u64, u64),
-    /// A group during which this sync fails; the process ends, and then perhaps the power.
-    FailSync(Vec<Asked>, u64, bool),
+    Group(Vec<WriteSpec>),
+    /// A group commit with a power cut after the given number of disk operations. The seed selects
+    /// the sectors that survive.
+    Crash(Vec<WriteSpec>, u64, u64),
+    /// A group commit whose nth sync fails, followed by a power cut (`true`) or a kill.
+    FailSync(Vec<WriteSpec>, u64, bool),
     Close,
     Kill,
     Read(u64, u64, usize),
 }
 
-fn asked() -> impl Strategy<Value = Asked> {
+fn spec() -> impl Strategy<Value = WriteSpec> {
     let sizes = prop_oneof![
         4 => vec(0..200_usize, 0..4),
         1 => vec(0..3_000_usize, 1..8),
     ];
-    let anew = prop_oneof![9 => proptest::strategy::Just(None), 1 => (0..5_u64).prop_map(Some)];
-    let cut = prop_oneof![3 => 0..1_u64, 1 => 0..6_u64];
-    (anew, cut, sizes, 0..2_u64, any::<Option<u128>>())
-        .prop_map(|(anew, cut, sizes, term, vote)| Asked { anew, cut, sizes, term, vote })
+    let reset = prop_oneof![9 => proptest::strategy::Just(None), 1 => (0..5_u64).prop_map(Some)];
+    let truncate = prop_oneof![3 => 0..1_u64, 1 => 0..6_u64];
+    (reset, truncate, sizes, 0..2_u64, any::<Option<u128>>()).prop_map(
+        |(reset, truncate, sizes, term, vote)| WriteSpec { reset, truncate, sizes, term, vote },
+    )
 }
 
 fn op() -> impl Strategy<Value = Op> {
-    let group = || vec(asked(), 1..4);
+    let group = || vec(spec(), 1..4);
     prop_oneof![
         8 => group().prop_map(Op::Group),
         3 => (group(), 0..12_u64, any::<u64>()).prop_map(|(group, at, seed)| Op::Crash(group, at, seed)),
@@ -66,17 +67,17 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-impl Asked {
-    fn write(&self, on: &Model) -> Write {
-        let term = Term(on.hard_state.term.0 + self.term);
-        let last = on.last();
+impl WriteSpec {
+    fn write(&self, model: &Model) -> Write {
+        let term = Term(model.hard_state.term.0 + self.term);
+        let last = model.last();
         let begin_after =
-            self.anew.map(|ahead| Position { term, index: Index(last.index.0 + ahead) });
-        let base = begin_after.unwrap_or(on.base).index;
+            self.reset.map(|ahead| Position { term, index: Index(last.index.0 + ahead) });
+        let base = begin_after.unwrap_or(model.base).index;
         let end = begin_after.map_or(last.index, |base| base.index);
-        let from = Index(end.0.saturating_sub(self.cut).max(base.0) + 1);
-        let truncate_from = (self.cut > 0).then_some(from);
-        let first = if self.cut > 0 { from.0 } else { end.0 + 1 };
+        let from = Index(end.0.saturating_sub(self.truncate).max(base.0) + 1);
+        let truncate_from = (self.truncate > 0).then_some(from);
+        let first = if self.truncate > 0 { from.0 } else { end.0 + 1 };
         let entries = (first..)
             .zip(&self.sizes)
             .map(|(index, size)| entry(term.0.max(1), index, *size))
@@ -88,12 +89,12 @@ impl Asked {
 }
 
 /// The writes of a group, and all states from before the first to after the last.
-fn group(asked: &[Asked], model: &Model) -> (Vec<Write>, Vec<Model>) {
+fn group(spec: &[WriteSpec], model: &Model) -> (Vec<Write>, Vec<Model>) {
     let (mut writes, mut states) = (Vec::new(), vec![model.clone()]);
-    for asked in asked {
+    for spec in spec {
         let now = states.last().unwrap().clone();
-        let write = asked.write(&now);
-        states.extend(now.during(&write));
+        let write = spec.write(&now);
+        states.extend(now.states_during(&write));
         writes.push(write);
     }
     (writes, states)
@@ -118,7 +119,7 @@ impl Run {
         self.opened.as_mut().unwrap()
     }
 
-    /// Opens again and takes what is there for the truth, if it is one of `possible`.
+    /// Reopens the log, checks that its state is one of `possible`, and adopts it as the model.
     fn reopen(&mut self, possible: &[Model]) {
         self.opened = None;
         let opened = open(&self.disk, self.size);
@@ -135,19 +136,19 @@ impl Run {
         self.reopen(&[model]);
     }
 
-    fn go(&mut self, op: &Op) {
+    fn execute(&mut self, op: &Op) {
         match op {
-            Op::Group(asked) => {
-                let (writes, states) = group(asked, &self.model);
+            Op::Group(spec) => {
+                let (writes, states) = group(spec, &self.model);
                 let appended = self.opened().log.append(&writes);
                 assert!(appended.error.is_none(), "{:?}", appended.error);
                 self.model = states.last().unwrap().clone();
             }
-            Op::Crash(asked, at, seed) => {
-                let (writes, _) = group(asked, &self.model);
+            Op::Crash(spec, at, seed) => {
+                let (writes, _) = group(spec, &self.model);
                 self.disk.halt_after(*at);
                 let durable = self.opened().log.append(&writes).durable;
-                let possible = self.from(&writes, durable);
+                let possible = self.possible_states(&writes, durable);
                 let mut state = *seed;
                 self.disk.crash(|unsynced| {
                     let sectors = 0..unsynced.sectors();
@@ -155,11 +156,11 @@ impl Run {
                 });
                 self.reopen(&possible);
             }
-            Op::FailSync(asked, at, power) => {
-                let (writes, _) = group(asked, &self.model);
+            Op::FailSync(spec, at, power) => {
+                let (writes, _) = group(spec, &self.model);
                 self.disk.fail_sync(*at);
                 let durable = self.opened().log.append(&writes).durable;
-                let possible = self.from(&writes, durable);
+                let possible = self.possible_states(&writes, durable);
                 if *power {
                     self.disk.crash(|_| Fate::Drop);
                 } else {
@@ -179,8 +180,8 @@ impl Run {
         }
     }
 
-    /// All that may be there once `durable` of the writes are.
-    fn from(&self, writes: &[Write], durable: usize) -> Vec<Model> {
+    /// Returns the states that recovery may find if the first `durable` writes were acknowledged.
+    fn possible_states(&self, writes: &[Write], durable: usize) -> Vec<Model> {
         let mut now = self.model.clone();
         for write in &writes[..durable] {
             now = now.after(write);
@@ -188,7 +189,7 @@ impl Run {
         let mut possible = vec![now];
         for write in &writes[durable..] {
             let now = possible.last().unwrap().clone();
-            possible.extend(now.during(write));
+            possible.extend(now.states_during(write));
         }
         possible
     }
@@ -233,7 +234,7 @@ proptest! {
     ) {
         let mut run = Run::new(size);
         for op in &ops {
-            run.go(op);
+            run.execute(op);
         }
         run.disk.crash(|_| Fate::Drop);
         run.reopen_unchanged();

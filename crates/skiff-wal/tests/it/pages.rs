@@ -12,7 +12,7 @@ use crate::common::*;
 const SIZE: u64 = 32 << 10;
 
 /// Interrupts `work` after each disk operation and calls `check` with each outcome of a power cut.
-pub(crate) fn cut_everywhere<T>(
+pub(crate) fn crash_at_each_step<T>(
     disk: &SimDisk,
     work: impl Fn(&SimDisk) -> T,
     mut check: impl FnMut(&SimDisk, &T),
@@ -25,15 +25,15 @@ pub(crate) fn cut_everywhere<T>(
         let result = work(&halted);
         let outcomes = [(Fate::Drop, None), (Fate::Keep, None), (Fate::Drop, Some(0xa5))];
         let count = if halted.unsynced().is_empty() { 1 } else { outcomes.len() };
-        for (fate, byte) in &outcomes[..count] {
-            let cut = halted.fork();
-            cut.crash_destroying_pages(|_| fate.clone(), |_, _| *byte);
-            check(&cut, &result);
+        for (outcome, byte) in &outcomes[..count] {
+            let crashed = halted.fork();
+            crashed.crash_destroying_pages(|_| outcome.clone(), |_, _| *byte);
+            check(&crashed, &result);
         }
     }
 }
 
-/// A killed log whose last batch holds `last`, after two entries.
+/// Writes two entries and then `last`, updates SYNCED `records` times, and kills the process.
 fn killed(last: &Write, records: usize) -> (SimDisk, Model) {
     let disk = SimDisk::new();
     let mut opened = open(&disk, SIZE);
@@ -54,7 +54,7 @@ fn fill_page(disk: &SimDisk, name: &str, page: usize, byte: u8) {
 #[track_caller]
 fn assert_tail_is_missing(disk: &SimDisk) {
     let before = disk.counts().changes;
-    let error = try_open_holed(disk, SIZE).unwrap_err();
+    let error = try_open_with_gaps(disk, SIZE).unwrap_err();
     assert!(error.is_damage() && error.to_string().contains("tail of the log"), "{error}");
     assert_eq!(disk.counts().changes, before);
     let verified = Inspection::of(disk.clone()).unwrap().verify().unwrap_err();
@@ -62,7 +62,7 @@ fn assert_tail_is_missing(disk: &SimDisk) {
 }
 
 #[test]
-fn a_destroyed_page_never_takes_acknowledged_data() {
+fn page_destroyed_by_a_power_cut_loses_no_acknowledged_data() {
     let run = |disk: &SimDisk, acknowledged: &mut u64| {
         for round in 0..4 {
             let mut opened = try_open(disk, SIZE)?;
@@ -82,7 +82,7 @@ fn a_destroyed_page_never_takes_acknowledged_data() {
         let _interrupted = run(disk, &mut acknowledged);
         acknowledged
     };
-    cut_everywhere(&SimDisk::new(), work, |disk, acknowledged| {
+    crash_at_each_step(&SimDisk::new(), work, |disk, acknowledged| {
         let opened = open(disk, SIZE);
         assert!(Model::of(&opened).last().index.0 >= *acknowledged);
         let remarks = opened.recovered.remarks.join("; ");
@@ -96,9 +96,9 @@ fn a_destroyed_page_never_takes_acknowledged_data() {
 fn recovery_survives_two_power_cuts_while_it_rewrites_the_tail() {
     let (disk, model) = killed(&Write { entries: vec![entry(1, 3, 5_000)], ..vote(1, 7) }, 0);
     let work = |disk: &SimDisk| drop(try_open(disk, SIZE));
-    cut_everywhere(&disk, work, |disk, ()| {
+    crash_at_each_step(&disk, work, |disk, ()| {
         assert_eq!(Inspection::of(disk.clone()).unwrap().verify().unwrap().last, model.last());
-        cut_everywhere(disk, work, |disk, ()| {
+        crash_at_each_step(disk, work, |disk, ()| {
             assert_eq!(Model::of(&open(disk, SIZE)), model);
             assert_eq!(disk.content("TAIL"), None);
         });
@@ -128,7 +128,7 @@ fn either_copy_of_the_synced_position_is_enough() {
 }
 
 #[test]
-fn an_idle_log_stops_recording() {
+fn idle_log_stops_updating_the_synced_position() {
     let opened = open(&SimDisk::new(), SIZE);
     assert_eq!([(); 3].map(|()| opened.log.record_synced().unwrap()), [true, true, false]);
 }
@@ -150,8 +150,10 @@ fn overwriting_a_torn_batch_does_not_hide_corruption_before_it() {
     let (disk, _) = killed(&append(1, 3, 4), 0);
     fill_page(&disk, &segment(1), 2, 0);
     flip(&disk, &segment(1), 3 * PAGE + 200);
-    let work = |disk: &SimDisk| drop(try_open_holed(disk, SIZE));
-    cut_everywhere(&disk, work, |disk, ()| assert!(try_open(disk, SIZE).unwrap_err().is_damage()));
+    let work = |disk: &SimDisk| drop(try_open_with_gaps(disk, SIZE));
+    crash_at_each_step(&disk, work, |disk, ()| {
+        assert!(try_open(disk, SIZE).unwrap_err().is_damage())
+    });
 }
 
 #[test]
@@ -179,11 +181,11 @@ fn losing_the_copy_of_a_destroyed_batch_is_detected() {
     let (disk, model) = killed(&append(1, 3, 4), 0);
     disk.limit(None);
     let start = |disk: &SimDisk| try_open(disk, SIZE).is_ok();
-    cut_everywhere(&disk, start, |once, _| {
+    crash_at_each_step(&disk, start, |once, _| {
         if once.content("TAIL").is_none() {
             return;
         }
-        cut_everywhere(once, start, |twice, _| {
+        crash_at_each_step(once, start, |twice, _| {
             twice.take_away("TAIL");
             match try_open(twice, SIZE) {
                 Ok(opened) => assert_eq!(Model::of(&opened), model),

@@ -1,4 +1,5 @@
-//! Mistakes that other implementations made with snapshots beside a log, each a test under its name.
+//! Snapshot bugs of other Raft implementations. Each test is named after its entry in
+//! `docs/pitfalls.md`.
 
 use skiff_core::{Index, Membership, NodeId, Position, Term, Write};
 use skiff_storage::{SnapshotMeta, SnapshotSink, SnapshotStore, StoreError};
@@ -28,9 +29,10 @@ fn state(index: u64) -> Vec<u8> {
 
 type Step = fn(&mut Opened<SimDisk>) -> Result<(), StoreError>;
 
-/// Runs the steps on a fresh log with the power cut after each operation, and with what was not synced kept,
-/// dropped, or kept in part. What is found is judged, with how many steps were acknowledged.
-fn cut_everywhere(steps: &[Step], judge: impl Fn(usize, &Opened<SimDisk>, &str)) {
+/// Runs the steps on a new log, cutting the power after each disk operation and keeping all, none
+/// or some of the unsynced ones. Calls `check` with the number of acknowledged steps and the
+/// recovered log.
+fn crash_at_each_step(steps: &[Step], check: impl Fn(usize, &Opened<SimDisk>, &str)) {
     let run = |disk: &SimDisk| {
         let Ok(mut opened) = try_open(disk, TINY) else { return 0 };
         steps.iter().take_while(|step| step(&mut opened).is_ok()).count()
@@ -54,10 +56,10 @@ fn cut_everywhere(steps: &[Step], judge: impl Fn(usize, &Opened<SimDisk>, &str))
                     Fate::Tear(vec![keeps; one.sectors().max(1)])
                 }
             });
-            let told = format!("after {halt} operations, {done} steps done");
+            let context = format!("after {halt} operations, {done} steps done");
             match try_open(&after, TINY) {
-                Ok(opened) => judge(done, &opened, &told),
-                Err(error) => panic!("{told}: {error}"),
+                Ok(opened) => check(done, &opened, &context),
+                Err(error) => panic!("{context}: {error}"),
             }
         }
     }
@@ -79,16 +81,16 @@ fn write(opened: &mut Opened<SimDisk>, write: Write) -> Result<(), StoreError> {
     try_put(&mut opened.log, write)
 }
 
-/// The newest snapshot that is whole.
+/// Returns the position of the newest snapshot, after checking its content.
 fn newest(opened: &Opened<SimDisk>) -> Option<Position> {
     let (meta, content) = opened.snapshots.newest().unwrap()?;
-    assert_eq!(content, state(meta.position.index.0), "another state");
+    assert_eq!(content, state(meta.position.index.0), "wrong snapshot content");
     Some(meta.position)
 }
 
 const INSTALLED: Position = Position::new(2, 100);
 
-/// What an install does: the snapshot first, then the log begins after it.
+/// A snapshot installation: the snapshot is saved first, then the log is reset to begin after it.
 const INSTALL: [Step; 4] = [
     |opened| write(opened, append(1, 1, 61)),
     |opened| opened.snapshots.save(&meta(2, 100), &state(100)),
@@ -96,39 +98,39 @@ const INSTALL: [Step; 4] = [
     |opened| write(opened, append(2, 101, 111)),
 ];
 
-/// The last entry of the log lay before the snapshot, and the node did not start; or what came after the gap
-/// was joined to what came before it.
+/// A crash can leave a log that ends before the snapshot. The node must still start, and must not
+/// join entries from before and after the snapshot.
 #[test]
 fn snapshot_ahead_of_log() {
-    cut_everywhere(&INSTALL, |done, opened, told| {
+    crash_at_each_step(&INSTALL, |done, opened, context| {
         let found = Model::of(opened);
         if found.base == Position::ZERO {
-            assert!(done < 3, "{told}: the log does not begin after the snapshot");
-            assert!(found.last().index <= Index(60), "{told}: {found:?}");
-            assert!(done < 1 || found.last().index == Index(60), "{told}: entries are gone");
+            assert!(done < 3, "{context}: the log does not begin after the snapshot");
+            assert!(found.last().index <= Index(60), "{context}: {found:?}");
+            assert!(done < 1 || found.last().index == Index(60), "{context}: entries are gone");
         } else {
-            assert_eq!(found.base, INSTALLED, "{told}");
-            assert_eq!(newest(opened), Some(INSTALLED), "{told}: nothing to begin with");
-            assert!(found.entries.iter().all(|entry| entry.index > Index(100)), "{told}");
+            assert_eq!(found.base, INSTALLED, "{context}");
+            assert_eq!(newest(opened), Some(INSTALLED), "{context}: no snapshot covers the base");
+            assert!(found.entries.iter().all(|entry| entry.index > Index(100)), "{context}");
         }
         if done >= 2 {
-            assert_eq!(newest(opened), Some(INSTALLED), "{told}: it was acknowledged");
+            assert_eq!(newest(opened), Some(INSTALLED), "{context}: it was acknowledged");
         }
     });
 }
 
-/// A segment left over from before an install was taken for what comes after it. Here they hold more than the
-/// log holds afterwards, and are removed in any order.
+/// Segments left over from before a snapshot installation must not be taken for the current log,
+/// even if they hold more entries and were removed in any order.
 #[test]
 fn open_segment_older_than_snapshot() {
     let whole = SimDisk::new();
     let mut opened = open(&whole, TINY);
     INSTALL.iter().for_each(|step| step(&mut opened).unwrap());
-    let expected = Model::of(&open_again(&whole));
+    let expected = Model::of(&reopen(&whole));
     assert_eq!((expected.base, expected.entries.len()), (INSTALLED, 10));
     let left: Vec<String> =
         whole.list().unwrap().into_iter().filter(|name| name.starts_with("log-")).collect();
-    // Those from before the install, put back, each alone and all together.
+    // Put back each subset of the segments from before the installation.
     let before = SimDisk::new();
     let mut opened = open(&before, TINY);
     INSTALL[..2].iter().for_each(|step| step(&mut opened).unwrap());
@@ -149,22 +151,22 @@ fn open_segment_older_than_snapshot() {
         assert_eq!(found.base, expected.base, "with {mask:b} of {gone:?}");
         assert_eq!(found.entries, expected.entries, "with {mask:b} of {gone:?}");
     }
-    cut_everywhere(&INSTALL, |_, opened, told| {
+    crash_at_each_step(&INSTALL, |_, opened, context| {
         let found = Model::of(opened);
         let follows = |pair: &[skiff_core::Entry]| pair[0].index.next() == pair[1].index;
-        assert!(found.entries.windows(2).all(follows), "{told}: {found:?}");
+        assert!(found.entries.windows(2).all(follows), "{context}: {found:?}");
         let first = found.entries.first().map(|entry| entry.index);
-        assert!(first.is_none_or(|first| first == found.base.index.next()), "{told}: {found:?}");
+        assert!(first.is_none_or(|first| first == found.base.index.next()), "{context}: {found:?}");
     });
 }
 
-fn open_again(disk: &SimDisk) -> Opened<SimDisk> {
+fn reopen(disk: &SimDisk) -> Opened<SimDisk> {
     disk.kill();
     open(disk, TINY)
 }
 
-/// A snapshot that was reported vanished with the power, since its folder was not synced, and the log before it
-/// had been given up.
+/// A snapshot's directory entry must be synced before the log is compacted, or a power cut loses
+/// both the snapshot and the entries that it covers.
 #[test]
 fn snapshot_durable_before_log_cut() {
     let steps: [Step; 4] = [
@@ -176,20 +178,23 @@ fn snapshot_durable_before_log_cut() {
         },
         |opened| write(opened, append(1, 62, 90)),
     ];
-    cut_everywhere(&steps, |done, opened, told| {
+    crash_at_each_step(&steps, |done, opened, context| {
         let found = Model::of(opened);
         let snapshot = newest(opened);
-        assert!(done < 2 || snapshot.is_some(), "{told}: it was reported, and is gone");
+        assert!(done < 2 || snapshot.is_some(), "{context}: the saved snapshot is lost");
         if found.base.index > Index::ZERO {
-            assert!(snapshot.is_some_and(|at| at.index >= found.base.index), "{told}: {found:?}");
+            assert!(
+                snapshot.is_some_and(|at| at.index >= found.base.index),
+                "{context}: {found:?}"
+            );
         }
         let acknowledged = [0, 60, 60, 61, 89][done];
-        assert!(found.last().index >= Index(acknowledged), "{told}: {found:?}");
+        assert!(found.last().index >= Index(acknowledged), "{context}: {found:?}");
     });
 }
 
-/// A damaged snapshot led a node to delete data; a half-written one blocked the start, and leftovers all later
-/// ones.
+/// A corrupt snapshot must not cause data to be deleted. A partly written one must block neither
+/// the start nor later snapshots.
 #[test]
 fn bad_snapshot_never_deletes() {
     let disk = SimDisk::new();
@@ -198,30 +203,30 @@ fn bad_snapshot_never_deletes() {
     for index in [30, 50] {
         opened.snapshots.save(&meta(1, index), &state(index)).unwrap();
     }
-    // One that is cut off in the middle.
+    // Leave a partly written snapshot.
     let sink = opened.snapshots.create(&meta(1, 55)).unwrap();
     let mut sink: Box<dyn SnapshotSink> = sink;
     sink.write(&state(55)).unwrap();
     std::mem::forget(sink);
-    let expected = Model::of(&open_again(&disk));
+    let expected = Model::of(&reopen(&disk));
     let name = format!("snapshot-{:020}-{:020}", 50, 1);
-    let sound = disk.content(&name).unwrap();
-    for byte in (0..140).chain((140..sound.len()).step_by(1_001)) {
-        let damaged = disk.fork();
-        let mut bytes = sound.clone();
+    let intact = disk.content(&name).unwrap();
+    for byte in (0..140).chain((140..intact.len()).step_by(1_001)) {
+        let corrupted = disk.fork();
+        let mut bytes = intact.clone();
         bytes[byte] ^= 0x40;
-        damaged.put(&name, bytes.clone());
-        let opened = open(&damaged, TINY);
-        let looked = opened.snapshots.open(Position::new(1, 50)).and_then(|one| one.verify());
-        assert!(looked.is_err(), "byte {byte} is not noticed");
+        corrupted.put(&name, bytes.clone());
+        let opened = open(&corrupted, TINY);
+        let verified = opened.snapshots.open(Position::new(1, 50)).and_then(|one| one.verify());
+        assert!(verified.is_err(), "byte {byte} is not noticed");
         let older = opened.snapshots.open(Position::new(1, 30)).unwrap();
         older.verify().unwrap();
         assert_eq!(Model::of(&opened).entries, expected.entries, "byte {byte}: entries are gone");
-        assert_eq!(damaged.content(&name), Some(bytes), "byte {byte}: what is damaged stays");
-        // Nothing stands in the way of the next one.
+        assert_eq!(corrupted.content(&name), Some(bytes), "byte {byte}: the file was changed");
+        // The next snapshot can still be saved.
         opened.snapshots.save(&meta(1, 55), &state(55)).unwrap();
         assert_eq!(newest(&opened), Some(Position::new(1, 55)));
-        let names = damaged.list().unwrap();
+        let names = corrupted.list().unwrap();
         assert!(!names.iter().any(|name| name.ends_with(".tmp")), "{names:?}");
     }
 }

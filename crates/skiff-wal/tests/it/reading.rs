@@ -1,4 +1,4 @@
-//! Reading while the log is written.
+//! Reads of entries, including reads concurrent with writes.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -11,8 +11,8 @@ use skiff_wal::disk::sim::SimDisk;
 
 use crate::common::{self, *};
 
-/// The log begins anew again and again, and its segments are used again at once. A reader sees the
-/// old entries or the new ones, or that they are gone; never a mixture, never "damage".
+/// The log is reset repeatedly, so its segments are recycled at once. A reader gets the old
+/// entries, the new ones or `Missing`, but never a mixture or a corruption error.
 #[test]
 fn reader_never_sees_data_from_a_recycled_segment() {
     let disk = SimDisk::new();
@@ -42,14 +42,14 @@ fn reader_never_sees_data_from_a_recycled_segment() {
             for index in (2..14).step_by(3) {
                 put(&mut opened.log, append(term, index, index + 3));
             }
-            put(&mut opened.log, cut(9, append(term, 9, 12)));
+            put(&mut opened.log, truncate(9, append(term, 9, 12)));
         }
         is_over.store(true, Ordering::Release);
         assert!(reading.join().unwrap() > 0);
     });
 }
 
-/// Entries of all ages can be read, one at a time and all at once, from batches of all sizes.
+/// Reads single entries and whole suffixes from a log with truncations and varied batch sizes.
 #[test]
 fn log_can_be_read_from_any_index() {
     let disk = SimDisk::new();
@@ -58,7 +58,7 @@ fn log_can_be_read_from_any_index() {
     let mut next = 1_u64;
     for (term, size) in (1..).zip([1, 40, 1, 1, 300, 7, 1, 90, 1, 1, 2, 500, 1]) {
         let from = next.saturating_sub(size / 7).max(1);
-        let write = cut(from, append(term, from, from + size + 1));
+        let write = truncate(from, append(term, from, from + size + 1));
         model = model.after(&write);
         put(&mut opened.log, write);
         next = from + size + 1;

@@ -1,6 +1,7 @@
-//! What recovery does about damage and loss. The names are those of bugs that others had.
+//! Recovery from torn writes, corruption and lost files. Some tests are named after their entry in
+//! `docs/pitfalls.md`.
 
-mod refusals;
+mod io_errors;
 
 use bytes::Bytes;
 use skiff_core::{Entry, HardState, Index, NodeId, Payload, Position, Term, Write};
@@ -28,8 +29,8 @@ fn batches(disk: &SimDisk) -> Vec<(Place, u64)> {
     batches
 }
 
-/// Where in its file each entry's record stands.
-fn place_of(disk: &SimDisk, index: u64) -> (u64, usize) {
+/// Returns the segment and byte offset of the record of entry `index`.
+fn location_of(disk: &SimDisk, index: u64) -> (u64, usize) {
     let mut found = None;
     let inspection = Inspection::of(disk.clone()).unwrap();
     let walked = inspection.walk(|finding| {
@@ -45,16 +46,16 @@ fn place_of(disk: &SimDisk, index: u64) -> (u64, usize) {
 }
 
 #[track_caller]
-fn assert_holds(disk: &SimDisk, segment_size: u64, model: &Model) {
+fn assert_recovers(disk: &SimDisk, segment_size: u64, model: &Model) {
     assert_eq!(Model::of(&open(disk, segment_size)), *model);
 }
 
-/// Opening must be refused as corrupt; and the refusal changes nothing.
+/// Checks that opening reports corruption and writes nothing. Returns the file, offset and index.
 #[track_caller]
 fn assert_corrupt(disk: &SimDisk, segment_size: u64) -> (String, u64, Option<Index>) {
     let before = disk.counts().changes;
     let error = try_open(disk, segment_size).map(|opened| Model::of(&opened)).unwrap_err();
-    assert_eq!(disk.counts().changes, before, "a refusal changed something");
+    assert_eq!(disk.counts().changes, before, "a failed open modified the disk");
     let verified = Inspection::of(disk.clone()).unwrap().verify().unwrap_err();
     assert_eq!(verified.to_string(), error.to_string());
     match error {
@@ -70,10 +71,10 @@ fn assert_lost(disk: &SimDisk) {
     let before = disk.counts().changes;
     let error = try_open(disk, TINY).map(|opened| Model::of(&opened)).unwrap_err();
     assert!(matches!(error, StoreError::Lost { .. }), "not lost but: {error}");
-    assert_eq!(disk.counts().changes, before, "a refusal changed something");
+    assert_eq!(disk.counts().changes, before, "a failed open modified the disk");
 }
 
-/// A log of ten entries in batches of one, which was closed, so that all is proven.
+/// Returns a log of ten entries, one per batch. It was closed, so all are known to be synced.
 fn ten_entries(segment_size: u64) -> (SimDisk, Model) {
     let disk = SimDisk::new();
     let mut opened = open(&disk, segment_size);
@@ -87,18 +88,19 @@ fn ten_entries(segment_size: u64) -> (SimDisk, Model) {
     (disk, model)
 }
 
-/// A log that was dropped with its last batch unsynced and not proven by anything.
+/// Returns a log whose `last` write was not synced, and its contents before that write.
 fn with_unsynced(last: Write) -> (SimDisk, Model) {
     let disk = SimDisk::new();
     let mut opened = open(&disk, 64 << 10);
     let model = Model::default().after(&append(1, 1, 4));
     put(&mut opened.log, append(1, 1, 4));
-    // The batch is written, and then the sync does not happen.
+    // Let the write succeed and its sync fail.
     disk.halt_after(1);
     assert!(try_put(&mut opened.log, last).is_err());
     (disk, model)
 }
 
+/// An unsynced last batch that lacks any of its sectors is dropped as a torn write.
 #[test]
 fn torn_and_zeroed_tails() {
     let last = Write { entries: vec![entry(1, 4, 3_800)], ..append(1, 4, 4) };
@@ -110,26 +112,26 @@ fn torn_and_zeroed_tails() {
     let at = usize::try_from(*at).unwrap();
     let whole = disk.fork();
     whole.crash(|_| Fate::Keep);
-    assert_holds(&whole.fork(), 64 << 10, &model.after(&last));
+    assert_recovers(&whole.fork(), 64 << 10, &model.after(&last));
     for sector in 0..sectors {
         let zeroed = disk.fork();
         zeroed.crash(|_| Fate::Tear((0..sectors).map(|one| one != sector).collect()));
         let torn = disk.fork();
         torn.crash(|_| Fate::Tear((0..sectors).map(|one| one < sector).collect()));
-        // The length of the file was synced before it was used: no power cut makes it shorter.
-        let cut_off = whole.fork();
-        let mut content = cut_off.content(name).unwrap();
+        // A segment's length is synced before use, so a shorter file means data loss.
+        let truncated = whole.fork();
+        let mut content = truncated.content(name).unwrap();
         content.truncate(at + sector * 512);
-        cut_off.put(name, content);
-        assert_lost(&cut_off);
-        for (disk, is_told) in [(zeroed, true), (torn, sector > 0)] {
+        truncated.put(name, content);
+        assert_lost(&truncated);
+        for (disk, is_reported) in [(zeroed, true), (torn, sector > 0)] {
             let opened = open(&disk, 64 << 10);
             assert_eq!(Model::of(&opened), model);
             let remarks = opened.recovered.remarks;
-            assert_eq!(!remarks.is_empty(), is_told, "sector {sector}: {remarks:?}");
+            assert_eq!(!remarks.is_empty(), is_reported, "sector {sector}: {remarks:?}");
             drop((opened.log, opened.snapshots));
             let again = open(&disk, 64 << 10).recovered.remarks;
-            assert_eq!(again, Vec::<String>::new(), "it is told once");
+            assert_eq!(again, Vec::<String>::new(), "the torn write is reported only once");
         }
     }
 }
@@ -141,36 +143,37 @@ fn empty_or_partly_created_next_segment_is_tolerated() {
     for content in [Vec::new(), vec![0; 512], vec![0; 2_048], vec![0xee; 700]] {
         let disk = disk.fork();
         disk.put(&next, content);
-        assert_holds(&disk, TINY, &model);
+        assert_recovers(&disk, TINY, &model);
         let mut opened = open(&disk, TINY);
         let write = append(2, 11, 30);
         put(&mut opened.log, write.clone());
         drop(opened);
         disk.crash(|_| Fate::Drop);
-        assert_holds(&disk, TINY, &model.after(&write));
+        assert_recovers(&disk, TINY, &model.after(&write));
     }
 }
 
+/// Corruption in an older segment is reported, and not mistaken for the end of the log.
 #[test]
 fn corrupt_old_segment_not_end() {
     let (disk, _) = ten_entries(TINY);
     let last = batches(&disk).last().unwrap().0.segment;
     assert!(last > 3, "the log has several segments");
     for index in 1..10 {
-        let (number, offset) = place_of(&disk, index);
+        let (number, offset) = location_of(&disk, index);
         let disk = disk.fork();
         flip(&disk, &segment(number), offset + 50);
-        let (file, damaged_at, hit) = assert_corrupt(&disk, TINY);
+        let (file, corrupt_at, hit) = assert_corrupt(&disk, TINY);
         assert_eq!((file, hit), (segment(number), Some(Index(index))));
-        assert_eq!(damaged_at, offset as u64);
+        assert_eq!(corrupt_at, offset as u64);
     }
 }
 
 #[test]
 fn bit_flip_in_an_acknowledged_record_causes_no_silent_loss() {
-    // With and without room for the mark that the log was closed.
-    flip_each_bit(&[append(1, 1, 3), cut(2, append(2, 2, 3)), vote(3, 4)]);
-    flip_each_bit(&[append(1, 1, 3), cut(2, append(2, 2, 3))]);
+    // With and without space in the segment for the close marker.
+    flip_each_bit(&[append(1, 1, 3), truncate(2, append(2, 2, 3)), vote(3, 4)]);
+    flip_each_bit(&[append(1, 1, 3), truncate(2, append(2, 2, 3))]);
 }
 
 fn flip_each_bit(writes: &[Write]) {
@@ -196,11 +199,11 @@ fn flip_each_bit(writes: &[Write]) {
             let disk = disk.fork();
             flip(&disk, &segment(place.segment), usize::try_from(offset).unwrap());
             if offset >= end || (place == closing && is_last_closing) {
-                // Nothing is there, or nothing but the mark that the log was closed.
-                assert_holds(&disk, TINY, &model);
+                // The flip hit padding or the close marker.
+                assert_recovers(&disk, TINY, &model);
             } else if Inspection::of(disk.clone()).unwrap().verify().is_ok() {
-                // What it hits said nothing that a later batch does not say too.
-                assert_holds(&disk, TINY, &model);
+                // The corrupt batch held only information that a later batch repeats.
+                assert_recovers(&disk, TINY, &model);
             } else {
                 assert_corrupt(&disk, TINY);
             }
@@ -208,7 +211,7 @@ fn flip_each_bit(writes: &[Write]) {
     }
 }
 
-/// Damage to more than one sector may take the mark of the end with what it was to prove.
+/// Corruption can destroy both the close marker and the batches that it proves to be synced.
 #[test]
 fn zeros_at_the_end_of_a_closed_log_are_corruption() {
     let disk = SimDisk::new();
@@ -216,8 +219,8 @@ fn zeros_at_the_end_of_a_closed_log_are_corruption() {
     let writes = [append(1, 1, 3), vote(2, 4), append(2, 3, 4)];
     writes.into_iter().for_each(|write| put(&mut opened.log, write));
     close(opened);
-    let [.., vote, entry, mark] = batches(&disk)[..] else { panic!("one is a page") };
-    for lost in [&[entry, mark][..], &[vote, entry, mark]] {
+    let [.., vote, entry, marker] = batches(&disk)[..] else { panic!("too few batches") };
+    for lost in [&[entry, marker][..], &[vote, entry, marker]] {
         let disk = disk.fork();
         let zero = |at: &Place| disk.zero_sector(&segment(at.segment), at.offset);
         assert!(lost.iter().all(|(place, _)| zero(place)));
@@ -225,6 +228,7 @@ fn zeros_at_the_end_of_a_closed_log_are_corruption() {
     }
 }
 
+/// Entries truncated across several segments do not reappear after a power cut.
 #[test]
 fn cross_segment_truncation_crash() {
     let disk = SimDisk::new();
@@ -237,18 +241,19 @@ fn cross_segment_truncation_crash() {
     for index in 1..=30 {
         write(&mut opened.log, append(1, index, index + 1));
     }
-    write(&mut opened.log, cut(15, append(2, 15, 16)));
+    write(&mut opened.log, truncate(15, append(2, 15, 16)));
     drop(opened);
     disk.crash(|_| Fate::Drop);
     assert_eq!(model.last(), Position::new(2, 15));
-    assert_holds(&disk, TINY, &model);
-    assert_holds(&disk, TINY, &model);
+    assert_recovers(&disk, TINY, &model);
+    assert_recovers(&disk, TINY, &model);
 }
 
+/// A truncation that reaches into an earlier, full segment survives a restart.
 #[test]
 fn suffix_cut_in_sealed_segment() {
-    // One batch to a segment of this size, so each of these cuts at, before and behind a seal.
-    for (count, cut_from) in [(1, 1), (2, 1), (2, 2), (3, 1), (3, 2), (3, 3), (4, 2), (4, 3)] {
+    // These segments hold few batches, so truncations fall at, before and after a segment boundary.
+    for (count, from) in [(1, 1), (2, 1), (2, 2), (3, 1), (3, 2), (3, 3), (4, 2), (4, 3)] {
         for size in [SMALLEST, SMALLEST + 4_096, SMALLEST + 8_192] {
             let disk = SimDisk::new();
             let mut opened = open(&disk, size);
@@ -258,21 +263,22 @@ fn suffix_cut_in_sealed_segment() {
                 model = model.after(&write);
                 put(&mut opened.log, write);
             }
-            let truncation = cut(cut_from, append(2, cut_from, cut_from));
+            let truncation = truncate(from, append(2, from, from));
             model = model.after(&truncation);
             put(&mut opened.log, truncation);
             close(opened);
             let mut opened = open(&disk, size);
             assert_eq!(Model::of(&opened), model);
-            let write = append(2, cut_from, cut_from + 2);
+            let write = append(2, from, from + 2);
             model = model.after(&write);
             put(&mut opened.log, write);
             close(opened);
-            assert_holds(&disk, size, &model);
+            assert_recovers(&disk, size, &model);
         }
     }
 }
 
+/// After a failed sync, the log rejects all writes until it is reopened.
 #[test]
 fn failed_sync_is_final() {
     let probe = SimDisk::new();
@@ -296,11 +302,10 @@ fn failed_sync_is_final() {
             assert!(matches!(error, StoreError::Poisoned { .. }), "sync {nth}: {error}");
         }
         drop(opened);
-        // The next process sees what the kernel still has in memory. What it says is there must be
-        // on the medium.
+        // The next process reads from the page cache. The state that it recovers must be durable.
         disk.kill();
         let seen = Model::of(&open(&disk, TINY));
-        assert!(Model::default().during(&write).contains(&seen), "sync {nth}: {seen:?}");
+        assert!(Model::default().states_during(&write).contains(&seen), "sync {nth}: {seen:?}");
         disk.crash(|_| Fate::Drop);
         assert_eq!(Model::of(&open(&disk, TINY)), seen, "sync {nth}");
     }
@@ -321,9 +326,10 @@ fn vote_on_disk_before_reply() {
     assert!(try_put(&mut opened.log, vote(6, 2)).is_err());
 }
 
+/// Recovery never returns a current term below that of the last entry.
 #[test]
 fn restored_without_hard_state() {
-    // The log ends in term 7, and no batch is left that says in which term the node is.
+    // The log ends in term 7, and every batch header, which stores the current term, is corrupt.
     let (disk, _) = {
         let disk = SimDisk::new();
         let mut opened = open(&disk, 64 << 10);
@@ -367,12 +373,12 @@ fn torn_batch_is_not_corruption() {
     let opened = open(&torn, 64 << 10);
     assert_eq!(Model::of(&opened), model);
     assert_eq!(opened.recovered.remarks.len(), 1);
-    // The same damage with a later batch behind it.
+    // The same zeroed page counts as corruption if a later batch follows it.
     disk.crash(|_| Fate::Keep);
     let mut opened = open(&disk, 64 << 10);
     put(&mut opened.log, append(1, 5, 6));
     drop(opened);
-    let (number, offset) = place_of(&disk, 4);
+    let (number, offset) = location_of(&disk, 4);
     let start = offset / 512 * 512;
     let mut content = disk.content(&segment(number)).unwrap();
     content[start..start + page * 512].fill(0);
@@ -390,7 +396,7 @@ fn sectors_of_a_dropped_batch_never_complete_a_later_torn_batch() {
     torn.crash(|_| Fate::Tear((0..sectors).map(|sector| sector != 1).collect()));
     let mut opened = open(&torn, 64 << 10);
     assert_eq!(Model::of(&opened), model);
-    // The same entry comes again and is torn in turn, so that each sector is of one of the two.
+    // The same entry is written and torn again, so the disk holds sectors of both attempts.
     torn.halt_after(1);
     assert!(try_put(&mut opened.log, large).is_err());
     drop(opened);
@@ -400,10 +406,11 @@ fn sectors_of_a_dropped_batch_never_complete_a_later_torn_batch() {
         }
         let torn = torn.fork();
         torn.crash(|_| Fate::Tear((0..sectors).map(|sector| mask >> sector & 1 == 1).collect()));
-        assert_holds(&torn, 64 << 10, &model);
+        assert_recovers(&torn, 64 << 10, &model);
     }
 }
 
+/// A vote survives the corruption of the batch that first stored it.
 #[test]
 fn vote_inside_the_hole() {
     let disk = SimDisk::new();
@@ -416,12 +423,13 @@ fn vote_inside_the_hole() {
     close(opened);
     let (place, _) = batches(&disk)[2];
     flip(&disk, &segment(place.segment), usize::try_from(place.offset).unwrap() + 100);
-    // The vote is known from the batches behind it too, and no entry was lost.
+    // Later batch headers repeat the vote, and no entry was lost.
     assert_eq!(open(&disk.fork(), 64 << 10).recovered.hard_state, voted);
     let newest = Inspection::of(disk).unwrap().newest_batch().unwrap().unwrap();
     assert_eq!(newest.hard_state, voted);
 }
 
+/// A directory that has lost segments or IDENTITY is not mistaken for a new one.
 #[test]
 fn segments_gone_identity_left() {
     let (disk, _) = ten_entries(TINY);
@@ -434,7 +442,7 @@ fn segments_gone_identity_left() {
     let all: Vec<String> = (1..=newest).map(segment).collect();
     assert_lost(&without(&all));
     for name in &all {
-        // What stands in later ones tells how much is missing.
+        // A missing segment is a gap if later segments exist, and a lost tail otherwise.
         let disk = without(std::slice::from_ref(name));
         if *name == segment(newest) {
             assert_lost(&disk);
@@ -443,7 +451,7 @@ fn segments_gone_identity_left() {
         }
     }
     assert_lost(&without(&["IDENTITY".to_owned()]));
-    // A file that is there but empty is as good as gone.
+    // An emptied segment is detected too.
     for name in &all {
         let disk = disk.fork();
         disk.put(name, Vec::new());
@@ -498,7 +506,7 @@ fn corrupt_batch_recorded_as_synced_is_not_treated_as_torn() {
     opened.log.identify(&opened.identity).unwrap();
     drop(opened);
     let torn = disk.fork();
-    let (number, offset) = place_of(&disk, 2);
+    let (number, offset) = location_of(&disk, 2);
     flip(&torn, &segment(number), offset + 40);
     assert_corrupt(&torn, 64 << 10);
 }
@@ -519,12 +527,12 @@ fn the_number_of_a_dropped_batch_is_not_used_again() {
         }
     });
     walked.unwrap();
-    // Number 3 was that of the torn one.
+    // The torn batch had number 3.
     assert_eq!(numbers, [(1, 1), (2, 1), (4, 2)]);
 }
 
-/// Two logs that are the same up to a batch; then a sector of one gets into the other, as by a write
-/// that went to a wrong place or was lost on a disk that is put back.
+/// Two logs differ in one batch. That batch is copied from one to the other, as a misdirected write
+/// or a partial rollback of the disk could do.
 #[test]
 fn batch_from_another_history_is_reported_as_corruption() {
     let history = |middle: u64| {
@@ -558,7 +566,7 @@ fn segment_from_another_log_is_rejected() {
     let replaced = disk.fork();
     replaced.put(&segment(2), foreign.clone());
     assert_corrupt(&replaced, TINY);
-    // Where the log does not need it, it is left alone.
+    // A foreign segment that the log does not need is left untouched.
     disk.put(&segment(70), foreign.clone());
     let opened = open(&disk, TINY);
     assert_eq!(Model::of(&opened), model);
@@ -568,8 +576,8 @@ fn segment_from_another_log_is_rejected() {
     assert_eq!(disk.content(&segment(70)).unwrap(), foreign);
 }
 
-/// A folder that is put back to an older copy cannot know it. Its boot counter is what shows it to
-/// others: the copy never tells one that is above what the original has told.
+/// A directory cannot detect its own rollback. Peers detect it by the boot counter, which does not
+/// exceed the one that the node reported before.
 #[test]
 fn rolled_back_directory() {
     let disk = SimDisk::new();
@@ -577,8 +585,8 @@ fn rolled_back_directory() {
     let copy = disk.fork();
     let mut opened = open(&disk, TINY);
     put(&mut opened.log, vote(5, 1));
-    let told = opened.identity.boot;
-    assert!(open(&copy, TINY).identity.boot <= told);
+    let reported = opened.identity.boot;
+    assert!(open(&copy, TINY).identity.boot <= reported);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What the simulated disk does, and what it does not do.
+//! The durability model and fault injection of the simulated disk.
 
 use std::{io, sync::Arc};
 
@@ -7,7 +7,7 @@ use skiff_wal::disk::{
     sim::{Fate, PAGE, SECTOR, SimDisk, SimFile, Unsynced, UnsyncedCount},
 };
 
-/// A folder with one file, `a`, of so many synced sectors, each full of its number.
+/// Returns a disk with one synced file, `a`, each sector of which is filled with its own number.
 fn numbered(sectors: u8) -> (SimDisk, SimFile) {
     let disk = SimDisk::new();
     let file = disk.create("a").unwrap();
@@ -29,8 +29,8 @@ fn read(disk: &SimDisk, name: &str) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// A small file with this content.
-fn make(disk: &SimDisk, name: &str, content: &[u8]) -> SimFile {
+/// Creates a file without syncing it.
+fn create_file(disk: &SimDisk, name: &str, content: &[u8]) -> SimFile {
     let file = disk.create(name).unwrap();
     file.write_at(content, 0).unwrap();
     file
@@ -50,9 +50,9 @@ fn name_of(operation: &Unsynced) -> Arc<str> {
 }
 
 #[test]
-fn a_sync_makes_durable_what_it_covers_and_nothing_else() {
+fn sync_persists_only_its_own_file_or_directory() {
     let (disk, a) = numbered(1);
-    let b = make(&disk, "b", b"new");
+    let b = create_file(&disk, "b", b"new");
     a.write_at(b"other", 0).unwrap();
     b.sync().unwrap();
     let dropped = disk.fork();
@@ -70,15 +70,13 @@ fn crash_keeps_or_drops_each_unsynced_operation_independently() {
     let (disk, a) = numbered(2);
     a.write_at(b"one", 0).unwrap();
     a.write_at(b"two", 600).unwrap();
-    make(&disk, "b", b"three");
+    create_file(&disk, "b", b"three");
     let operations = disk.unsynced();
     assert_eq!(operations.len(), 4);
     for kept in 0..16_u32 {
         let disk = disk.fork();
-        let mut place = 0..;
-        disk.crash(
-            |_| if kept >> place.next().unwrap() & 1 == 1 { Fate::Keep } else { Fate::Drop },
-        );
+        let mut nth = 0..;
+        disk.crash(|_| if kept >> nth.next().unwrap() & 1 == 1 { Fate::Keep } else { Fate::Drop });
         let mut a = content(2);
         if kept & 1 == 1 {
             a[..3].copy_from_slice(b"one");
@@ -100,10 +98,10 @@ fn crash_keeps_or_drops_each_unsynced_operation_independently() {
 #[test]
 fn writes_are_torn_at_sectors_and_at_pages() {
     let (disk, a) = numbered(24);
-    // From the sixth sector to the seventeenth.
+    // Overwrite sectors 6 to 17.
     a.write_at(&[0xff; 12 * SECTOR], 6 * SECTOR as u64).unwrap();
     let sectors = disk.fork();
-    sectors.crash(|write| write.tear(SECTOR, |piece| piece % 2 == 1));
+    sectors.crash(|write| write.tear(SECTOR, |part| part % 2 == 1));
     let expected = |is_new: &dyn Fn(usize) -> bool| {
         let sector =
             |at: usize| if is_new(at) { [0xff; SECTOR] } else { [at.to_le_bytes()[0]; SECTOR] };
@@ -112,7 +110,7 @@ fn writes_are_torn_at_sectors_and_at_pages() {
     let odd = expected(&|at| (6..18).contains(&at) && at % 2 == 1);
     assert_eq!(read(&sectors, "a").unwrap(), odd);
     // The pages of the file lie at multiples of eight sectors.
-    disk.crash(|write| write.tear(PAGE, |piece| piece != 1));
+    disk.crash(|write| write.tear(PAGE, |part| part != 1));
     let outer = expected(&|at| (6..8).contains(&at) || (16..18).contains(&at));
     assert_eq!(read(&disk, "a").unwrap(), outer);
 }
@@ -137,7 +135,7 @@ fn crash_can_reorder_unsynced_operations() {
     assert_eq!(in_order(vec![0, 1, 2]), b"3econd");
     assert_eq!(in_order(vec![2, 1, 0]), b"firstd");
     assert_eq!(in_order(vec![2, 0, 1]), b"second");
-    // What is not named is dropped, what does not exist is ignored.
+    // Omitted operations are lost, and indexes out of range are ignored.
     assert_eq!(in_order(vec![0, 9]), b"first\0");
     disk.crash_in_order(|_| vec![2, 1, 0], |write| write.tear(SECTOR, |_| false));
     assert_eq!(read(&disk, "a").unwrap(), content(1));
@@ -146,19 +144,19 @@ fn crash_can_reorder_unsynced_operations() {
 #[test]
 fn directory_operations_survive_a_crash_independently() {
     let (disk, _) = numbered(1);
-    make(&disk, "b.tmp", b"b").sync().unwrap();
+    create_file(&disk, "b.tmp", b"b").sync().unwrap();
     disk.rename("b.tmp", "b").unwrap();
     disk.remove("a").unwrap();
-    let only = |places: &'static [usize]| {
+    let only = |order: &'static [usize]| {
         let disk = disk.fork();
-        disk.crash_in_order(|_| places.to_vec(), |_| Fate::Keep);
+        disk.crash_in_order(|_| order.to_vec(), |_| Fate::Keep);
         let found = names(&disk);
         found.into_iter().map(|name| (read(&disk, &name).unwrap().len(), name)).collect::<Vec<_>>()
     };
     let file = |length: usize, name: &str| (length, name.to_owned());
     assert_eq!(only(&[]), [file(512, "a")]);
     assert_eq!(only(&[0]), [file(512, "a"), file(1, "b.tmp")]);
-    // The new name stands for the file, whether or not its first name got there.
+    // A rename that survives keeps the file, even if the file's creation was lost.
     assert_eq!(only(&[1]), [file(512, "a"), file(1, "b")]);
     assert_eq!(only(&[0, 1]), [file(512, "a"), file(1, "b")]);
     assert_eq!(only(&[1, 0]), [file(512, "a"), file(1, "b")]);
@@ -185,7 +183,7 @@ fn a_file_never_has_two_names() {
 fn reordered_removal_does_not_delete_a_recreated_file() {
     let (disk, _) = numbered(1);
     disk.remove("a").unwrap();
-    make(&disk, "a", b"new").sync().unwrap();
+    create_file(&disk, "a", b"new").sync().unwrap();
     disk.crash_in_order(|_| vec![1, 0], |_| Fate::Keep);
     assert_eq!(read(&disk, "a").unwrap(), b"new");
 }
@@ -197,7 +195,7 @@ fn unsynced_operations_are_counted() {
     assert_eq!(disk.unsynced_count(), count(0, 0));
     a.write_at(b"x", 0).unwrap();
     a.write_at(b"y", 0).unwrap();
-    let b = make(&disk, "b", b"z");
+    let b = create_file(&disk, "b", b"z");
     assert_eq!(disk.unsynced_count(), count(3, 1));
     assert_eq!(disk.unsynced().len(), 4);
     a.sync().unwrap();
@@ -206,7 +204,7 @@ fn unsynced_operations_are_counted() {
     assert_eq!(disk.unsynced_count(), count(1, 2));
     disk.sync_dir().unwrap();
     assert_eq!(disk.unsynced_count(), count(1, 0));
-    // Of a file that nobody can see any more nothing is waited for.
+    // Remove a file that still has an unsynced write.
     drop(b);
     disk.remove("c").unwrap();
     disk.sync_dir().unwrap();
@@ -220,7 +218,7 @@ fn unlinked_file_stays_usable_while_open() {
     let (disk, a) = numbered(1);
     disk.remove("a").unwrap();
     for _ in 0..10 {
-        drop(make(&disk, "b", b"b"));
+        drop(create_file(&disk, "b", b"b"));
         disk.remove("b").unwrap();
         disk.sync_dir().unwrap();
     }
@@ -235,21 +233,21 @@ fn unlinked_file_stays_usable_while_open() {
 #[test]
 fn disk_counts_writes_and_bytes() {
     let (disk, a) = numbered(2);
-    let mark = disk.counts();
-    assert_eq!((mark.writes, mark.bytes), (1, 1_024));
+    let before = disk.counts();
+    assert_eq!((before.writes, before.bytes), (1, 1_024));
     a.write_at(&[1; 700], 0).unwrap();
-    assert_eq!(disk.counts().bytes - mark.bytes, 700);
-    assert_eq!(disk.counts().changes - mark.changes, 1);
+    assert_eq!(disk.counts().bytes - before.bytes, 700);
+    assert_eq!(disk.counts().changes - before.changes, 1);
 }
 
 #[test]
-fn a_bit_flips() {
+fn bit_flip_corrupts_the_durable_byte() {
     let (disk, a) = numbered(1);
     assert!(disk.flip_bit("a", 100, 3));
     assert_eq!(read(&disk, "a").unwrap()[100], 8);
     assert!(!disk.flip_bit("a", 512, 3), "there is no such byte");
     assert!(!disk.flip_bit("b", 0, 3), "there is no such file");
-    // What is written and not synced covers it, until that is lost.
+    // An unsynced write hides the flipped bit, unless a crash loses that write.
     a.write_at(&[7; 10], 100).unwrap();
     assert!(disk.flip_bit("a", 105, 0));
     assert_eq!(read(&disk, "a").unwrap()[105], 7);
@@ -261,9 +259,9 @@ fn a_bit_flips() {
 }
 
 #[test]
-fn bytes_that_are_not_synced_do_not_rot() {
+fn unsynced_bytes_cannot_be_corrupted() {
     let disk = SimDisk::new();
-    make(&disk, "a", b"bytes");
+    create_file(&disk, "a", b"bytes");
     assert!(!disk.flip_bit("a", 0, 0));
     disk.sync_dir().unwrap();
     assert!(!disk.flip_bit("a", 0, 0));
@@ -273,7 +271,7 @@ fn bytes_that_are_not_synced_do_not_rot() {
 }
 
 #[test]
-fn a_sector_is_zeroed() {
+fn zeroed_sector_stays_zero_after_a_crash() {
     let (disk, _) = numbered(4);
     assert!(disk.zero_sector("a", 2 * 512 + 17));
     let mut expected = content(4);
@@ -285,7 +283,7 @@ fn a_sector_is_zeroed() {
 }
 
 #[test]
-fn a_sector_cannot_be_read_until_it_is_written() {
+fn bad_sector_is_unreadable_until_rewritten() {
     let (disk, a) = numbered(4);
     assert!(disk.break_sector("a", 700));
     assert!(!disk.break_sector("b", 700));
@@ -298,7 +296,7 @@ fn a_sector_cannot_be_read_until_it_is_written() {
     disk.crash(|_| Fate::Drop);
     for disk in [disk, fork] {
         let a = disk.open("a").unwrap();
-        assert!(read(&a, 512).is_err(), "it lasts");
+        assert!(read(&a, 512).is_err(), "the sector stays unreadable");
         a.write_at(&[1; 512], 0).unwrap();
         assert!(read(&a, 512).is_err(), "its neighbour was written");
         a.write_at(&[1], 600).unwrap();
@@ -309,14 +307,14 @@ fn a_sector_cannot_be_read_until_it_is_written() {
 #[test]
 fn misdirected_write_lands_in_another_file() {
     let (disk, a) = numbered(2);
-    make(&disk, "b", &[9; 20]).sync().unwrap();
+    create_file(&disk, "b", &[9; 20]).sync().unwrap();
     disk.sync_dir().unwrap();
     disk.misdirect_write(2, "b", 5);
     a.write_at(b"straight", 0).unwrap();
     a.write_at(b"astray", 100).unwrap();
     a.write_at(b"straight", 200).unwrap();
     a.sync().unwrap();
-    // The process has it in its memory.
+    // Until a crash, the page cache shows the write at its intended location.
     assert_eq!(&read(&disk, "a").unwrap()[100..106], b"astray");
     assert_eq!(read(&disk, "b").unwrap(), [9; 20]);
     disk.crash(|_| Fate::Drop);
@@ -342,7 +340,7 @@ fn misdirected_write_lands_at_another_offset_or_is_lost() {
 }
 
 #[test]
-fn reads_are_stale() {
+fn scheduled_stale_reads_return_old_content() {
     let (disk, a) = numbered(2);
     let old = disk.image();
     a.write_at(&[9; 1_024], 0).unwrap();
@@ -351,13 +349,13 @@ fn reads_are_stale() {
     assert!(disk.stale_reads("a", 512..514, &old, 1..3));
     let mut bytes = [0; 4];
     a.read_at(&mut bytes, 0).unwrap();
-    assert_eq!(bytes, [9; 4], "other bytes are fresh and count for nothing");
+    assert_eq!(bytes, [9; 4], "reads of other bytes are unaffected");
     for expected in [[9; 4], [9, 1, 1, 9], [9, 1, 1, 9], [9; 4]] {
         a.read_at(&mut bytes, 511).unwrap();
         assert_eq!(bytes, expected);
     }
     disk.crash(|_| Fate::Drop);
-    assert_eq!(read(&disk, "a").unwrap(), [9; 1_024], "the medium is well");
+    assert_eq!(read(&disk, "a").unwrap(), [9; 1_024], "the durable data is intact");
 }
 
 #[test]
@@ -369,14 +367,14 @@ fn stale_read_past_the_old_file_end_returns_zeros() {
     let mut bytes = [1; 4];
     a.read_at(&mut bytes, 509).unwrap();
     assert_eq!(bytes, [9, 0, 0, 0]);
-    let b = make(&disk, "b", b"b");
+    let b = create_file(&disk, "b", b"b");
     assert!(!disk.stale_reads("b", 0..1, &old, 0..1), "there was no such file");
     b.read_at(&mut bytes, 0).unwrap();
     assert_eq!(bytes[0], b'b');
 }
 
 #[test]
-fn reads_fail() {
+fn only_the_scheduled_reads_fail() {
     let (disk, a) = numbered(1);
     let outcomes = |count: usize| -> Vec<bool> {
         (0..count).map(|_| a.read_at(&mut [0], 0).is_ok()).collect()
@@ -407,7 +405,7 @@ fn lying_sync_succeeds_without_persisting() {
     disk.lie_syncs(2);
     a.write_at(b"x", 0).unwrap();
     a.sync().unwrap();
-    make(&disk, "b", b"b");
+    create_file(&disk, "b", b"b");
     disk.sync_dir().unwrap();
     assert_eq!(disk.unsynced_count(), UnsyncedCount { writes: 1, names: 0 });
     a.write_at(b"y", 1).unwrap();
@@ -438,7 +436,7 @@ fn disk_limit_is_enforced_to_the_byte() {
 fn removed_directory_rejects_file_operations_until_locked_again() {
     let (disk, a) = numbered(1);
     let lock = disk.lock().unwrap();
-    make(&disk, "b", b"b");
+    create_file(&disk, "b", b"b");
     disk.remove_folder();
     let gone = |result: io::Result<()>| result.unwrap_err().kind() == io::ErrorKind::NotFound;
     assert!(names(&disk).is_empty());
@@ -449,12 +447,12 @@ fn removed_directory_rejects_file_operations_until_locked_again() {
     let fork = disk.fork();
     fork.crash(|_| Fate::Keep);
     assert!(gone(fork.create("c").map(drop)));
-    // Who comes next gets a new folder, whoever holds the old one.
+    // Locking creates a new directory, even while the removed one is still locked.
     let next = disk.lock().unwrap();
     drop(lock);
     assert!(matches!(disk.lock(), Err(LockError::Held(_))));
     drop(next);
-    make(&disk, "c", b"c");
+    create_file(&disk, "c", b"c");
     assert_eq!(names(&disk), ["c"]);
 }
 
@@ -465,7 +463,7 @@ fn restoring_an_image_rolls_back_the_directory() {
     a.write_at(b"not synced", 0).unwrap();
     let image = disk.image();
     a.sync().unwrap();
-    make(&disk, "b", b"b");
+    create_file(&disk, "b", b"b");
     disk.sync_dir().unwrap();
     disk.fail_sync(1);
     disk.restore_image(&image);
@@ -473,15 +471,15 @@ fn restoring_an_image_rolls_back_the_directory() {
     assert_eq!(names(&disk), ["a"]);
     assert_eq!(read(&disk, "a").unwrap(), content(2));
     assert!(a.write_at(b"old process", 0).is_err());
-    // What comes after is not taken for what was.
-    let b = make(&disk, "b", b"another");
+    // A new file inherits nothing from the discarded file of the same name.
+    let b = create_file(&disk, "b", b"another");
     b.sync().unwrap();
     disk.sync_dir().unwrap();
     disk.crash(|_| Fate::Drop);
     assert_eq!(read(&disk, "b").unwrap(), b"another");
     assert_eq!(read(&disk, "a").unwrap(), content(2));
     let other = SimDisk::new();
-    make(&other, "c", b"c");
+    create_file(&other, "c", b"c");
     other.restore_image(&image);
     assert_eq!(names(&other), ["a"]);
     assert_eq!(read(&other, "a").unwrap(), content(2));
@@ -491,14 +489,14 @@ fn restoring_an_image_rolls_back_the_directory() {
 fn disk_lists_synced_files_and_their_content() {
     let (disk, a) = numbered(2);
     a.write_at(b"longer", 1_024).unwrap();
-    make(&disk, "b", b"b").sync().unwrap();
+    create_file(&disk, "b", b"b").sync().unwrap();
     assert_eq!(disk.synced_files(), [("a".into(), 1_024)]);
     assert_eq!(disk.synced_content("a").unwrap(), content(2));
     assert_eq!(disk.synced_content("b"), None);
     disk.sync_dir().unwrap();
     assert_eq!(disk.synced_files(), [("a".into(), 1_024), ("b".into(), 1)]);
     disk.rename("b", "c").unwrap();
-    assert_eq!(disk.synced_files()[1].0.as_ref(), "b", "as it is on the medium");
+    assert_eq!(disk.synced_files()[1].0.as_ref(), "b", "the rename is not durable");
 }
 
 #[test]

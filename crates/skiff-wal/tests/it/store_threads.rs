@@ -1,5 +1,5 @@
-//! The store with its threads: what it accepted is answered, in order, whatever becomes of it; and the
-//! folder is given back only when nobody works in it any more.
+//! The store's background threads. Every accepted write gets a result, in order, and the directory
+//! stays locked until the threads have ended.
 
 use std::{
     io,
@@ -24,32 +24,32 @@ use skiff_wal::{
 
 use crate::common::*;
 
-type Answers = mpsc::Receiver<(usize, Result<(), StoreError>)>;
+type Results = mpsc::Receiver<(usize, Result<(), StoreError>)>;
 
-/// Gives all these writes to the store, without waiting for any. Which were accepted is answered.
-fn give(store: &mut Store, writes: &[Write]) -> (usize, Answers) {
-    let (tell, answers) = mpsc::channel();
+/// Submits writes without waiting. Returns the number accepted, and a channel for their results.
+fn submit(store: &mut Store, writes: &[Write]) -> (usize, Results) {
+    let (sender, results) = mpsc::channel();
     let mut accepted = 0;
-    for (place, write) in writes.iter().enumerate() {
-        let tell = tell.clone();
-        let done = Done::new(move |result| drop(tell.send((place, result))));
+    for (nth, write) in writes.iter().enumerate() {
+        let sender = sender.clone();
+        let done = Done::new(move |result| drop(sender.send((nth, result))));
         match store.log.write(write.clone(), done) {
             Ok(_) => accepted += 1,
             Err(StoreError::Poisoned { .. } | StoreError::Misuse(_)) => {}
             Err(error) => panic!("{error}"),
         }
     }
-    (accepted, answers)
+    (accepted, results)
 }
 
-fn some_writes(seed: u64) -> Vec<Write> {
+fn random_writes(seed: u64) -> Vec<Write> {
     let mut state = seed;
     let (mut last, mut writes) = (0, Vec::new());
     for _ in 0..random(&mut state) % 40 + 1 {
         let from = last + 1 - (random(&mut state) % 3).min(last);
         let count = random(&mut state) % 5;
         let write = append(1, from, from + count);
-        writes.push(if from <= last { cut(from, write) } else { write });
+        writes.push(if from <= last { truncate(from, write) } else { write });
         last = from + count - 1;
     }
     writes
@@ -61,14 +61,14 @@ fn dropping_a_store_completes_all_accepted_writes() {
         let disk = SimDisk::new();
         let persistence = DiskPersistence::on(disk.clone()).segment_size(4_096);
         let mut store = persistence.open(&opening()).unwrap();
-        let writes = some_writes(seed);
-        let (accepted, answers) = give(&mut store, &writes);
+        let writes = random_writes(seed);
+        let (accepted, results) = submit(&mut store, &writes);
         assert_eq!(accepted, writes.len());
         drop(store);
-        let answers: Vec<_> = answers.try_iter().collect();
-        let places: Vec<usize> = answers.iter().map(|(place, _)| *place).collect();
-        assert_eq!(places, (0..writes.len()).collect::<Vec<_>>(), "each once, in order");
-        assert!(answers.iter().all(|(_, result)| result.is_ok()));
+        let results: Vec<_> = results.try_iter().collect();
+        let order: Vec<usize> = results.iter().map(|(nth, _)| *nth).collect();
+        assert_eq!(order, (0..writes.len()).collect::<Vec<_>>(), "each once, in order");
+        assert!(results.iter().all(|(_, result)| result.is_ok()));
         disk.crash(|_| Fate::Drop);
         let model = writes.iter().fold(Model::default(), |model, write| model.after(write));
         assert_eq!(Model::of(&open(&disk, 4_096)), model);
@@ -81,37 +81,37 @@ fn writes_acknowledged_before_a_store_failure_are_durable() {
         let disk = SimDisk::new();
         let persistence = DiskPersistence::on(disk.clone()).segment_size(4_096);
         let mut store = persistence.open(&opening()).unwrap();
-        let writes = some_writes(seed);
+        let writes = random_writes(seed);
         match seed % 3 {
             0 => disk.fail_sync(seed / 3 % 7 + 1),
             1 => disk.fail_write(seed / 3 % 7 + 1),
             _ => disk.halt_after(seed / 3),
         }
-        let (accepted, answers) = give(&mut store, &writes);
+        let (accepted, results) = submit(&mut store, &writes);
         drop(store);
-        let answers: Vec<_> = answers.try_iter().collect();
-        assert_eq!(answers.len(), accepted, "each that was accepted is answered");
-        let well = answers.iter().take_while(|(_, result)| result.is_ok()).count();
+        let results: Vec<_> = results.try_iter().collect();
+        assert_eq!(results.len(), accepted, "each that was accepted is answered");
+        let succeeded = results.iter().take_while(|(_, result)| result.is_ok()).count();
         assert!(
-            answers[well..].iter().all(|(_, result)| result.is_err()),
+            results[succeeded..].iter().all(|(_, result)| result.is_err()),
             "none after a failed one"
         );
         disk.crash(|_| Fate::Drop);
         let mut states = vec![Model::default()];
-        for write in &writes[..well] {
+        for write in &writes[..succeeded] {
             states = vec![states.pop().unwrap().after(write)];
         }
-        for write in &writes[well..] {
-            states.extend(states.last().unwrap().clone().during(write));
+        for write in &writes[succeeded..] {
+            states.extend(states.last().unwrap().clone().states_during(write));
         }
         let found = Model::of(&open(&disk, 4_096));
-        assert!(states.contains(&found), "{seed}: found {found:?}, {well} answered");
+        assert!(states.contains(&found), "{seed}: found {found:?}, {succeeded} answered");
     }
 }
 
-/// A disk on which the making of a segment does not get on until a write has failed.
+/// A disk that blocks the creation of a segment until a write has failed.
 #[derive(Clone, Debug)]
-struct Slow {
+struct SlowDisk {
     disk: SimDisk,
     work: Arc<Work>,
 }
@@ -120,9 +120,9 @@ struct Slow {
 struct Work {
     has_failed: Mutex<bool>,
     failure: Condvar,
-    is_making: AtomicBool,
-    has_made: AtomicBool,
-    left_working: AtomicBool,
+    is_creating: AtomicBool,
+    has_created: AtomicBool,
+    unlocked_early: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -132,13 +132,13 @@ struct SlowLock(Arc<Work>, #[allow(dead_code, reason = "held")] SimLock);
 
 impl Drop for SlowLock {
     fn drop(&mut self) {
-        if self.0.is_making.load(Ordering::SeqCst) {
-            self.0.left_working.store(true, Ordering::SeqCst);
+        if self.0.is_creating.load(Ordering::SeqCst) {
+            self.0.unlocked_early.store(true, Ordering::SeqCst);
         }
     }
 }
 
-impl Disk for Slow {
+impl Disk for SlowDisk {
     type File = SlowFile;
     type Lock = SlowLock;
 
@@ -156,16 +156,16 @@ impl Disk for Slow {
 
     fn create(&self, name: &str) -> io::Result<SlowFile> {
         if name.starts_with("log-") {
-            self.work.is_making.store(true, Ordering::SeqCst);
+            self.work.is_creating.store(true, Ordering::SeqCst);
             let mut has_failed = self.work.has_failed.lock().unwrap();
             while !*has_failed {
                 has_failed = self.work.failure.wait(has_failed).unwrap();
             }
             drop(has_failed);
-            // Time enough for the other thread to give the folder back, if it does not wait.
+            // Give the opening thread time to release the lock too early.
             (0..1_000).for_each(|_| thread::yield_now());
-            self.work.is_making.store(false, Ordering::SeqCst);
-            self.work.has_made.store(true, Ordering::SeqCst);
+            self.work.is_creating.store(false, Ordering::SeqCst);
+            self.work.has_created.store(true, Ordering::SeqCst);
         }
         Ok(SlowFile(self.disk.create(name)?, Arc::clone(&self.work)))
     }
@@ -210,55 +210,57 @@ impl DiskFile for SlowFile {
     }
 }
 
-/// The opening fails while the next segment is being made elsewhere. If the folder was given back at
-/// once, that segment could get into the way of whoever opens it next.
+/// The open fails while a background thread creates the next segment. If the lock were released at
+/// once, that thread could interfere with the next process.
 #[test]
 fn directory_lock_is_held_until_background_work_ends() {
     let disk = SimDisk::new();
     let mut opened = open(&disk, 32 << 10);
     (1..4).for_each(|index| put(&mut opened.log, append(1, index, index + 1)));
-    // A torn write, whose pieces the next opening wipes after it has ordered a segment.
+    // Leave a torn write. The next open zeroes its remnants after requesting a segment.
     disk.halt_after(1);
     let large = Write { entries: vec![entry(1, 4, 5_000)], ..append(1, 4, 4) };
     assert!(try_put(&mut opened.log, large).is_err());
     drop(opened);
-    disk.crash(|write| write.tear(512, |piece| piece > 0));
-    // Two writes copy the tail; then its record, its rewrite, the identity, the opening, the wiping.
+    disk.crash(|write| write.tear(512, |part| part > 0));
+    // Fail the zeroing. It follows writes to TAIL (two), SYNCED, the last batch, IDENTITY and the
+    // open marker.
     disk.fail_write(7);
     let work = Arc::<Work>::default();
-    let slow = Slow { disk, work: Arc::clone(&work) };
+    let slow = SlowDisk { disk, work: Arc::clone(&work) };
     let error = DiskPersistence::on(slow).segment_size(32 << 10).open(&opening()).unwrap_err();
     assert!(error.to_string().contains("wipe"), "{error}");
-    assert!(work.has_made.load(Ordering::SeqCst), "a segment was ordered");
-    assert!(!work.left_working.load(Ordering::SeqCst));
+    assert!(work.has_created.load(Ordering::SeqCst), "a segment was requested");
+    assert!(!work.unlocked_early.load(Ordering::SeqCst));
 }
 
-/// A snapshot takes the place of entries that are missing: the log is looked at again after that, and goes on.
+/// Once a snapshot covers the missing entries, the log needs no repair and accepts appends.
 #[test]
 fn log_reloads_without_a_gap_after_compacting_past_it() {
     let disk = SimDisk::new();
     let mut opened = open(&disk, 32 << 10);
     (1..10).for_each(|index| put(&mut opened.log, append(1, index, index + 1)));
     close(opened);
-    // Behind the header of the file, one batch a page; the first tells only that the log was opened.
+    // Corrupt entry 4. The segment header, the open marker and each entry take one page each.
     flip(&disk, &segment(1), 4_096 * 5 + 40);
     let opening = Opening { on_lost_data: OnLostData::Mend, ..opening() };
     let persistence = DiskPersistence::on(disk).segment_size(4_096);
     let mut store = persistence.open(&opening).unwrap();
     let log = store.log.load().unwrap();
-    let hole = log.holes.first().expect("an entry is missing").last;
-    let covers = Write { compact_to: Some(hole), hard_state: log.hard_state, ..Write::default() };
-    give_one(&mut store, covers);
+    let gap = log.holes.first().expect("an entry is missing").last;
+    let compaction =
+        Write { compact_to: Some(gap), hard_state: log.hard_state, ..Write::default() };
+    write_durably(&mut store, compaction);
     let log = store.log.load().unwrap();
-    assert!(log.holes.is_empty() && log.base == hole, "{log:?}");
+    assert!(log.holes.is_empty() && log.base == gap, "{log:?}");
     assert_eq!(log.last, Position::new(1, 9));
-    give_one(&mut store, append(1, 10, 12));
+    write_durably(&mut store, append(1, 10, 12));
 }
 
 /// Makes a write durable.
-fn give_one(store: &mut Store, write: Write) {
-    let (accepted, answers) = give(store, &[write]);
+fn write_durably(store: &mut Store, write: Write) {
+    let (accepted, results) = submit(store, &[write]);
     assert_eq!(accepted, 1);
-    // Nobody answers what is durable at once.
-    assert!(answers.iter().all(|(_, result)| result.is_ok()));
+    // A write that completes synchronously does not invoke its callback.
+    assert!(results.iter().all(|(_, result)| result.is_ok()));
 }

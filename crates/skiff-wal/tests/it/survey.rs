@@ -1,4 +1,4 @@
-//! What can be read of a log that is damaged, and whether it is said truly.
+//! Surveys, which list the readable entries and the missing ranges of a corrupt log.
 
 use std::{collections::BTreeMap, env};
 
@@ -16,8 +16,8 @@ use skiff_wal::{
 
 use crate::common::*;
 
-/// Room for everything in one segment.
-const ROOMY: u64 = 64 << 10;
+/// A segment size that fits the whole test log.
+const LARGE: u64 = 64 << 10;
 
 fn batches(disk: &SimDisk) -> Vec<Place> {
     let mut found = Vec::new();
@@ -31,11 +31,12 @@ fn batches(disk: &SimDisk) -> Vec<Place> {
     found
 }
 
-/// What a survey shows, in short: each entry with whether it is certain, each gap with its last term.
-fn shown(disk: &SimDisk) -> Vec<String> {
-    let mut shown = Vec::new();
+/// Summarises a survey: `4/t2` is entry 4 of term 2, `?` marks an entry that may have been
+/// replaced, and `-5..6/t2` is a missing range with its last term.
+fn summary(disk: &SimDisk) -> Vec<String> {
+    let mut summary = Vec::new();
     Inspection::of(disk.clone()).unwrap().survey().parts(|part| {
-        shown.push(match part {
+        summary.push(match part {
             Part::Entry { entry, is_certain } => {
                 assert_eq!(entry, self::entry(entry.term.0, entry.index.0, 30));
                 format!("{}{}", entry.position(), if is_certain { "" } else { "?" })
@@ -46,21 +47,22 @@ fn shown(disk: &SimDisk) -> Vec<String> {
             Part::Missing { first, last: None, .. } => format!("-{first}.."),
         });
     });
-    shown
+    summary
 }
 
-/// Entries 1 to 3 of term 1, 4 to 6 of term 2 in place of two others, 7 and 8 of term 3.
+/// Writes entries 1 to 5 of term 1, replaces 4 and 5 with 4 to 6 of term 2, and adds 7 and 8 of
+/// term 3.
 fn written(size: u64) -> SimDisk {
     let disk = SimDisk::new();
     let mut opened = open(&disk, size);
     put(&mut opened.log, append(1, 1, 6));
-    put(&mut opened.log, cut(4, append(2, 4, 7)));
+    put(&mut opened.log, truncate(4, append(2, 4, 7)));
     put(&mut opened.log, append(3, 7, 9));
     close(opened);
     disk
 }
 
-/// Flips a byte of the payload of the entry, wherever it was written last.
+/// Flips a bit in the entry's payload.
 fn flip_entry(disk: &SimDisk, term: u64, index: u64) {
     let entry = entry(term, index, 30).payload.body();
     for name in disk.list().unwrap() {
@@ -74,21 +76,21 @@ fn flip_entry(disk: &SimDisk, term: u64, index: u64) {
 
 #[test]
 fn survey_lists_all_entries_of_an_intact_log() {
-    for size in [TINY, ROOMY] {
+    for size in [TINY, LARGE] {
         let all = ["1/t1", "2/t1", "3/t1", "4/t2", "5/t2", "6/t2", "7/t3", "8/t3"];
-        assert_eq!(shown(&written(size)), all);
+        assert_eq!(summary(&written(size)), all);
     }
-    assert_eq!(shown(&SimDisk::new()), [""; 0]);
+    assert_eq!(summary(&SimDisk::new()), [""; 0]);
 }
 
-/// The batch of entries 4 to 6 also says that those of term 1 are dropped, and is damaged.
+/// The corrupt batch also held the truncation, so the replaced entries of term 1 reappear.
 #[test]
 fn survey_lists_intact_entries_of_a_corrupt_batch() {
-    let disk = written(ROOMY);
+    let disk = written(LARGE);
     flip_entry(&disk, 2, 5);
     let before = ["1/t1?", "2/t1?", "3/t1?", "4/t1?", "5/t1?"];
     let all = [&before[..], &["6/t2", "7/t3", "8/t3"]].concat();
-    assert_eq!(shown(&disk), all);
+    assert_eq!(summary(&disk), all);
     let inspection = Inspection::of(disk).unwrap();
     let examined = inspection.examine().unwrap();
     assert_eq!(inspection.survey().holes(), examined.holes);
@@ -97,24 +99,24 @@ fn survey_lists_intact_entries_of_a_corrupt_batch() {
 
 #[test]
 fn survey_reports_lost_entries_as_missing() {
-    let disk = written(ROOMY);
+    let disk = written(LARGE);
     flip_entry(&disk, 2, 6);
     let before = ["1/t1?", "2/t1?", "3/t1?", "4/t1?", "5/t1?"];
     let all = [&before[..], &["-6..6/t2", "7/t3", "8/t3"]].concat();
-    assert_eq!(shown(&disk), all);
+    assert_eq!(summary(&disk), all);
 }
 
-/// The last batch before the close: nothing but IDENTITY or the mark of the end says that it was synced.
+/// Only IDENTITY and the close marker show that the last batch of entries was synced.
 #[test]
 fn survey_lists_intact_entries_of_a_corrupt_tail() {
     let disk = SimDisk::new();
-    let mut opened = open(&disk, ROOMY);
+    let mut opened = open(&disk, LARGE);
     put(&mut opened.log, append(1, 1, 4));
     put(&mut opened.log, append(1, 4, 8));
     close(opened);
     let last = *batches(&disk).last().unwrap();
-    // The mark is gone, and IDENTITY knows of the batch before it.
-    opened = open(&disk, ROOMY);
+    // Erase the markers below, so that IDENTITY is the only evidence.
+    opened = open(&disk, LARGE);
     drop(opened);
     disk.kill();
     flip_entry(&disk, 1, 6);
@@ -124,17 +126,17 @@ fn survey_lists_intact_entries_of_a_corrupt_tail() {
     let inspection = Inspection::of(disk.clone()).unwrap();
     assert!(inspection.examine().is_err());
     let all = ["1/t1?", "2/t1?", "3/t1?", "4/t1?", "5/t1?", "-6..6/t1", "7/t1?", "-8.."];
-    assert_eq!(shown(&disk), all);
+    assert_eq!(summary(&disk), all);
 }
 
 #[test]
 fn survey_without_identity_lists_all_entries_as_uncertain() {
     let disk = written(TINY);
     disk.remove("IDENTITY").unwrap();
-    let shown = shown(&disk);
-    assert_eq!(shown.len(), 9, "{shown:?}");
-    assert!(shown[..8].iter().all(|one| one.ends_with('?')), "{shown:?}");
-    assert_eq!(shown[8], "-9..");
+    let summary = summary(&disk);
+    assert_eq!(summary.len(), 9, "{summary:?}");
+    assert!(summary[..8].iter().all(|one| one.ends_with('?')), "{summary:?}");
+    assert_eq!(summary[8], "-9..");
 }
 
 #[test]
@@ -142,27 +144,27 @@ fn survey_lists_remaining_segments_when_one_is_missing() {
     let disk = written(TINY);
     let mut places = batches(&disk);
     places.dedup_by_key(|place| place.segment);
-    let shown = places.iter().map(|place| {
+    let summary = places.iter().map(|place| {
         let disk = disk.fork();
         disk.remove(&segment(place.segment)).unwrap();
-        shown(&disk).join(" ")
+        summary(&disk).join(" ")
     });
     let expected = ["-1..4/t2 5/t2 6/t2 7/t3 8/t3", "1/t1? 2/t1? 3/t1? 4/t1? 5/t1? -6.."];
-    assert_eq!(shown.collect::<Vec<_>>(), expected);
+    assert_eq!(summary.collect::<Vec<_>>(), expected);
 }
 
-/// A piece that others gave back is read, and counted as long as it is in use.
+/// The survey reads repair files. The second one here is redundant, so it counts as left over.
 #[test]
 fn survey_lists_repaired_entries_as_certain() {
-    let disk = written(ROOMY);
+    let disk = written(LARGE);
     flip_entry(&disk, 2, 6);
-    let mut opened = try_open_holed(&disk, ROOMY).unwrap();
-    let of_others = [entry(2, 4, 30), entry(2, 5, 30), entry(2, 6, 30)];
-    opened.log.mend(Position::new(1, 3), &of_others).unwrap();
+    let mut opened = try_open_with_gaps(&disk, LARGE).unwrap();
+    let from_peers = [entry(2, 4, 30), entry(2, 5, 30), entry(2, 6, 30)];
+    opened.log.mend(Position::new(1, 3), &from_peers).unwrap();
     opened.log.mend(Position::new(1, 2), &[entry(1, 3, 30)]).unwrap();
     drop(opened);
     let all = ["1/t1", "2/t1", "3/t1", "4/t2", "5/t2", "6/t2", "7/t3", "8/t3"];
-    assert_eq!(shown(&disk), all);
+    assert_eq!(summary(&disk), all);
     let examined = Inspection::of(disk).unwrap().check().unwrap();
     assert_eq!((examined.mended, examined.left_over), (1, 1));
 }
@@ -170,7 +172,7 @@ fn survey_lists_repaired_entries_as_certain() {
 #[test]
 fn survey_reports_a_torn_write_with_its_record_count() {
     let disk = SimDisk::new();
-    let mut opened = open(&disk, ROOMY);
+    let mut opened = open(&disk, LARGE);
     put(&mut opened.log, append(1, 1, 4));
     put(&mut opened.log, append(1, 4, 8));
     drop(opened);
@@ -181,19 +183,19 @@ fn survey_reports_a_torn_write_with_its_record_count() {
     let survey = inspection.survey();
     let torn = survey.torn().unwrap();
     assert_eq!((torn.records, torn.after), (4, Position::new(1, 3)));
-    // Nobody was ever told of it, so it is no part of the log.
-    assert_eq!(shown(&disk), ["1/t1", "2/t1", "3/t1"]);
+    // A torn write was never acknowledged, so its entries are not part of the log.
+    assert_eq!(summary(&disk), ["1/t1", "2/t1", "3/t1"]);
 }
 
-/// All entries that ever were in the log, by position, with what they held.
-fn ever() -> BTreeMap<(u64, u64), Entry> {
+/// Returns every entry that was written, including replaced ones, by index and term.
+fn all_written() -> BTreeMap<(u64, u64), Entry> {
     let of = |term: u64, from: u64, to: u64| (from..to).map(move |index| entry(term, index, 30));
     let all = of(1, 1, 6).chain(of(2, 4, 7)).chain(of(3, 7, 9));
     all.map(|entry| ((entry.index.0, entry.term.0), entry)).collect()
 }
 
-/// Those that are in it at last.
-fn at_last(entry: &Entry) -> bool {
+/// Whether the entry is in the final log, as opposed to replaced.
+fn is_current(entry: &Entry) -> bool {
     let term = match entry.index.0 {
         1..=3 => 1,
         4..=6 => 2,
@@ -202,11 +204,11 @@ fn at_last(entry: &Entry) -> bool {
     entry.term.0 == term
 }
 
-/// A byte that flips anywhere: what is said to be certain is in the log, and what is in it is shown or
-/// said to be missing.
+/// Every entry reported as certain must be in the log, and every entry in the log must be listed or
+/// reported as missing.
 #[test]
 fn survey_marks_only_current_entries_certain_after_a_byte_flip() {
-    for size in [TINY, ROOMY] {
+    for size in [TINY, LARGE] {
         let disk = written(size);
         for name in disk.list().unwrap() {
             let length = disk.content(&name).unwrap().len().min(5_000);
@@ -216,12 +218,12 @@ fn survey_marks_only_current_entries_certain_after_a_byte_flip() {
                 let mut accounted = 0;
                 Inspection::of(disk).unwrap().survey().parts(|part| match part {
                     Part::Entry { entry, is_certain } => {
-                        assert!(!is_certain || at_last(&entry), "{name} {at}: {entry:?}");
+                        assert!(!is_certain || is_current(&entry), "{name} {at}: {entry:?}");
                         accounted = entry.index.0;
                     }
                     Part::Missing { last, .. } => accounted = last.map_or(u64::MAX, |last| last.0),
                 });
-                assert!(accounted >= 8, "{name} {at}: nothing is said of what follows {accounted}");
+                assert!(accounted >= 8, "{name} {at}: the survey ends at {accounted}");
             }
         }
     }
@@ -238,15 +240,14 @@ fn cases() -> ProptestConfig {
 proptest! {
     #![proptest_config(cases())]
 
-    /// Whatever is done to the files, nothing is made up: each entry that is shown was written, and each
-    /// index comes once and in its order.
+    /// Each listed entry was really written, and each index appears once, in order.
     #[test]
     fn survey_of_mutated_files_never_invents_entries(
         mutations in vec((any::<Pick>(), any::<Pick>(), any::<u8>(), 0..6_u8), 1..5),
-        is_roomy in any::<bool>(),
+        is_large in any::<bool>(),
     ) {
-        let disk = written(if is_roomy { ROOMY } else { TINY });
-        let ever = ever();
+        let disk = written(if is_large { LARGE } else { TINY });
+        let all_written = all_written();
         for (file, at, byte, kind) in mutations {
             let names = disk.list().unwrap();
             if names.is_empty() {
@@ -264,7 +265,7 @@ proptest! {
                     disk.remove(name).unwrap();
                     continue;
                 }
-                _ => content = disk.content(at_pick(&names, at)).unwrap(),
+                _ => content = disk.content(pick(&names, at)).unwrap(),
             }
             disk.put(name, content);
         }
@@ -274,7 +275,7 @@ proptest! {
         survey.parts(|part| match part {
             Part::Entry { entry, .. } => {
                 assert_eq!(entry.index, next);
-                assert_eq!(ever.get(&(entry.index.0, entry.term.0)), Some(&entry));
+                assert_eq!(all_written.get(&(entry.index.0, entry.term.0)), Some(&entry));
                 next = next.next();
             }
             Part::Missing { first, last, .. } => {
@@ -292,6 +293,6 @@ proptest! {
     }
 }
 
-fn at_pick(names: &[String], at: usize) -> &str {
+fn pick(names: &[String], at: usize) -> &str {
     &names[at % names.len()]
 }

@@ -12,7 +12,7 @@ use skiff_wal::{
     },
 };
 
-use crate::{common::*, pages::cut_everywhere};
+use crate::{common::*, pages::crash_at_each_step};
 
 fn seal(header: &mut [u8]) {
     let checksum = crc32c::crc32c(&header[12..]);
@@ -63,7 +63,7 @@ fn old_log(sectors: u64, entries: u64, is_closed: bool) -> SimDisk {
 fn assert_upgrades(old: &SimDisk, entries: u64) {
     let model = Model::default().after(&append(1, 1, entries + 1));
     let work = |disk: &SimDisk| drop(try_open(disk, TINY));
-    cut_everywhere(old, work, |disk, ()| {
+    crash_at_each_step(old, work, |disk, ()| {
         if disk.content("IDENTITY").unwrap()[12] == 1 {
             // The previous release still accepts the directory.
             assert!(old.list().unwrap().iter().all(|name| old.content(name) == disk.content(name)));
@@ -103,7 +103,9 @@ fn the_upgrade_of_a_full_segment_survives_a_kill_and_then_a_power_cut() {
         killed.halt_after(halt);
         work(&killed);
         killed.kill();
-        cut_everywhere(&killed, work, |disk, ()| assert_eq!(Model::of(&open(disk, TINY)), model));
+        crash_at_each_step(&killed, work, |disk, ()| {
+            assert_eq!(Model::of(&open(disk, TINY)), model)
+        });
     }
 }
 
@@ -112,7 +114,7 @@ fn the_upgrade_survives_a_power_cut_that_leaves_the_last_page_unreadable() {
     let (old, model) = (old_log(40, 9, false), Model::default().after(&append(1, 1, 10)));
     let mut tried = 0;
     let work = |disk: &SimDisk| drop(try_open(disk, TINY));
-    cut_everywhere(&old, work, |disk, ()| {
+    crash_at_each_step(&old, work, |disk, ()| {
         if disk.content("TAIL").is_some() {
             for at in (PAGE..2 * PAGE).step_by(SECTOR) {
                 assert!(disk.break_sector(&segment(1), at as u64));
@@ -153,8 +155,8 @@ fn the_upgrade_does_not_skip_corruption_in_the_last_page() {
     flip(&old, &segment(1), 3 * SECTOR + 20);
     flip(&old, &segment(1), 4 * SECTOR + 200);
     for _ in 0..2 {
-        let holes = try_open_holed(&old, TINY).unwrap().recovered.holes;
-        assert_eq!(holes.iter().map(|hole| hole.first).collect::<Vec<_>>(), [Index(2)]);
+        let holes = try_open_with_gaps(&old, TINY).unwrap().recovered.holes;
+        assert_eq!(holes.iter().map(|gap| gap.first).collect::<Vec<_>>(), [Index(2)]);
     }
 }
 

@@ -14,8 +14,8 @@ use skiff_wal::{
     inspect::Inspection,
 };
 
-use super::{content, info, wish};
-use crate::common::{Model, append, begin_after, close, cut, flip, open, put, segment};
+use super::{content, info, new_member};
+use crate::common::{Model, append, begin_after, close, flip, open, put, segment, truncate};
 
 const LAST: Position = Position::new(5, 109);
 
@@ -40,10 +40,10 @@ fn recover(disk: &SimDisk) -> Result<(), StoreError> {
         return locked.finish_recovery().map(drop);
     }
     let survivor = Survivor::read(disk)?.unwrap();
-    if survivor.identity().unwrap().instance == Some(wish().instance) {
+    if survivor.identity().unwrap().instance == Some(new_member().instance) {
         return Ok(());
     }
-    locked.recover(&survivor, LAST, &[Index(103)], &wish(), "report").map(drop)
+    locked.recover(&survivor, LAST, &[Index(103)], &new_member(), "report").map(drop)
 }
 
 fn files(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
@@ -62,7 +62,7 @@ fn a_recovery_survives_a_power_cut_at_every_step() {
     let originals = files(&original);
     let mut expected = append(5, 101, 110).entries;
     expected[2].payload = Payload::Noop;
-    let opening = Opening { cluster: wish().cluster, ..Opening::default() };
+    let opening = Opening { cluster: new_member().cluster, ..Opening::default() };
     let mut interrupted = 0;
     for step in 0.. {
         let halted = original.fork();
@@ -77,7 +77,10 @@ fn a_recovery_survives_a_power_cut_at_every_step() {
             disk.forget_faults();
             if is_recovery_interrupted(&disk) {
                 interrupted += 1;
-                assert!(Log::open(disk.fork(), &opening, wish().options).is_err(), "step {step}");
+                assert!(
+                    Log::open(disk.fork(), &opening, new_member().options).is_err(),
+                    "step {step}"
+                );
             }
             recover(&disk).unwrap_or_else(|error| panic!("step {step}: {error}"));
             let after = files(&disk);
@@ -86,11 +89,11 @@ fn a_recovery_survives_a_power_cut_at_every_step() {
                     (1..4).any(|n| after.get(&format!("aside-{n}-{name}")) == Some(bytes));
                 assert!(is_kept, "step {step}: {name} is not among {:?}", after.keys());
             }
-            let opened = Log::open(disk.clone(), &opening, wish().options).unwrap();
+            let opened = Log::open(disk.clone(), &opening, new_member().options).unwrap();
             assert_eq!(opened.identity.standing, Standing::Member);
             assert_eq!(Model::of(&opened).entries, expected, "step {step}");
             let (meta, state) = opened.snapshots.newest().unwrap().unwrap();
-            assert_eq!((meta.instance, state.to_vec()), (wish().instance, content()));
+            assert_eq!((meta.instance, state.to_vec()), (new_member().instance, content()));
         }
         if is_complete {
             break;
@@ -112,7 +115,7 @@ fn a_recovery_without_space_changes_nothing() {
 fn a_replaced_entry_is_never_joined_to_its_successors() {
     let disk = survivor();
     let mut opened = open(&disk, 1 << 16);
-    put(&mut opened.log, cut(109, append(6, 109, 111)));
+    put(&mut opened.log, truncate(109, append(6, 109, 111)));
     let replacing = Inspection::of(disk.clone()).unwrap().newest_batch().unwrap().unwrap().place;
     put(&mut opened.log, append(6, 111, 113));
     close(opened);

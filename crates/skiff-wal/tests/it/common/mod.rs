@@ -1,5 +1,4 @@
-//! What the tests of the log have in common: a log on a simulated disk, and a model of what it must
-//! hold.
+//! Shared fixtures: a log on a simulated disk, and a model of its expected contents.
 
 #![allow(dead_code, unreachable_pub, reason = "each test uses a part of it")]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
@@ -11,7 +10,7 @@ use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Position, Te
 use skiff_storage::{LogReader, OnLostData, Opening, StoreError};
 use skiff_wal::{Log, LogId, Opened, Options, disk::sim::SimDisk};
 
-/// Gives the smallest batches, and the smallest segments: `SMALLEST` bytes.
+/// A segment size option that gives the smallest batches, and segments of `SMALLEST` bytes.
 pub const TINY: u64 = 2_048;
 pub const SMALLEST: u64 = 16 << 10;
 
@@ -34,8 +33,11 @@ pub fn try_open(disk: &SimDisk, segment_size: u64) -> Result<Opened<SimDisk>, St
     Log::open(disk.clone(), &opening(), options(segment_size))
 }
 
-/// Opens the log also if entries are lost.
-pub fn try_open_holed(disk: &SimDisk, segment_size: u64) -> Result<Opened<SimDisk>, StoreError> {
+/// Opens the log even if corruption has left gaps in it.
+pub fn try_open_with_gaps(
+    disk: &SimDisk,
+    segment_size: u64,
+) -> Result<Opened<SimDisk>, StoreError> {
     let opening = Opening { on_lost_data: OnLostData::Mend, ..opening() };
     Log::open(disk.clone(), &opening, options(segment_size))
 }
@@ -49,7 +51,7 @@ pub fn open(disk: &SimDisk, segment_size: u64) -> Opened<SimDisk> {
 }
 
 pub fn entry(term: u64, index: u64, size: usize) -> Entry {
-    // No two sectors of any two entries are alike.
+    // Pseudo-random payloads make every sector unique, so a misplaced sector is detected.
     let mut state = (term << 32) + index;
     let payload: Vec<u8> = (0..size).map(|_| (random(&mut state) >> 56).to_le_bytes()[0]).collect();
     let payload = Payload::Command(Bytes::from(payload));
@@ -65,7 +67,7 @@ pub fn append(term: u64, from: u64, to: u64) -> Write {
     }
 }
 
-pub fn cut(from: u64, write: Write) -> Write {
+pub fn truncate(from: u64, write: Write) -> Write {
     Write { truncate_from: Some(Index(from)), ..write }
 }
 
@@ -73,12 +75,12 @@ pub fn begin_after(term: u64, index: u64, write: Write) -> Write {
     Write { begin_after: Some(Position::new(term, index)), ..write }
 }
 
-pub fn vote(term: u64, whom: u128) -> Write {
-    let hard_state = HardState { term: Term(term), vote: Some(NodeId(whom)) };
+pub fn vote(term: u64, candidate: u128) -> Write {
+    let hard_state = HardState { term: Term(term), vote: Some(NodeId(candidate)) };
     Write { hard_state, ..Write::default() }
 }
 
-/// A number that looks random; the next one for each call.
+/// Returns the next number of a SplitMix64 generator.
 pub fn random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -86,7 +88,7 @@ pub fn random(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Closes a log and gives the folder back.
+/// Closes the log and releases the directory lock.
 pub fn close(opened: Opened<SimDisk>) {
     opened.log.close();
 }
@@ -106,7 +108,7 @@ pub fn try_put(log: &mut Log<SimDisk>, write: Write) -> Result<(), StoreError> {
     }
 }
 
-/// What a log must hold.
+/// The expected contents of a log.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Model {
     pub hard_state: HardState,
@@ -122,7 +124,7 @@ impl fmt::Debug for Model {
 }
 
 impl Model {
-    /// What an open log holds.
+    /// Reads the contents of an open log, and checks them against its recovered summary.
     #[track_caller]
     pub fn of(opened: &Opened<SimDisk>) -> Self {
         let recovered = &opened.recovered;
@@ -131,11 +133,11 @@ impl Model {
             Vec::new()
         } else {
             let read = opened.log.reader().read(base.index.next(), last.index.next(), usize::MAX);
-            read.unwrap_or_else(|error| panic!("what was recovered cannot be read: {error}"))
+            read.unwrap_or_else(|error| panic!("cannot read the recovered entries: {error}"))
         };
         let model = Self { hard_state: recovered.hard_state, base, entries };
-        assert_eq!(model.last(), last, "where the log ends");
-        assert_eq!(model.terms(), recovered.terms, "the terms in it");
+        assert_eq!(model.last(), last, "the last position");
+        assert_eq!(model.terms(), recovered.terms, "the term history");
         let time = model.entries.last().map_or(LogTime::ZERO, |entry| entry.time);
         assert_eq!(recovered.last_time, time, "the time of the last entry");
         model
@@ -155,48 +157,49 @@ impl Model {
         terms
     }
 
-    /// All that may be there if the power goes during `write`, the last being all of it.
-    pub fn during(&self, write: &Write) -> Vec<Self> {
+    /// Returns every state that a power cut during `write` may leave. The last is the complete
+    /// write.
+    pub fn states_during(&self, write: &Write) -> Vec<Self> {
         let mut states = vec![self.clone()];
         let mut now = self.clone();
         if let Some(base) = write.begin_after {
             (now.base, now.entries) = (base, Vec::new());
-            states.push(now.settled());
+            states.push(now.with_raised_term());
         }
         if let Some(base) = write.compact_to {
             now.entries.retain(|entry| entry.index > base.index);
             now.base = base;
-            states.push(now.settled());
+            states.push(now.with_raised_term());
         }
         if let Some(from) = write.truncate_from {
             now.entries.retain(|entry| entry.index < from);
-            states.push(now.settled());
+            states.push(now.with_raised_term());
         }
         for entry in &write.entries {
             now.entries.push(entry.clone());
-            states.push(now.settled());
+            states.push(now.with_raised_term());
         }
         now.hard_state = write.hard_state;
-        states.push(now.settled());
+        states.push(now.with_raised_term());
         states
     }
 
     pub fn after(&self, write: &Write) -> Self {
-        self.during(write).pop().unwrap_or_default()
+        self.states_during(write).pop().unwrap_or_default()
     }
 
-    /// Recovery knows that a term in the log was reached.
-    fn settled(&self) -> Self {
-        let mut settled = self.clone();
+    /// Raises the current term to that of the last entry, as recovery does.
+    fn with_raised_term(&self) -> Self {
+        let mut with_raised_term = self.clone();
         let term = self.last().term;
-        if settled.hard_state.term < term {
-            settled.hard_state = HardState { term, vote: None };
+        if with_raised_term.hard_state.term < term {
+            with_raised_term.hard_state = HardState { term, vote: None };
         }
-        settled
+        with_raised_term
     }
 }
 
-/// The file of a segment.
+/// Returns the file name of a segment.
 pub fn segment(number: u64) -> String {
     format!("log-{number:020}")
 }

@@ -1,5 +1,5 @@
-//! Any history, any damage in the middle of it: all of it comes back, however it is given back. With
-//! `PROPTEST_CASES=10000` for the long form.
+//! Property test: repair restores a random log after random corruption, with any chunk size. Set
+//! `PROPTEST_CASES=10000` for a longer run.
 
 use std::env;
 
@@ -26,10 +26,10 @@ fn config() -> ProptestConfig {
     }
 }
 
-/// One write: what it does, by how much, and how large its entries are.
+/// The parameters of a write: its kind, a count or distance, and the size of its entries.
 type Step = (u8, u8, u16);
 
-/// The write of a step, which follows what the model holds.
+/// Converts a step to a write that is valid for the log in `model`.
 fn write(model: &Model, (kind, by, size): Step) -> Write {
     let last = model.last();
     let entries = |term: u64, from: u64, count: u64| -> Vec<Entry> {
@@ -39,14 +39,14 @@ fn write(model: &Model, (kind, by, size): Step) -> Write {
     let term_now = model.hard_state.term.0.max(term);
     match kind % 8 {
         0 => vote(term_now + 1, u128::from(by) + 1),
-        // A leader of a later term has other entries from somewhere on.
+        // A leader of a later term replaces a suffix of the log.
         1 | 2 if !model.entries.is_empty() => {
             let from = next - 1 - by % (model.entries.len() as u64);
             let write = Write {
                 entries: entries(term_now + 1, from, 1 + by % 3),
                 ..append(term_now + 1, 1, 1)
             };
-            cut(from, write)
+            truncate(from, write)
         }
         3 if !model.entries.is_empty() && by % 2 == 0 => {
             let base = model.entries[usize::from(size) % model.entries.len()].position();
@@ -57,7 +57,7 @@ fn write(model: &Model, (kind, by, size): Step) -> Write {
     }
 }
 
-/// Where each batch stands, and the byte behind it.
+/// Returns the location and end offset of each batch.
 fn batches(disk: &SimDisk) -> Vec<(Place, u64)> {
     let mut found = Vec::new();
     let inspection = Inspection::of(disk.clone()).unwrap();
@@ -70,14 +70,14 @@ fn batches(disk: &SimDisk) -> Vec<(Place, u64)> {
     found
 }
 
-/// Damages a batch somewhere.
-fn damage(disk: &SimDisk, (place, end): (Place, u64), (kind, at): (u8, u16)) {
+/// Corrupts a batch's header, its first sector, or all of it.
+fn corrupt(disk: &SimDisk, (place, end): (Place, u64), (kind, at): (u8, u16)) {
     let name = segment(place.segment);
     let Some(mut content) = disk.content(&name) else { return };
     let (from, to) = (usize::try_from(place.offset).unwrap(), usize::try_from(end).unwrap());
     let at = from + usize::from(at) % (to - from);
     match kind % 3 {
-        // What stands behind the records is not looked at.
+        // Flip a header bit, because no checksum covers the padding after the records.
         0 => content[from + (at - from) % 160] ^= 1 << (kind % 8),
         1 => content[from..from + 512].fill(0),
         _ => content[from..to].fill(0xff),
@@ -85,26 +85,26 @@ fn damage(disk: &SimDisk, (place, end): (Place, u64), (kind, at): (u8, u16)) {
     disk.put(&name, content);
 }
 
-fn term_at(model: &Model, index: Index) -> Position {
+fn position_at(model: &Model, index: Index) -> Position {
     let found = model.entries.iter().find(|entry| entry.index == index);
     found.map_or(model.base, Entry::position)
 }
 
-/// Gives back what is missing, in pieces of up to so many entries.
-fn mend(opened: &mut Opened<SimDisk>, model: &Model, piece: u64) {
+/// Fills all gaps from `model`, up to `chunk` entries at a time.
+fn repair(opened: &mut Opened<SimDisk>, model: &Model, chunk: u64) {
     for _ in 0..1_000 {
-        let Some(hole) = opened.recovered.holes.last().cloned() else { return };
+        let Some(gap) = opened.recovered.holes.last().cloned() else { return };
         let lowest = model.base.index.0 + 1;
-        let from = (hole.last.index.0 + 1).saturating_sub(piece).max(lowest);
-        let from = from.min(hole.last.index.0);
-        let range = from..=hole.last.index.0;
-        let given: Vec<Entry> =
+        let from = (gap.last.index.0 + 1).saturating_sub(chunk).max(lowest);
+        let from = from.min(gap.last.index.0);
+        let range = from..=gap.last.index.0;
+        let entries: Vec<Entry> =
             model.entries.iter().filter(|e| range.contains(&e.index.0)).cloned().collect();
-        assert_eq!(given.last().map(Entry::position), Some(hole.last), "nobody ever had {hole:?}");
-        opened.log.mend(term_at(model, Index(from - 1)), &given).unwrap();
+        assert_eq!(entries.last().map(Entry::position), Some(gap.last), "no entry ends {gap:?}");
+        opened.log.mend(position_at(model, Index(from - 1)), &entries).unwrap();
         opened.recovered = opened.log.reload().unwrap();
     }
-    panic!("it never ends: {:?}", opened.recovered.holes);
+    panic!("repair does not finish: {:?}", opened.recovered.holes);
 }
 
 proptest! {
@@ -116,7 +116,7 @@ proptest! {
         hits in vec((any::<Pick>(), any::<(u8, u16)>()), 1..5),
         small in any::<bool>(),
         reopens in any::<bool>(),
-        piece in 1_u64..9,
+        chunk in 1_u64..9,
     ) {
         let size = if small { TINY } else { 64 << 10 };
         let disk = SimDisk::new();
@@ -132,40 +132,40 @@ proptest! {
             }
         }
         close(opened);
-        // The last one says that the log was closed, so that all before it is known to be synced.
+        // Keep the last batch intact: as the close marker, it proves that the others were synced.
         let all = batches(&disk);
         let (_, before) = all.split_last().unwrap();
-        let mut damaged: Vec<Place> = Vec::new();
+        let mut corrupted: Vec<Place> = Vec::new();
         for (pick, how) in hits {
             let batch = *pick.get(before);
-            if !damaged.contains(&batch.0) {
-                damage(&disk, batch, how);
-                damaged.push(batch.0);
+            if !corrupted.contains(&batch.0) {
+                corrupt(&disk, batch, how);
+                corrupted.push(batch.0);
             }
         }
-        // Without room for that mark, what is known is in the identity, and the last batch may be lost.
-        let ends_with_mark = matches!(last_records(&disk), Some(records) if records == "Closed");
-        let mut opened = match try_open_holed(&disk, size) {
+        // If the close marker did not fit, the end of the log may be unrecoverable.
+        let has_close_marker = matches!(last_records(&disk), Some(records) if records == "Closed");
+        let mut opened = match try_open_with_gaps(&disk, size) {
             Ok(opened) => opened,
             Err(error) => {
-                assert!(!ends_with_mark, "{error}");
+                assert!(!has_close_marker, "{error}");
                 return Ok(());
             }
         };
         assert_eq!(opened.recovered.last, model.last());
         assert_eq!(opened.recovered.hard_state, model.hard_state);
-        let certain = opened.recovered.holes.last().map_or(Index::ZERO, |hole| hole.last.index);
+        let certain = opened.recovered.holes.last().map_or(Index::ZERO, |gap| gap.last.index);
         for entry in model.entries.iter().filter(|entry| entry.index > certain) {
             let read = opened.log.reader().read(entry.index, entry.index.next(), 0).unwrap();
             assert_eq!(read, std::slice::from_ref(entry));
         }
-        for hole in &opened.recovered.holes {
-            for index in (hole.first.0..=hole.last.index.0).map(Index) {
+        for gap in &opened.recovered.holes {
+            for index in (gap.first.0..=gap.last.index.0).map(Index) {
                 let read = opened.log.reader().read(index, index.next(), 0);
                 assert!(matches!(read, Err(StoreError::Corrupt { .. })), "{index}: {read:?}");
             }
         }
-        mend(&mut opened, &model, piece);
+        repair(&mut opened, &model, chunk);
         assert_eq!(Model::of(&opened), model);
         drop(opened);
         disk.kill();
@@ -173,7 +173,7 @@ proptest! {
     }
 }
 
-/// What the last batch holds, in a word.
+/// Returns the debug form of the log's last record.
 fn last_records(disk: &SimDisk) -> Option<String> {
     let mut last = None;
     let inspection = Inspection::of(disk.clone()).unwrap();

@@ -1,4 +1,4 @@
-//! Bytes that nobody wrote: opening and inspecting never panics, whatever stands in the files.
+//! Opening and inspecting a directory never panics, even if its files hold arbitrary bytes.
 
 use std::env;
 
@@ -13,8 +13,8 @@ use skiff_wal::{disk::sim::SimDisk, inspect::Inspection};
 
 use crate::common::*;
 
-/// A folder with everything in it: several segments, a snapshot, an identity.
-fn folder() -> SimDisk {
+/// Returns a directory with several segments, a snapshot and an identity.
+fn directory() -> SimDisk {
     let disk = SimDisk::new();
     let mut opened = open(&disk, TINY);
     let meta = SnapshotMeta {
@@ -24,14 +24,14 @@ fn folder() -> SimDisk {
     };
     opened.snapshots.save(&meta, b"a snapshot").unwrap();
     put(&mut opened.log, begin_after(1, 1, append(1, 2, 9)));
-    put(&mut opened.log, cut(5, append(2, 5, 9)));
+    put(&mut opened.log, truncate(5, append(2, 5, 9)));
     put(&mut opened.log, vote(3, 1));
     close(opened);
     disk
 }
 
-/// Looks at everything there is in every way there is.
-fn look(disk: &SimDisk) {
+/// Runs each kind of inspection, and checks that verification agrees with opening the log.
+fn check(disk: &SimDisk) {
     let inspection = Inspection::of(disk.clone()).unwrap();
     let _ = inspection.identity();
     let _ = inspection.segments();
@@ -54,15 +54,15 @@ fn look(disk: &SimDisk) {
         }
         Err(_) => {
             drop(verified.map(|found| panic!("verified but not opened: {found:?}")));
-            look_with_holes(disk);
+            check_with_gaps(disk);
         }
     }
 }
 
-/// Opens what is refused if nothing may be lost: all that is not in a hole can be read.
-fn look_with_holes(disk: &SimDisk) {
+/// Opens the log with gaps allowed, and checks that every entry outside a gap is readable.
+fn check_with_gaps(disk: &SimDisk) {
     let examined = Inspection::of(disk.clone()).unwrap().examine();
-    match try_open_holed(disk, TINY) {
+    match try_open_with_gaps(disk, TINY) {
         Ok(mut opened) => {
             let found = examined.unwrap();
             assert_eq!(found.holes, opened.recovered.holes);
@@ -71,9 +71,8 @@ fn look_with_holes(disk: &SimDisk) {
             assert_eq!(written.is_ok(), found.holes.is_empty(), "{written:?}");
             for index in found.base.index.0..found.last.index.0 {
                 let read = opened.log.reader().read(Index(index + 1), Index(index + 2), 0);
-                let in_hole =
-                    |hole: &Hole| (hole.first.0..=hole.last.index.0).contains(&(index + 1));
-                assert!(read.is_ok() || found.holes.iter().any(in_hole), "{index}: {read:?}");
+                let in_gap = |gap: &Hole| (gap.first.0..=gap.last.index.0).contains(&(index + 1));
+                assert!(read.is_ok() || found.holes.iter().any(in_gap), "{index}: {read:?}");
             }
         }
         Err(_) => drop(examined.map(|found| panic!("examined but not opened: {found:?}"))),
@@ -107,7 +106,7 @@ proptest! {
         snapshot in vec(any::<u8>(), 0..200),
         keep in any::<[bool; 3]>(),
     ) {
-        let disk = folder();
+        let disk = directory();
         if !keep[0] {
             disk.put(&segment(2), log);
         }
@@ -117,14 +116,14 @@ proptest! {
         if !keep[2] {
             disk.put("snapshot-00000000000000000007-00000000000000000003", snapshot);
         }
-        look(&disk);
+        check(&disk);
     }
 
     #[test]
     fn mutated_files_never_panic(
         mutations in vec((any::<Pick>(), any::<Pick>(), any::<u8>(), 0..4_u8), 1..6),
     ) {
-        let disk = folder();
+        let disk = directory();
         let names = names(&disk);
         for (file, at, byte, kind) in mutations {
             let name = file.get(&names);
@@ -138,6 +137,6 @@ proptest! {
             }
             disk.put(name, content);
         }
-        look(&disk);
+        check(&disk);
     }
 }

@@ -1,4 +1,4 @@
-//! Folders in a real file system: who may use them, and what else may lie in them.
+//! Data directories on a real file system: permissions, locking, ownership and foreign files.
 
 use std::{
     env, fs,
@@ -40,17 +40,17 @@ fn open(dir: &Path) -> Store {
     persistence(dir).open(&opening()).unwrap()
 }
 
-fn refusal(dir: &Path) -> StoreError {
+fn open_error(dir: &Path) -> StoreError {
     persistence(dir).open(&opening()).unwrap_err()
 }
 
 fn write(store: &mut Store, index: u64) {
-    let (tell, told) = std::sync::mpsc::channel();
+    let (sender, receiver) = std::sync::mpsc::channel();
     let payload = Payload::Command(Bytes::from_static(b"command"));
     let entry = Entry { term: Term(1), index: Index(index), time: LogTime(1), payload };
     let write = Write { entries: vec![entry], ..Write::default() };
-    store.log.write(write, Done::new(move |result| tell.send(result).unwrap())).unwrap();
-    told.recv().unwrap().unwrap();
+    store.log.write(write, Done::new(move |result| sender.send(result).unwrap())).unwrap();
+    receiver.recv().unwrap().unwrap();
 }
 
 #[cfg(unix)]
@@ -76,7 +76,7 @@ fn data_directory_is_accessible_only_to_its_owner() {
 fn second_open_reports_the_lock_holder() {
     let dir = TempDir::new().unwrap();
     let store = open(dir.path());
-    let StoreError::Locked { path, holder } = refusal(dir.path()) else {
+    let StoreError::Locked { path, holder } = open_error(dir.path()) else {
         panic!("not locked");
     };
     assert_eq!((path.as_path(), holder.as_str()), (dir.path(), "this process already"));
@@ -84,13 +84,13 @@ fn second_open_reports_the_lock_holder() {
     drop(open(dir.path()));
 }
 
-/// Set for the process that the next test starts: the folder it is to open.
-const OTHER: &str = "SKIFF_TEST_OTHER_PROCESS";
+/// The environment variable that gives the next test's child process the directory to open.
+const CHILD_DIRECTORY: &str = "SKIFF_TEST_OTHER_PROCESS";
 
 #[test]
 fn second_process_reports_the_pid_of_the_lock_holder() {
-    if let Some(dir) = env::var_os(OTHER) {
-        let error = refusal(Path::new(&dir));
+    if let Some(dir) = env::var_os(CHILD_DIRECTORY) {
+        let error = open_error(Path::new(&dir));
         println!("refused: {error}");
         return;
     }
@@ -99,10 +99,10 @@ fn second_process_reports_the_pid_of_the_lock_holder() {
     let output = Command::new(env::current_exe().unwrap())
         .args([
             "--exact",
-            "folder::second_process_reports_the_pid_of_the_lock_holder",
+            "directory::second_process_reports_the_pid_of_the_lock_holder",
             "--nocapture",
         ])
-        .env(OTHER, dir.path())
+        .env(CHILD_DIRECTORY, dir.path())
         .output()
         .unwrap();
     let output = String::from_utf8_lossy(&output.stdout);
@@ -114,14 +114,14 @@ fn second_process_reports_the_pid_of_the_lock_holder() {
 fn a_newer_format_is_refused() {
     let dir = TempDir::new().unwrap();
     drop(open(dir.path()));
-    // What the checksum covers: all of an identity, and the header of a segment.
+    // The checksum covers all of IDENTITY, but only the header of a segment.
     let names = [("IDENTITY", None), ("log-00000000000000000001", Some(64))];
     let old = names.map(|(name, _)| (name, fs::read(dir.path().join(name)).unwrap()));
     for (name, covered) in names {
         let path = dir.path().join(name);
         let mut newer = fs::read(&path).unwrap();
         newer[12..16].copy_from_slice(&(FORMAT + 1).to_le_bytes());
-        // A flipped bit makes no newer one.
+        // Without a matching checksum, a higher version number is corruption.
         fs::write(&path, &newer).unwrap();
         let opened = persistence(dir.path()).open(&opening());
         assert!(!matches!(opened, Err(StoreError::NewerFormat { .. })), "{name}");
@@ -129,12 +129,12 @@ fn a_newer_format_is_refused() {
         let checksum = crc32c::crc32c(&newer[12..covered.unwrap_or(newer.len())]);
         newer[8..12].copy_from_slice(&checksum.to_le_bytes());
         fs::write(&path, newer).unwrap();
-        let error = refusal(dir.path());
+        let error = open_error(dir.path());
         let StoreError::NewerFormat { path: named, found, known } = error else {
             panic!("{name}: {error}");
         };
         assert_eq!((named, found, known), (path, FORMAT + 1, FORMAT));
-        // Each is of one moment with the other.
+        // Restore both files, so that they stay consistent with each other.
         old.iter().for_each(|(name, old)| fs::write(dir.path().join(name), old).unwrap());
     }
     drop(open(dir.path()));
@@ -150,7 +150,7 @@ fn directory_of_another_node_or_cluster_is_refused() {
         let error = persistence(dir.path()).open(&opening).unwrap_err();
         assert!(matches!(error, StoreError::Foreign { what: found, .. } if found == what));
     }
-    assert_eq!(open(dir.path()).identity.boot, 2, "a refusal is no boot");
+    assert_eq!(open(dir.path()).identity.boot, 2, "a failed open must not count as a boot");
 }
 
 #[test]
@@ -162,8 +162,8 @@ fn foreign_files_are_preserved_and_reported() {
         let mut store = open(dir.path());
         assert_eq!((store.identity.boot, store.identity.standing), (boot, Standing::Fresh));
         let remarks = store.log.load().unwrap().remarks;
-        let told = |name: &str| remarks.iter().any(|remark| remark.starts_with(name));
-        assert!(told("log-1 ") && told("lost+found "), "{remarks:?}");
+        let is_reported = |name: &str| remarks.iter().any(|remark| remark.starts_with(name));
+        assert!(is_reported("log-1 ") && is_reported("lost+found "), "{remarks:?}");
         assert_eq!(fs::read(dir.path().join("log-1")).unwrap(), b"no segment's name");
     }
 }
@@ -205,8 +205,8 @@ fn file_disk_reports_free_space() {
     assert!(FileDisk::new(dir.path().join("not there")).space().is_err());
 }
 
-/// What is at a path may be another folder by now: a disk was mounted there late, or somebody has moved it. The log was
-/// closed into the folder of another node, whose identity was gone then.
+/// After a late mount or a rename, the path may lead to another node's directory. Closing the log
+/// there would overwrite that node's identity.
 #[test]
 fn log_keeps_writing_to_its_own_directory_after_a_rename() {
     let dir = TempDir::new().unwrap();
@@ -226,13 +226,13 @@ fn log_keeps_writing_to_its_own_directory_after_a_rename() {
         files
     };
     let before = names();
-    // More than one segment holds.
+    // Enough entries to need a new segment.
     assert!(opened.log.append(&[append(1, 1, 50)]).error.is_none());
     opened.log.record_synced().unwrap();
     opened.snapshots.save(&SnapshotMeta::default(), b"content").unwrap();
     drop(opened.snapshots);
     opened.log.close();
-    assert!(names() == before, "the folder of another node was changed");
+    assert!(names() == before, "the directory of another node was changed");
     let mut store = open(&moved);
     assert_eq!(store.log.load().unwrap().last.index, Index(49));
     assert_eq!(open(&data).identity.node, NodeId(2));

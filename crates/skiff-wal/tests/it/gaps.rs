@@ -1,4 +1,4 @@
-//! Damage in the middle of a log: how much of it is gone, and how it is filled again.
+//! Corruption in the middle of a log: the gap of lost entries that it leaves, and its repair.
 
 use skiff_core::{Entry, Index, Position, Write};
 use skiff_storage::{Hole, LogReader, StoreError};
@@ -13,7 +13,7 @@ use skiff_wal::{
 
 use crate::common::*;
 
-/// Where each batch stands, and the entries in it.
+/// Returns the location of each batch.
 fn batches(disk: &SimDisk) -> Vec<Place> {
     let mut found = Vec::new();
     let inspection = Inspection::of(disk.clone()).unwrap();
@@ -26,7 +26,7 @@ fn batches(disk: &SimDisk) -> Vec<Place> {
     found
 }
 
-/// A log with conflicts in it, in several segments, and what it holds.
+/// Returns a log with truncations and several segments, and its expected contents.
 fn history() -> (SimDisk, Model) {
     let disk = SimDisk::new();
     let mut opened = open(&disk, TINY);
@@ -35,9 +35,9 @@ fn history() -> (SimDisk, Model) {
         append(1, 5, 9),
         vote(2, 3),
         append(3, 9, 11),
-        cut(7, append(4, 7, 8)),
+        truncate(7, append(4, 7, 8)),
         append(4, 8, 14),
-        cut(12, append(6, 12, 13)),
+        truncate(12, append(6, 12, 13)),
         append(6, 13, 15),
         append(7, 15, 16),
     ];
@@ -50,7 +50,7 @@ fn history() -> (SimDisk, Model) {
     (disk, model)
 }
 
-fn damage(disk: &SimDisk, place: Place) {
+fn corrupt(disk: &SimDisk, place: Place) {
     let name = segment(place.segment);
     let mut content = disk.content(&name).unwrap();
     let at = usize::try_from(place.offset).unwrap() + 40;
@@ -58,36 +58,35 @@ fn damage(disk: &SimDisk, place: Place) {
     disk.put(&name, content);
 }
 
-/// The names of the pieces in the folder.
-fn mends(disk: &SimDisk) -> Vec<String> {
+/// Returns the names of the repair files.
+fn repair_files(disk: &SimDisk) -> Vec<String> {
     disk.list().unwrap().into_iter().filter(|name| name.starts_with("mend-")).collect()
 }
 
 #[track_caller]
-fn open_holed(disk: &SimDisk) -> Opened<SimDisk> {
-    match try_open_holed(disk, TINY) {
+fn open_with_gaps(disk: &SimDisk) -> Opened<SimDisk> {
+    match try_open_with_gaps(disk, TINY) {
         Ok(opened) => opened,
         Err(error) => panic!("cannot open: {error}"),
     }
 }
 
-/// Whatever a node reads outside its holes is what was written there, or what a hole in front of it
-/// has replaced.
-fn check_rest(opened: &Opened<SimDisk>, model: &Model) {
-    let holes = &opened.recovered.holes;
-    let last_hole = holes.last().map_or(Index::ZERO, |hole| hole.last.index);
+/// Checks that the entries after the last gap are intact, and that reads inside a gap fail.
+fn check_before_repair(opened: &Opened<SimDisk>, model: &Model) {
+    let gaps = &opened.recovered.holes;
+    let last_gap = gaps.last().map_or(Index::ZERO, |gap| gap.last.index);
     assert_eq!(opened.recovered.last, model.last());
     assert_eq!(opened.recovered.hard_state, model.hard_state);
     for entry in &model.entries {
         let read = opened.log.reader().read(entry.index, entry.index.next(), 0);
-        if entry.index > last_hole {
+        if entry.index > last_gap {
             assert_eq!(read.unwrap(), std::slice::from_ref(entry));
         }
     }
-    for hole in holes {
-        let index = hole.last.index;
-        assert_eq!(Some(hole.last), entry_of(model, index).map(Entry::position));
-        for index in (hole.first.0..=index.0).map(Index) {
+    for gap in gaps {
+        let index = gap.last.index;
+        assert_eq!(Some(gap.last), entry_of(model, index).map(Entry::position));
+        for index in (gap.first.0..=index.0).map(Index) {
             let read = opened.log.reader().read(index, index.next(), 0);
             assert!(matches!(read, Err(StoreError::Corrupt { .. })), "{index}: {read:?}");
         }
@@ -98,12 +97,12 @@ fn entry_of(model: &Model, index: Index) -> Option<&Entry> {
     model.entries.iter().find(|entry| entry.index == index)
 }
 
-/// Fills all holes as another member would, so many entries at a time; the log is loaded again after
-/// each piece if `anew`.
-fn mend(opened: &mut Opened<SimDisk>, model: &Model, piece: u64) -> usize {
-    let mut pieces = 0;
+/// Fills all gaps from `model`, `chunk` entries at a time, as a peer would. Returns the number of
+/// chunks.
+fn repair(opened: &mut Opened<SimDisk>, model: &Model, chunk: u64) -> usize {
+    let mut chunks = 0;
     while let Some(Hole { first, last, .. }) = opened.recovered.holes.last().cloned() {
-        let from = first.0.max((last.index.0 + 1).saturating_sub(piece));
+        let from = first.0.max((last.index.0 + 1).saturating_sub(chunk));
         let prev = match entry_of(model, Index(from - 1)) {
             Some(entry) => entry.position(),
             None => model.base,
@@ -113,19 +112,19 @@ fn mend(opened: &mut Opened<SimDisk>, model: &Model, piece: u64) -> usize {
             range.map(|index| entry_of(model, Index(index)).unwrap().clone()).collect();
         opened.log.mend(prev, &entries).unwrap();
         opened.recovered = opened.log.reload().unwrap();
-        pieces += 1;
-        assert!(pieces < 100, "it never ends: {:?}", opened.recovered.holes);
+        chunks += 1;
+        assert!(chunks < 100, "repair does not finish: {:?}", opened.recovered.holes);
     }
-    pieces
+    chunks
 }
 
 #[track_caller]
-fn assert_mends(disk: &SimDisk, model: &Model, piece: u64) {
-    let mut opened = open_holed(disk);
-    check_rest(&opened, model);
-    mend(&mut opened, model, piece);
+fn assert_repairs(disk: &SimDisk, model: &Model, chunk: u64) {
+    let mut opened = open_with_gaps(disk);
+    check_before_repair(&opened, model);
+    repair(&mut opened, model, chunk);
     assert_eq!(Model::of(&opened), *model);
-    // It stays so, also if the power is cut, and the log goes on.
+    // The repair survives a restart, and the log accepts new writes.
     drop(opened);
     disk.kill();
     let mut opened = open(disk, TINY);
@@ -142,17 +141,17 @@ fn assert_mends(disk: &SimDisk, model: &Model, piece: u64) {
 fn any_single_corrupt_batch_is_repaired() {
     let (disk, model) = history();
     let all = batches(&disk);
-    let mut holes = 0;
-    // The last one is the mark that the log was closed.
+    let mut gaps = 0;
+    // Skip the last batch, which is the close marker.
     for place in &all[..all.len() - 1] {
-        for piece in [1, 2, 100] {
+        for chunk in [1, 2, 100] {
             let disk = disk.fork();
-            damage(&disk, *place);
-            holes += open_holed(&disk.fork()).recovered.holes.len();
-            assert_mends(&disk, &model, piece);
+            corrupt(&disk, *place);
+            gaps += open_with_gaps(&disk.fork()).recovered.holes.len();
+            assert_repairs(&disk, &model, chunk);
         }
     }
-    assert!(holes >= 15, "{holes}");
+    assert!(gaps >= 15, "{gaps}");
 }
 
 #[test]
@@ -162,11 +161,11 @@ fn any_two_corrupt_batches_are_repaired() {
     let all = &all[..all.len() - 1];
     for (at, one) in all.iter().enumerate() {
         for other in &all[at + 1..] {
-            for piece in [1, 100] {
+            for chunk in [1, 100] {
                 let disk = disk.fork();
-                damage(&disk, *one);
-                damage(&disk, *other);
-                assert_mends(&disk, &model, piece);
+                corrupt(&disk, *one);
+                corrupt(&disk, *other);
+                assert_repairs(&disk, &model, chunk);
             }
         }
     }
@@ -176,8 +175,8 @@ fn any_two_corrupt_batches_are_repaired() {
 fn log_is_repaired_when_all_but_the_last_batch_are_corrupt() {
     let (disk, model) = history();
     let all = batches(&disk);
-    all[..all.len() - 2].iter().for_each(|place| damage(&disk, *place));
-    assert_mends(&disk, &model, 3);
+    all[..all.len() - 2].iter().for_each(|place| corrupt(&disk, *place));
+    assert_repairs(&disk, &model, 3);
 }
 
 #[test]
@@ -193,64 +192,64 @@ fn missing_or_empty_segment_is_repaired() {
             } else {
                 disk.take_away(&segment(number));
             }
-            assert_mends(&disk, &model, 2);
+            assert_repairs(&disk, &model, 2);
         }
     }
 }
 
-/// A damaged header of a segment takes nothing: each batch says for itself where it belongs.
+/// Each batch header names its own log and location, so recovery can do without the segment header.
 #[test]
 fn corrupt_segment_header_loses_no_entries() {
     let (disk, model) = history();
     let newest = batches(&disk).last().unwrap().segment;
     for number in 1..=newest {
         let disk = disk.fork();
-        damage(&disk, Place { segment: number, offset: 0 });
-        let opened = open_holed(&disk);
+        corrupt(&disk, Place { segment: number, offset: 0 });
+        let opened = open_with_gaps(&disk);
         assert_eq!(opened.recovered.holes, []);
         assert_eq!(Model::of(&opened), model);
     }
 }
 
-/// A piece that was written and then damaged is a hole again.
+/// Corruption of a repair file reopens the gap that the file had filled.
 #[test]
 fn corrupt_repair_file_is_kept_and_its_gap_is_repaired_again() {
     let (disk, model) = history();
-    damage(&disk, batches(&disk)[1]);
-    let mut opened = open_holed(&disk);
-    mend(&mut opened, &model, 100);
+    corrupt(&disk, batches(&disk)[1]);
+    let mut opened = open_with_gaps(&disk);
+    repair(&mut opened, &model, 100);
     drop(opened);
-    let name = mends(&disk).remove(0);
+    let name = repair_files(&disk).remove(0);
     let mut content = disk.content(&name).unwrap();
     content[600] ^= 1;
     disk.put(&name, content);
-    assert_mends(&disk, &model, 100);
-    assert!(mends(&disk).contains(&name), "{name} is kept, as anything that is damaged");
+    assert_repairs(&disk, &model, 100);
+    assert!(repair_files(&disk).contains(&name), "the corrupt {name} was deleted");
 }
 
-/// The entries before damage may be wrong, if what was damaged had replaced them: then more is
-/// missing than was damaged, and that shows when the pieces do not fit.
+/// The corrupt batch had replaced earlier entries, which now reappear. Recovery detects this when
+/// the repaired entries do not match their predecessor's term, and extends the gap.
 #[test]
 fn gap_extends_back_over_entries_replaced_by_the_corrupt_batch() {
     let disk = SimDisk::new();
     let mut opened = open(&disk, 64 << 10);
-    let writes = [append(1, 1, 9), cut(4, append(2, 4, 12)), append(2, 12, 14)];
+    let writes = [append(1, 1, 9), truncate(4, append(2, 4, 12)), append(2, 12, 14)];
     let model = writes.iter().fold(Model::default(), |model, write| model.after(write));
     writes.into_iter().for_each(|write: Write| put(&mut opened.log, write));
     close(opened);
-    damage(&disk, batches(&disk)[2]);
-    let mut opened = open_holed(&disk);
-    let hole = opened.recovered.holes[0].clone();
-    assert_eq!((hole.first, hole.last), (Index(9), Position::new(2, 11)));
+    corrupt(&disk, batches(&disk)[2]);
+    let mut opened = open_with_gaps(&disk);
+    let gap = opened.recovered.holes[0].clone();
+    assert_eq!((gap.first, gap.last), (Index(9), Position::new(2, 11)));
     let entries: Vec<Entry> = model.entries[8..11].to_vec();
     opened.log.mend(Position::new(2, 8), &entries).unwrap();
-    let hole = opened.log.reload().unwrap().holes[0].clone();
-    assert_eq!((hole.first, hole.last), (Index(8), Position::new(2, 8)));
+    let gap = opened.log.reload().unwrap().holes[0].clone();
+    assert_eq!((gap.first, gap.last), (Index(8), Position::new(2, 8)));
     drop(opened);
-    assert_mends(&disk, &model, 2);
+    assert_repairs(&disk, &model, 2);
 }
 
-/// What was damaged had replaced the entries before it, and a snapshot covers some of them by now.
+/// The corrupt batch had replaced earlier entries, and a snapshot now covers some of their indexes.
 #[test]
 fn gap_starts_after_a_compaction_point_among_replaced_entries() {
     for base in 4..=13 {
@@ -259,21 +258,21 @@ fn gap_starts_after_a_compaction_point_among_replaced_entries() {
         let compact_to = Some(Position::new(2, base));
         let writes = [
             append(1, 1, 9),
-            cut(4, append(2, 4, 12)),
+            truncate(4, append(2, 4, 12)),
             append(2, 12, 14),
             Write { compact_to, ..append(2, 14, 16) },
         ];
         let model = writes.iter().fold(Model::default(), |model, write| model.after(write));
         writes.into_iter().for_each(|write| put(&mut opened.log, write));
         close(opened);
-        damage(&disk, batches(&disk)[2]);
-        let first = open_holed(&disk.fork()).recovered.holes.first().map(|hole| hole.first);
+        corrupt(&disk, batches(&disk)[2]);
+        let first = open_with_gaps(&disk.fork()).recovered.holes.first().map(|gap| gap.first);
         assert_eq!(first, (base < 11).then_some(Index(base + 1)));
-        assert_mends(&disk, &model, 2);
+        assert_repairs(&disk, &model, 2);
     }
 }
 
-/// It is not to be read how far the log was given up, only that it was: into an earlier hole.
+/// The compaction record is corrupt, and the compaction point lies inside an earlier gap.
 #[test]
 fn corrupt_compaction_into_another_corrupt_batch_is_repaired() {
     let disk = SimDisk::new();
@@ -290,15 +289,15 @@ fn corrupt_compaction_into_another_corrupt_batch_is_repaired() {
     writes.into_iter().for_each(|write| put(&mut opened.log, write));
     close(opened);
     let all = batches(&disk);
-    [all[2], all[4]].into_iter().for_each(|place| damage(&disk, place));
-    let holes = open_holed(&disk.fork()).recovered.holes;
-    let holes: Vec<_> = holes.iter().map(|hole| (hole.first.0, hole.last.index.0)).collect();
-    assert_eq!(holes, [(11, 11), (20, 20)]);
-    assert_mends(&disk, &model, 2);
+    [all[2], all[4]].into_iter().for_each(|place| corrupt(&disk, place));
+    let gaps = open_with_gaps(&disk.fork()).recovered.holes;
+    let gaps: Vec<_> = gaps.iter().map(|gap| (gap.first.0, gap.last.index.0)).collect();
+    assert_eq!(gaps, [(11, 11), (20, 20)]);
+    assert_repairs(&disk, &model, 2);
 }
 
-/// The first segment that is left was begun before the log was given up so far. What can be read in it
-/// is kept: perhaps nobody else has it.
+/// The oldest remaining segment predates the compaction. Its readable entries must be kept, since
+/// no other node may have them.
 #[test]
 fn corrupt_batch_in_the_first_segment_loses_only_its_own_entries() {
     let disk = SimDisk::new();
@@ -309,21 +308,21 @@ fn corrupt_batch_in_the_first_segment_loses_only_its_own_entries() {
     writes.into_iter().for_each(|write| put(&mut opened.log, write));
     close(opened);
     let all = batches(&disk);
-    assert!(all[0].segment > 1, "no segment was given up");
-    let mut holes = 0;
+    assert!(all[0].segment > 1, "no segment was compacted");
+    let mut gaps = 0;
     for place in &all[1..all.len() - 2] {
         let disk = disk.fork();
-        damage(&disk, *place);
-        for hole in open_holed(&disk.fork()).recovered.holes {
-            assert_eq!(hole.first, hole.last.index, "{place:?}");
-            holes += 1;
+        corrupt(&disk, *place);
+        for gap in open_with_gaps(&disk.fork()).recovered.holes {
+            assert_eq!(gap.first, gap.last.index, "{place:?}");
+            gaps += 1;
         }
-        assert_mends(&disk, &model, 2);
+        assert_repairs(&disk, &model, 2);
     }
-    assert!(holes > 15, "{holes}");
+    assert!(gaps > 15, "{gaps}");
 }
 
-/// What came later had cut the log in the damaged stretch.
+/// A later write truncates the log inside or just after the corrupt range.
 #[test]
 fn gap_overlapped_by_a_later_truncation_is_repaired() {
     for from in 4..12 {
@@ -333,77 +332,77 @@ fn gap_overlapped_by_a_later_truncation_is_repaired() {
             append(1, 1, 4),
             append(1, 4, 9),
             append(1, 9, 11),
-            cut(from.min(11), append(3, from.min(11), 13)),
+            truncate(from.min(11), append(3, from.min(11), 13)),
         ];
         let model = writes.iter().fold(Model::default(), |model, write| model.after(write));
         writes.into_iter().for_each(|write| put(&mut opened.log, write));
         close(opened);
-        damage(&disk, batches(&disk)[2]);
-        assert_mends(&disk, &model, 2);
+        corrupt(&disk, batches(&disk)[2]);
+        assert_repairs(&disk, &model, 2);
     }
 }
 
-/// A node had entries that nobody else has, and they are damaged: others have committed another one
-/// there. It takes that, and then what comes before it.
+/// The corrupt entries exist on no other node, and the cluster has committed different ones at
+/// their indexes. The node adopts the committed entry at the gap's end, then repairs backwards.
 #[test]
 fn gap_in_uncommitted_entries_is_repaired_with_their_replacements() {
-    for cut_at in 5..=9 {
+    for conflict in 5..=9 {
         let disk = SimDisk::new();
         let mut opened = open(&disk, 64 << 10);
         let writes = [append(1, 1, 9), append(3, 9, 11), append(3, 11, 13)];
         writes.into_iter().for_each(|write| put(&mut opened.log, write));
         close(opened);
-        damage(&disk, batches(&disk)[2]);
-        let mut opened = open_holed(&disk);
-        let hole = opened.recovered.holes[0].clone();
-        assert_eq!((hole.first, hole.last), (Index(9), Position::new(3, 10)));
-        // So it is in the others' logs.
-        let mut model = Model::default().after(&append(1, 1, cut_at));
-        model = model.after(&append(4, cut_at, 11));
+        corrupt(&disk, batches(&disk)[2]);
+        let mut opened = open_with_gaps(&disk);
+        let gap = opened.recovered.holes[0].clone();
+        assert_eq!((gap.first, gap.last), (Index(9), Position::new(3, 10)));
+        // The log of the other members.
+        let mut model = Model::default().after(&append(1, 1, conflict));
+        model = model.after(&append(4, conflict, 11));
         opened.log.end_with(model.entries.last().unwrap()).unwrap();
         drop(opened);
         disk.kill();
-        let mut opened = open_holed(&disk);
-        let hole = opened.recovered.holes[0].clone();
-        assert_eq!((hole.first, hole.last), (Index(9), Position::new(4, 10)));
-        mend(&mut opened, &model, 1);
+        let mut opened = open_with_gaps(&disk);
+        let gap = opened.recovered.holes[0].clone();
+        assert_eq!((gap.first, gap.last), (Index(9), Position::new(4, 10)));
+        repair(&mut opened, &model, 1);
         assert_eq!(Model::of(&opened).entries, model.entries);
     }
 }
 
-/// The power goes at every operation of opening, mending and opening again, and what was not synced is
-/// there, or gone, or torn.
+/// Cuts the power after each disk operation of opening and repairing the log. Unsynced writes are
+/// kept, lost or torn.
 #[test]
 fn repair_survives_a_power_cut_at_every_operation() {
-    let (sound, model) = history();
-    let all = batches(&sound);
+    let (intact, model) = history();
+    let all = batches(&intact);
     for place in [all[1], all[4], all[all.len() - 2]] {
-        let damaged = sound.fork();
-        damage(&damaged, place);
+        let corrupted = intact.fork();
+        corrupt(&corrupted, place);
         for operations in 0.. {
             let mut is_done = false;
-            for fate in [Fate::Keep, Fate::Drop, Fate::Tear(vec![true, false])] {
-                let disk = damaged.fork();
+            for outcome in [Fate::Keep, Fate::Drop, Fate::Tear(vec![true, false])] {
+                let disk = corrupted.fork();
                 disk.halt_after(operations);
-                if let Ok(mut opened) = try_open_holed(&disk, TINY) {
-                    is_done = try_mend(&mut opened, &model);
+                if let Ok(mut opened) = try_open_with_gaps(&disk, TINY) {
+                    is_done = try_repair(&mut opened, &model);
                 }
-                disk.crash(|_| fate.clone());
-                assert_mends(&disk, &model, 2);
+                disk.crash(|_| outcome.clone());
+                assert_repairs(&disk, &model, 2);
             }
             if is_done {
                 break;
             }
-            assert!(operations < 200, "it never gets on");
+            assert!(operations < 200, "repair makes no progress");
         }
     }
 }
 
-/// Mends one entry at a time, as far as the disk does it. Whether all was done.
-fn try_mend(opened: &mut Opened<SimDisk>, model: &Model) -> bool {
-    while let Some(hole) = opened.recovered.holes.last().cloned() {
-        let prev = entry_of(model, hole.last.index.prev()).map_or(model.base, Entry::position);
-        let entry = entry_of(model, hole.last.index).unwrap().clone();
+/// Repairs one entry at a time until the disk fails. Returns `true` if all gaps were filled.
+fn try_repair(opened: &mut Opened<SimDisk>, model: &Model) -> bool {
+    while let Some(gap) = opened.recovered.holes.last().cloned() {
+        let prev = entry_of(model, gap.last.index.prev()).map_or(model.base, Entry::position);
+        let entry = entry_of(model, gap.last.index).unwrap().clone();
         if opened.log.mend(prev, &[entry]).is_err() {
             return false;
         }
@@ -416,8 +415,8 @@ fn try_mend(opened: &mut Opened<SimDisk>, model: &Model) -> bool {
 #[test]
 fn repair_with_empty_or_noncontiguous_entries_is_refused() {
     let (disk, model) = history();
-    damage(&disk, batches(&disk)[1]);
-    let mut opened = open_holed(&disk);
+    corrupt(&disk, batches(&disk)[1]);
+    let mut opened = open_with_gaps(&disk);
     let entry = model.entries[2].clone();
     for (prev, entries) in [
         (Position::new(1, 1), vec![entry.clone()]),
@@ -427,5 +426,5 @@ fn repair_with_empty_or_noncontiguous_entries_is_refused() {
         let refused = opened.log.mend(prev, &entries).unwrap_err();
         assert!(matches!(refused, StoreError::Misuse(_)), "{refused}");
     }
-    assert!(mends(&disk).is_empty());
+    assert!(repair_files(&disk).is_empty());
 }

@@ -1,9 +1,8 @@
-//! The whole life of a folder: writes, identities, snapshots, failures of every kind, processes that
-//! end in every way, openings that do not get to their end. Whatever happens, what was acknowledged
-//! or shown is there, nothing is there that nobody asked for, and a power cut alone never keeps a
-//! node from starting.
+//! Random writes, identity changes and snapshots, interleaved with disk faults, kills, power cuts
+//! and interrupted opens. Acknowledged or recovered data must survive, no data may be invented, and
+//! a power cut alone must never prevent a start.
 
-mod seen;
+mod coverage;
 
 use std::collections::BTreeMap;
 use std::env;
@@ -17,39 +16,39 @@ use skiff_wal::{
     disk::sim::{Fate, PAGE, SECTOR, SimDisk, Unsynced},
 };
 
-use self::seen::Seen;
+use self::coverage::Coverage;
 use crate::common::*;
 
-/// How many lives are lived; for every day a few.
-pub(super) fn lives() -> u64 {
-    env::var("SKIFF_LIVES").ok().and_then(|lives| lives.parse().ok()).unwrap_or(100)
+/// The number of seeds to run: `SKIFF_LIVES`, or a small default.
+pub(super) fn runs() -> u64 {
+    env::var("SKIFF_LIVES").ok().and_then(|runs| runs.parse().ok()).unwrap_or(100)
 }
 
 #[test]
 fn log_keeps_acknowledged_writes_under_random_faults() {
     let first: u64 =
-        env::var("SKIFF_FIRST_LIFE").ok().and_then(|life| life.parse().ok()).unwrap_or(0);
-    let mut seen = Seen::default();
-    for seed in first..first + lives() {
-        let mut life = Life::new(seed);
-        let steps = life.below(30) + 5;
+        env::var("SKIFF_FIRST_LIFE").ok().and_then(|scenario| scenario.parse().ok()).unwrap_or(0);
+    let mut coverage = Coverage::default();
+    for seed in first..first + runs() {
+        let mut scenario = Scenario::new(seed);
+        let steps = scenario.below(30) + 5;
         for _ in 0..steps {
-            life.step();
+            scenario.step();
         }
-        life.end();
-        seen.add(&life.seen);
+        scenario.end();
+        coverage.add(&scenario.coverage);
     }
-    println!("{seen:?}");
-    // What never happens proves nothing.
-    let Seen { crashes, failed, full, openings, torn, snapshots, anew } = seen;
+    println!("{coverage:?}");
+    // The test is meaningful only if each kind of event occurred.
+    let Coverage { crashes, failed, full, failed_opens, torn, snapshots, resets } = coverage;
     for (count, what) in [
         (crashes, "crashes"),
         (failed, "failures"),
         (full, "full disks"),
-        (openings, "openings that failed"),
+        (failed_opens, "openings that failed"),
         (torn, "torn writes"),
         (snapshots, "snapshots"),
-        (anew, "logs begun anew"),
+        (resets, "log resets"),
     ] {
         assert!(count > 0, "there were no {what}");
     }
@@ -57,35 +56,35 @@ fn log_keeps_acknowledged_writes_under_random_faults() {
 
 pub(super) type Snapshot = (Position, Vec<u8>);
 
-pub(super) struct Life {
+pub(super) struct Scenario {
     pub(super) seed: u64,
     random: u64,
     pub(super) disk: SimDisk,
     pub(super) size: u64,
     opened: Option<Opened<SimDisk>>,
-    /// What the running process has been told.
-    pub(super) now: Model,
-    /// What may be found by the next one.
+    /// The log's contents as acknowledged to the running process.
+    pub(super) current: Model,
+    /// The states that the next process may recover.
     possible: Vec<Model>,
     pub(super) identity: Identity,
     identities: Vec<Identity>,
-    /// The highest boot counter that was shown.
+    /// The highest boot counter that an open has returned.
     boot: u64,
     pub(super) snapshot: Option<Snapshot>,
     snapshots: Vec<Option<Snapshot>>,
-    /// A sync of the folder has failed while the newest snapshot was not durable. It is seen, but it
-    /// may never be on the medium.
-    is_unsure: bool,
+    /// Whether a sync failed while the newest snapshot was not yet durable. That snapshot is
+    /// visible, but may never reach the disk.
+    may_lose_snapshot: bool,
     count: u64,
     trace: Vec<String>,
-    seen: Seen,
-    /// How large each entry is.
+    coverage: Coverage,
+    /// The payload size of each entry, by term and index.
     sizes: BTreeMap<(u64, u64), usize>,
 }
 
-/// What goes wrong in an action.
+/// The disk fault injected into an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trouble {
+enum Fault {
     None,
     Halt,
     Sync,
@@ -93,40 +92,40 @@ enum Trouble {
     Full,
 }
 
-impl Drop for Life {
+impl Drop for Scenario {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            println!("life {} with segments of {}:", self.seed, self.size);
+            println!("seed {} with segments of {}:", self.seed, self.size);
             self.trace.iter().for_each(|line| println!("  {line}"));
         }
     }
 }
 
-impl Life {
+impl Scenario {
     pub(super) fn new(seed: u64) -> Self {
-        let mut life = Self {
+        let mut scenario = Self {
             seed,
             random: seed.wrapping_mul(0x1_0000_0001_0001) ^ 0x5eed,
             disk: SimDisk::new(),
             size: 0,
             opened: None,
-            now: Model::default(),
+            current: Model::default(),
             possible: vec![Model::default()],
             identity: Identity { boot: 0, ..opening().fresh() },
             identities: Vec::new(),
             boot: 0,
             snapshot: None,
             snapshots: vec![None],
-            is_unsure: false,
+            may_lose_snapshot: false,
             count: 0,
             trace: Vec::new(),
-            seen: Seen::default(),
+            coverage: Coverage::default(),
             sizes: BTreeMap::new(),
         };
-        life.size = life.pick(&[2_048, 4_096, 20_000, 32_768, 100_000]);
-        life.identities = vec![life.identity.clone()];
-        life.open();
-        life
+        scenario.size = scenario.pick(&[2_048, 4_096, 20_000, 32_768, 100_000]);
+        scenario.identities = vec![scenario.identity.clone()];
+        scenario.open();
+        scenario
     }
 
     pub(super) fn below(&mut self, bound: u64) -> u64 {
@@ -150,18 +149,18 @@ impl Life {
             0..9 => self.append(),
             9..11 => self.identify(),
             11..13 => drop(self.save()),
-            13 => self.begin_anew(),
+            13 => self.reset(),
             14 => self.close(),
             15..18 => self.end_process(),
-            _ => self.look(),
+            _ => self.check_reads(),
         }
         if self.opened.is_none() {
             self.open();
         }
     }
 
-    /// Ends the process well: all that is there is known to be synced.
-    pub(super) fn settle(&mut self) {
+    /// Shuts down cleanly, which records all data as synced.
+    pub(super) fn shut_down(&mut self) {
         let opened = self.opened.take().unwrap();
         opened.log.close();
         drop(opened.snapshots);
@@ -174,32 +173,26 @@ impl Life {
         self.open();
     }
 
-    /// Plans that something goes wrong in what comes next.
-    fn trouble(&mut self, one_in: u64, far: u64) -> Trouble {
+    /// With a probability of 1 in `one_in`, schedules a fault within the next `horizon` operations.
+    fn inject_fault(&mut self, one_in: u64, horizon: u64) -> Fault {
         if !self.chance(one_in) {
-            return Trouble::None;
+            return Fault::None;
         }
-        let nth = self.below(far);
-        let trouble = self.pick(&[
-            Trouble::Halt,
-            Trouble::Halt,
-            Trouble::Sync,
-            Trouble::Write,
-            Trouble::Full,
-        ]);
-        match trouble {
-            Trouble::None => {}
-            Trouble::Halt => self.disk.halt_after(nth),
-            Trouble::Sync => self.disk.fail_sync(nth + 1),
-            Trouble::Write => self.disk.fail_write(nth + 1),
-            Trouble::Full => {
+        let nth = self.below(horizon);
+        let fault = self.pick(&[Fault::Halt, Fault::Halt, Fault::Sync, Fault::Write, Fault::Full]);
+        match fault {
+            Fault::None => {}
+            Fault::Halt => self.disk.halt_after(nth),
+            Fault::Sync => self.disk.fail_sync(nth + 1),
+            Fault::Write => self.disk.fail_write(nth + 1),
+            Fault::Full => {
                 let used: u64 = self.used();
                 let room = self.pick(&[0, 1, 100, 511, 512, 700, 5_000, 16_383, 16_384, 40_000]);
                 self.disk.limit(Some(used + room));
             }
         }
-        self.note(format!("trouble: {trouble:?} at {nth}"));
-        trouble
+        self.note(format!("fault: {fault:?} at {nth}"));
+        fault
     }
 
     fn used(&self) -> u64 {
@@ -208,27 +201,28 @@ impl Life {
         names.iter().map(|name| self.disk.content(name).unwrap().len() as u64).sum()
     }
 
-    fn no_trouble(&self) {
+    fn clear_faults(&self) {
         self.disk.halt_after(u64::MAX);
         self.disk.fail_sync(u64::MAX);
         self.disk.fail_write(u64::MAX);
         self.disk.limit(None);
     }
 
-    /// What an error of this action means for the process. True if it can go on.
-    fn survives(&mut self, trouble: Trouble, error: &StoreError) -> bool {
+    /// Checks that `fault` explains `error`. Returns `true` if the error is recoverable; otherwise
+    /// ends the process.
+    fn survives(&mut self, fault: Fault, error: &StoreError) -> bool {
         self.note(format!("failed: {error}"));
-        assert_ne!(trouble, Trouble::None, "nothing was wrong, and still: {error}");
+        assert_ne!(fault, Fault::None, "error without a fault: {error}");
         if error.is_recoverable() {
-            assert_eq!(trouble, Trouble::Full, "{error}");
-            self.seen.full += 1;
+            assert_eq!(fault, Fault::Full, "{error}");
+            self.coverage.full += 1;
             return true;
         }
         let expected = matches!(error, StoreError::Io { .. } | StoreError::Poisoned { .. });
         assert!(expected, "{error}");
-        self.seen.failed += 1;
-        if trouble != Trouble::Halt {
-            self.no_trouble();
+        self.coverage.failed += 1;
+        if fault != Fault::Halt {
+            self.clear_faults();
             let opened = self.opened.as_mut().unwrap();
             let again = try_put(&mut opened.log, vote(1_000_000, 1)).unwrap_err();
             assert!(matches!(again, StoreError::Poisoned { .. }), "{again}");
@@ -236,20 +230,21 @@ impl Life {
             assert!(matches!(again, StoreError::Poisoned { .. }), "{again}");
         }
         self.opened = None;
-        self.power();
+        self.kill_or_crash();
         false
     }
 
-    fn write(&mut self, on: &Model) -> Write {
-        let term = Term(on.hard_state.term.0 + self.below(2));
-        // What a snapshot covers is committed and never cut.
+    fn write(&mut self, state: &Model) -> Write {
+        let term = Term(state.hard_state.term.0 + self.below(2));
+        // Entries that a snapshot covers are committed, so they are never truncated.
         let covered = self.snapshots.iter().flatten().map(|(position, _)| position.index.0).max();
-        let (last, base) = (on.last().index.0, on.base.index.0.max(covered.unwrap_or(0)));
-        let cut = if self.chance(4) { self.below(6) } else { 0 };
-        let from = last.saturating_sub(cut).max(base) + 1;
-        let first = if cut > 0 { from } else { last + 1 };
+        let (last, base) = (state.last().index.0, state.base.index.0.max(covered.unwrap_or(0)));
+        let truncated = if self.chance(4) { self.below(6) } else { 0 };
+        let from = last.saturating_sub(truncated).max(base) + 1;
+        let first = if truncated > 0 { from } else { last + 1 };
         let large = self.chance(3);
-        let (count, most) = if large { (self.below(7) + 1, 3_000) } else { (self.below(4), 200) };
+        let (count, size_max) =
+            if large { (self.below(7) + 1, 3_000) } else { (self.below(4), 200) };
         let mut term = if count > 0 { Term(term.0.max(1)) } else { term };
         // Log matching: entries of a term never reappear after other predecessors.
         let start = |term| self.sizes.keys().filter(|at| at.0 == term).map(|at| at.1).min();
@@ -257,75 +252,76 @@ impl Life {
             term = term.next();
         }
         let entries = (first..first + count).map(|index| {
-            let size = usize::try_from(self.below(most)).unwrap();
-            self.the_entry(term.0, index, size)
+            let size = usize::try_from(self.below(size_max)).unwrap();
+            self.entry_at(term.0, index, size)
         });
         let entries: Vec<Entry> = entries.collect();
         let vote = self.chance(3).then(|| NodeId(u128::from(self.below(5))));
         Write {
             hard_state: HardState { term, vote },
-            truncate_from: (cut > 0).then_some(Index(from)),
+            truncate_from: (truncated > 0).then_some(Index(from)),
             entries,
             ..Write::default()
         }
     }
 
-    /// The entry of this term and index: there is one, however often it is cut and comes again.
-    fn the_entry(&mut self, term: u64, index: u64, size: usize) -> Entry {
+    /// Returns the same entry for a given term and index, even after it was truncated.
+    fn entry_at(&mut self, term: u64, index: u64, size: usize) -> Entry {
         entry(term, index, *self.sizes.entry((term, index)).or_insert(size))
     }
 
     fn append(&mut self) {
         let mut writes = Vec::new();
-        let mut on = self.now.clone();
+        let mut state = self.current.clone();
         for _ in 0..=self.below(3) {
-            let write = self.write(&on);
-            on = on.after(&write);
+            let write = self.write(&state);
+            state = state.after(&write);
             writes.push(write);
         }
         self.put(&writes);
     }
 
     fn put(&mut self, writes: &[Write]) {
-        let trouble = self.trouble(2, 8);
-        self.note(format!("append {}", told(writes)));
+        let fault = self.inject_fault(2, 8);
+        self.note(format!("append {}", describe(writes)));
         let appended = self.opened.as_mut().unwrap().log.append(writes);
-        let mut possible = vec![self.now.clone()];
+        let mut possible = vec![self.current.clone()];
         for write in &writes[..appended.durable] {
-            self.now = self.now.after(write);
-            possible = vec![self.now.clone()];
+            self.current = self.current.after(write);
+            possible = vec![self.current.clone()];
         }
         if appended.durable == 0 {
-            // Nothing new was acknowledged: also what was half there before is as it was.
+            // No write was acknowledged, so the states left by earlier failed writes remain
+            // possible.
             possible.clone_from(&self.possible);
-            possible.retain(|model| *model != self.now);
-            possible.push(self.now.clone());
+            possible.retain(|model| *model != self.current);
+            possible.push(self.current.clone());
         }
         for write in &writes[appended.durable..] {
-            let on = possible.last().unwrap().clone();
-            possible.extend(on.during(write));
+            let state = possible.last().unwrap().clone();
+            possible.extend(state.states_during(write));
         }
         self.possible = possible;
         match appended.error {
             None => {
                 assert_eq!(appended.durable, writes.len());
-                self.possible = vec![self.now.clone()];
-                self.no_trouble();
+                self.possible = vec![self.current.clone()];
+                self.clear_faults();
                 if self.chance(4) {
                     self.check_image();
                 }
             }
             Some(error) => {
-                if self.survives(trouble, &error) {
-                    self.no_trouble();
-                    self.look();
+                if self.survives(fault, &error) {
+                    self.clear_faults();
+                    self.check_reads();
                 }
             }
         }
     }
 
     fn identify(&mut self) {
-        let trouble = self.trouble(3, 6);
+        let fault = self.inject_fault(3, 6);
         self.count += 1;
         let instance = Some(InstanceId(u128::from(self.count)));
         let new = Identity { standing: Standing::Member, instance, ..self.identity.clone() };
@@ -335,26 +331,26 @@ impl Life {
             Ok(()) => {
                 self.identity = new.clone();
                 self.identities = vec![new];
-                self.no_trouble();
+                self.clear_faults();
                 if self.chance(4) {
                     self.check_image();
                 }
             }
             Err(error) => {
-                if self.survives(trouble, &error) {
-                    // It is as it was before.
+                if self.survives(fault, &error) {
+                    // A recoverable failure leaves the old identity.
                     self.identities.pop();
-                    self.no_trouble();
+                    self.clear_faults();
                 }
             }
         }
     }
 
-    /// Keeps a snapshot of where the log ends. Whether it worked.
+    /// Saves a snapshot at the log's last position. Returns `true` on success.
     fn save(&mut self) -> bool {
-        let trouble = self.trouble(3, 6);
-        let position = self.now.last();
-        // What a machine holds at one place is always the same.
+        let fault = self.inject_fault(3, 6);
+        let position = self.current.last();
+        // The state at a given position is deterministic.
         let mut content = (position.term.0 << 32 | position.index.0).to_le_bytes().to_vec();
         content.resize(8 + [0, 10, 600, 5_000][usize::try_from(position.index.0 % 4).unwrap()], 7);
         self.note(format!("save a snapshot at {position:?}"));
@@ -363,16 +359,16 @@ impl Life {
         let saved = self.opened.as_mut().unwrap().snapshots.save(&meta, &content);
         match saved {
             Ok(()) => {
-                self.seen.snapshots += 1;
-                // One of a later place stays the newest.
+                self.coverage.snapshots += 1;
+                // An existing snapshot at a later position remains the newest.
                 if self.snapshot.as_ref().is_none_or(|(old, _)| key(*old) <= key(position)) {
                     self.snapshot = new;
-                    self.is_unsure = false;
+                    self.may_lose_snapshot = false;
                 }
-                if !self.is_unsure {
+                if !self.may_lose_snapshot {
                     self.snapshots = vec![self.snapshot.clone()];
                 }
-                self.no_trouble();
+                self.clear_faults();
                 if self.chance(4) {
                     self.check_image();
                 }
@@ -381,63 +377,63 @@ impl Life {
             Err(error) => {
                 let before = self.snapshots.clone();
                 self.snapshots.push(new);
-                if self.survives(trouble, &error) {
+                if self.survives(fault, &error) {
                     self.snapshots = before;
-                    self.no_trouble();
+                    self.clear_faults();
                 }
                 false
             }
         }
     }
 
-    /// The log begins after a snapshot, as when one is installed or a cluster is founded.
-    fn begin_anew(&mut self) {
+    /// Resets the log to begin after a snapshot, as a snapshot installation or a bootstrap does.
+    fn reset(&mut self) {
         if !self.save() {
             return;
         }
-        let base = self.now.last();
+        let base = self.current.last();
         let begin_after = Some(base);
-        let hard_state = self.now.hard_state;
+        let hard_state = self.current.hard_state;
         let term = hard_state.term.0.max(base.term.0).max(1);
         let hard_state = HardState { term: Term(term), ..hard_state };
         let first = base.index.0 + 1;
         let count = self.below(4);
         let size = usize::try_from(self.pick(&[30, 400, 1_500])).unwrap();
-        let entries = (first..first + count).map(|index| self.the_entry(term, index, size));
+        let entries = (first..first + count).map(|index| self.entry_at(term, index, size));
         let entries = entries.collect();
-        let anew = Write { hard_state, begin_after, entries, ..Write::default() };
-        let mut writes = vec![anew];
+        let reset = Write { hard_state, begin_after, entries, ..Write::default() };
+        let mut writes = vec![reset];
         if self.chance(2) {
-            writes.insert(0, self.write(&self.now.clone()));
+            writes.insert(0, self.write(&self.current.clone()));
         }
         if self.chance(2) {
-            let on = writes.iter().fold(self.now.clone(), |model, write| model.after(write));
-            writes.push(self.write(&on));
+            let state = writes.iter().fold(self.current.clone(), |model, write| model.after(write));
+            writes.push(self.write(&state));
         }
-        self.seen.anew += 1;
+        self.coverage.resets += 1;
         self.put(&writes);
     }
 
     fn close(&mut self) {
         let opened = self.opened.take().unwrap();
-        let trouble = self.trouble(4, 4);
+        let fault = self.inject_fault(4, 4);
         self.note("close");
         opened.log.close();
         drop(opened.snapshots);
-        if trouble == Trouble::None {
-            // There is nothing that could be half there.
-            self.possible = vec![self.now.clone()];
+        if fault == Fault::None {
+            // A clean close leaves no partial write.
+            self.possible = vec![self.current.clone()];
         }
-        self.power();
+        self.kill_or_crash();
     }
 
     fn end_process(&mut self) {
         self.opened = None;
-        self.power();
+        self.kill_or_crash();
     }
 
-    /// The process has ended. Perhaps the power goes as well.
-    fn power(&mut self) {
+    /// Kills the process or cuts the power, at random.
+    fn kill_or_crash(&mut self) {
         if self.chance(2) {
             self.note("the process ends");
             self.disk.kill();
@@ -447,46 +443,46 @@ impl Life {
     }
 
     fn crash(&mut self) {
-        let fates = self.fates();
+        let outcomes = self.outcomes();
         self.note("the power is cut");
-        self.seen.crashes += 1;
-        cut_power(&self.disk, fates);
+        self.coverage.crashes += 1;
+        cut_power(&self.disk, outcomes);
     }
 
-    fn fates(&mut self) -> Vec<(usize, Fate)> {
+    fn outcomes(&mut self) -> Vec<(usize, Fate)> {
         let operations = self.disk.unsynced();
-        let way = self.below(7);
-        let mut fates = Vec::new();
-        for (place, operation) in operations.iter().enumerate() {
-            let fate = match way {
+        let mode = self.below(7);
+        let mut outcomes = Vec::new();
+        for (nth, operation) in operations.iter().enumerate() {
+            let outcome = match mode {
                 0 => Fate::Drop,
                 1 => Fate::Keep,
                 2 if self.chance(2) => Fate::Keep,
                 2 => Fate::Drop,
                 3 => {
                     let whole = usize::try_from(self.below(operation.sectors() as u64)).unwrap();
-                    operation.tear(SECTOR, |piece| piece < whole)
+                    operation.tear(SECTOR, |part| part < whole)
                 }
                 4 => operation.tear(PAGE, |_| self.chance(2)),
                 _ => operation.tear(SECTOR, |_| self.chance(2)),
             };
-            self.seen.torn += u64::from(is_torn(&fate));
-            fates.push((place, fate));
+            self.coverage.torn += u64::from(is_torn(&outcome));
+            outcomes.push((nth, outcome));
         }
         if self.chance(3) {
-            for place in (1..fates.len()).rev() {
-                let other = usize::try_from(self.below(place as u64 + 1)).unwrap();
-                fates.swap(place, other);
+            for nth in (1..outcomes.len()).rev() {
+                let other = usize::try_from(self.below(nth as u64 + 1)).unwrap();
+                outcomes.swap(nth, other);
             }
         }
-        fates
+        outcomes
     }
 
-    /// Whatever has not been synced, what was acknowledged is there.
+    /// Cuts the power on a copy of the disk, and checks that acknowledged data survives.
     fn check_image(&mut self) {
-        let fates = self.fates();
+        let outcomes = self.outcomes();
         let image = self.disk.fork();
-        cut_power(&image, fates);
+        cut_power(&image, outcomes);
         let opened = match try_open(&image, self.size) {
             Ok(opened) => opened,
             Err(error) => panic!("an image cannot be opened: {error}"),
@@ -494,61 +490,61 @@ impl Life {
         self.compare(&opened);
     }
 
-    fn look(&mut self) {
+    fn check_reads(&mut self) {
         let opened = self.opened.as_ref().unwrap();
-        let (base, last) = (self.now.base.index, self.now.last().index);
+        let (base, last) = (self.current.base.index, self.current.last().index);
         if base < last {
             let read = opened.log.reader().read(base.next(), last.next(), usize::MAX).unwrap();
-            assert!(read == self.now.entries, "what is read is not what was written");
+            assert!(read == self.current.entries, "the entries read differ from those written");
         }
         let snapshot = opened.snapshots.newest().unwrap();
         let snapshot = snapshot.map(|(meta, content)| (meta.position, content.to_vec()));
         assert_eq!(snapshot, self.snapshot);
     }
 
-    /// Opens the folder, perhaps after some openings that fail.
+    /// Opens the log, after up to four attempts that fail with injected faults.
     fn open(&mut self) {
         for _ in 0..4 {
-            let trouble = self.trouble(2, 14);
+            let fault = self.inject_fault(2, 14);
             match try_open(&self.disk, self.size) {
                 Ok(opened) => {
-                    self.no_trouble();
-                    return self.take(opened);
+                    self.clear_faults();
+                    return self.adopt(opened);
                 }
                 Err(error) => {
                     self.note(format!("not opened: {error}"));
-                    self.seen.openings += 1;
-                    let expected = match trouble {
-                        Trouble::None => false,
-                        Trouble::Full => matches!(error, StoreError::Full { .. }),
-                        Trouble::Halt | Trouble::Sync | Trouble::Write => {
+                    self.coverage.failed_opens += 1;
+                    let expected = match fault {
+                        Fault::None => false,
+                        Fault::Full => matches!(error, StoreError::Full { .. }),
+                        Fault::Halt | Fault::Sync | Fault::Write => {
                             matches!(error, StoreError::Io { .. } | StoreError::Poisoned { .. })
                         }
                     };
-                    assert!(expected, "{trouble:?}, and then: {error}");
-                    self.is_unsure |= trouble == Trouble::Sync && self.snapshots.len() > 1;
-                    self.power();
+                    assert!(expected, "{fault:?}, and then: {error}");
+                    self.may_lose_snapshot |= fault == Fault::Sync && self.snapshots.len() > 1;
+                    self.kill_or_crash();
                 }
             }
         }
         match try_open(&self.disk, self.size) {
-            Ok(opened) => self.take(opened),
+            Ok(opened) => self.adopt(opened),
             Err(error) => panic!("cannot be opened: {error}"),
         }
     }
 
-    fn take(&mut self, opened: Opened<SimDisk>) {
-        (self.now, self.identity, self.snapshot) = self.compare(&opened);
-        self.note(format!("opened as {:?}, boot {}", self.now, self.identity.boot));
-        self.possible = vec![self.now.clone()];
+    fn adopt(&mut self, opened: Opened<SimDisk>) {
+        (self.current, self.identity, self.snapshot) = self.compare(&opened);
+        self.note(format!("opened as {:?}, boot {}", self.current, self.identity.boot));
+        self.possible = vec![self.current.clone()];
         self.identities = vec![self.identity.clone()];
-        if !self.is_unsure {
+        if !self.may_lose_snapshot {
             self.snapshots = vec![self.snapshot.clone()];
         }
         self.boot = self.identity.boot;
         self.opened = Some(opened);
         if self.chance(4) {
-            // What was shown once is there for good.
+            // The recovered state must survive a power cut.
             self.check_image();
         }
     }
@@ -574,25 +570,27 @@ fn key(position: Position) -> (Index, Term) {
     (position.index, position.term)
 }
 
-fn is_torn(fate: &Fate) -> bool {
-    matches!(fate, Fate::Tear(kept) if kept.contains(&true) && kept.contains(&false))
+fn is_torn(outcome: &Fate) -> bool {
+    matches!(outcome, Fate::Tear(kept) if kept.contains(&true) && kept.contains(&false))
 }
 
-fn told(writes: &[Write]) -> String {
+fn describe(writes: &[Write]) -> String {
     let one = |write: &Write| {
         let begin =
-            write.begin_after.map_or(String::new(), |base| format!("anew after {base:?}, "));
-        let cut = write.truncate_from.map_or(String::new(), |from| format!("cut from {from}, "));
+            write.begin_after.map_or(String::new(), |base| format!("reset after {base:?}, "));
+        let truncated =
+            write.truncate_from.map_or(String::new(), |from| format!("truncate from {from}, "));
         let sizes: Vec<usize> = write.entries.iter().map(Entry::size).collect();
-        format!("({begin}{cut}{:?}, {sizes:?})", write.hard_state)
+        format!("({begin}{truncated}{:?}, {sizes:?})", write.hard_state)
     };
     writes.iter().map(one).collect()
 }
 
-/// Cuts the power: what was not synced lands in this order and with these fates.
-fn cut_power(disk: &SimDisk, fates: Vec<(usize, Fate)>) {
-    let order: Vec<usize> = fates.iter().map(|(place, _)| *place).collect();
-    let mut fates = fates.into_iter();
-    let fate = |_: &Unsynced| fates.next().map_or(Fate::Drop, |(_, fate)| fate);
-    disk.crash_in_order(|_| order, fate);
+/// Cuts the power. `outcomes` lists the unsynced operations in the order in which they reach the
+/// disk.
+fn cut_power(disk: &SimDisk, outcomes: Vec<(usize, Fate)>) {
+    let order: Vec<usize> = outcomes.iter().map(|(nth, _)| *nth).collect();
+    let mut outcomes = outcomes.into_iter();
+    let outcome = |_: &Unsynced| outcomes.next().map_or(Fate::Drop, |(_, outcome)| outcome);
+    disk.crash_in_order(|_| order, outcome);
 }

@@ -1,4 +1,4 @@
-//! Disks that refuse to read or to write.
+//! Read errors and full disks.
 
 use super::*;
 
@@ -9,7 +9,7 @@ fn a_failed_read_is_tried_once_more() {
     let read = || opened.log.reader().read(Index(1), Index(11), usize::MAX);
     disk.fail_reads(1);
     assert_eq!(read().unwrap(), model.entries);
-    // Nor does it matter if no more than what is wanted can be read.
+    // If the read-ahead fails twice, the reader falls back to the requested range.
     disk.fail_reads(2);
     assert_eq!(read().unwrap(), model.entries);
     disk.fail_reads(4);
@@ -36,13 +36,13 @@ fn log_keeps_entries_on_a_full_disk_and_resumes_when_space_is_freed() {
     assert!(matches!(error, StoreError::Full { .. }), "{error}");
     let image = disk.fork();
     image.crash(|_| Fate::Drop);
-    assert_holds(&image, TINY, &model);
+    assert_recovers(&image, TINY, &model);
     disk.limit(None);
     let write = append(1, next, next + 5);
     put(&mut opened.log, write.clone());
     drop(opened);
     disk.crash(|_| Fate::Drop);
-    assert_holds(&disk, TINY, &model.after(&write));
+    assert_recovers(&disk, TINY, &model.after(&write));
 }
 
 #[test]
@@ -55,5 +55,5 @@ fn partial_write_on_a_full_disk_poisons_the_log() {
     drop(opened);
     disk.crash(|_| Fate::Drop);
     let found = Model::of(&open(&disk, TINY));
-    assert!(Model::default().during(&append(1, 1, 100)).contains(&found));
+    assert!(Model::default().states_during(&append(1, 1, 100)).contains(&found));
 }

@@ -21,7 +21,7 @@ struct Member {
 }
 
 impl Member {
-    /// Has a snapshot and two segments, and has not ordered a third.
+    /// Creates a member with a snapshot and two segments. A third has not been requested yet.
     fn new() -> Self {
         let root = TempDir::new().unwrap();
         let (dir, elsewhere) = (root.path().join("data"), root.path().join("elsewhere"));
@@ -84,7 +84,7 @@ fn a_deleted_directory_refuses_writes_without_failing_the_store() {
 }
 
 #[test]
-fn a_replaced_directory_is_noticed_without_a_call() {
+fn replaced_directory_is_detected_in_the_background() {
     let mut member = Member::new();
     fs::rename(&member.dir, &member.elsewhere).unwrap();
     fs::create_dir(&member.dir).unwrap();
