@@ -1,4 +1,4 @@
-//! What can go wrong with a store.
+//! Storage errors.
 
 use std::{io, path::PathBuf, sync::Arc};
 

@@ -16,8 +16,8 @@
 //!
 //! [`Transport::tick`] supplies the time; the adapter has no thread or timer.
 
-mod kind;
 mod peer;
+mod rpc;
 
 use std::{
     fmt,

@@ -30,9 +30,9 @@ pub type CallReply = Result<Option<Envelope>, TransportError>;
 pub struct Reply(Box<dyn FnOnce(CallReply) + Send>);
 
 impl Reply {
-    /// Creates a callback that passes the result to `take`.
-    pub fn new(take: impl FnOnce(CallReply) + Send + 'static) -> Self {
-        Self(Box::new(take))
+    /// Creates a callback that passes the result to `handler`.
+    pub fn new(handler: impl FnOnce(CallReply) + Send + 'static) -> Self {
+        Self(Box::new(handler))
     }
 
     /// Delivers the result.
@@ -53,9 +53,9 @@ impl fmt::Debug for Reply {
 pub struct Calls(Arc<dyn Fn(Call, Reply) + Send + Sync>);
 
 impl Calls {
-    /// Creates a handler that runs `take` for each call. `take` must not block.
-    pub fn new(take: impl Fn(Call, Reply) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(take))
+    /// Creates a handler that runs `handler` for each call. `handler` must not block.
+    pub fn new(handler: impl Fn(Call, Reply) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(handler))
     }
 
     /// Delivers an incoming call, with the callback for its result.

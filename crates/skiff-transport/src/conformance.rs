@@ -105,8 +105,8 @@ fn send_all(from: &Node, link: &Link, all: std::ops::Range<u64>) {
 /// Waits for the envelopes numbered `all`, and checks that they arrived in order.
 fn expect_all(at: &Node, all: std::ops::Range<u64>) {
     let count = all.clone().count();
-    let arrived = at.wait("all sent envelopes", |told| {
-        let arrived = all_numbers(told);
+    let arrived = at.wait("all sent envelopes", |log| {
+        let arrived = all_numbers(log);
         (arrived.len() >= count).then_some(arrived)
     });
     assert!(arrived.iter().copied().eq(all), "envelopes arrived out of order: {arrived:?}");
@@ -114,18 +114,18 @@ fn expect_all(at: &Node, all: std::ops::Range<u64>) {
 
 /// Sends until an envelope arrives, because a new connection may lose the first ones.
 fn expect_some(from: &Node, link: &Link, at: &Node) {
-    let before = at.wait("the current envelope count", |told| Some(all_numbers(told).len()));
-    let say = || {
+    let before = at.wait("the current envelope count", |log| Some(all_numbers(log).len()));
+    let send = || {
         from.tick();
         let _ = link.connection.send(envelope(9, 10));
     };
-    at.wait_doing("an envelope to arrive", say, |told| {
-        (all_numbers(told).len() > before).then_some(())
+    at.wait_with("an envelope to arrive", send, |log| {
+        (all_numbers(log).len() > before).then_some(())
     });
 }
 
 /// Checks that `Up` and `Down` alternate, and that envelopes arrive only while up.
-fn check_turns(signals: &[Signal]) {
+fn check_alternation(signals: &[Signal]) {
     let mut up = false;
     for signal in signals {
         match signal {
@@ -172,8 +172,8 @@ pub fn answers_on_an_accepted_connection(medium: &dyn Medium) {
     let accepted = b.accepted(1).remove(0);
     send_all(&b, &accepted, 100..200);
     expect_all(&a, 100..200);
-    check_turns(&a.told(a_to_b.number));
-    check_turns(&b.told(accepted.number));
+    check_alternation(&a.signals(a_to_b.number));
+    check_alternation(&b.signals(accepted.number));
 }
 
 /// Checks that a connection made before the peer starts comes up once the peer listens.
@@ -184,13 +184,13 @@ pub fn connects_before_the_other_side_opens(medium: &dyn Medium) {
     let a_to_b = a.dial(&address);
     if medium.accepts() {
         assert_eq!(a_to_b.connection.send(envelope(1, 10)), Err(NotSent::Down));
-        assert_eq!(a.told(a_to_b.number), []);
+        assert_eq!(a.signals(a_to_b.number), []);
     }
     let b = Node::start_at(medium, "b", Some(address), Listens::Always);
     let _b_to_a = b.dial(&a.address);
     expect_some(&a, &a_to_b, &b);
     a.wait_up(&a_to_b);
-    check_turns(&a.told(a_to_b.number));
+    check_alternation(&a.signals(a_to_b.number));
 }
 
 /// Checks that a connection reports `Down` when the peer stops and `Up` when it restarts.
@@ -199,16 +199,16 @@ pub fn goes_down_and_comes_up_again(medium: &dyn Medium) {
     expect_some(&a, &a_to_b, &b);
     let address = b.address.clone();
     drop(b);
-    let say = || _ = a_to_b.connection.send(envelope(7, 10));
-    let went = |told: &[(usize, Signal)]| {
-        told.iter().any(|told| told.0 == a_to_b.number && matches!(told.1, Signal::Down(_)))
+    let send = || _ = a_to_b.connection.send(envelope(7, 10));
+    let went_down = |log: &[(usize, Signal)]| {
+        log.iter().any(|event| event.0 == a_to_b.number && matches!(event.1, Signal::Down(_)))
     };
-    a.wait_doing("the connection to go down", say, |told| went(told).then_some(()));
+    a.wait_with("the connection to go down", send, |log| went_down(log).then_some(()));
     let b = Node::start_at(medium, "b", Some(address), Listens::Always);
     let _b_to_a = b.dial(&a.address);
     expect_some(&a, &a_to_b, &b);
-    let signals = a.told(a_to_b.number);
-    check_turns(&signals);
+    let signals = a.signals(a_to_b.number);
+    check_alternation(&signals);
     let ups = signals.iter().filter(|signal| **signal == Signal::Up).count();
     assert!(ups >= 2, "no reconnection after the peer restarted: {signals:?}");
 }
@@ -223,10 +223,10 @@ pub fn comes_up_again_after_the_other_side_closed(medium: &dyn Medium) {
     a.wait_up(&a_to_b);
     let first = b.accepted(1).remove(0);
     first.connection.close();
-    let ups = |told: &[(usize, Signal)]| told.iter().filter(|told| told.1 == Signal::Up).count();
-    a.wait("the connection to come up again", |told| (ups(told) == 2).then_some(()));
+    let ups = |log: &[(usize, Signal)]| log.iter().filter(|event| event.1 == Signal::Up).count();
+    a.wait("the connection to come up again", |log| (ups(log) == 2).then_some(()));
     expect_some(&a, &a_to_b, &b);
-    check_turns(&a.told(a_to_b.number));
+    check_alternation(&a.signals(a_to_b.number));
     assert_eq!(first.connection.send(envelope(1, 10)), Err(NotSent::Down));
 }
 
@@ -239,7 +239,7 @@ pub fn close_is_final(medium: &dyn Medium) {
     a_to_b.connection.close();
     a_to_b.connection.close();
     assert_eq!(a_to_b.connection.send(envelope(1, 10)), Err(NotSent::Down));
-    let told = a.told(a_to_b.number).len();
+    let before = a.signals(a_to_b.number).len();
     if medium.accepts() {
         let accepted = b.accepted(1).remove(0);
         b.wait_for(&accepted, "the peer's close", |signal| matches!(signal, Signal::Down(_)));
@@ -250,7 +250,7 @@ pub fn close_is_final(medium: &dyn Medium) {
     if medium.accepts() {
         expect_some(&b, &b_to_a, &a);
     }
-    assert_eq!(a.told(a_to_b.number).len(), told, "signal delivered after close");
+    assert_eq!(a.signals(a_to_b.number).len(), before, "signal delivered after close");
 }
 
 /// Checks that sending to a peer that does not read fails with [`NotSent::Full`] without blocking.
@@ -289,7 +289,7 @@ pub fn two_connections_are_independent(medium: &dyn Medium) {
     send_all(&a, &second, 10..20);
     expect_all(&b, 0..20);
     let accepted = b.accepted(2);
-    let by_second = accepted.iter().map(|link| numbers(&b.told(link.number)));
+    let by_second = accepted.iter().map(|link| numbers(&b.signals(link.number)));
     assert!(
         by_second.clone().any(|numbers| numbers.iter().copied().eq(10..20)),
         "the second connection did not deliver exactly its own envelopes"
@@ -302,8 +302,8 @@ pub fn large_envelope_arrives(medium: &dyn Medium) {
     let Pair { a, b, a_to_b, b_to_a: _kept } = pair(medium);
     let large = envelope(3, medium.large());
     a.send(&a_to_b, &large);
-    let arrived = b.wait("a large envelope", |told| {
-        told.iter().find_map(|(_, signal)| match signal {
+    let arrived = b.wait("a large envelope", |log| {
+        log.iter().find_map(|(_, signal)| match signal {
             Signal::Received(envelope) => Some(envelope.clone()),
             Signal::Up | Signal::Down(_) => None,
         })
@@ -344,10 +344,10 @@ pub fn shutdown_ends_everything(medium: &dyn Medium) {
     let Pair { a, b, a_to_b, b_to_a } = pair(medium);
     expect_some(&a, &a_to_b, &b);
     a.transport.shutdown();
-    let say = || _ = b_to_a.connection.send(envelope(7, 10));
-    b.wait_doing("Down after the peer's shutdown", say, |told| {
-        told.iter()
-            .any(|told| told.0 == b_to_a.number && matches!(told.1, Signal::Down(_)))
+    let send = || _ = b_to_a.connection.send(envelope(7, 10));
+    b.wait_with("Down after the peer's shutdown", send, |log| {
+        log.iter()
+            .any(|event| event.0 == b_to_a.number && matches!(event.1, Signal::Down(_)))
             .then_some(())
     });
     assert_eq!(a_to_b.connection.send(envelope(1, 10)), Err(NotSent::Down));

@@ -10,7 +10,7 @@ pub use self::request::{
 };
 
 /// The maximum content size, in bytes, of a request or answer that is not bulk data.
-const LIGHT: usize = 16 << 10;
+const BULK_THRESHOLD: usize = 16 << 10;
 
 /// A message between two nodes, or between a client and a node.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,7 +31,7 @@ impl Envelope {
     /// Returns `true` if a request or answer with this much content is [bulk](Self::is_bulk) data.
     #[must_use]
     pub const fn is_bulk_content(length: usize) -> bool {
-        length > LIGHT
+        length > BULK_THRESHOLD
     }
 
     /// Returns `true` for a snapshot offer or chunk. Snapshots can be very large, so a transport

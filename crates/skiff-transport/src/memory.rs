@@ -1,7 +1,7 @@
 //! An in-process network, without serialisation, tasks or threads. The sender delivers each
 //! envelope directly to the receiver's inbox.
 
-mod end;
+mod endpoint;
 mod losses;
 mod topology;
 
@@ -13,8 +13,8 @@ use std::{
 use skiff_core::Instant;
 
 use self::{
-    end::End,
-    topology::{Owner, Told, Topology},
+    endpoint::Endpoint,
+    topology::{Deferred, Owner, Topology},
 };
 use crate::{
     envelope::Envelope,
@@ -66,12 +66,12 @@ impl MemoryNetwork {
     /// Closes all connections between nodes `a` and `b`, and prevents new ones.
     #[doc(alias = "partition")]
     pub fn cut(&self, a: &str, b: &str) {
-        self.tell(self.change(|topology| topology.cut(a, b)));
+        self.deliver(self.change(|topology| topology.cut(a, b)));
     }
 
     /// Undoes [`cut`](Self::cut). Outgoing connections reconnect immediately.
     pub fn heal(&self, a: &str, b: &str) {
-        self.tell(self.change(|topology| topology.heal(a, b)));
+        self.deliver(self.change(|topology| topology.heal(a, b)));
     }
 
     /// Silently drops each envelope from `from` to `to` for which `rule` returns `true`. Replaces
@@ -96,11 +96,11 @@ impl MemoryNetwork {
     }
 
     /// Runs the callbacks that a topology change deferred. Call with no lock held.
-    fn tell(&self, mut told: Told) {
-        for (accepted, end) in told.accepted.drain(..) {
+    fn deliver(&self, mut deferred: Deferred) {
+        for (accepted, end) in deferred.accepted.drain(..) {
             accepted.accept(Arc::new(MemoryConnection { network: self.clone(), end }));
         }
-        told.ends.iter().for_each(|end| end.tell());
+        deferred.ends.iter().for_each(|end| end.deliver());
     }
 }
 
@@ -130,31 +130,31 @@ impl Default for MemoryTransport {
 impl Transport for MemoryTransport {
     fn open(&self, local: Local, accepted: Accepted) -> Result<Option<String>, TransportError> {
         let address = local.listen.unwrap_or(local.name);
-        let told = self.network.change(|topology| {
+        let deferred = self.network.change(|topology| {
             let free = topology.listen(self.owner, &address, accepted);
             free.then(|| topology.establish())
         });
-        let Some(told) = told else {
+        let Some(deferred) = deferred else {
             let reason = "another node in this process uses this address; give each node a unique \
                           name, or each cluster its own `MemoryNetwork`";
             return Err(TransportError::Listen { address, reason: reason.to_owned() });
         };
-        self.network.tell(told);
+        self.network.deliver(deferred);
         Ok(Some(address))
     }
 
     fn connect(&self, address: &str) -> Result<Arc<dyn Connection>, TransportError> {
-        let end = Arc::new(End::default());
-        let told = self.network.change(|topology| {
-            let lives = topology.dial(self.owner, address, end.clone());
-            lives.then(|| topology.establish())
+        let end = Arc::new(Endpoint::default());
+        let deferred = self.network.change(|topology| {
+            let is_open = topology.dial(self.owner, address, end.clone());
+            is_open.then(|| topology.establish())
         });
-        self.network.tell(told.ok_or(TransportError::Closed("the transport is shut down"))?);
+        self.network.deliver(deferred.ok_or(TransportError::Closed("the transport is shut down"))?);
         Ok(Arc::new(MemoryConnection { network: self.network.clone(), end }))
     }
 
     fn shutdown(&self) {
-        self.network.tell(self.network.change(|topology| topology.remove(self.owner)));
+        self.network.deliver(self.network.change(|topology| topology.remove(self.owner)));
     }
 
     fn is_in_process(&self) -> bool {
@@ -162,7 +162,7 @@ impl Transport for MemoryTransport {
     }
 
     fn tick(&self, _: Instant) {
-        self.network.tell(self.network.change(Topology::establish));
+        self.network.deliver(self.network.change(Topology::establish));
     }
 }
 
@@ -175,7 +175,7 @@ impl Drop for MemoryTransport {
 /// A handle to one end of a connection. Closes it on drop.
 struct MemoryConnection {
     network: MemoryNetwork,
-    end: Arc<End>,
+    end: Arc<Endpoint>,
 }
 
 impl Connection for MemoryConnection {
@@ -188,7 +188,7 @@ impl Connection for MemoryConnection {
     }
 
     fn close(&self) {
-        self.network.tell(self.network.change(|topology| topology.close(&self.end)));
+        self.network.deliver(self.network.change(|topology| topology.close(&self.end)));
     }
 }
 

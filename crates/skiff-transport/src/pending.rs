@@ -17,7 +17,7 @@ pub(crate) struct Pending {
     inbox: Option<Inbox>,
     waiting: VecDeque<Signal>,
     /// A thread is delivering signals, and will also deliver those queued in the meantime.
-    telling: bool,
+    delivering: bool,
     closed: bool,
 }
 
@@ -33,7 +33,7 @@ impl Pending {
         }
     }
 
-    /// Queues `signal`. The caller delivers it with [`tell`] once the lock can be released.
+    /// Queues `signal`. The caller delivers it with [`deliver`] once the lock can be released.
     pub(crate) fn put(&mut self, signal: Signal) {
         if !self.closed {
             self.waiting.push_back(signal);
@@ -76,27 +76,27 @@ pub(crate) fn lock<S>(state: &Mutex<S>) -> MutexGuard<'_, S> {
 }
 
 /// Delivers the queued signals, unless a delivery is already in progress.
-pub(crate) fn tell<'a, S: HasPending>(of: &'a Mutex<S>, mut state: MutexGuard<'a, S>) {
-    if state.pending().telling {
+pub(crate) fn deliver<'a, S: HasPending>(mutex: &'a Mutex<S>, mut state: MutexGuard<'a, S>) {
+    if state.pending().delivering {
         return;
     }
     while let Some((inbox, signal)) = state.pending().next() {
-        state.pending().telling = true;
+        state.pending().delivering = true;
         drop(state);
-        let unwound = Unwound(of);
+        let guard = PanicGuard(mutex);
         inbox.tell(signal);
         drop(inbox);
-        mem::forget(unwound);
-        state = lock(of);
+        mem::forget(guard);
+        state = lock(mutex);
     }
-    state.pending().telling = false;
+    state.pending().delivering = false;
 }
 
-/// Clears `telling` if an inbox panics, so that the next caller can resume delivery.
-struct Unwound<'a, S: HasPending>(&'a Mutex<S>);
+/// Clears `delivering` if an inbox panics, so that the next caller can resume delivery.
+struct PanicGuard<'a, S: HasPending>(&'a Mutex<S>);
 
-impl<S: HasPending> Drop for Unwound<'_, S> {
+impl<S: HasPending> Drop for PanicGuard<'_, S> {
     fn drop(&mut self) {
-        lock(self.0).pending().telling = false;
+        lock(self.0).pending().delivering = false;
     }
 }

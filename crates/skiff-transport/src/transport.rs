@@ -142,9 +142,9 @@ pub enum Signal {
 pub struct Inbox(Arc<dyn Fn(Signal) + Send + Sync>);
 
 impl Inbox {
-    /// Creates an inbox that runs `take` for each signal. `take` must not block.
-    pub fn new(take: impl Fn(Signal) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(take))
+    /// Creates an inbox that runs `handler` for each signal. `handler` must not block.
+    pub fn new(handler: impl Fn(Signal) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(handler))
     }
 
     /// Delivers a signal.
@@ -165,9 +165,9 @@ impl fmt::Debug for Inbox {
 pub struct Accepted(Arc<dyn Fn(Arc<dyn Connection>) + Send + Sync>);
 
 impl Accepted {
-    /// Creates a handler that runs `take` for each connection. `take` must not block.
-    pub fn new(take: impl Fn(Arc<dyn Connection>) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(take))
+    /// Creates a handler that runs `handler` for each connection. `handler` must not block.
+    pub fn new(handler: impl Fn(Arc<dyn Connection>) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(handler))
     }
 
     /// Delivers an incoming connection.

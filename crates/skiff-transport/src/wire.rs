@@ -4,11 +4,11 @@
 //! entries have specialised code that avoids copying payloads; the rest is generated from the
 //! schema. Both produce the same bytes.
 
+mod convert;
 mod decode;
 mod encode;
 mod entries;
 mod error;
-mod numbers;
 
 #[rustfmt::skip]
 #[allow(
@@ -17,7 +17,7 @@ mod numbers;
     dead_code,
     missing_docs,
     unreachable_pub,
-    reason = "generated, and partly only a standard for what is written by hand"
+    reason = "generated, and partly used only to check the specialised codec"
 )]
 mod generated;
 

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Entries of every kind, including empty and large ones, are read back unchanged.
-pub fn entries_come_back_as_they_were_written(place: &dyn Persistence) {
+pub fn entries_come_back_as_they_were_written(provider: &dyn Persistence) {
     let large: Vec<u8> = (0..40_000_u32).map(|at| at.to_le_bytes()[0]).collect();
     let entries = vec![
         entry(1, 1, Payload::Noop),
@@ -26,7 +26,7 @@ pub fn entries_come_back_as_they_were_written(place: &dyn Persistence) {
         entry(7, 6, Payload::Unknown { kind: 4_711, body: Bytes::from_static(b"future") }),
         Entry { time: LogTime(u64::MAX), ..entry(7, 7, Payload::Noop) },
     ];
-    let (mut store, _) = open(place);
+    let (mut store, _) = open(provider);
     put(&mut store, append(entries.clone()));
     assert_eq!(read(&store, 1, 8), entries);
     for at in &entries {
@@ -36,8 +36,8 @@ pub fn entries_come_back_as_they_were_written(place: &dyn Persistence) {
 
 /// A reader sees entries that became durable after it was created. Once the store is dropped, a
 /// read may fail but never returns wrong entries.
-pub fn a_reader_sees_later_writes(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn a_reader_sees_later_writes(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     let reader = store.log.reader();
     for index in 1..20 {
         put(&mut store, append(vec![command(1, index)]));
@@ -52,8 +52,8 @@ pub fn a_reader_sees_later_writes(place: &dyn Persistence) {
 
 /// A read stops at its upper bound, its byte limit or the end of the log, but returns at least one
 /// entry.
-pub fn a_read_ends_before_its_limits(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn a_read_ends_before_its_limits(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     put(&mut store, append(commands(1, 1, 11)));
     let reader = store.log.reader();
     let each = command(1, 1).size();
@@ -79,8 +79,8 @@ pub fn a_read_ends_before_its_limits(place: &dyn Persistence) {
 }
 
 /// Reading before the start of the log fails with `Compacted`, and past its end with `Missing`.
-pub fn entries_outside_of_the_log_are_refused(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn entries_outside_of_the_log_are_refused(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     let reader = store.log.reader();
     let read = |from: u64| reader.read(Index(from), Index(from + 1), usize::MAX);
     let is_missing = |index: u64| {
@@ -101,8 +101,8 @@ pub fn entries_outside_of_the_log_are_refused(place: &dyn Persistence) {
 }
 
 /// Truncation removes exactly the given suffix, and later appends continue from there.
-pub fn truncation_drops_the_end(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn truncation_drops_the_end(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     put(&mut store, append(commands(1, 1, 11)));
     let cut = |from: u64, entries: Vec<Entry>| Write {
         truncate_from: Some(Index(from)),
@@ -116,20 +116,20 @@ pub fn truncation_drops_the_end(place: &dyn Persistence) {
     expected.extend([command(2, 8), command(3, 9), command(4, 10), command(4, 11)]);
     assert_eq!(read(&store, 1, 12), expected);
     drop(store);
-    let (mut store, recovered) = open(place);
+    let (mut store, recovered) = open(provider);
     assert_eq!(recovered.last, Position::new(4, 11));
     assert_eq!(read(&store, 1, 12), expected);
     put(&mut store, cut(1, Vec::new()));
     drop(store);
-    let (_, recovered) = open(place);
+    let (_, recovered) = open(provider);
     assert_eq!((recovered.base, recovered.last), (Position::ZERO, Position::ZERO));
     assert!(recovered.terms.is_empty());
 }
 
 /// `begin_after` discards all entries, whether its position is inside the log or past its end.
 /// Later writes continue from that position.
-pub fn a_log_can_begin_anew(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn a_log_can_begin_anew(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     put(&mut store, begin_after(1, 1));
     put(&mut store, append(commands(1, 2, 30)));
     for (term, index) in [(3, 100), (4, 50), (4, 52)] {
@@ -137,7 +137,7 @@ pub fn a_log_can_begin_anew(place: &dyn Persistence) {
         put(&mut store, append(commands(9, index + 2, index + 5)));
         assert_eq!(read(&store, index + 1, index + 9), commands(9, index + 1, index + 5));
         drop(store);
-        let (again, recovered) = open(place);
+        let (again, recovered) = open(provider);
         store = again;
         assert_eq!(recovered.base, Position::new(term, index));
         assert_eq!(recovered.last, Position::new(9, index + 4));
@@ -148,8 +148,8 @@ pub fn a_log_can_begin_anew(place: &dyn Persistence) {
 
 /// Compaction permanently removes a prefix and keeps the other entries. If it removes all entries,
 /// the log continues after the last of them.
-pub fn a_log_is_compacted(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn a_log_is_compacted(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     put(&mut store, append(commands(1, 1, 20)));
     put(&mut store, append(commands(3, 20, 40)));
     let compact = |term, index| {
@@ -173,7 +173,7 @@ pub fn a_log_is_compacted(place: &dyn Persistence) {
                 assert_eq!(kept.last(), Some(&command(3, last)));
             }
             drop(store);
-            let (again, recovered) = open(place);
+            let (again, recovered) = open(provider);
             store = again;
             assert_eq!(recovered.base, Position::new(term, index));
             assert_eq!(recovered.last, Position::new(3, last));
@@ -189,8 +189,8 @@ pub fn a_log_is_compacted(place: &dyn Persistence) {
 }
 
 /// Every write replaces the term and vote, with or without entries.
-pub fn hard_state_is_replaced(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn hard_state_is_replaced(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     let states = [
         HardState { term: Term(1), vote: None },
         HardState { term: Term(1), vote: Some(NodeId(u128::MAX)) },
@@ -202,7 +202,7 @@ pub fn hard_state_is_replaced(place: &dyn Persistence) {
         put(&mut store, Write { hard_state, ..append(entries) });
         put(&mut store, Write { hard_state, ..Write::default() });
         drop(store);
-        let (again, recovered) = open(place);
+        let (again, recovered) = open(provider);
         store = again;
         assert_eq!(recovered.hard_state, hard_state);
         assert_eq!(recovered.last, Position::new(1, index));
@@ -211,24 +211,24 @@ pub fn hard_state_is_replaced(place: &dyn Persistence) {
 
 /// Each write that returns `Later` calls `done` exactly once, in order, and its entries are
 /// readable by then. A write that returns `Done` never calls it.
-pub fn done_is_called_once_for_each_write_in_order(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
-    let (tell, told) = mpsc::channel();
+pub fn done_is_called_once_for_each_write_in_order(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
+    let (sender, receiver) = mpsc::channel();
     let mut expected = Vec::new();
     for index in 1..200 {
-        let (tell, reader) = (tell.clone(), store.log.reader());
+        let (sender, reader) = (sender.clone(), store.log.reader());
         let done = Done::new(move |result| {
             let read = reader.read(Index(index), Index(index + 1), 0);
-            tell.send((index, result.is_ok(), read.is_ok())).unwrap_or_default();
+            sender.send((index, result.is_ok(), read.is_ok())).unwrap_or_default();
         });
         let write = append(vec![command(1, index)]);
         if must("writing to the log", store.log.write(write, done)) == Written::Later {
             expected.push((index, true, true));
         }
     }
-    drop(tell);
+    drop(sender);
     assert_eq!(
-        told.iter().collect::<Vec<_>>(),
+        receiver.iter().collect::<Vec<_>>(),
         expected,
         "callbacks as (index, succeeded, readable)"
     );
@@ -236,21 +236,21 @@ pub fn done_is_called_once_for_each_write_in_order(place: &dyn Persistence) {
 }
 
 /// Dropping and reopening the store changes nothing.
-pub fn reopening_gives_the_same(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn reopening_gives_the_same(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     put(&mut store, append(commands(1, 1, 50)));
     for index in 50..60 {
         put(&mut store, append(vec![command(2, index)]));
     }
     drop(store);
-    let (store, first) = open(place);
+    let (store, first) = open(provider);
     assert_eq!(first.last, Position::new(2, 59));
     assert_eq!(first.last_time, LogTime(59_000));
     assert_eq!(first.hard_state, HardState { term: Term(2), vote: None });
     let entries = read(&store, 1, 60);
     drop(store);
     for _ in 0..3 {
-        let (store, again) = open(place);
+        let (store, again) = open(provider);
         assert_eq!((again.base, again.last), (first.base, first.last));
         assert_eq!((&again.terms, again.last_time), (&first.terms, first.last_time));
         assert_eq!(read(&store, 1, 60), entries);
@@ -258,15 +258,15 @@ pub fn reopening_gives_the_same(place: &dyn Persistence) {
 }
 
 /// A long log, written in batches of many sizes, survives reopening and can be read from any index.
-pub fn many_entries_survive(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn many_entries_survive(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     let (mut next, mut size) = (1, 1);
     while next < 3_000 {
         put(&mut store, append(commands(1 + next / 1_000, next, next + size)));
         (next, size) = (next + size, size * 7 % 97);
     }
     drop(store);
-    let (store, recovered) = open(place);
+    let (store, recovered) = open(provider);
     assert_eq!(recovered.last.index, Index(next - 1));
     let all = read(&store, 1, next);
     assert_eq!(all.len() as u64, next - 1);
@@ -280,8 +280,8 @@ pub fn many_entries_survive(place: &dyn Persistence) {
 }
 
 /// A write that does not continue the log contiguously fails with `Misuse` and has no effect.
-pub fn a_write_that_leaves_a_gap_is_refused(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn a_write_that_leaves_a_gap_is_refused(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     put(&mut store, Write { entries: commands(2, 11, 14), ..begin_after(2, 10) });
     let wrong = [
         append(vec![command(2, 15)]),
@@ -291,24 +291,24 @@ pub fn a_write_that_leaves_a_gap_is_refused(place: &dyn Persistence) {
         Write { truncate_from: Some(Index(12)), ..append(vec![command(2, 14)]) },
     ];
     for write in wrong {
-        let told = format!("{write:?}");
-        let error = must_fail(&told, try_put(&mut store, write));
-        assert!(matches!(error, StoreError::Misuse(_)), "{told} failed with: {error}");
+        let label = format!("{write:?}");
+        let error = must_fail(&label, try_put(&mut store, write));
+        assert!(matches!(error, StoreError::Misuse(_)), "{label} failed with: {error}");
     }
     put(&mut store, append(vec![command(2, 14)]));
     assert_eq!(read(&store, 11, 15), commands(2, 11, 15));
 }
 
 /// `load` returns the first index of each term and all membership entries.
-pub fn term_history_and_memberships_are_recovered(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn term_history_and_memberships_are_recovered(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     let mut entries = commands(3, 6, 10);
     entries.push(entry(3, 10, Payload::Membership(Box::new(members(&[1])))));
     entries.extend(commands(4, 11, 12));
     entries.push(entry(9, 12, Payload::Membership(Box::new(members(&[1, 2])))));
     put(&mut store, Write { entries, ..begin_after(3, 5) });
     drop(store);
-    let (_, recovered) = open(place);
+    let (_, recovered) = open(provider);
     let terms = [(Index(6), Term(3)), (Index(11), Term(4)), (Index(12), Term(9))];
     assert_eq!(recovered.terms, terms);
     let memberships = [(Index(10), members(&[1])), (Index(12), members(&[1, 2]))];
@@ -318,8 +318,8 @@ pub fn term_history_and_memberships_are_recovered(place: &dyn Persistence) {
 
 /// After truncation, `load` omits the terms and memberships of the removed entries and returns the
 /// time of the new last entry.
-pub fn truncation_rolls_back_terms_and_memberships(place: &dyn Persistence) {
-    let (mut store, _) = open(place);
+pub fn truncation_rolls_back_terms_and_memberships(provider: &dyn Persistence) {
+    let (mut store, _) = open(provider);
     let mut entries = commands(1, 1, 3);
     entries.push(entry(1, 3, Payload::Membership(Box::new(members(&[1])))));
     entries.push(entry(2, 4, Payload::Membership(Box::new(members(&[1, 2])))));
@@ -328,7 +328,7 @@ pub fn truncation_rolls_back_terms_and_memberships(place: &dyn Persistence) {
     let hard_state = HardState { term: Term(5), vote: None };
     put(&mut store, Write { hard_state, truncate_from: Some(Index(4)), ..Write::default() });
     drop(store);
-    let (_, recovered) = open(place);
+    let (_, recovered) = open(provider);
     assert_eq!(recovered.terms, [(Index(1), Term(1))]);
     assert_eq!(recovered.memberships, [(Index(3), members(&[1]))]);
     assert_eq!(recovered.last, Position::new(1, 3));

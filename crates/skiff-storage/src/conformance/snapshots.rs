@@ -39,8 +39,8 @@ fn assert_newest(store: &Store, meta: &SnapshotMeta, content: &[u8]) {
 }
 
 /// A snapshot's metadata and content are read back unchanged, even if it is empty or large.
-pub fn a_snapshot_comes_back_as_it_was_saved(place: &dyn Persistence) {
-    let (store, _) = open(place);
+pub fn a_snapshot_comes_back_as_it_was_saved(provider: &dyn Persistence) {
+    let (store, _) = open(provider);
     let large: Vec<u8> = (0..300_000_u32).map(|at| at.to_le_bytes()[0] ^ 0x55).collect();
     for (index, content) in [(1, &b""[..]), (2, b"some"), (3, &large)] {
         save(&store, &meta(1, index), content);
@@ -49,8 +49,8 @@ pub fn a_snapshot_comes_back_as_it_was_saved(place: &dyn Persistence) {
 }
 
 /// The newest snapshot is the one with the highest index, regardless of the order of saving.
-pub fn the_newest_snapshot_wins(place: &dyn Persistence) {
-    let (store, _) = open(place);
+pub fn the_newest_snapshot_wins(provider: &dyn Persistence) {
+    let (store, _) = open(provider);
     save(&store, &meta(2, 20), b"twenty");
     save(&store, &meta(1, 10), b"ten");
     assert_newest(&store, &meta(2, 20), b"twenty");
@@ -59,8 +59,8 @@ pub fn the_newest_snapshot_wins(place: &dyn Persistence) {
 }
 
 /// Saving a snapshot replaces an existing one at the same position.
-pub fn a_snapshot_of_the_same_position_is_replaced(place: &dyn Persistence) {
-    let (store, _) = open(place);
+pub fn a_snapshot_of_the_same_position_is_replaced(provider: &dyn Persistence) {
+    let (store, _) = open(provider);
     save(&store, &genesis(), b"a long first version");
     let second = SnapshotMeta { instance: InstanceId(2), ..genesis() };
     save(&store, &second, b"second");
@@ -69,8 +69,8 @@ pub fn a_snapshot_of_the_same_position_is_replaced(place: &dyn Persistence) {
 
 /// A streamed snapshot becomes visible only when it is finished, and never if its size or checksum
 /// differs from the expected one.
-pub fn a_snapshot_is_there_once_it_is_finished(place: &dyn Persistence) {
-    let (store, _) = open(place);
+pub fn a_snapshot_is_there_once_it_is_finished(provider: &dyn Persistence) {
+    let (store, _) = open(provider);
     save(&store, &meta(1, 10), b"ten");
     let begin = || must("creating a snapshot", store.snapshots.create(&meta(2, 20)));
     let fill = |sink: &mut dyn SnapshotSink| {
@@ -97,8 +97,8 @@ pub fn a_snapshot_is_there_once_it_is_finished(place: &dyn Persistence) {
 }
 
 /// Only one snapshot per position can be written at a time.
-pub fn a_snapshot_is_written_once_at_a_time(place: &dyn Persistence) {
-    let (store, _) = open(place);
+pub fn a_snapshot_is_written_once_at_a_time(provider: &dyn Persistence) {
+    let (store, _) = open(provider);
     let first = must("creating a snapshot", store.snapshots.create(&meta(1, 10)));
     let second = store.snapshots.create(&meta(1, 10));
     assert!(matches!(second.err(), Some(StoreError::Busy(_))), "a second writer must get `Busy`");
@@ -111,8 +111,8 @@ pub fn a_snapshot_is_written_once_at_a_time(place: &dyn Persistence) {
 }
 
 /// A snapshot can be read in chunks from any offset, and is opened only by its exact position.
-pub fn a_snapshot_is_read_piece_by_piece(place: &dyn Persistence) {
-    let (store, _) = open(place);
+pub fn a_snapshot_is_read_piece_by_piece(provider: &dyn Persistence) {
+    let (store, _) = open(provider);
     let content: Vec<u8> = (0..100_000_u32).map(|at| at.to_le_bytes()[0]).collect();
     save(&store, &meta(1, 10), &content);
     let source = must("opening a snapshot", store.snapshots.open(Position::new(1, 10)));
@@ -133,8 +133,8 @@ pub fn a_snapshot_is_read_piece_by_piece(place: &dyn Persistence) {
 }
 
 /// Only the two newest snapshots and the initial one at index 1 are kept.
-pub fn old_snapshots_are_given_up(place: &dyn Persistence) {
-    let (store, _) = open(place);
+pub fn old_snapshots_are_given_up(provider: &dyn Persistence) {
+    let (store, _) = open(provider);
     for index in [1, 10, 20, 30, 40] {
         save(&store, &meta(1, index), b"content");
     }
@@ -143,10 +143,10 @@ pub fn old_snapshots_are_given_up(place: &dyn Persistence) {
 }
 
 /// Snapshots are durable.
-pub fn snapshots_survive_reopening(place: &dyn Persistence) {
-    let (store, _) = open(place);
+pub fn snapshots_survive_reopening(provider: &dyn Persistence) {
+    let (store, _) = open(provider);
     save(&store, &meta(1, 10), b"ten");
     save(&store, &meta(2, 20), b"twenty");
     drop(store);
-    assert_newest(&open(place).0, &meta(2, 20), b"twenty");
+    assert_newest(&open(provider).0, &meta(2, 20), b"twenty");
 }

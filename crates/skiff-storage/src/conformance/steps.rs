@@ -42,8 +42,8 @@ pub(super) fn must_fail<T: Debug>(what: &str, result: Result<T, StoreError>) -> 
 }
 
 #[track_caller]
-pub(super) fn open(place: &dyn Persistence) -> (Store, Recovered) {
-    let mut store = must("opening the store", place.open(&opening()));
+pub(super) fn open(provider: &dyn Persistence) -> (Store, Recovered) {
+    let mut store = must("opening the store", provider.open(&opening()));
     let recovered = must("loading the log", store.log.load());
     (store, recovered)
 }
@@ -55,14 +55,17 @@ pub(super) fn put(store: &mut Store, write: Write) {
 }
 
 pub(super) fn try_put(store: &mut Store, write: Write) -> Result<(), StoreError> {
-    let (tell, told) = mpsc::channel();
-    let done = Done::new(move |result| tell.send(result).unwrap_or_default());
+    let (sender, receiver) = mpsc::channel();
+    let done = Done::new(move |result| sender.send(result).unwrap_or_default());
     match store.log.write(write, done)? {
         Written::Done => {
-            assert!(told.try_recv().is_err(), "a write returned `Written::Done` and called `done`");
+            assert!(
+                receiver.try_recv().is_err(),
+                "a write returned `Written::Done` and called `done`"
+            );
             Ok(())
         }
-        Written::Later => match told.recv() {
+        Written::Later => match receiver.recv() {
             Ok(result) => result,
             Err(_) => panic!("a write returned `Written::Later` but dropped `done` uncalled"),
         },

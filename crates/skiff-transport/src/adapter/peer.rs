@@ -9,7 +9,7 @@ use std::{
 
 use skiff_core::Instant;
 
-use super::{Settings, kind::Question};
+use super::{Settings, rpc::Rpc};
 use crate::{
     call::{Call, CallConnection, CallReply, Calls, Reply},
     envelope::{Body, Envelope},
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The maximum number of open incoming calls. On overflow, the oldest gets an empty reply.
-const QUESTIONS: usize = 1024;
+const INCOMING_MAX: usize = 1024;
 
 /// The state of the connection to one peer.
 pub(super) struct Peer {
@@ -32,7 +32,7 @@ struct State {
     pending: Pending,
     up: bool,
     /// The reconnect timer, used while the connection is down.
-    again: Timer,
+    reconnect: Timer,
     /// Envelopes waiting to be sent as calls.
     queue: VecDeque<Envelope>,
     /// Outstanding outgoing calls, by call number.
@@ -41,7 +41,7 @@ struct State {
     /// A thread is issuing calls, and will also issue those queued in the meantime.
     calling: bool,
     /// Open incoming calls, oldest first.
-    questions: VecDeque<Asked>,
+    incoming: VecDeque<IncomingCall>,
     /// The peer's boot counter and nonce, used to detect a restart.
     run: Option<(u64, u64)>,
 }
@@ -52,8 +52,8 @@ impl HasPending for State {
     }
 }
 
-struct Asked {
-    question: Question,
+struct IncomingCall {
+    rpc: Rpc,
     reply: Reply,
     timer: Timer,
 }
@@ -63,16 +63,16 @@ struct Asked {
 struct Timer(Option<Instant>);
 
 impl Timer {
-    fn is_over(&mut self, now: Instant, span: Duration) -> bool {
-        let span = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
-        now >= *self.0.get_or_insert_with(|| now.after(span))
+    fn has_expired(&mut self, now: Instant, timeout: Duration) -> bool {
+        let timeout = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
+        now >= *self.0.get_or_insert_with(|| now.after(timeout))
     }
 }
 
 /// Replies to send after the lock is released.
 type Replies = Vec<(Reply, CallReply)>;
 
-fn give(replies: Replies) {
+fn send_replies(replies: Replies) {
     replies.into_iter().for_each(|(reply, answer)| reply.tell(answer));
 }
 
@@ -89,13 +89,13 @@ impl Peer {
     pub(super) fn listen(self: &Arc<Self>, to: Inbox) {
         let weak = Arc::downgrade(self);
         self.connection.listen(Calls::new(move |call, reply| match weak.upgrade() {
-            Some(peer) => peer.called(call.envelope, reply),
+            Some(peer) => peer.on_call(call.envelope, reply),
             None => reply.tell(Err(TransportError::Closed("the node has stopped"))),
         }));
         let mut state = self.state();
         state.pending.listen(to);
-        state.come_up();
-        pending::tell(&self.state, state);
+        state.mark_up();
+        pending::deliver(&self.state, state);
     }
 
     pub(super) fn send(self: &Arc<Self>, envelope: Envelope) -> Result<(), NotSent> {
@@ -106,20 +106,20 @@ impl Peer {
         let replies = state.answer(&envelope);
         if !replies.is_empty() {
             drop(state);
-            give(replies);
+            send_replies(replies);
             return Ok(());
         }
         if state.queue.len() >= self.settings.queue {
             return Err(NotSent::Full);
         }
         state.queue.push_back(envelope);
-        self.call(state);
+        self.issue_calls(state);
         Ok(())
     }
 
     /// Sends queued envelopes as calls, up to the limit on outstanding calls. Only one thread does
     /// so at a time, which preserves their order.
-    fn call<'a>(self: &'a Arc<Self>, mut state: MutexGuard<'a, State>) {
+    fn issue_calls<'a>(self: &'a Arc<Self>, mut state: MutexGuard<'a, State>) {
         if mem::replace(&mut state.calling, true) {
             return;
         }
@@ -132,7 +132,7 @@ impl Peer {
             let weak = Arc::downgrade(self);
             let reply = Reply::new(move |reply| {
                 if let Some(peer) = weak.upgrade() {
-                    peer.answered(number, reply);
+                    peer.on_reply(number, reply);
                 }
             });
             self.connection.invoke(Call { envelope }, reply);
@@ -142,7 +142,7 @@ impl Peer {
     }
 
     /// Handles the reply to an outgoing call.
-    fn answered(self: &Arc<Self>, number: u64, reply: CallReply) {
+    fn on_reply(self: &Arc<Self>, number: u64, reply: CallReply) {
         let mut state = self.state();
         if state.calls.remove(&number).is_none() {
             // The call was discarded, so its reply is stale.
@@ -152,33 +152,33 @@ impl Peer {
         match reply {
             Ok(Some(envelope)) => state.pending.put(Signal::Received(envelope)),
             Ok(None) => {}
-            Err(error) => replies = state.go_down(&error.to_string()),
+            Err(error) => replies = state.mark_down(&error.to_string()),
         }
         drop(state);
-        self.go_on(replies);
+        self.flush(replies);
     }
 
     /// Handles an incoming call.
-    fn called(self: &Arc<Self>, envelope: Envelope, reply: Reply) {
+    fn on_call(self: &Arc<Self>, envelope: Envelope, reply: Reply) {
         let mut state = self.state();
         if state.pending.is_closed() {
             drop(state);
             return reply.tell(Err(TransportError::Closed("the connection is closed")));
         }
-        let mut replies = state.note_run(&envelope);
-        state.come_up();
-        match Question::of(&envelope) {
-            Some(question) => {
-                state.questions.push_back(Asked { question, reply, timer: Timer::default() });
+        let mut replies = state.detect_restart(&envelope);
+        state.mark_up();
+        match Rpc::of(&envelope) {
+            Some(rpc) => {
+                state.incoming.push_back(IncomingCall { rpc, reply, timer: Timer::default() });
             }
             None => replies.push((reply, Ok(None))),
         }
-        if state.questions.len() > QUESTIONS {
-            replies.extend(state.questions.pop_front().map(|asked| (asked.reply, Ok(None))));
+        if state.incoming.len() > INCOMING_MAX {
+            replies.extend(state.incoming.pop_front().map(|call| (call.reply, Ok(None))));
         }
         state.pending.put(Signal::Received(envelope));
         drop(state);
-        self.go_on(replies);
+        self.flush(replies);
     }
 
     pub(super) fn tick(self: &Arc<Self>, now: Instant) {
@@ -188,40 +188,39 @@ impl Peer {
             return;
         }
         let mut replies = Replies::new();
-        let late = |asked: &mut Asked| asked.timer.is_over(now, timeout / 2);
+        let late = |call: &mut IncomingCall| call.timer.has_expired(now, timeout / 2);
         // Poll every timer, because the first poll starts it. The oldest expire first.
-        for _ in 0..state.questions.iter_mut().filter_map(|asked| late(asked).then_some(())).count()
-        {
-            replies.extend(state.questions.pop_front().map(|asked| (asked.reply, Ok(None))));
+        for _ in 0..state.incoming.iter_mut().filter_map(|call| late(call).then_some(())).count() {
+            replies.extend(state.incoming.pop_front().map(|call| (call.reply, Ok(None))));
         }
-        let mut over = 0;
+        let mut expired = 0;
         for timer in state.calls.values_mut() {
-            over += usize::from(timer.is_over(now, timeout));
+            expired += usize::from(timer.has_expired(now, timeout));
         }
-        if over > 0 {
-            replies.extend(state.go_down("call timed out"));
-        } else if !state.up && state.again.is_over(now, timeout / 4) {
-            state.come_up();
+        if expired > 0 {
+            replies.extend(state.mark_down("call timed out"));
+        } else if !state.up && state.reconnect.has_expired(now, timeout / 4) {
+            state.mark_up();
         }
         drop(state);
-        self.go_on(replies);
+        self.flush(replies);
     }
 
     /// Sends `replies`, delivers signals and issues queued calls. Call with no lock held.
-    fn go_on(self: &Arc<Self>, replies: Replies) {
-        give(replies);
-        pending::tell(&self.state, self.state());
-        self.call(self.state());
+    fn flush(self: &Arc<Self>, replies: Replies) {
+        send_replies(replies);
+        pending::deliver(&self.state, self.state());
+        self.issue_calls(self.state());
     }
 
     pub(super) fn close(&self) {
         let mut state = self.state();
         let closed = state.pending.is_closed();
-        let replies = state.forget("the connection is closed");
+        let replies = state.discard_calls("the connection is closed");
         let leftover = state.pending.close();
         drop(state);
         drop(leftover);
-        give(replies);
+        send_replies(replies);
         if !closed {
             self.connection.close();
         }
@@ -229,42 +228,42 @@ impl Peer {
 }
 
 impl State {
-    fn come_up(&mut self) {
+    fn mark_up(&mut self) {
         if !self.pending.is_closed() && !mem::replace(&mut self.up, true) {
             self.pending.put(Signal::Up);
         }
     }
 
-    fn go_down(&mut self, reason: &str) -> Replies {
+    fn mark_down(&mut self, reason: &str) -> Replies {
         if self.up {
             self.pending.put(Signal::Down(reason.to_owned()));
         }
-        self.again = Timer::default();
-        self.forget("the connection went down")
+        self.reconnect = Timer::default();
+        self.discard_calls("the connection went down")
     }
 
     /// Discards queued envelopes and outgoing calls, and fails incoming calls: no call outlives its
     /// peer.
-    fn forget(&mut self, reason: &'static str) -> Replies {
+    fn discard_calls(&mut self, reason: &'static str) -> Replies {
         self.up = false;
         self.queue.clear();
         self.calls.clear();
-        let questions = self.questions.drain(..);
-        questions.map(|asked| (asked.reply, Err(TransportError::Closed(reason)))).collect()
+        let incoming = self.incoming.drain(..);
+        incoming.map(|call| (call.reply, Err(TransportError::Closed(reason)))).collect()
     }
 
     /// Completes the incoming calls that `envelope` answers. The newest gets `envelope` as its
     /// reply, and the others get an empty reply.
     fn answer(&mut self, envelope: &Envelope) -> Replies {
-        if self.questions.is_empty() {
+        if self.incoming.is_empty() {
             return Replies::new();
         }
-        let all = mem::take(&mut self.questions).into_iter();
+        let all = mem::take(&mut self.incoming).into_iter();
         let (answered, left): (VecDeque<_>, _) =
-            all.partition(|asked| asked.question.is_answered_by(envelope));
-        self.questions = left;
+            all.partition(|call| call.rpc.is_answered_by(envelope));
+        self.incoming = left;
         let mut replies: Replies =
-            answered.into_iter().map(|asked| (asked.reply, Ok(None))).collect();
+            answered.into_iter().map(|call| (call.reply, Ok(None))).collect();
         if let Some((_, answer)) = replies.last_mut() {
             *answer = Ok(Some(envelope.clone()));
         }
@@ -273,11 +272,11 @@ impl State {
 
     /// Takes the connection down if the peer has restarted: in-flight calls belong to its previous
     /// run.
-    fn note_run(&mut self, envelope: &Envelope) -> Replies {
+    fn detect_restart(&mut self, envelope: &Envelope) -> Replies {
         let Body::Hello(hello) = &envelope.body else { return Replies::new() };
         let run = Some((envelope.boot, hello.nonce));
         let restarted = self.run.is_some() && self.run != run;
         self.run = run;
-        if restarted { self.go_down("the peer restarted") } else { Replies::new() }
+        if restarted { self.mark_down("the peer restarted") } else { Replies::new() }
     }
 }

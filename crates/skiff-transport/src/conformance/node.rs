@@ -24,32 +24,32 @@ const DEADLINE: Duration = Duration::from_secs(20);
 const TICK: Duration = Duration::from_millis(5);
 
 /// A connection ID, assigned in order of creation.
-pub(super) type Number = usize;
+pub(super) type LinkId = usize;
 
 pub(super) struct Node {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) address: String,
-    notes: Arc<Notes>,
-    began: Instant,
+    recorder: Arc<Recorder>,
+    start: Instant,
 }
 
 /// The signals and accepted connections of a node, in order of arrival.
 #[derive(Default)]
-struct Notes {
-    told: Mutex<Told>,
+struct Recorder {
+    log: Mutex<EventLog>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Told {
-    signals: Vec<(Number, Signal)>,
-    accepted: Vec<(Number, Arc<dyn Connection>)>,
+struct EventLog {
+    signals: Vec<(LinkId, Signal)>,
+    accepted: Vec<(LinkId, Arc<dyn Connection>)>,
 }
 
 /// An outgoing or accepted connection.
 #[derive(Clone)]
 pub(super) struct Link {
-    pub(super) number: Number,
+    pub(super) number: LinkId,
     pub(super) connection: Arc<dyn Connection>,
 }
 
@@ -60,19 +60,19 @@ pub(super) enum Listens {
     Never,
 }
 
-impl Notes {
-    fn told(&self) -> MutexGuard<'_, Told> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+impl Recorder {
+    fn lock(&self) -> MutexGuard<'_, EventLog> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, number: Number, signal: Signal) {
-        self.told().signals.push((number, signal));
+    fn record(&self, number: LinkId, signal: Signal) {
+        self.lock().signals.push((number, signal));
         self.changed.notify_all();
     }
 }
 
 /// Returns a connection ID that is unique within the process.
-fn next_number() -> Number {
+fn next_number() -> LinkId {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
@@ -89,20 +89,20 @@ impl Node {
         listen: Option<String>,
         listens: Listens,
     ) -> Self {
-        let began = Instant::now();
+        let start = Instant::now();
         loop {
             let transport = medium.transport();
-            let notes = Arc::new(Notes::default());
-            let noting = notes.clone();
-            let accepted = Accepted::new(move |connection| accept(&noting, connection, listens));
+            let recorder = Arc::new(Recorder::default());
+            let shared = recorder.clone();
+            let accepted = Accepted::new(move |connection| accept(&shared, connection, listens));
             let local = Local { name: name.to_owned(), listen: listen.clone(), ..Local::default() };
             match transport.open(local, accepted) {
                 Ok(address) => {
                     let address = address.unwrap_or_else(|| name.to_owned());
-                    return Self { transport, address, notes, began };
+                    return Self { transport, address, recorder, start };
                 }
                 Err(error) => {
-                    assert!(began.elapsed() < DEADLINE, "cannot open transport {name}: {error}")
+                    assert!(start.elapsed() < DEADLINE, "cannot open transport {name}: {error}")
                 }
             }
         }
@@ -112,8 +112,8 @@ impl Node {
         let connection =
             self.transport.connect(address).expect("connect rejected the peer's address");
         let number = next_number();
-        let notes = self.notes.clone();
-        connection.listen(Inbox::new(move |signal| notes.note(number, signal)));
+        let recorder = self.recorder.clone();
+        connection.listen(Inbox::new(move |signal| recorder.record(number, signal)));
         Link { number, connection }
     }
 
@@ -126,12 +126,12 @@ impl Node {
         let connection =
             self.transport.connect(address).expect("connect rejected the peer's address");
         let number = next_number();
-        let (notes, own) = (self.notes.clone(), Arc::downgrade(&connection));
+        let (recorder, own) = (self.recorder.clone(), Arc::downgrade(&connection));
         connection.listen(Inbox::new(move |signal| {
             if let Some(own) = own.upgrade() {
                 then(&own, &signal);
             }
-            notes.note(number, signal);
+            recorder.record(number, signal);
         }));
         Link { number, connection }
     }
@@ -140,51 +140,51 @@ impl Node {
     pub(super) fn wait<T>(
         &self,
         what: &str,
-        mut found: impl FnMut(&[(Number, Signal)]) -> Option<T>,
+        mut found: impl FnMut(&[(LinkId, Signal)]) -> Option<T>,
     ) -> T {
-        self.wait_doing(what, || (), &mut found)
+        self.wait_with(what, || (), &mut found)
     }
 
-    /// Like [`wait`](Self::wait), but calls `doing` before each check. `found` runs under a lock
-    /// that inboxes also take, so only `doing` may send.
-    pub(super) fn wait_doing<T>(
+    /// Like [`wait`](Self::wait), but calls `action` before each check. `found` runs under a lock
+    /// that inboxes also take, so only `action` may send.
+    pub(super) fn wait_with<T>(
         &self,
         what: &str,
-        mut doing: impl FnMut(),
-        mut found: impl FnMut(&[(Number, Signal)]) -> Option<T>,
+        mut action: impl FnMut(),
+        mut found: impl FnMut(&[(LinkId, Signal)]) -> Option<T>,
     ) -> T {
-        let began = Instant::now();
+        let start = Instant::now();
         loop {
-            doing();
+            action();
             self.tick();
-            let told = self.notes.told();
-            if let Some(found) = found(&told.signals) {
+            let log = self.recorder.lock();
+            if let Some(found) = found(&log.signals) {
                 return found;
             }
             assert!(
-                began.elapsed() < DEADLINE,
+                start.elapsed() < DEADLINE,
                 "timed out waiting for {what}; latest signals: {:?}",
-                last(&told)
+                last(&log)
             );
-            drop(self.notes.changed.wait_timeout(told, TICK));
+            drop(self.recorder.changed.wait_timeout(log, TICK));
         }
     }
 
     pub(super) fn tick(&self) {
-        let nanos = u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let nanos = u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX);
         self.transport.tick(skiff_core::Instant(nanos));
     }
 
     /// Returns the signals recorded so far for one connection.
-    pub(super) fn told(&self, number: Number) -> Vec<Signal> {
-        let told = self.notes.told();
-        let of_it = told.signals.iter().filter(|(of, _)| *of == number);
-        of_it.map(|(_, signal)| signal.clone()).collect()
+    pub(super) fn signals(&self, number: LinkId) -> Vec<Signal> {
+        let log = self.recorder.lock();
+        let matching = log.signals.iter().filter(|(of, _)| *of == number);
+        matching.map(|(_, signal)| signal.clone()).collect()
     }
 
     pub(super) fn wait_for(&self, link: &Link, what: &str, is: impl Fn(&Signal) -> bool) {
-        self.wait(what, |told| {
-            told.iter().any(|(number, signal)| *number == link.number && is(signal)).then_some(())
+        self.wait(what, |log| {
+            log.iter().any(|(number, signal)| *number == link.number && is(signal)).then_some(())
         });
     }
 
@@ -194,18 +194,18 @@ impl Node {
 
     /// Waits until at least `count` connections have been accepted, and returns them all.
     pub(super) fn accepted(&self, count: usize) -> Vec<Link> {
-        let began = Instant::now();
+        let start = Instant::now();
         loop {
-            let told = self.notes.told();
-            if told.accepted.len() >= count {
-                let links = told.accepted.iter().map(|(number, connection)| Link {
+            let log = self.recorder.lock();
+            if log.accepted.len() >= count {
+                let links = log.accepted.iter().map(|(number, connection)| Link {
                     number: *number,
                     connection: connection.clone(),
                 });
                 return links.collect();
             }
-            assert!(began.elapsed() < DEADLINE, "timed out waiting to accept {count} connections");
-            drop(self.notes.changed.wait_timeout(told, TICK));
+            assert!(start.elapsed() < DEADLINE, "timed out waiting to accept {count} connections");
+            drop(self.recorder.changed.wait_timeout(log, TICK));
         }
     }
 
@@ -213,7 +213,7 @@ impl Node {
     pub(super) fn send(&self, link: &Link, envelope: &Envelope) {
         let sent = std::cell::Cell::new(Err(NotSent::Full));
         let send = || sent.set(link.connection.send(envelope.clone()));
-        self.wait_doing("space in the send queue", send, |_| match sent.get() {
+        self.wait_with("space in the send queue", send, |_| match sent.get() {
             Ok(()) => Some(()),
             Err(NotSent::Full) => None,
             Err(error) => panic!("send failed: {error}"),
@@ -221,25 +221,25 @@ impl Node {
     }
 }
 
-fn accept(notes: &Arc<Notes>, connection: Arc<dyn Connection>, listens: Listens) {
+fn accept(recorder: &Arc<Recorder>, connection: Arc<dyn Connection>, listens: Listens) {
     let number = next_number();
-    notes.told().accepted.push((number, connection.clone()));
-    notes.changed.notify_all();
+    recorder.lock().accepted.push((number, connection.clone()));
+    recorder.changed.notify_all();
     if listens == Listens::Always {
-        let notes = notes.clone();
-        connection.listen(Inbox::new(move |signal| notes.note(number, signal)));
+        let recorder = recorder.clone();
+        connection.listen(Inbox::new(move |signal| recorder.record(number, signal)));
     }
 }
 
-fn last(told: &Told) -> Vec<String> {
-    told.signals.iter().rev().take(5).map(|told| format!("{told:?}")).collect()
+fn last(log: &EventLog) -> Vec<String> {
+    log.signals.iter().rev().take(5).map(|event| format!("{event:?}")).collect()
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
         self.transport.shutdown();
-        // Break the reference cycle: the inboxes of accepted connections hold `notes`.
-        let accepted = std::mem::take(&mut self.notes.told().accepted);
+        // Break the reference cycle: the inboxes of accepted connections hold `recorder`.
+        let accepted = std::mem::take(&mut self.recorder.lock().accepted);
         drop(accepted);
     }
 }
@@ -267,7 +267,7 @@ pub(super) fn numbers(signals: &[Signal]) -> Vec<u64> {
 }
 
 /// Returns the numbers of the envelopes received on all connections.
-pub(super) fn all_numbers(told: &[(Number, Signal)]) -> Vec<u64> {
-    let signals: Vec<Signal> = told.iter().map(|(_, signal)| signal.clone()).collect();
+pub(super) fn all_numbers(log: &[(LinkId, Signal)]) -> Vec<u64> {
+    let signals: Vec<Signal> = log.iter().map(|(_, signal)| signal.clone()).collect();
     numbers(&signals)
 }

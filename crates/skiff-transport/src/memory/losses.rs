@@ -28,7 +28,7 @@ impl Losses {
     }
 
     /// Returns `true` if `envelope` should be dropped.
-    pub(super) fn takes(&self, envelope: &Envelope) -> bool {
+    pub(super) fn drops(&self, envelope: &Envelope) -> bool {
         if !self.any.load(Ordering::Acquire) {
             return false;
         }

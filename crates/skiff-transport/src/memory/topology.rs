@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    end::{Closed, End, Wire},
+    endpoint::{Closed, Endpoint, Wire},
     losses::Losses,
 };
 use crate::transport::Accepted;
@@ -25,7 +25,7 @@ pub(super) struct Topology {
     listeners: BTreeMap<String, Listener>,
     dials: Vec<Dial>,
     wires: BTreeMap<u64, Ends>,
-    cuts: BTreeSet<(String, String)>,
+    partitions: BTreeSet<(String, String)>,
     losses: BTreeMap<(String, String), Arc<Losses>>,
 }
 
@@ -38,12 +38,12 @@ struct Listener {
 struct Dial {
     owner: Owner,
     address: String,
-    end: Arc<End>,
+    end: Arc<Endpoint>,
 }
 
 struct Ends {
-    dialling: Arc<End>,
-    accepting: Arc<End>,
+    dialling: Arc<Endpoint>,
+    accepting: Arc<Endpoint>,
     owners: [Owner; 2],
     names: (String, String),
 }
@@ -51,9 +51,9 @@ struct Ends {
 /// Callbacks and drops that are deferred until the lock is released.
 #[derive(Default)]
 #[must_use]
-pub(super) struct Told {
-    pub(super) accepted: Vec<(Accepted, Arc<End>)>,
-    pub(super) ends: Vec<Arc<End>>,
+pub(super) struct Deferred {
+    pub(super) accepted: Vec<(Accepted, Arc<Endpoint>)>,
+    pub(super) ends: Vec<Arc<Endpoint>>,
     closed: Vec<Closed>,
     _listener: Option<Listener>,
 }
@@ -81,56 +81,56 @@ impl Topology {
     }
 
     /// Registers an outgoing connection. Returns `false` if the transport is shut down.
-    pub(super) fn dial(&mut self, owner: Owner, address: &str, end: Arc<End>) -> bool {
-        let lives = self.owners.contains(&owner);
-        if lives {
+    pub(super) fn dial(&mut self, owner: Owner, address: &str, end: Arc<Endpoint>) -> bool {
+        let is_open = self.owners.contains(&owner);
+        if is_open {
             self.dials.push(Dial { owner, address: address.to_owned(), end });
         }
-        lives
+        is_open
     }
 
     /// Closes `end` permanently and queues `Down` at the other end.
-    pub(super) fn close(&mut self, end: &Arc<End>) -> Told {
+    pub(super) fn close(&mut self, end: &Arc<Endpoint>) -> Deferred {
         self.dials.retain(|dial| !Arc::ptr_eq(&dial.end, end));
         let closed = end.close();
-        let mut told = match closed.wire {
+        let mut deferred = match closed.wire {
             Some(wire) => self.break_wire(wire, "closed by the peer"),
-            None => Told::default(),
+            None => Deferred::default(),
         };
-        told.closed.push(closed);
-        told
+        deferred.closed.push(closed);
+        deferred
     }
 
     /// Establishes every outgoing connection that is down and whose peer is reachable.
-    pub(super) fn establish(&mut self) -> Told {
-        let mut told = Told::default();
+    pub(super) fn establish(&mut self) -> Deferred {
+        let mut deferred = Deferred::default();
         for at in 0..self.dials.len() {
             if self.dials[at].end.is_free() {
-                self.establish_one(at, &mut told);
+                self.establish_one(at, &mut deferred);
             }
         }
-        told
+        deferred
     }
 
-    fn establish_one(&mut self, at: usize, told: &mut Told) {
+    fn establish_one(&mut self, at: usize, deferred: &mut Deferred) {
         let dial = &self.dials[at];
         let Some(listener) = self.listeners.get(&dial.address) else { return };
         let names = (self.name_of(dial.owner).to_owned(), dial.address.clone());
-        if self.cuts.contains(&pair(&names.0, &names.1)) {
+        if self.partitions.contains(&pair(&names.0, &names.1)) {
             return;
         }
-        let (dialling, accepting) = (dial.end.clone(), Arc::new(End::default()));
+        let (dialling, accepting) = (dial.end.clone(), Arc::new(Endpoint::default()));
         let owners = [dial.owner, listener.owner];
-        told.accepted.push((listener.accepted.clone(), accepting.clone()));
-        told.ends.push(dialling.clone());
+        deferred.accepted.push((listener.accepted.clone(), accepting.clone()));
+        deferred.ends.push(dialling.clone());
         self.last_wire += 1;
         let id = self.last_wire;
         let back = self.losses(&names.1, &names.0);
-        let there = self.losses(&names.0, &names.1);
+        let forward = self.losses(&names.0, &names.1);
         // Attach the accepting end first: it must know the wire before an envelope can arrive on
         // it.
         accepting.connect(Wire { id, other: dialling.clone(), losses: back });
-        dialling.connect(Wire { id, other: accepting.clone(), losses: there });
+        dialling.connect(Wire { id, other: accepting.clone(), losses: forward });
         self.wires.insert(id, Ends { dialling, accepting, owners, names });
     }
 
@@ -139,31 +139,31 @@ impl Topology {
     }
 
     /// Removes a wire and disconnects those of its ends that are not closed.
-    fn break_wire(&mut self, id: u64, reason: &str) -> Told {
-        let mut told = Told::default();
+    fn break_wire(&mut self, id: u64, reason: &str) -> Deferred {
+        let mut deferred = Deferred::default();
         if let Some(ends) = self.wires.remove(&id) {
             for end in [ends.accepting, ends.dialling] {
                 end.disconnect(id, reason);
-                told.ends.push(end);
+                deferred.ends.push(end);
             }
         }
-        told
+        deferred
     }
 
-    pub(super) fn cut(&mut self, a: &str, b: &str) -> Told {
-        self.cuts.insert(pair(a, b));
+    pub(super) fn cut(&mut self, a: &str, b: &str) -> Deferred {
+        self.partitions.insert(pair(a, b));
         let cut = pair(a, b);
         let ids = self.ids(|ends| pair(&ends.names.0, &ends.names.1) == cut);
         self.break_all(&ids, "network partitioned")
     }
 
-    pub(super) fn heal(&mut self, a: &str, b: &str) -> Told {
-        self.cuts.remove(&pair(a, b));
+    pub(super) fn heal(&mut self, a: &str, b: &str) -> Deferred {
+        self.partitions.remove(&pair(a, b));
         self.establish()
     }
 
     /// Removes a transport's listener and connections. Its own ends close without a signal.
-    pub(super) fn remove(&mut self, owner: Owner) -> Told {
+    pub(super) fn remove(&mut self, owner: Owner) -> Deferred {
         self.owners.remove(&owner);
         let address = self.name_of(owner).to_owned();
         let listener = self.listeners.remove(&address);
@@ -178,17 +178,17 @@ impl Topology {
             }
         }
         let ends = self.break_all(&ids, "the peer shut down").ends;
-        Told { ends, closed, _listener: listener, ..Told::default() }
+        Deferred { ends, closed, _listener: listener, ..Deferred::default() }
     }
 
     fn ids(&self, which: impl Fn(&Ends) -> bool) -> Vec<u64> {
         self.wires.iter().filter(|(_, ends)| which(ends)).map(|(id, _)| *id).collect()
     }
 
-    fn break_all(&mut self, ids: &[u64], reason: &str) -> Told {
-        let mut told = Told::default();
-        ids.iter().for_each(|id| told.ends.extend(self.break_wire(*id, reason).ends));
-        told
+    fn break_all(&mut self, ids: &[u64], reason: &str) -> Deferred {
+        let mut deferred = Deferred::default();
+        ids.iter().for_each(|id| deferred.ends.extend(self.break_wire(*id, reason).ends));
+        deferred
     }
 }
 

@@ -11,8 +11,9 @@ use prost::{
 use skiff_core::{AppendOutcome, AppendReply, Index, LogTime, Membership, Message, Round, Term};
 
 use super::{
-    MAX_HELLO, WireError, entries, generated as pb,
-    numbers::{body, core_position, node_id, number},
+    MAX_HELLO, WireError,
+    convert::{body, core_position, node_id, number},
+    entries, generated as pb,
 };
 use crate::envelope::{
     Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
@@ -29,7 +30,7 @@ use crate::envelope::{
 /// newer version may have sent.
 pub fn decode(mut bytes: Bytes) -> Result<Envelope, WireError> {
     let (mut group, mut from, mut to, mut boot, mut term) = (0, None, None, 0, 0);
-    let mut said = None;
+    let mut decoded = None;
     while bytes.has_remaining() {
         let context = DecodeContext::default();
         let (tag, kind) = decode_key(&mut bytes)?;
@@ -41,15 +42,15 @@ pub fn decode(mut bytes: Bytes) -> Result<Envelope, WireError> {
             5 => uint64::merge(kind, &mut term, &mut bytes, context)?,
             body::FIRST.. => {
                 check_wire_type(WireType::LengthDelimited, kind)?;
-                let part = take_part(&mut bytes)?;
-                if said.replace(take_body(tag, part)?).is_some() {
+                let part = take_field(&mut bytes)?;
+                if decoded.replace(take_body(tag, part)?).is_some() {
                     return Err(WireError::Malformed("envelope: two bodies"));
                 }
             }
             _ => skip_field(kind, tag, &mut bytes, context)?,
         }
     }
-    let mut body = said.ok_or(WireError::Malformed("envelope: no body"))?;
+    let mut body = decoded.ok_or(WireError::Malformed("envelope: no body"))?;
     if let Body::Raft { term: of, .. } = &mut body {
         *of = Term(term);
     }
@@ -57,7 +58,7 @@ pub fn decode(mut bytes: Bytes) -> Result<Envelope, WireError> {
 }
 
 /// Reads a length-delimited field.
-pub(super) fn take_part(bytes: &mut Bytes) -> Result<Bytes, WireError> {
+pub(super) fn take_field(bytes: &mut Bytes) -> Result<Bytes, WireError> {
     match usize::try_from(decode_varint(bytes)?) {
         Ok(length) if length <= bytes.len() => Ok(bytes.split_to(length)),
         _ => Err(WireError::Malformed("message: truncated field")),
@@ -78,10 +79,10 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
         body::OFFER => return offer(part).map(|it| Body::Offer(Box::new(it))),
         body::PIECE => {
             let pb::Piece { transfer, offset, content } = pb::Piece::decode(part)?;
-            let piece = SnapshotPiece { transfer, offset, bytes: content };
-            return Ok(Body::Piece(Box::new(piece)));
+            let chunk = SnapshotPiece { transfer, offset, bytes: content };
+            return Ok(Body::Piece(Box::new(chunk)));
         }
-        body::GOT => return Ok(Body::Got(Box::new(got(pb::Got::decode(part)?)))),
+        body::GOT => return Ok(Body::Got(Box::new(snapshot_ack(pb::Got::decode(part)?)))),
         body::ADMISSION => return admission(part).map(|it| Body::Admission(Box::new(it))),
         body::NEWCOMER => return newcomer(part).map(|it| Body::Newcomer(Box::new(it))),
         body::NOT_YET => {
@@ -132,7 +133,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
 
 /// Returns the error for a `oneof` with no known variant, with the unknown field number if present.
 /// Variants are numbered from [`body::FIRST`] in every message.
-fn no_alternative(what: &'static str, mut part: Bytes) -> WireError {
+fn unknown_variant(what: &'static str, mut part: Bytes) -> WireError {
     while let Ok((tag, kind)) = decode_key(&mut part) {
         if tag >= body::FIRST {
             return WireError::Unknown { what, number: tag };
@@ -151,7 +152,7 @@ fn append_reply(part: Bytes) -> Result<AppendReply, WireError> {
         Some(pb::append_reply::Outcome::Mismatch(it)) => {
             AppendOutcome::Mismatch { prev: Index(it.prev), hint: core_position(it.hint) }
         }
-        None => return Err(no_alternative("append reply", part)),
+        None => return Err(unknown_variant("append reply", part)),
     };
     Ok(AppendReply { seq: it.seq, round: Round(it.round), last: Index(it.last), outcome })
 }
@@ -210,8 +211,8 @@ fn admission(part: Bytes) -> Result<Admission, WireError> {
     let it = pb::Admission::decode(part)?;
     let membership = Membership::decode(&it.membership)
         .map_err(|_| WireError::Malformed("admission: invalid membership"))?;
-    let begins = it.genesis.ok_or(WireError::Malformed("admission: no genesis"))?;
-    Ok(Admission { membership, genesis: genesis_of(begins)? })
+    let genesis = it.genesis.ok_or(WireError::Malformed("admission: no genesis"))?;
+    Ok(Admission { membership, genesis: genesis_of(genesis)? })
 }
 
 fn newcomer(part: Bytes) -> Result<Newcomer, WireError> {
@@ -268,7 +269,7 @@ fn offer(part: Bytes) -> Result<Offer, WireError> {
     })
 }
 
-const fn got(it: pb::Got) -> Got {
+const fn snapshot_ack(it: pb::Got) -> Got {
     let progress = match it.progress {
         0 => Progress::Going,
         1 => Progress::Gap,
@@ -322,7 +323,7 @@ fn request(part: Bytes) -> Result<Request, WireError> {
             position: core_position(it.position),
         },
         Some(pb::request::Ask::Change(it)) => Ask::Change(change(it)?),
-        None => return Err(no_alternative("request", part)),
+        None => return Err(unknown_variant("request", part)),
     };
     Ok(Request { id: it.id, timeout_ms: it.timeout_ms, hops: it.hops, ask })
 }
@@ -353,7 +354,7 @@ fn answer(part: Bytes) -> Result<Answer, WireError> {
     let result = match it.result {
         Some(pb::answer::Result::Response(response)) => Ok(response),
         Some(pb::answer::Result::Refusal(it)) => Err(refusal(it)?),
-        None => return Err(no_alternative("answer", part)),
+        None => return Err(unknown_variant("answer", part)),
     };
     Ok(Answer { id: it.id, result })
 }

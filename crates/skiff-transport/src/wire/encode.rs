@@ -5,8 +5,8 @@ use prost::encoding::{message, uint64};
 use skiff_core::{Append, AppendOutcome, AppendReply, Index, Message, Round, Term};
 
 use super::{
+    convert::{body, id, node, position},
     entries, generated as pb,
-    numbers::{body, id, node, position},
 };
 use crate::envelope::{
     Admission, Answer, Ask, Body, Consistency, Envelope, Fetch, Fetched, Found, Genesis, Got,
@@ -49,8 +49,8 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
         }
         Body::Fetched(it) => entries::encode(body::FETCHED, &fetched(it), out),
         Body::Offer(it) => message::encode(body::OFFER, &offer(it), out),
-        Body::Piece(it) => message::encode(body::PIECE, &piece(it), out),
-        Body::Got(it) => message::encode(body::GOT, &got(it), out),
+        Body::Piece(it) => message::encode(body::PIECE, &chunk(it), out),
+        Body::Got(it) => message::encode(body::GOT, &snapshot_ack(it), out),
         Body::Raft { term, message } => {
             put_number(5, term.0, out);
             put_message(message, out);
@@ -287,11 +287,11 @@ fn offer(it: &Offer) -> pb::Offer {
     }
 }
 
-fn piece(it: &SnapshotPiece) -> pb::Piece {
+fn chunk(it: &SnapshotPiece) -> pb::Piece {
     pb::Piece { transfer: it.transfer, offset: it.offset, content: it.bytes.clone() }
 }
 
-const fn got(it: &Got) -> pb::Got {
+const fn snapshot_ack(it: &Got) -> pb::Got {
     let progress = match it.progress {
         Progress::Going => 0,
         Progress::Gap => 1,

@@ -10,12 +10,12 @@ use skiff_core::{Append, Entry, Index, LogTime, Payload, Position, Round, Term};
 
 use super::{
     MAX_ENTRIES, WireError,
-    decode::take_part,
-    numbers::{core_position, position},
+    convert::{core_position, position},
+    decode::take_field,
 };
 
 /// The maximum number of entries to preallocate at once.
-const ROOM: usize = 1024;
+const RESERVE_MAX: usize = 1024;
 
 pub(super) fn encode(tag: u32, append: &Append, out: &mut BytesMut) {
     let prev = position(append.prev);
@@ -126,8 +126,8 @@ fn take_entry(part: &mut Bytes, entries: &mut Vec<Entry>) -> Result<(), WireErro
         Some(last) if last.index.0.checked_add(1) == Some(entry.index.0) => {}
         Some(_) => return Err(WireError::Malformed("append: indices are not consecutive")),
         None if entry.index > Index::ZERO => {
-            let alike = part.len() / (before - part.len());
-            entries.reserve(1 + alike.min(ROOM));
+            let estimate = part.len() / (before - part.len());
+            entries.reserve(1 + estimate.min(RESERVE_MAX));
         }
         None => return Err(WireError::Malformed("append: entry has index 0")),
     }
@@ -142,7 +142,7 @@ fn read_entry(part: &mut Bytes) -> Result<Entry, WireError> {
     let length = usize::try_from(decode_varint(part)?).ok();
     let end = length.and_then(|length| part.len().checked_sub(length));
     let end = end.ok_or(WireError::Malformed("append: truncated entry"))?;
-    let (mut term, mut index, mut time, mut kind_of) = (0, 0, 0, 0);
+    let (mut term, mut index, mut time, mut payload_kind) = (0, 0, 0, 0);
     let mut body = Bytes::new();
     while part.len() > end {
         let context = DecodeContext::default();
@@ -151,10 +151,10 @@ fn read_entry(part: &mut Bytes) -> Result<Entry, WireError> {
             1 => uint64::merge(kind, &mut term, part, context)?,
             2 => uint64::merge(kind, &mut index, part, context)?,
             3 => fixed64::merge(kind, &mut time, part, context)?,
-            4 => uint64::merge(kind, &mut kind_of, part, context)?,
+            4 => uint64::merge(kind, &mut payload_kind, part, context)?,
             5 => {
                 check_wire_type(WireType::LengthDelimited, kind)?;
-                body = take_part(part)?;
+                body = take_field(part)?;
             }
             _ => skip_field(kind, tag, part, context)?,
         }
@@ -163,9 +163,9 @@ fn read_entry(part: &mut Bytes) -> Result<Entry, WireError> {
         return Err(WireError::Malformed("append: entry exceeds its declared length"));
     }
     // Truncating a large value could turn it into another valid kind.
-    let kind_of = u32::try_from(kind_of)
+    let payload_kind = u32::try_from(payload_kind)
         .map_err(|_| WireError::Malformed("append: entry kind is out of range"))?;
-    let payload = Payload::from_parts(kind_of, body)
+    let payload = Payload::from_parts(payload_kind, body)
         .map_err(|_| WireError::Malformed("append: invalid entry payload"))?;
     Ok(Entry { term: Term(term), index: Index(index), time: LogTime(time), payload })
 }

@@ -1,4 +1,4 @@
-//! The adapter of the original's shape: over a stub of a provider, and call by call.
+//! The request/response adapter: conformance over a stub provider, and tests of single calls.
 
 use std::{
     collections::HashMap,
@@ -15,14 +15,14 @@ use skiff_transport::{
     conformance::Medium, transport_conformance,
 };
 
-fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
-    what.lock().expect("no test panics with a lock held")
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no test panics with a lock held")
 }
 
-/// Who listens to whose calls.
+/// The call handlers, keyed by the names of the callee and the caller.
 type Hub = Arc<Mutex<HashMap<(String, String), Calls>>>;
 
-/// The whole of a provider in the original's shape: it finds the other side in a map.
+/// A minimal request/response provider that looks up its peers in a shared map.
 struct Stub {
     hub: Hub,
     own: OnceLock<String>,
@@ -47,11 +47,11 @@ struct StubConnection {
 
 impl CallConnection for StubConnection {
     fn invoke(&self, call: Call, reply: Reply) {
-        let way = (self.other.clone(), self.own.clone());
-        let there = lock(&self.hub).get(&way).cloned();
-        match there {
+        let key = (self.other.clone(), self.own.clone());
+        let handler = lock(&self.hub).get(&key).cloned();
+        match handler {
             Some(calls) => calls.tell(call, reply),
-            None => reply.tell(Err(TransportError::Other("nobody there".into()))),
+            None => reply.tell(Err(TransportError::Other("unreachable".into()))),
         }
     }
 
@@ -100,18 +100,18 @@ mod many_outstanding {
 
 const TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A connection whose calls wait for the test to answer them, and whose other side is the test.
+/// A mock connection. The test plays the peer, and replies to each call explicitly.
 #[derive(Clone, Default)]
-struct Held(Arc<HeldState>);
+struct Mock(Arc<MockState>);
 
 #[derive(Default)]
-struct HeldState {
+struct MockState {
     calls: Mutex<Vec<(Envelope, Reply)>>,
     to: Mutex<Option<Calls>>,
     closed: Mutex<usize>,
 }
 
-impl CallConnection for Held {
+impl CallConnection for Mock {
     fn invoke(&self, call: Call, reply: Reply) {
         lock(&self.0.calls).push((call.envelope, reply));
     }
@@ -125,56 +125,56 @@ impl CallConnection for Held {
     }
 }
 
-impl CallTransport for Held {
+impl CallTransport for Mock {
     fn connect(&self, _: &str) -> Result<Arc<dyn CallConnection>, TransportError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
-/// One side of such a connection, with all that it was told.
-struct Side {
-    held: Held,
+/// An adapter on a mock connection, with the signals that it has delivered.
+struct Fixture {
+    mock: Mock,
     adapter: CallAdapter,
     connection: Arc<dyn Connection>,
-    told: Arc<Mutex<Vec<Signal>>>,
+    signals: Arc<Mutex<Vec<Signal>>>,
 }
 
-impl Side {
+impl Fixture {
     fn new(outstanding: usize) -> Self {
-        let held = Held::default();
-        let adapter = CallAdapter::new(held.clone()).timeout(TIMEOUT).outstanding(outstanding);
+        let mock = Mock::default();
+        let adapter = CallAdapter::new(mock.clone()).timeout(TIMEOUT).outstanding(outstanding);
         adapter.open(Local::default(), Accepted::new(|_| ())).expect("it opens");
         let connection = adapter.connect("other").expect("it connects");
-        let told = Arc::<Mutex<Vec<Signal>>>::default();
-        let noting = told.clone();
-        connection.listen(Inbox::new(move |signal| lock(&noting).push(signal)));
-        let side = Self { held, adapter, connection, told };
-        assert_eq!(side.told(), [Signal::Up]);
-        side
+        let signals = Arc::<Mutex<Vec<Signal>>>::default();
+        let sink = signals.clone();
+        connection.listen(Inbox::new(move |signal| lock(&sink).push(signal)));
+        let fixture = Self { mock, adapter, connection, signals };
+        assert_eq!(fixture.signals(), [Signal::Up]);
+        fixture
     }
 
-    /// What was told since this was asked last.
-    fn told(&self) -> Vec<Signal> {
-        std::mem::take(&mut lock(&self.told))
+    /// Takes the signals delivered so far.
+    fn signals(&self) -> Vec<Signal> {
+        std::mem::take(&mut lock(&self.signals))
     }
 
-    /// The calls made since this was asked last.
+    /// Takes the outgoing calls made so far.
     fn calls(&self) -> Vec<(Envelope, Reply)> {
-        std::mem::take(&mut lock(&self.held.0.calls))
+        std::mem::take(&mut lock(&self.mock.0.calls))
     }
 
     fn tick(&self, millis: u64) {
         self.adapter.tick(Instant(millis * 1_000_000));
     }
 
-    /// The other side calls; where its answers go.
-    fn called(&self, envelope: Envelope) -> Arc<Mutex<Vec<CallReply>>> {
-        let answers = Arc::<Mutex<Vec<CallReply>>>::default();
-        let noting = answers.clone();
-        let reply = Reply::new(move |answer| lock(&noting).push(answer));
-        let to = lock(&self.held.0.to).clone().expect("it listens");
+    /// Delivers a call from the peer. Returns the list that collects its reply.
+    fn receive_call(&self, envelope: Envelope) -> Arc<Mutex<Vec<CallReply>>> {
+        let replies = Arc::<Mutex<Vec<CallReply>>>::default();
+        let sink = replies.clone();
+        let reply = Reply::new(move |answer| lock(&sink).push(answer));
+        let to = lock(&self.mock.0.to).clone().expect("it listens");
         to.tell(Call { envelope }, reply);
-        answers
+        replies
     }
 }
 
@@ -204,42 +204,46 @@ fn hello(boot: u64, nonce: u64) -> Envelope {
     Envelope { boot, body: Body::Hello(Box::new(hello)), ..raft(0, Message::TimeoutNow) }
 }
 
-fn nothing(answers: &Arc<Mutex<Vec<CallReply>>>) -> bool {
-    matches!(lock(answers)[..], [Ok(None)])
+fn is_empty_reply(replies: &Arc<Mutex<Vec<CallReply>>>) -> bool {
+    matches!(lock(replies)[..], [Ok(None)])
 }
 
-fn is(answers: &Arc<Mutex<Vec<CallReply>>>, envelope: &Envelope) -> bool {
-    matches!(&lock(answers)[..], [Ok(Some(answer))] if answer == envelope)
+fn is_reply(replies: &Arc<Mutex<Vec<CallReply>>>, envelope: &Envelope) -> bool {
+    matches!(&lock(replies)[..], [Ok(Some(answer))] if answer == envelope)
 }
 
 #[test]
 fn adapter_sends_requests_as_rpcs_and_delivers_responses() {
-    let side = Side::new(8);
-    side.connection.send(append(1)).unwrap();
-    let (called, reply) = side.calls().remove(0);
-    assert_eq!(called, append(1));
+    let fixture = Fixture::new(8);
+    fixture.connection.send(append(1)).unwrap();
+    let (sent, reply) = fixture.calls().remove(0);
+    assert_eq!(sent, append(1));
     reply.tell(Ok(Some(append_reply(1))));
-    assert_eq!(side.told(), [Signal::Received(append_reply(1))]);
+    assert_eq!(fixture.signals(), [Signal::Received(append_reply(1))]);
 }
 
 #[test]
 fn append_reply_completes_all_rpcs_up_to_its_sequence_number() {
-    let side = Side::new(8);
-    let asked: Vec<_> = (1..=4).map(|seq| side.called(append(seq))).collect();
-    side.connection.send(append_reply(3)).unwrap();
-    assert!(nothing(&asked[0]) && nothing(&asked[1]) && is(&asked[2], &append_reply(3)));
-    assert!(lock(&asked[3]).is_empty(), "4 was not answered yet");
-    assert!(side.calls().is_empty(), "the answer went as a call, too");
+    let fixture = Fixture::new(8);
+    let pending: Vec<_> = (1..=4).map(|seq| fixture.receive_call(append(seq))).collect();
+    fixture.connection.send(append_reply(3)).unwrap();
+    assert!(
+        is_empty_reply(&pending[0])
+            && is_empty_reply(&pending[1])
+            && is_reply(&pending[2], &append_reply(3))
+    );
+    assert!(lock(&pending[3]).is_empty(), "4 was not answered yet");
+    assert!(fixture.calls().is_empty(), "the reply was also sent as a call");
 }
 
 #[test]
 fn response_without_a_pending_rpc_is_sent_as_a_new_rpc() {
-    let side = Side::new(8);
-    let asked = side.called(append(1));
-    side.connection.send(append_reply(1)).unwrap();
-    side.connection.send(append_reply(1)).unwrap();
-    assert!(is(&asked, &append_reply(1)));
-    assert_eq!(side.calls().remove(0).0, append_reply(1));
+    let fixture = Fixture::new(8);
+    let pending = fixture.receive_call(append(1));
+    fixture.connection.send(append_reply(1)).unwrap();
+    fixture.connection.send(append_reply(1)).unwrap();
+    assert!(is_reply(&pending, &append_reply(1)));
+    assert_eq!(fixture.calls().remove(0).0, append_reply(1));
 }
 
 #[test]
@@ -253,146 +257,146 @@ fn response_completes_only_the_matching_request() {
         (Message::Vote { last, transfer: false }, Message::VoteReply { granted: false }),
         (Message::ReadIndex { batch: 9 }, Message::ReadIndexReply { batch: 9, index: None }),
     ];
-    let side = Side::new(8);
-    for (question, answer) in pairs {
-        let wrong = side.called(raft(1, Message::ReadIndex { batch: 8 }));
-        let asked = side.called(raft(1, question));
-        side.connection.send(raft(1, answer.clone())).unwrap();
-        assert!(is(&asked, &raft(1, answer)));
+    let fixture = Fixture::new(8);
+    for (request, answer) in pairs {
+        let wrong = fixture.receive_call(raft(1, Message::ReadIndex { batch: 8 }));
+        let pending = fixture.receive_call(raft(1, request));
+        fixture.connection.send(raft(1, answer.clone())).unwrap();
+        assert!(is_reply(&pending, &raft(1, answer)));
         assert!(lock(&wrong).is_empty());
     }
 }
 
 #[test]
 fn one_way_message_gets_an_immediate_empty_response() {
-    let side = Side::new(8);
+    let fixture = Fixture::new(8);
     for envelope in [hello(1, 1), append_reply(1), raft(1, Message::TimeoutNow)] {
-        assert!(nothing(&side.called(envelope.clone())));
-        assert_eq!(side.told(), [Signal::Received(envelope)]);
+        assert!(is_empty_reply(&fixture.receive_call(envelope.clone())));
+        assert_eq!(fixture.signals(), [Signal::Received(envelope)]);
     }
 }
 
 #[test]
 fn in_flight_limit_of_one_serializes_rpcs() {
-    let side = Side::new(1);
-    (1..=3).for_each(|seq| side.connection.send(append(seq)).unwrap());
+    let fixture = Fixture::new(1);
+    (1..=3).for_each(|seq| fixture.connection.send(append(seq)).unwrap());
     for seq in 1..=3 {
-        let mut calls = side.calls();
+        let mut calls = fixture.calls();
         assert_eq!(calls.len(), 1);
-        let (called, reply) = calls.remove(0);
-        assert_eq!(called, append(seq));
+        let (sent, reply) = calls.remove(0);
+        assert_eq!(sent, append(seq));
         reply.tell(Ok(None));
     }
-    assert!(side.calls().is_empty());
+    assert!(fixture.calls().is_empty());
 }
 
 #[test]
-fn queue_is_bounded() {
-    let side = Side::new(1);
+fn adapter_send_queue_is_bounded() {
+    let fixture = Fixture::new(1);
     let mut sent = 0;
-    while side.connection.send(append(sent)).is_ok() {
+    while fixture.connection.send(append(sent)).is_ok() {
         sent += 1;
         assert!(sent < 10_000);
     }
-    assert_eq!(side.connection.send(append(0)), Err(NotSent::Full));
+    assert_eq!(fixture.connection.send(append(0)), Err(NotSent::Full));
 }
 
 #[test]
 fn adapter_disconnects_on_rpc_timeout_and_reconnects() {
-    let side = Side::new(1);
-    side.connection.send(append(1)).unwrap();
-    side.connection.send(append(2)).unwrap();
-    let (_, late) = side.calls().remove(0);
-    side.tick(1000);
-    side.tick(1099);
-    assert_eq!(side.told(), []);
-    side.tick(1100);
-    assert!(matches!(side.told()[..], [Signal::Down(_)]));
-    assert_eq!(side.connection.send(append(3)), Err(NotSent::Down));
-    // Nothing from before: neither the late answer nor what was queued.
+    let fixture = Fixture::new(1);
+    fixture.connection.send(append(1)).unwrap();
+    fixture.connection.send(append(2)).unwrap();
+    let (_, late) = fixture.calls().remove(0);
+    fixture.tick(1000);
+    fixture.tick(1099);
+    assert_eq!(fixture.signals(), []);
+    fixture.tick(1100);
+    assert!(matches!(fixture.signals()[..], [Signal::Down(_)]));
+    assert_eq!(fixture.connection.send(append(3)), Err(NotSent::Down));
+    // The late reply and the queued envelope are both discarded.
     late.tell(Ok(Some(append_reply(1))));
-    assert_eq!(side.told(), []);
-    side.tick(1101);
-    side.tick(1126);
-    assert_eq!(side.told(), [Signal::Up]);
-    assert!(side.calls().is_empty());
-    side.connection.send(append(4)).unwrap();
-    assert_eq!(side.calls().remove(0).0, append(4));
+    assert_eq!(fixture.signals(), []);
+    fixture.tick(1101);
+    fixture.tick(1126);
+    assert_eq!(fixture.signals(), [Signal::Up]);
+    assert!(fixture.calls().is_empty());
+    fixture.connection.send(append(4)).unwrap();
+    assert_eq!(fixture.calls().remove(0).0, append(4));
 }
 
 #[test]
 fn failed_call_takes_the_connection_down() {
-    let side = Side::new(8);
-    side.connection.send(append(1)).unwrap();
-    side.connection.send(append(2)).unwrap();
-    let mut calls = side.calls();
+    let fixture = Fixture::new(8);
+    fixture.connection.send(append(1)).unwrap();
+    fixture.connection.send(append(2)).unwrap();
+    let mut calls = fixture.calls();
     let (_, second) = calls.remove(1);
-    calls.remove(0).1.tell(Err(TransportError::Other("cable eaten".into())));
-    assert_eq!(side.told(), [Signal::Down("cable eaten".into())]);
+    calls.remove(0).1.tell(Err(TransportError::Other("link failed".into())));
+    assert_eq!(fixture.signals(), [Signal::Down("link failed".into())]);
     second.tell(Err(TransportError::Other("again".into())));
-    assert_eq!(side.told(), [], "down is told once");
+    assert_eq!(fixture.signals(), [], "Down is signalled only once");
 }
 
 #[test]
 fn inbound_rpc_marks_the_connection_up() {
-    let side = Side::new(8);
-    side.connection.send(append(1)).unwrap();
-    side.calls().remove(0).1.tell(Err(TransportError::Other("gone".into())));
-    side.told();
-    side.called(append(7));
-    assert_eq!(side.told(), [Signal::Up, Signal::Received(append(7))]);
+    let fixture = Fixture::new(8);
+    fixture.connection.send(append(1)).unwrap();
+    fixture.calls().remove(0).1.tell(Err(TransportError::Other("gone".into())));
+    fixture.signals();
+    fixture.receive_call(append(7));
+    assert_eq!(fixture.signals(), [Signal::Up, Signal::Received(append(7))]);
 }
 
 #[test]
 fn unanswered_inbound_request_gets_an_empty_response_on_timeout() {
-    let side = Side::new(8);
-    let asked = side.called(append(1));
-    side.tick(1000);
-    side.tick(1049);
-    assert!(lock(&asked).is_empty());
-    side.tick(1050);
-    assert!(nothing(&asked));
-    assert_eq!(side.told(), [Signal::Received(append(1))]);
+    let fixture = Fixture::new(8);
+    let pending = fixture.receive_call(append(1));
+    fixture.tick(1000);
+    fixture.tick(1049);
+    assert!(lock(&pending).is_empty());
+    fixture.tick(1050);
+    assert!(is_empty_reply(&pending));
+    assert_eq!(fixture.signals(), [Signal::Received(append(1))]);
 }
 
 #[test]
 fn pending_inbound_requests_are_bounded() {
-    let side = Side::new(8);
-    let first = side.called(append(1));
-    let others: Vec<_> = (2..=1025).map(|seq| side.called(append(seq))).collect();
-    assert!(nothing(&first));
-    assert!(others.iter().all(|asked| lock(asked).is_empty()));
+    let fixture = Fixture::new(8);
+    let first = fixture.receive_call(append(1));
+    let others: Vec<_> = (2..=1025).map(|seq| fixture.receive_call(append(seq))).collect();
+    assert!(is_empty_reply(&first));
+    assert!(others.iter().all(|pending| lock(pending).is_empty()));
 }
 
-/// A call never outlives its peer: what was asked of its last run is not for the next.
+/// Calls to and from the peer's previous process must not carry over to the new one.
 #[test]
 fn peer_restart_resets_the_adapter_connection() {
-    let side = Side::new(8);
-    side.called(hello(1, 10));
-    side.called(hello(1, 10));
-    let asked = side.called(append(1));
-    side.connection.send(append(5)).unwrap();
-    let (_, old) = side.calls().remove(0);
-    side.told();
-    side.called(hello(2, 20));
+    let fixture = Fixture::new(8);
+    fixture.receive_call(hello(1, 10));
+    fixture.receive_call(hello(1, 10));
+    let pending = fixture.receive_call(append(1));
+    fixture.connection.send(append(5)).unwrap();
+    let (_, old) = fixture.calls().remove(0);
+    fixture.signals();
+    fixture.receive_call(hello(2, 20));
     assert!(matches!(
-        &side.told()[..],
-        [Signal::Down(_), Signal::Up, Signal::Received(said)] if *said == hello(2, 20)
+        &fixture.signals()[..],
+        [Signal::Down(_), Signal::Up, Signal::Received(received)] if *received == hello(2, 20)
     ));
-    assert!(matches!(lock(&asked)[..], [Err(TransportError::Closed(_))]));
+    assert!(matches!(lock(&pending)[..], [Err(TransportError::Closed(_))]));
     old.tell(Ok(Some(append_reply(5))));
-    assert_eq!(side.told(), []);
+    assert_eq!(fixture.signals(), []);
 }
 
 #[test]
 fn adapter_close_fails_pending_rpcs_and_is_idempotent() {
-    let side = Side::new(8);
-    let asked = side.called(append(1));
-    side.connection.close();
-    side.connection.close();
-    side.adapter.shutdown();
-    assert_eq!(*lock(&side.held.0.closed), 1);
-    assert!(matches!(lock(&asked)[..], [Err(TransportError::Closed(_))]));
-    let refused = side.called(append(2));
+    let fixture = Fixture::new(8);
+    let pending = fixture.receive_call(append(1));
+    fixture.connection.close();
+    fixture.connection.close();
+    fixture.adapter.shutdown();
+    assert_eq!(*lock(&fixture.mock.0.closed), 1);
+    assert!(matches!(lock(&pending)[..], [Err(TransportError::Closed(_))]));
+    let refused = fixture.receive_call(append(2));
     assert!(matches!(lock(&refused)[..], [Err(TransportError::Closed(_))]));
 }

@@ -1,4 +1,4 @@
-//! The network in memory, beyond what every transport must do.
+//! The in-memory network: conformance, fault injection and locking.
 
 use std::sync::{Arc, mpsc};
 
@@ -27,8 +27,8 @@ fn local(name: &str) -> Local {
     Local { name: name.to_owned(), ..Local::default() }
 }
 
-/// Keeps what is accepted, and tells all signals to one channel.
-fn keeping(transport: &dyn Transport, name: &str) -> mpsc::Receiver<(Arc<dyn Connection>, Signal)> {
+/// Opens the transport, and forwards the signals of all accepted connections to one channel.
+fn listen(transport: &dyn Transport, name: &str) -> mpsc::Receiver<(Arc<dyn Connection>, Signal)> {
     let (sender, receiver) = mpsc::channel();
     let accepted = Accepted::new(move |connection: Arc<dyn Connection>| {
         let (sender, kept) = (sender.clone(), connection.clone());
@@ -53,7 +53,7 @@ fn dial(from: &dyn Transport, to: &str) -> (Arc<dyn Connection>, mpsc::Receiver<
 fn two_nodes_connect_and_exchange_envelopes() {
     let network = MemoryNetwork::new();
     let (a, b) = (network.transport(), network.transport());
-    let at_b = keeping(&b, "b");
+    let at_b = listen(&b, "b");
     let (connection, at_a) = dial(&a, "b");
     assert_eq!(at_a.try_recv(), Ok(Signal::Up));
     connection.send(envelope(1)).unwrap();
@@ -68,36 +68,36 @@ fn two_nodes_connect_and_exchange_envelopes() {
 fn partition_drops_connections_and_healing_restores_them() {
     let network = MemoryNetwork::new();
     let (a, b) = (network.transport(), network.transport());
-    let (_at_a, _at_b) = (keeping(&a, "a"), keeping(&b, "b"));
-    let (a_to_b, told_a) = dial(&a, "b");
-    let (_b_to_a, told_b) = dial(&b, "a");
-    assert_eq!((told_a.try_recv(), told_b.try_recv()), (Ok(Signal::Up), Ok(Signal::Up)));
+    let (_at_a, _at_b) = (listen(&a, "a"), listen(&b, "b"));
+    let (a_to_b, signals_a) = dial(&a, "b");
+    let (_b_to_a, signals_b) = dial(&b, "a");
+    assert_eq!((signals_a.try_recv(), signals_b.try_recv()), (Ok(Signal::Up), Ok(Signal::Up)));
     network.cut("b", "a");
-    for told in [&told_a, &told_b] {
-        assert_eq!(told.try_recv(), Ok(Signal::Down("network partitioned".into())));
+    for signals in [&signals_a, &signals_b] {
+        assert_eq!(signals.try_recv(), Ok(Signal::Down("network partitioned".into())));
     }
     assert_eq!(a_to_b.send(envelope(1)), Err(NotSent::Down));
-    // Others are not touched, and no new one comes up.
+    // Other nodes are unaffected, and new connections across the partition stay down.
     let c = network.transport();
-    let (_, told_c) = dial(&c, "b");
-    assert_eq!(told_c.try_recv(), Ok(Signal::Up));
-    let (_another, told_another) = dial(&a, "b");
+    let (_, signals_c) = dial(&c, "b");
+    assert_eq!(signals_c.try_recv(), Ok(Signal::Up));
+    let (_another, signals_another) = dial(&a, "b");
     a.tick(Instant(1));
-    assert!(told_another.try_recv().is_err() && told_a.try_recv().is_err());
+    assert!(signals_another.try_recv().is_err() && signals_a.try_recv().is_err());
     network.heal("a", "b");
-    for told in [&told_a, &told_b, &told_another] {
-        assert_eq!(told.try_recv(), Ok(Signal::Up));
+    for signals in [&signals_a, &signals_b, &signals_another] {
+        assert_eq!(signals.try_recv(), Ok(Signal::Up));
     }
     assert_eq!(a_to_b.send(envelope(1)), Ok(()));
 }
 
 #[test]
-fn lost_envelopes_are_lost_in_one_direction() {
+fn loss_rule_applies_to_one_direction() {
     let network = MemoryNetwork::new();
     let (a, b) = (network.transport(), network.transport());
-    let (_at_a, at_b) = (keeping(&a, "a"), keeping(&b, "b"));
-    let (a_to_b, told) = dial(&a, "b");
-    assert_eq!(told.try_recv(), Ok(Signal::Up));
+    let (_at_a, at_b) = (listen(&a, "a"), listen(&b, "b"));
+    let (a_to_b, signals) = dial(&a, "b");
+    assert_eq!(signals.try_recv(), Ok(Signal::Up));
     assert_eq!(at_b.try_recv().unwrap().1, Signal::Up);
     network.lose("a", "b", |envelope| envelope.boot == 1);
     a_to_b.send(envelope(1)).unwrap();
@@ -105,7 +105,7 @@ fn lost_envelopes_are_lost_in_one_direction() {
     let (back, signal) = at_b.try_recv().unwrap();
     assert_eq!(signal, Signal::Received(envelope(2)));
     back.send(envelope(1)).unwrap();
-    assert_eq!(told.try_recv(), Ok(Signal::Received(envelope(1))), "the way back loses nothing");
+    assert_eq!(signals.try_recv(), Ok(Signal::Received(envelope(1))), "the way back loses nothing");
     network.lose_nothing("a", "b");
     a_to_b.send(envelope(1)).unwrap();
     assert_eq!(at_b.try_recv().unwrap().1, Signal::Received(envelope(1)));
@@ -115,7 +115,7 @@ fn lost_envelopes_are_lost_in_one_direction() {
 fn listen_address_in_use_is_rejected_until_its_owner_shuts_down() {
     let network = MemoryNetwork::new();
     let (a, b) = (network.transport(), network.transport());
-    let _at_a = keeping(&a, "a");
+    let _at_a = listen(&a, "a");
     let error = b.open(local("a"), Accepted::new(|_| ())).unwrap_err().to_string();
     assert!(error.starts_with("cannot listen on a: another node"), "{error}");
     a.shutdown();
@@ -127,13 +127,12 @@ fn node_listens_on_the_configured_address_or_defaults_to_its_name() {
     let network = MemoryNetwork::new();
     let named = network.transport().open(local("n"), Accepted::new(|_| ())).unwrap();
     assert_eq!(named.as_deref(), Some("n"));
-    let told = Local { listen: Some("there".into()), ..local("m") };
-    let told = network.transport().open(told, Accepted::new(|_| ())).unwrap();
-    assert_eq!(told.as_deref(), Some("there"));
+    let options = Local { listen: Some("there".into()), ..local("m") };
+    let address = network.transport().open(options, Accepted::new(|_| ())).unwrap();
+    assert_eq!(address.as_deref(), Some("there"));
 }
 
-/// An inbox that owns the connection it hears of, and a transport that its own closure owns: what
-/// is dropped at the end is dropped with no lock held.
+/// The callbacks own their connection and transport, so dropping them under a lock would deadlock.
 #[test]
 fn inbox_may_own_its_connection() {
     let network = MemoryNetwork::new();
@@ -146,22 +145,21 @@ fn inbox_may_own_its_connection() {
         }));
     });
     b.open(local("b"), accepted).unwrap();
-    let (connection, told) = dial(&a, "b");
-    assert_eq!(told.try_recv(), Ok(Signal::Up));
+    let (connection, signals) = dial(&a, "b");
+    assert_eq!(signals.try_recv(), Ok(Signal::Up));
     b.shutdown();
-    assert_eq!(told.try_recv(), Ok(Signal::Down("the peer shut down".into())));
+    assert_eq!(signals.try_recv(), Ok(Signal::Down("the peer shut down".into())));
     drop(connection);
 }
 
-/// Many threads open, dial, send, cut and close at once: nothing hangs, and every connection's Up
-/// and Down take turns.
+/// Also checks that `Up` and `Down` alternate on every connection.
 #[test]
 fn concurrent_dials_sends_and_partitions_do_not_deadlock() {
     let network = MemoryNetwork::new();
     let nodes: Vec<_> = ["a", "b", "c"]
         .map(|name| {
             let transport = network.transport();
-            let at = keeping(&transport, name);
+            let at = listen(&transport, name);
             (name, transport, at)
         })
         .into();
@@ -171,14 +169,14 @@ fn concurrent_dials_sends_and_partitions_do_not_deadlock() {
             scope.spawn(move || {
                 for round in 0..200 {
                     let other = nodes[round % 3];
-                    let (connection, told) = dial(transport, other);
+                    let (connection, signals) = dial(transport, other);
                     let _ = connection.send(envelope(1));
                     network.cut(name, other);
                     let _ = connection.send(envelope(2));
                     network.heal(name, other);
                     let _ = connection.send(envelope(3));
                     connection.close();
-                    check_turns(&told.try_iter().collect::<Vec<_>>());
+                    check_alternation(&signals.try_iter().collect::<Vec<_>>());
                 }
             });
         }
@@ -188,21 +186,22 @@ fn concurrent_dials_sends_and_partitions_do_not_deadlock() {
     }
 }
 
-fn check_turns(told: &[Signal]) {
-    for (at, signal) in told.iter().enumerate() {
+fn check_alternation(signals: &[Signal]) {
+    for (at, signal) in signals.iter().enumerate() {
         let up = at % 2 == 0;
-        assert_eq!(matches!(signal, Signal::Up), up, "{told:?}");
+        assert_eq!(matches!(signal, Signal::Up), up, "{signals:?}");
     }
 }
 
-/// What is on its way when a connection ends does not arrive on the next.
+/// `Up` guarantees that no envelope of an earlier connection is still in flight.
 #[test]
 fn in_flight_envelope_is_not_delivered_after_a_reconnect() {
     let network = MemoryNetwork::new();
     let (a, b) = (network.transport(), network.transport());
-    let (_at_a, at_b) = (keeping(&a, "a"), keeping(&b, "b"));
-    let (a_to_b, _told) = dial(&a, "b");
-    // The rule is asked when the envelope has left: then the network fails for a moment.
+    let (_at_a, at_b) = (listen(&a, "a"), listen(&b, "b"));
+    let (a_to_b, _signals) = dial(&a, "b");
+    // The loss rule runs while the envelope is in flight, so use it to partition and heal the
+    // network.
     let failing = network.clone();
     network.lose("a", "b", move |envelope| {
         if envelope.boot == 1 {
@@ -213,17 +212,17 @@ fn in_flight_envelope_is_not_delivered_after_a_reconnect() {
     });
     assert_eq!(a_to_b.send(envelope(1)), Err(NotSent::Down));
     assert_eq!(a_to_b.send(envelope(2)), Ok(()));
-    let told: Vec<Signal> = at_b.try_iter().map(|(_, signal)| signal).collect();
+    let signals: Vec<Signal> = at_b.try_iter().map(|(_, signal)| signal).collect();
     let down = Signal::Down("network partitioned".into());
-    assert_eq!(told, [Signal::Up, down, Signal::Up, Signal::Received(envelope(2))]);
+    assert_eq!(signals, [Signal::Up, down, Signal::Up, Signal::Received(envelope(2))]);
 }
 
-/// An inbox is told one thing at a time: what comes while it is busy is told when it is done.
+/// A signal that arrives during a callback is delivered after that callback returns.
 #[test]
 fn inbox_callback_is_not_reentered() {
     let network = MemoryNetwork::new();
     let (a, b) = (network.transport(), network.transport());
-    let at_b = keeping(&b, "b");
+    let at_b = listen(&b, "b");
     let (sender, done) = mpsc::channel();
     let connection = a.connect("b").unwrap();
     let accepted = at_b.try_recv();

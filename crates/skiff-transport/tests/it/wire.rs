@@ -1,7 +1,7 @@
-//! The bytes: there and back, as the schema says, as they were, and whatever else may arrive.
+//! The wire format: round trips, agreement with the schema, golden bytes and malformed input.
 
 mod golden;
-mod hostile;
+mod malformed;
 #[rustfmt::skip]
 #[allow(clippy::all, clippy::use_self, dead_code, unreachable_pub, reason = "generated")]
 #[path = "../../src/wire/generated.rs"]
@@ -30,7 +30,7 @@ proptest! {
         prop_assert_eq!(decode(encoded(&envelope)).unwrap(), envelope);
     }
 
-    /// What is written by hand is what generated code writes.
+    /// The specialised encoder produces the same bytes as the generated one.
     #[test]
     fn envelope_encoding_matches_the_protobuf_schema(envelope in any_envelope()) {
         let bytes = encoded(&envelope);
@@ -40,7 +40,7 @@ proptest! {
     }
 
     #[test]
-    fn writing_appends(envelope in any_envelope()) {
+    fn encoding_appends_to_the_buffer(envelope in any_envelope()) {
         let mut out = BytesMut::from(&b"before"[..]);
         encode(&envelope, &mut out);
         prop_assert_eq!(&out[..6], b"before");

@@ -1,6 +1,5 @@
-//! One envelope of each kind and its bytes. If this fails, nodes of different builds do not
-//! understand each other any more. Run with `UPDATE_GOLDENFILES=1` to write a new kind's bytes; the
-//! old lines may not change.
+//! Golden bytes of each kind of envelope. A failure means that different versions can no longer
+//! communicate. `UPDATE_GOLDENFILES=1` records a new kind; existing lines must not change.
 
 use std::{env, fmt::Write as _, fs, path::Path};
 
@@ -32,7 +31,7 @@ fn envelope_encoding_matches_the_golden_file() {
     assert_eq!(now, fs::read_to_string(&path).unwrap());
 }
 
-/// What a build of today says is what these bytes mean.
+/// Bytes recorded by earlier versions keep their meaning.
 #[test]
 fn golden_file_decodes_to_the_expected_envelopes() {
     let recorded = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(FILE)).unwrap();
@@ -56,7 +55,7 @@ fn unhex(hex: &str) -> Bytes {
     digits.map(byte).collect()
 }
 
-/// The header of all: group 3, from 1, to 2^64 + 2, boot 5.
+/// Wraps `body` in the header that all samples share.
 fn envelope(body: Body) -> Envelope {
     Envelope { group: 3, from: NodeId(1), to: NodeId((1 << 64) + 2), boot: 5, body }
 }
@@ -70,7 +69,7 @@ fn envelopes() -> Vec<(&'static str, Envelope)> {
     };
     vec![
         ("hello", hello()),
-        ("last hello", last_hello()),
+        ("last hello", shutdown_hello()),
         ("genesis", genesis()),
         ("request command", request(Ask::Command(Bytes::from_static(b"set")))),
         ("request query", request(query(Consistency::Local))),
@@ -94,10 +93,10 @@ fn envelopes() -> Vec<(&'static str, Envelope)> {
         ("fetched", fetched(Found::Entries, entries())),
         ("offer", offer(None)),
         ("offer that admits", offer(Some(Membership::of([NodeId(1), NodeId(3)])))),
-        ("piece", piece()),
-        ("got", got(Progress::Going)),
-        ("gap", got(Progress::Gap)),
-        ("got all", got(Progress::Done)),
+        ("piece", chunk()),
+        ("got", snapshot_ack(Progress::Going)),
+        ("gap", snapshot_ack(Progress::Gap)),
+        ("got all", snapshot_ack(Progress::Done)),
         ("nothing fetched", fetched(Found::Compacted, Vec::new())),
         ("pre-vote", raft(Message::PreVote { campaign: Term(8), last })),
         ("pre-vote reply", raft(Message::PreVoteReply { campaign: Term(8), granted: true })),
@@ -153,12 +152,12 @@ fn offer(admits: Option<Membership>) -> Envelope {
     })))
 }
 
-fn piece() -> Envelope {
+fn chunk() -> Envelope {
     let bytes = Bytes::from_static(b"state");
     envelope(Body::Piece(Box::new(SnapshotPiece { transfer: 13, offset: 4_096, bytes })))
 }
 
-fn got(progress: Progress) -> Envelope {
+fn snapshot_ack(progress: Progress) -> Envelope {
     envelope(Body::Got(Box::new(Got { transfer: 13, kept: 4_096, progress })))
 }
 
@@ -180,7 +179,7 @@ fn hello() -> Envelope {
     })))
 }
 
-fn last_hello() -> Envelope {
+fn shutdown_hello() -> Envelope {
     envelope(Body::Hello(Box::new(Hello {
         leaving: true,
         farewell: true,
@@ -253,7 +252,7 @@ fn hello_with_digest() -> Envelope {
     })))
 }
 
-/// Members of whom one knows more than is in use, and a digest.
+/// Entries that need feature level 2: a membership with per-node levels, and a digest request.
 fn since_level_2() -> Vec<Entry> {
     let node = |level| Node { level, ..Node::default() };
     let nodes = [(NodeId(1), node(2)), (NodeId(2), node(3))].into();
@@ -264,7 +263,7 @@ fn since_level_2() -> Vec<Entry> {
     (301..).zip(payloads).map(entry).collect()
 }
 
-/// The receiver, a learner, is to take the place of the voter.
+/// Admits a learner that will replace the voter.
 fn admission() -> Envelope {
     let mut members = membership();
     members.learners.insert(NodeId(4));

@@ -1,4 +1,4 @@
-//! Envelopes of every kind, at random.
+//! Generators of random envelopes of every kind.
 
 use bytes::Bytes;
 use proptest::{collection::vec, option, prelude::*};
@@ -25,7 +25,7 @@ pub(super) fn any_envelope() -> BoxedStrategy<Envelope> {
         .boxed()
 }
 
-/// Zero and the largest are as likely as all others together.
+/// Generates numbers, half of which are zero or `u64::MAX`.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![Just(0), Just(u64::MAX), 1_u64..300, any::<u64>()]
 }
@@ -63,8 +63,8 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => any::<(u64, u32)>().prop_map(|(lease_promise, priority)| profile(lease_promise, priority)),
 1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
         1 => any_offer().prop_map(|it| Body::Offer(Box::new(it))),
-        1 => any_piece().prop_map(|it| Body::Piece(Box::new(it))),
-        1 => any_got().prop_map(|it| Body::Got(Box::new(it))),
+        1 => any_chunk().prop_map(|it| Body::Piece(Box::new(it))),
+        1 => any_snapshot_ack().prop_map(|it| Body::Got(Box::new(it))),
         4 => raft.prop_map(|(term, message)| Body::Raft { term: Term(term), message }),
     ]
     .boxed()
@@ -133,7 +133,8 @@ fn any_membership() -> BoxedStrategy<Membership> {
                 set.insert(id);
                 membership.nodes.insert(id, Node { name, address, level });
             }
-            // Each learner by turns: none, to be a voter, to be one in place of another.
+            // Learners cycle through no promotion, a pending promotion, and a pending replacement
+            // of a voter.
             let other = membership.voters.first().copied();
             for (at, id) in membership.learners.iter().enumerate().filter(|(at, _)| at % 3 > 0) {
                 let replaces = other.filter(|one| at % 3 == 2 && *one != NodeId(0));
@@ -167,7 +168,7 @@ fn any_hello() -> BoxedStrategy<Hello> {
         Just(Standing::Removed),
         Just(Standing::Client)
     ];
-    let who = (text(), option::of(any::<u128>()), text(), text(), standing);
+    let sender = (text(), option::of(any::<u128>()), text(), text(), standing);
     let state = (number(), number(), number(), any::<u32>());
     let listed = (text(), node_id()).prop_map(|(name, node)| Listed { name, node });
     let list =
@@ -175,13 +176,13 @@ fn any_hello() -> BoxedStrategy<Hello> {
     let flags = any::<(bool, bool, bool)>();
     let digest = option::of((number(), any::<u64>()));
     let moved = vec((node_id(), text()).prop_map(|(node, address)| Moved { node, address }), 0..3);
-    (who, state, list, flags, (any::<u32>(), any::<u32>(), digest), moved)
-        .prop_map(|(who, state, list, flags, version, moved)| Hello {
-            cluster: who.0,
-            instance: who.1,
-            name: who.2,
-            address: who.3,
-            standing: who.4,
+    (sender, state, list, flags, (any::<u32>(), any::<u32>(), digest), moved)
+        .prop_map(|(sender, state, list, flags, version, moved)| Hello {
+            cluster: sender.0,
+            instance: sender.1,
+            name: sender.2,
+            address: sender.3,
+            standing: sender.4,
             nonce: state.0,
             term: Term(state.1),
             durable: Index(state.2),
@@ -333,13 +334,13 @@ fn any_offer() -> BoxedStrategy<Offer> {
         .boxed()
 }
 
-fn any_piece() -> BoxedStrategy<SnapshotPiece> {
+fn any_chunk() -> BoxedStrategy<SnapshotPiece> {
     (number(), number(), content())
         .prop_map(|(transfer, offset, bytes)| SnapshotPiece { transfer, offset, bytes })
         .boxed()
 }
 
-fn any_got() -> BoxedStrategy<Got> {
+fn any_snapshot_ack() -> BoxedStrategy<Got> {
     let progress = prop_oneof![
         Just(Progress::Going),
         Just(Progress::Gap),

@@ -1,4 +1,4 @@
-//! What no node of this version sends.
+//! Decoding of malformed, oversized and unknown messages.
 
 use bytes::{Bytes, BytesMut};
 use proptest::{collection::vec, prelude::*};
@@ -20,15 +20,15 @@ proptest! {
         let _ = decode(bytes.into());
     }
 
-    /// Near misses get further into the decoder than noise.
+    /// A slightly corrupt envelope reaches deeper into the decoder than random bytes do.
     #[test]
     fn decoding_a_corrupt_envelope_never_panics(
         envelope in any_envelope(),
-        damage in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
+        mutations in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         cut in any::<prop::sample::Index>(),
     ) {
         let mut bytes = encoded(&envelope).to_vec();
-        for (at, byte) in damage {
+        for (at, byte) in mutations {
             let at = at.index(bytes.len());
             bytes[at] = byte;
         }
@@ -99,7 +99,7 @@ fn append_entries_must_have_consecutive_indices() {
     }
     assert!(append(u64::MAX, vec![entry(1)]).is_err(), "there is nothing after the last index");
     let last = append(u64::MAX - 2, vec![entry(u64::MAX - 1), entry(u64::MAX), entry(0)]);
-    assert!(last.is_err(), "an index that went round");
+    assert!(last.is_err(), "the index wrapped around");
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn refusal_with_an_instance_but_no_position_is_malformed() {
     assert_eq!(error, WireError::Malformed("refusal: needs both instance and position"));
 }
 
-/// Counts and lengths from the wire are believed only as far as there are bytes.
+/// A declared length beyond the end of the input is rejected before any allocation.
 #[test]
 fn count_from_wire_allocates() {
     for tag in [16, 17, 18, 19, 32, 36, 37] {
@@ -205,6 +205,6 @@ fn commands_are_not_copied() {
         panic!("not an append");
     };
     let Payload::Command(command) = &append.entries[0].payload else { panic!("not a command") };
-    assert!(within.contains(&command.as_ptr()), "the command lies somewhere else");
+    assert!(within.contains(&command.as_ptr()), "the command was copied");
     assert_eq!(command.len(), 1000);
 }

@@ -6,14 +6,14 @@ use crate::envelope::{Body, Envelope};
 
 /// A Raft request whose call stays open until its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum Rpc {
     PreVote { campaign: Term },
     Vote { term: Term },
     Append { term: Term, seq: u64 },
     ReadIndex { batch: u64 },
 }
 
-impl Question {
+impl Rpc {
     /// Returns the request in `envelope`, or `None` if it expects no response.
     pub(super) const fn of(envelope: &Envelope) -> Option<Self> {
         let Body::Raft { term, message } = &envelope.body else { return None };

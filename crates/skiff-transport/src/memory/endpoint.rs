@@ -11,7 +11,7 @@ use crate::{
 
 /// One end of a connection. It persists across reconnections, each of which creates a new wire.
 #[derive(Default)]
-pub(super) struct End {
+pub(super) struct Endpoint {
     state: Mutex<State>,
 }
 
@@ -32,7 +32,7 @@ impl HasPending for State {
 pub(super) struct Wire {
     /// Unique within the network, so an envelope sent on an old wire never arrives on a new one.
     pub(super) id: u64,
-    pub(super) other: Arc<End>,
+    pub(super) other: Arc<Endpoint>,
     /// The loss rule for outgoing envelopes.
     pub(super) losses: Arc<Losses>,
 }
@@ -44,11 +44,11 @@ pub(super) struct Closed {
     _leftover: Leftover,
 }
 
-impl End {
+impl Endpoint {
     /// Sends `envelope` to the other end, which queues at most `limit` signals.
     pub(super) fn send(&self, envelope: Envelope, limit: usize) -> Result<(), NotSent> {
         let wire = pending::lock(&self.state).wire.clone().ok_or(NotSent::Down)?;
-        if wire.losses.takes(&envelope) {
+        if wire.losses.drops(&envelope) {
             return Ok(());
         }
         wire.other.receive(wire.id, envelope, limit)
@@ -63,24 +63,24 @@ impl End {
             return Err(NotSent::Full);
         }
         state.pending.put(Signal::Received(envelope));
-        pending::tell(&self.state, state);
+        pending::deliver(&self.state, state);
         Ok(())
     }
 
     pub(super) fn listen(&self, to: Inbox) {
         let mut state = pending::lock(&self.state);
         state.pending.listen(to);
-        pending::tell(&self.state, state);
+        pending::deliver(&self.state, state);
     }
 
-    /// Attaches `wire` and queues `Up`. The caller must [deliver](Self::tell) it.
+    /// Attaches `wire` and queues `Up`. The caller must [deliver](Self::deliver) it.
     pub(super) fn connect(&self, wire: Wire) {
         let mut state = pending::lock(&self.state);
         state.wire = Some(wire);
         state.pending.put(Signal::Up);
     }
 
-    /// Detaches `wire`, if still current, and queues `Down`. The caller must [deliver](Self::tell)
+    /// Detaches `wire`, if still current, and queues `Down`. The caller must [deliver](Self::deliver)
     /// it.
     pub(super) fn disconnect(&self, wire: u64, reason: &str) {
         let mut state = pending::lock(&self.state);
@@ -103,8 +103,8 @@ impl End {
     }
 
     /// Delivers the queued signals. Call with no lock held.
-    pub(super) fn tell(&self) {
-        pending::tell(&self.state, pending::lock(&self.state));
+    pub(super) fn deliver(&self) {
+        pending::deliver(&self.state, pending::lock(&self.state));
     }
 }
 
