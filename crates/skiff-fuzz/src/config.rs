@@ -23,7 +23,8 @@ pub fn target(data: &[u8]) {
         Err((exit, message)) => return assert!(*exit == USAGE && !message.is_empty(), "{message}"),
     };
     let printed = lines.join("\n");
-    let again = load(printed.as_bytes()).unwrap_or_else(|(_, why)| panic!("{why}, in:\n{printed}"));
+    let again =
+        load(printed.as_bytes()).unwrap_or_else(|(_, error)| panic!("{error}, in:\n{printed}"));
     assert_eq!(values(&again), values(lines));
     if let Ok(text) = str::from_utf8(data) {
         let units = [0xfeff].into_iter().chain(text.encode_utf16());

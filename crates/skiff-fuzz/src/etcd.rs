@@ -165,7 +165,7 @@ async fn code_of(response: ResponseFuture) -> u64 {
             );
             code.or_else(|| last["error"]["grpc_code"].as_u64()).unwrap_or(0)
         }
-        // A probe.
+        // A health probe has no content type.
         None => 0,
     }
 }

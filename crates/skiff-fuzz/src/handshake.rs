@@ -12,8 +12,8 @@ pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
     let (sealed, dials) = (source.flag(), source.flag());
     match dials {
-        true => judge(seal(source.array::<PREAMBLE>(), sealed), preamble),
-        false => judge(seal(source.array::<WELCOME>(), sealed), welcome),
+        true => check(seal(source.array::<PREAMBLE>(), sealed), preamble),
+        false => check(seal(source.array::<WELCOME>(), sealed), welcome),
     }
 }
 
@@ -26,15 +26,15 @@ fn seal<const LENGTH: usize>(mut bytes: [u8; LENGTH], sealed: bool) -> [u8; LENG
     bytes
 }
 
-fn judge<const LENGTH: usize>(
-    said: [u8; LENGTH],
+fn check<const LENGTH: usize>(
+    sent: [u8; LENGTH],
     read: impl Fn(&[u8; LENGTH]) -> Result<[u8; LENGTH], String>,
 ) {
-    let Ok(again) = read(&said) else { return };
+    let Ok(parsed) = read(&sent) else { return };
     // Reserved bytes are dropped. All other fields survive, and the result parses again.
-    assert_eq!(read(&again).as_ref(), Ok(&again));
-    assert_eq!(said[..13], again[..13], "another greeting came out");
+    assert_eq!(read(&parsed).as_ref(), Ok(&parsed));
+    assert_eq!(sent[..13], parsed[..13], "the greeting changed");
     if LENGTH == PREAMBLE {
-        assert_eq!(said[16..32], again[16..32], "another connection came out");
+        assert_eq!(sent[16..32], parsed[16..32], "the connection ID changed");
     }
 }

@@ -5,16 +5,16 @@ use skiff_storage::{Identity, InstanceId, Standing};
 use skiff_wal::{disk::sim::SimDisk, inspect::Inspection};
 
 use crate::{
-    folder::{self, IDENTITY},
+    directory::{self, IDENTITY},
     source::Source,
 };
 
 /// Opens a directory whose identity file is arbitrary, belongs to another node, or is mutated.
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
-    let (seals, alone, made_up) = (source.flag(), source.flag(), source.flag());
-    let disk = if alone { SimDisk::new() } else { folder::example() };
-    let mut content = if made_up {
+    let (fixes_checksums, alone, is_raw) = (source.flag(), source.flag(), source.flag());
+    let disk = if alone { SimDisk::new() } else { directory::example() };
+    let mut content = if is_raw {
         [b"SKIFFIDE", source.rest()].concat()
     } else {
         let identity = identity(&mut source);
@@ -25,11 +25,11 @@ pub fn target(data: &[u8]) {
         }
         content
     };
-    if seals {
-        folder::seal(&mut content);
+    if fixes_checksums {
+        directory::seal(&mut content);
     }
     disk.put(IDENTITY, content);
-    folder::judge(&disk);
+    directory::check(&disk);
 }
 
 fn identity(source: &mut Source<'_>) -> Identity {
@@ -47,14 +47,14 @@ fn identity(source: &mut Source<'_>) -> Identity {
 /// Returns the file content for `identity`, after checking that it round-trips.
 fn written(identity: &Identity) -> Vec<u8> {
     let disk = SimDisk::new();
-    let opened = folder::open(&disk);
+    let opened = directory::open(&disk);
     let identified = opened.log.identify(identity);
     identified.unwrap_or_else(|error| panic!("an identity cannot be written: {error}"));
     let inspection = Inspection::of(disk.clone());
-    let inspection = inspection.unwrap_or_else(|error| panic!("cannot look: {error}"));
+    let inspection = inspection.unwrap_or_else(|error| panic!("cannot inspect: {error}"));
     match inspection.identity() {
         Ok(found) => assert_eq!(found, Some(identity)),
-        Err(error) => panic!("a sound identity cannot be read: {error}"),
+        Err(error) => panic!("a valid identity cannot be read: {error}"),
     }
     disk.content(IDENTITY).unwrap_or_default()
 }

@@ -12,35 +12,36 @@ use crate::source::Source;
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
     match source.pick(8) {
-        0 => again::<Command>(source.rest()),
-        1 => again::<Query>(source.rest()),
-        2 => again::<Response>(source.rest()),
-        3 => again::<Answer>(source.rest()),
+        0 => round_trip::<Command>(source.rest()),
+        1 => round_trip::<Query>(source.rest()),
+        2 => round_trip::<Response>(source.rest()),
+        3 => round_trip::<Answer>(source.rest()),
         4 => restore(source.rest()),
         5 => {
             let content = saved(&filled(&mut source));
-            restore(&source.change(content));
+            restore(&source.mutate(content));
         }
         6 => {
             let pairs = filled(&mut source).iter_from("", None).map(owned).collect();
             let answer = Answer::Page { pairs, more: source.flag() };
             let bytes = answer.encode().unwrap_or_else(|error| panic!("{error}"));
-            again::<Answer>(&source.change(bytes.to_vec()));
+            round_trip::<Answer>(&source.mutate(bytes.to_vec()));
         }
-        _ => live(&mut source),
+        _ => check_against_map(&mut source),
     }
 }
 
 /// Checks that any value that decodes survives a round trip.
-fn again<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+fn round_trip<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     let checked = T::check(&bytes);
-    let Ok(one) = T::decode(&bytes) else {
-        return assert!(checked.is_err(), "checked, but not to be decoded");
+    let Ok(value) = T::decode(&bytes) else {
+        return assert!(checked.is_err(), "an undecodable value passed the check");
     };
-    let bytes = one.encode().unwrap_or_else(|error| panic!("{one:?} cannot be written: {error}"));
+    let bytes =
+        value.encode().unwrap_or_else(|error| panic!("{value:?} cannot be written: {error}"));
     assert_eq!(T::check(&bytes), Ok(()));
-    assert_eq!(T::decode(&bytes), Ok(one));
+    assert_eq!(T::decode(&bytes), Ok(value));
 }
 
 fn restore(content: &[u8]) {
@@ -74,7 +75,7 @@ fn owned((key, value): (&String, &Bytes)) -> (String, Bytes) {
 }
 
 /// Applies encoded commands to the state machine and to a reference map, and compares them.
-fn live(source: &mut Source<'_>) {
+fn check_against_map(source: &mut Source<'_>) {
     let (mut kv, mut map) = (Kv::new(), BTreeMap::new());
     while !source.is_empty() {
         match source.pick(8) {
@@ -91,7 +92,7 @@ fn live(source: &mut Source<'_>) {
                 assert_eq!(Command::decode(&bytes), Ok(command));
                 apply(&mut kv, &mut map, &bytes);
             }
-            _ => ask(&kv, &map, source),
+            _ => check_query(&kv, &map, source),
         }
     }
     assert!(kv.iter_from("", None).eq(&map));
@@ -128,14 +129,14 @@ fn command(source: &mut Source<'_>) -> Command {
 
 fn apply(kv: &mut Kv, map: &mut BTreeMap<String, Bytes>, bytes: &Bytes) {
     let command = Command::decode(bytes)
-        .unwrap_or_else(|error| panic!("a command that was let in cannot be applied: {error}"));
+        .unwrap_or_else(|error| panic!("an accepted command cannot be applied: {error}"));
     let expected = expected(map, &command);
     let response = kv.apply(command, At::default());
     match expected {
         Some(expected) => assert_eq!(response, expected),
         None => assert!(matches!(response, Response::Refused(_))),
     }
-    again::<Response>(&response.encode().unwrap_or_else(|error| panic!("{error}")));
+    round_trip::<Response>(&response.encode().unwrap_or_else(|error| panic!("{error}")));
 }
 
 /// Returns the expected response, or `None` if the command must be rejected.
@@ -163,7 +164,7 @@ fn expected(map: &mut BTreeMap<String, Bytes>, command: &Command) -> Option<Resp
     Some(Response::Done { previous })
 }
 
-fn ask(kv: &Kv, map: &BTreeMap<String, Bytes>, source: &mut Source<'_>) {
+fn check_query(kv: &Kv, map: &BTreeMap<String, Bytes>, source: &mut Source<'_>) {
     let query = match source.pick(4) {
         0 => Query::Get { key: key(source) },
         1 => Query::List {
@@ -190,5 +191,5 @@ fn ask(kv: &Kv, map: &BTreeMap<String, Bytes>, source: &mut Source<'_>) {
         (Query::Digest, Answer::Digest(digest)) => assert_eq!(Some(*digest), kv.digest()),
         _ => panic!("{query:?} was answered by {answer:?}"),
     }
-    again::<Query>(&query.encode().unwrap_or_else(|error| panic!("{error}")));
+    round_trip::<Query>(&query.encode().unwrap_or_else(|error| panic!("{error}")));
 }

@@ -2,8 +2,8 @@
 #![warn(clippy::print_stdout)]
 
 pub mod config;
+mod directory;
 pub mod etcd;
-mod folder;
 pub mod frames;
 pub mod handshake;
 pub mod identity;

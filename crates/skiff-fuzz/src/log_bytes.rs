@@ -4,31 +4,31 @@
 use skiff_wal::disk::sim::{SECTOR, SimDisk};
 
 use crate::{
-    folder::{self, IDENTITY, segment_name, snapshot_name},
+    directory::{self, IDENTITY, segment_name, snapshot_name},
     source::Source,
 };
 
 /// The maximum length of a generated file.
-const LONGEST: usize = 32 << 10;
+const FILE_MAX: usize = 32 << 10;
 
 /// Adds files to an empty directory, or mutates those of a valid one. The input chooses whether
 /// each file's checksums are recomputed.
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
-    let disk = if source.flag() { folder::example() } else { SimDisk::new() };
+    let disk = if source.flag() { directory::example() } else { SimDisk::new() };
     for _ in 0..8 {
         if source.is_empty() {
             break;
         }
-        let (name, seals) = (name(&mut source), source.flag());
+        let (name, fixes_checksums) = (name(&mut source), source.flag());
         let mut content = disk.content(&name).unwrap_or_default();
-        change(&mut content, &mut source);
-        if seals {
-            folder::seal(&mut content);
+        mutate(&mut content, &mut source);
+        if fixes_checksums {
+            directory::seal(&mut content);
         }
         disk.put(&name, content);
     }
-    folder::judge(&disk);
+    directory::check(&disk);
 }
 
 fn name(source: &mut Source<'_>) -> String {
@@ -46,12 +46,13 @@ fn name(source: &mut Source<'_>) -> String {
 }
 
 /// Overwrites `content` with short chunks at offsets chosen by the input.
-fn change(content: &mut Vec<u8>, source: &mut Source<'_>) {
+fn mutate(content: &mut Vec<u8>, source: &mut Source<'_>) {
     for _ in 0..=source.pick(6) {
         let sector = usize::from(source.byte() % 8) * SECTOR;
-        let at = folder::spread(sector + usize::from(source.short()) % SECTOR, content.len());
-        let piece = match source.byte() {
-            0..150 => source.bytes(LONGEST),
+        let at =
+            directory::page_offset(sector + usize::from(source.short()) % SECTOR, content.len());
+        let chunk = match source.byte() {
+            0..150 => source.bytes(FILE_MAX),
             150..170 => b"SKIFFSEG",
             170..190 => b"SKIFFBAT",
             190..196 => b"SKIFFIDE",
@@ -64,8 +65,8 @@ fn change(content: &mut Vec<u8>, source: &mut Source<'_>) {
                 continue;
             }
         };
-        let end = (at + piece.len()).min(LONGEST);
+        let end = (at + chunk.len()).min(FILE_MAX);
         content.resize(content.len().max(end), 0);
-        content[at..end].copy_from_slice(&piece[..end - at]);
+        content[at..end].copy_from_slice(&chunk[..end - at]);
     }
 }

@@ -11,41 +11,41 @@ use skiff_wal::{
 };
 
 use crate::{
-    folder::{self, State},
+    directory::{self, State},
     source::Source,
 };
 
 /// The first input bytes choose the writes, and the rest choose the corruption.
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
-    let mut life = Life::new();
+    let mut harness = Harness::new();
     for _ in 0..source.pick(12) {
-        life.act(&mut source);
+        harness.act(&mut source);
     }
-    let Life { disk, opened, past, .. } = life;
+    let Harness { disk, opened, past, .. } = harness;
     match source.flag() {
-        true => folder::close(opened),
+        true => directory::close(opened),
         false => drop(opened),
     }
     while !source.is_empty() {
-        damage(&disk, &mut source);
+        corrupt(&disk, &mut source);
     }
-    if let Some(found) = folder::judge(&disk) {
+    if let Some(found) = directory::check(&disk) {
         // After corruption, a torn batch can supply the newest vote. That vote may never have been
         // sent, since the entries written with it are missing.
         let held = past
             .iter()
             .position(|state| (state.base, &state.entries) == (found.base, &found.entries));
         let voted = past.iter().rposition(|state| state.hard_state == found.hard_state);
-        let was_so = held.zip(voted).is_some_and(|(held, voted)| held <= voted);
-        assert!(was_so, "it never was so: {found:?}");
-    } else if let Some((hard_state, last)) = folder::judge_lost(&disk) {
-        let was_so = |state: &State| (state.hard_state, state.last()) == (hard_state, last);
-        assert!(past.iter().any(was_so), "it never ended with {last}, {hard_state:?}");
+        let existed = held.zip(voted).is_some_and(|(held, voted)| held <= voted);
+        assert!(existed, "the log never had this state: {found:?}");
+    } else if let Some((hard_state, last)) = directory::check_with_gaps(&disk) {
+        let existed = |state: &State| (state.hard_state, state.last()) == (hard_state, last);
+        assert!(past.iter().any(existed), "the log never ended with {last}, {hard_state:?}");
     }
 }
 
-struct Life {
+struct Harness {
     disk: SimDisk,
     opened: Opened<SimDisk>,
     now: State,
@@ -56,10 +56,10 @@ struct Life {
     sizes: BTreeMap<(u64, u64), usize>,
 }
 
-impl Life {
+impl Harness {
     fn new() -> Self {
         let disk = SimDisk::new();
-        let opened = folder::open(&disk);
+        let opened = directory::open(&disk);
         Self {
             disk,
             opened,
@@ -74,16 +74,16 @@ impl Life {
             0..4 => {
                 let (writes, states) = self.group(source);
                 let error = self.opened.log.append(&writes).error;
-                assert!(error.is_none(), "a sound group failed: {error:?}");
+                assert!(error.is_none(), "a valid group failed: {error:?}");
                 self.now = states.last().cloned().unwrap_or_default();
                 self.past.extend(states);
             }
             4 | 5 => self.crash(source),
             6 => {
                 let now = self.now.clone();
-                self.reopen(&[now], folder::close);
+                self.reopen(&[now], directory::close);
             }
-            _ => folder::save_snapshot(&mut self.opened, self.now.last()),
+            _ => directory::save_snapshot(&mut self.opened, self.now.last()),
         }
     }
 
@@ -91,19 +91,19 @@ impl Life {
     fn crash(&mut self, source: &mut Source<'_>) {
         let (writes, states) = self.group(source);
         self.disk.halt_after(u64::from(source.byte() % 16));
-        let is_whole = self.opened.log.append(&writes).error.is_none();
-        let fates = source.long();
+        let is_durable = self.opened.log.append(&writes).error.is_none();
+        let outcomes = source.long();
         let mut bit = 0_u32;
         let mut next = || {
             bit = (bit + 1) % u64::BITS;
-            fates >> bit & 1 == 1
+            outcomes >> bit & 1 == 1
         };
         self.disk.crash(|unsynced: &Unsynced| match next() {
             true => unsynced.tear(SECTOR, |_| next()),
             false => Fate::Drop,
         });
         self.past.extend(states.iter().cloned());
-        match is_whole {
+        match is_durable {
             true => self.reopen(&states[states.len() - 1..], drop),
             false => self.reopen(&states, drop),
         }
@@ -111,9 +111,9 @@ impl Life {
 
     fn reopen(&mut self, possible: &[State], end: impl FnOnce(Opened<SimDisk>)) {
         // A placeholder is needed while the log is reopened.
-        let elsewhere = folder::open(&SimDisk::new());
-        end(std::mem::replace(&mut self.opened, elsewhere));
-        self.opened = folder::open(&self.disk);
+        let placeholder = directory::open(&SimDisk::new());
+        end(std::mem::replace(&mut self.opened, placeholder));
+        self.opened = directory::open(&self.disk);
         self.now = State::of(&self.opened);
         assert!(possible.contains(&self.now), "{:?} is none of {possible:?}", self.now);
     }
@@ -125,7 +125,7 @@ impl Life {
         for _ in 0..=source.pick(3) {
             let write = write(&now, &mut self.sizes, source);
             if let Some(base) = write.begin_after {
-                folder::save_snapshot(&mut self.opened, base);
+                directory::save_snapshot(&mut self.opened, base);
             }
             let during = now.during(&write);
             now = during.last().cloned().unwrap_or_default();
@@ -144,12 +144,12 @@ fn write(now: &State, sizes: &mut BTreeMap<(u64, u64), usize>, source: &mut Sour
         Some(base) => (base.index.0, base.index.0),
         None => (now.base.index.0, now.last().index.0),
     };
-    let cut = Some(source.byte()).filter(|byte| *byte >= 180).map(|byte| u64::from(byte % 8));
-    let truncate_from = cut.map(|cut| Index(end.saturating_sub(cut).max(base) + 1));
+    let count = Some(source.byte()).filter(|byte| *byte >= 180).map(|byte| u64::from(byte % 8));
+    let truncate_from = count.map(|count| Index(end.saturating_sub(count).max(base) + 1));
     let first = truncate_from.map_or(end + 1, |from| from.0.min(end + 1));
     let term = raised.max(1);
     let entries = (first..).zip(source.list(5, size)).map(|(index, size)| {
-        folder::entry(term, index, *sizes.entry((term, index)).or_insert(size))
+        directory::entry(term, index, *sizes.entry((term, index)).or_insert(size))
     });
     let vote = source.flag().then(|| NodeId(u128::from(source.byte() % 4)));
     let entries: Vec<_> = entries.collect();
@@ -165,7 +165,7 @@ fn size(source: &mut Source<'_>) -> usize {
     }
 }
 
-fn damage(disk: &SimDisk, source: &mut Source<'_>) {
+fn corrupt(disk: &SimDisk, source: &mut Source<'_>) {
     let files: Vec<_> = disk.synced_files();
     if files.is_empty() {
         source.rest();
@@ -174,8 +174,8 @@ fn damage(disk: &SimDisk, source: &mut Source<'_>) {
     let (name, size) = &files[source.pick(files.len())];
     let mut content = disk.content(name).unwrap_or_default();
     let at = usize::from(source.byte()) * 16 + usize::from(source.byte() % 16);
-    let at = folder::spread(at, content.len()) as u64 % size.max(&1);
-    let place = usize::try_from(at).unwrap_or(0).min(content.len());
+    let at = directory::page_offset(at, content.len()) as u64 % size.max(&1);
+    let offset = usize::try_from(at).unwrap_or(0).min(content.len());
     match source.pick(8) {
         0 | 1 => {
             disk.flip_bit(name, at, source.byte() % 8);
@@ -185,18 +185,19 @@ fn damage(disk: &SimDisk, source: &mut Source<'_>) {
             disk.zero_sector(name, at);
             return;
         }
-        3 => content.truncate(place),
-        4 => drop(content.splice(place..place, source.bytes(600).iter().copied())),
+        3 => content.truncate(offset),
+        4 => drop(content.splice(offset..offset, source.bytes(600).iter().copied())),
         5 => {
             let bytes = source.bytes(600);
-            content.iter_mut().skip(place).zip(bytes).for_each(|(byte, with)| *byte = *with);
+            content.iter_mut().skip(offset).zip(bytes).for_each(|(byte, with)| *byte = *with);
         }
         6 => {
             let (other, _) = &files[source.pick(files.len())];
             let from = usize::from(source.byte()) * SECTOR;
             let other = disk.content(other).unwrap_or_default();
-            let sector = other.iter().copied().skip(folder::spread(from, other.len())).take(SECTOR);
-            let to = place / SECTOR * SECTOR;
+            let sector =
+                other.iter().copied().skip(directory::page_offset(from, other.len())).take(SECTOR);
+            let to = offset / SECTOR * SECTOR;
             content.iter_mut().skip(to).zip(sector).for_each(|(byte, with)| *byte = with);
         }
         _ => {

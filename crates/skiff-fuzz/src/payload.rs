@@ -17,43 +17,43 @@ pub fn target(data: &[u8]) {
             payload(kind, Bytes::copy_from_slice(source.rest()));
         }
         1 => membership(source.rest()),
-        2 => mark(source.rest()),
+        2 => checkpoint(source.rest()),
         3 => {
-            let one = messages::membership(&mut source).encode();
-            membership(&source.change(one.to_vec()));
+            let value = messages::membership(&mut source).encode();
+            membership(&source.mutate(value.to_vec()));
         }
         4 => {
             let (instance, node) = (InstanceId(source.long().into()), messages::node(&mut source));
             let position = Position::new(source.number(), source.number());
-            let one = Mark::new(instance, node, position, messages::membership(&mut source));
-            mark(&source.change(one.encode().to_vec()));
+            let value = Mark::new(instance, node, position, messages::membership(&mut source));
+            checkpoint(&source.mutate(value.encode().to_vec()));
         }
         _ => {
-            let one = messages::payload(&mut source);
-            assert_eq!(Payload::from_parts(one.kind(), one.body()), Ok(one));
+            let value = messages::payload(&mut source);
+            assert_eq!(Payload::from_parts(value.kind(), value.body()), Ok(value));
         }
     }
 }
 
 fn payload(kind: u32, body: Bytes) {
-    let Ok(one) = Payload::from_parts(kind, body.clone()) else { return };
-    assert_eq!(one.kind(), kind);
-    match &one {
+    let Ok(value) = Payload::from_parts(kind, body.clone()) else { return };
+    assert_eq!(value.kind(), kind);
+    match &value {
         // Encoding normalizes the order, so the bytes may differ from the input.
         Payload::Membership(_) => {
-            assert_eq!(Payload::from_parts(kind, one.body()).as_ref(), Ok(&one));
+            assert_eq!(Payload::from_parts(kind, value.body()).as_ref(), Ok(&value));
         }
-        _ => assert_eq!(one.body(), body),
+        _ => assert_eq!(value.body(), body),
     }
 }
 
 fn membership(bytes: &[u8]) {
-    let Ok(one) = Membership::decode(bytes) else { return };
-    assert!(one.members().all(|id| one.nodes.contains_key(&id)), "a member without a name");
-    assert_eq!(Membership::decode(&one.encode()).as_ref(), Ok(&one));
+    let Ok(value) = Membership::decode(bytes) else { return };
+    assert!(value.members().all(|id| value.nodes.contains_key(&id)), "a member without a name");
+    assert_eq!(Membership::decode(&value.encode()).as_ref(), Ok(&value));
 }
 
-fn mark(bytes: &[u8]) {
-    let Ok(one) = Mark::decode(bytes) else { return };
-    assert_eq!(Mark::decode(&one.encode()).as_ref(), Ok(&one));
+fn checkpoint(bytes: &[u8]) {
+    let Ok(value) = Mark::decode(bytes) else { return };
+    assert_eq!(Mark::decode(&value.encode()).as_ref(), Ok(&value));
 }

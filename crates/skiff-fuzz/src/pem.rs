@@ -21,7 +21,7 @@ const FILES: [(&str, &str, &str); 4] = [
 
 /// Replaces one file of valid credentials with the input, as text or as the DER of one section.
 /// The result has the original identity, or is refused without an effect and without quoting the
-/// key. The etcd port accepts whatever a node accepts.
+/// key. The etcd port accepts all credentials that a node accepts.
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
     let choice = source.pick(2 * FILES.len());

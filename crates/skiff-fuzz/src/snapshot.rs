@@ -5,7 +5,7 @@ use skiff_storage::{SnapshotSource, SnapshotStore};
 use skiff_wal::{backup::Backup, disk::sim::SimDisk, inspect::Inspection};
 
 use crate::{
-    folder::{self, snapshot_name},
+    directory::{self, snapshot_name},
     source::Source,
 };
 
@@ -15,21 +15,21 @@ const EXAMPLE: (u64, u64) = (40, 3);
 /// Reads an arbitrary file or a mutated valid one, with or without recomputed checksums.
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
-    let (seals, changed) = (source.flag(), source.flag());
-    let mut content = match changed {
-        true => change(sound(&mut source), &mut source),
+    let (fixes_checksums, is_mutated) = (source.flag(), source.flag());
+    let mut content = match is_mutated {
+        true => mutate(valid_file(&mut source), &mut source),
         false => [b"SKIFFSNA", source.rest()].concat(),
     };
-    if seals {
-        folder::seal(&mut content);
+    if fixes_checksums {
+        directory::seal(&mut content);
     }
     read(content);
 }
 
 /// Returns the content of a valid snapshot file.
-fn sound(source: &mut Source<'_>) -> Vec<u8> {
+fn valid_file(source: &mut Source<'_>) -> Vec<u8> {
     let disk = SimDisk::new();
-    let opened = folder::open(&disk);
+    let opened = directory::open(&disk);
     let meta = skiff_storage::SnapshotMeta {
         position: Position::new(EXAMPLE.1, EXAMPLE.0),
         membership: crate::messages::membership(source),
@@ -38,7 +38,7 @@ fn sound(source: &mut Source<'_>) -> Vec<u8> {
     };
     let content = source.bytes(2_000);
     let saved = opened.snapshots.save(&meta, content);
-    saved.unwrap_or_else(|error| panic!("a sound snapshot cannot be saved: {error}"));
+    saved.unwrap_or_else(|error| panic!("a valid snapshot cannot be saved: {error}"));
     disk.content(&snapshot_name(EXAMPLE.0, EXAMPLE.1)).unwrap_or_default()
 }
 
@@ -51,10 +51,10 @@ fn read_as_backup(content: &[u8]) {
         return;
     }
     let state = backup.read_whole();
-    assert!(state.is_ok_and(|state| content.ends_with(&state)), "another state was read");
+    assert!(state.is_ok_and(|state| content.ends_with(&state)), "the content read differs");
 }
 
-fn change(mut content: Vec<u8>, source: &mut Source<'_>) -> Vec<u8> {
+fn mutate(mut content: Vec<u8>, source: &mut Source<'_>) -> Vec<u8> {
     while !source.is_empty() && !content.is_empty() {
         let at = usize::from(source.short()) % content.len();
         match source.byte() {
@@ -69,25 +69,25 @@ fn change(mut content: Vec<u8>, source: &mut Source<'_>) -> Vec<u8> {
 fn read(content: Vec<u8>) {
     read_as_backup(&content);
     let disk = SimDisk::new();
-    let opened = folder::open(&disk);
+    let opened = directory::open(&disk);
     // Derive the file name from the position in the header, if present.
-    let place = |from: usize| {
+    let field = |from: usize| {
         let bytes = content.get(from..from + 8).and_then(|bytes| bytes.try_into().ok());
         u64::from_le_bytes(bytes.unwrap_or_default())
     };
-    disk.put(&snapshot_name(place(48), place(56)), content.clone());
-    let seen = match Inspection::of(disk) {
+    disk.put(&snapshot_name(field(48), field(56)), content.clone());
+    let inspected = match Inspection::of(disk) {
         Ok(inspection) => inspection.snapshots(),
-        Err(error) => panic!("the files of a sound disk cannot be listed: {error}"),
+        Err(error) => panic!("the files of a valid disk cannot be listed: {error}"),
     };
     let newest = opened.snapshots.newest();
-    let [(_, seen)] = &seen[..] else { panic!("one snapshot is there: {seen:?}") };
+    let [(_, inspected)] = &inspected[..] else { panic!("expected one snapshot: {inspected:?}") };
     let Ok(Some((meta, state))) = newest else {
-        return assert!(seen.is_err(), "seen, but not read: {newest:?}");
+        return assert!(inspected.is_err(), "verified, but unreadable: {newest:?}");
     };
-    assert_eq!(seen.as_ref().ok(), Some(&meta));
-    assert!(content.ends_with(&state), "another state was read");
+    assert_eq!(inspected.as_ref().ok(), Some(&meta));
+    assert!(content.ends_with(&state), "the content read differs");
     opened.snapshots.save(&meta, &state).unwrap_or_else(|error| panic!("cannot save: {error}"));
     let again = opened.snapshots.newest();
-    assert_eq!(again.ok().flatten(), Some((meta, state)), "saved again, it is another one");
+    assert_eq!(again.ok().flatten(), Some((meta, state)), "the round trip changed it");
 }

@@ -87,7 +87,7 @@ impl<'a> Source<'a> {
     }
 
     /// Mutates a few bytes and may truncate the rest.
-    pub(crate) fn change(&mut self, mut bytes: Vec<u8>) -> Vec<u8> {
+    pub(crate) fn mutate(&mut self, mut bytes: Vec<u8>) -> Vec<u8> {
         for (at, with) in self.list(4, |source| (source.short(), source.byte())) {
             let length = bytes.len().max(1);
             let at = usize::from(at) % length;

@@ -2,13 +2,13 @@
 //! disks and state machines, errors and crashes. The core must keep its invariants, honour the
 //! contract of each output, and finish processing every input.
 
-mod life;
+mod harness;
 mod store;
 
 use bytes::Bytes;
 use skiff_core::{Fault, Input, LogTime, Payload, Token};
 
-use self::life::Life;
+use self::harness::Harness;
 use crate::{
     messages::{self, Around},
     source::Source,
@@ -21,49 +21,49 @@ const MILLISECOND: u64 = 1_000_000;
 /// Runs one node from startup to shutdown.
 pub fn target(data: &[u8]) {
     let mut source = Source::new(data);
-    let mut life = Life::begin(&mut source);
+    let mut node = Harness::start(&mut source);
     for _ in 0..STEPS {
-        if source.is_empty() || life.is_over() {
+        if source.is_empty() || node.is_stopped() {
             break;
         }
-        act(&mut life, &mut source);
+        act(&mut node, &mut source);
     }
-    life.end();
+    node.stop();
 }
 
-fn act(life: &mut Life, source: &mut Source<'_>) {
+fn act(node: &mut Harness, source: &mut Source<'_>) {
     match source.pick(32) {
-        0..12 => hear(life, source),
-        12..15 => life.due(),
-        15 => life.pass(u64::from(source.byte()) * 2 * MILLISECOND),
-        16..20 => life.persist(),
-        20 => life.refuse(),
-        21..23 => life.apply(),
-        23 => life.load(source),
+        0..12 => receive(node, source),
+        12..15 => node.fire_deadline(),
+        15 => node.advance(u64::from(source.byte()) * 2 * MILLISECOND),
+        16..20 => node.persist(),
+        20 => node.reject_write(),
+        21..23 => node.apply(),
+        23 => node.load(source),
         24..26 => {
             let payload = Payload::Command(Bytes::copy_from_slice(source.bytes(300)));
             let time = LogTime(source.number());
-            life.ask(|token| Input::Propose { token, payload, time });
+            node.request(|token| Input::Propose { token, payload, time });
         }
         26 if source.flag() => {
             let to = source.flag().then(|| messages::node(source));
-            life.ask(|token| Input::TransferLeadership { token, to });
+            node.request(|token| Input::TransferLeadership { token, to });
         }
-        26 => life.ask(|token| Input::Read { token }),
-        27 => life.cancel(Token(u64::from(source.byte()))),
-        28 => life.step(Input::Unreachable { node: messages::node(source) }),
+        26 => node.request(|token| Input::Read { token }),
+        27 => node.cancel(Token(u64::from(source.byte()))),
+        28 => node.step(Input::Unreachable { node: messages::node(source) }),
         29 => {
-            life.step(Input::SetMembership { membership: Box::new(messages::membership(source)) })
+            node.step(Input::SetMembership { membership: Box::new(messages::membership(source)) })
         }
-        30 => life.restart(),
-        _ => stray(life, source),
+        30 => node.restart(),
+        _ => unsolicited(node, source),
     }
 }
 
-fn hear(life: &mut Life, source: &mut Source<'_>) {
+fn receive(node: &mut Harness, source: &mut Source<'_>) {
     let from = messages::node(source);
     let (message, term) = {
-        let raft = life.raft();
+        let raft = node.raft();
         let (now, last) = (raft.term(), raft.last().index);
         let term_at = |index| raft.term_at(index);
         let around = Around { term: now, last, term_at: &term_at };
@@ -74,21 +74,21 @@ fn hear(life: &mut Life, source: &mut Source<'_>) {
         };
         (messages::message(source, &around), term)
     };
-    life.step(Input::Message { from, term, message });
+    node.step(Input::Message { from, term, message });
 }
 
 /// Delivers unsolicited input: results of writes and loads never issued, or a spurious timeout.
-fn stray(life: &mut Life, source: &mut Source<'_>) {
+fn unsolicited(node: &mut Harness, source: &mut Source<'_>) {
     let number = source.number();
     match source.pick(3) {
         // Use IDs that cannot be outstanding: the driver is trusted to report those correctly.
-        0 => life.step(Input::Loaded {
+        0 => node.step(Input::Loaded {
             load: skiff_core::LoadId((1 << 40) + number % 16),
             result: Err(skiff_core::LoadError::Failed),
         }),
-        1 => life.step(Input::Fault(Fault::WriteRefused {
+        1 => node.step(Input::Fault(Fault::WriteRefused {
             write: skiff_core::WriteId((1 << 40) + number % 16),
         })),
-        _ => life.step(Input::Timeout),
+        _ => node.step(Input::Timeout),
     }
 }

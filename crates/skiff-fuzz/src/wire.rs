@@ -15,12 +15,12 @@ pub fn target(data: &[u8]) {
             let read = read(encode(&envelope));
             // Messages that no correct node sends, such as non-consecutive entries, may be
             // rejected.
-            assert!(read.is_none_or(|read| read == envelope), "it came back as another one");
+            assert!(read.is_none_or(|read| read == envelope), "the round trip changed it");
         }
         _ => {
-            let damage = source.list(4, |source| (source.short(), source.byte()));
+            let flips = source.list(4, |source| (source.short(), source.byte()));
             let mut bytes = BytesMut::from(&encode(&messages::envelope(&mut source))[..]);
-            for (at, with) in damage {
+            for (at, with) in flips {
                 let at = usize::from(at) % bytes.len();
                 bytes[at] ^= with;
             }
@@ -49,7 +49,7 @@ fn read(bytes: Bytes) -> Option<Envelope> {
             assert_eq!(again, envelope);
             assert_eq!(encode(&again), bytes);
         }
-        Err(error) => panic!("what was read cannot be read again: {error}: {envelope:?}"),
+        Err(error) => panic!("cannot decode after re-encoding: {error}: {envelope:?}"),
     }
     Some(envelope)
 }

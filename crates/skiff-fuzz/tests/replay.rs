@@ -1,5 +1,4 @@
-//! What fuzzing keeps is replayed: the corpus and the regressions of each target, through the function
-//! that the fuzzer calls, with an eye on memory.
+//! Replays each target's corpus and regression inputs, and checks its allocation limit.
 //!
 //! `SKIFF_FUZZ_MUTATIONS` sets the number of mutated inputs per target, and `SKIFF_FUZZ_SEED` their
 //! seed.
@@ -18,17 +17,17 @@ use std::{
 use fastrand::Rng;
 use skiff_fuzz::{TARGETS, Target};
 
-/// Where inputs are kept, a folder for each target.
-const KEPT: [&str; 2] = ["corpus", "regressions"];
-/// All that is kept together has at most so many bytes.
+/// The directories of saved inputs. Each has one subdirectory per target.
+const INPUT_DIRS: [&str; 2] = ["corpus", "regressions"];
+/// The maximum total size of the saved inputs, in bytes.
 const LIMIT: u64 = 1 << 20;
-/// So many inputs are made up for each target.
-const MADE_UP: u64 = 200;
+/// The number of random inputs per target.
+const RANDOM_INPUTS: u64 = 200;
 /// These targets are slow and refuse random bytes at once, so they get only mutations.
 const TEXT_TARGETS: [&str; 3] = ["config", "etcd", "pem"];
 /// The default number of mutated inputs for each target.
 const MUTATIONS: u64 = 10;
-/// What a mutation may insert: boundary values, and the syntax of the text formats.
+/// The tokens that a mutation may insert: boundary values, and the syntax of the text formats.
 #[rustfmt::skip]
 const TOKENS: &[&[u8]] = &[
     b"0", b"-1", b"1e999", b"9223372036854775807", b"18446744073709551615", b"null", b"\r\n", b"\"",
@@ -39,9 +38,9 @@ fn fuzz() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz")
 }
 
-/// The files in a folder, in the order of their names.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+/// Returns the files in a directory, sorted by name.
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     paths
@@ -53,33 +52,33 @@ fn run(target: &Target, input: &[u8]) -> usize {
     allocation_counter::measure(|| (target.run)(input)).bytes_total.try_into().unwrap()
 }
 
-fn check(target: &Target, input: &[u8], what: &str) {
-    let asked = run(target, input);
-    let (base, each) = target.memory;
-    let limit = base + each * input.len();
-    assert!(asked <= limit, "{} asks for {asked} bytes, not {limit}, for {what}", target.name);
+fn check(target: &Target, input: &[u8], label: &str) {
+    let used = run(target, input);
+    let (base, per_byte) = target.memory;
+    let limit = base + per_byte * input.len();
+    assert!(used <= limit, "{} allocated {used} bytes (limit {limit}) for {label}", target.name);
 }
 
 fn replay(name: &str) {
     let target = TARGETS.iter().find(|target| target.name == name).unwrap();
     let mut inputs = Vec::new();
-    for kept in KEPT {
-        for path in files(&fuzz().join(kept).join(name)) {
+    for dir in INPUT_DIRS {
+        for path in files(&fuzz().join(dir).join(name)) {
             println!("{}", path.display());
             let input = fs::read(&path).unwrap();
             check(target, &input, &path.display().to_string());
             inputs.push(input);
         }
     }
-    assert!(!inputs.is_empty(), "nothing is kept for {name}");
+    assert!(!inputs.is_empty(), "no saved inputs for {name}");
     if !TEXT_TARGETS.contains(&name) {
-        made_up(target);
+        run_random(target);
     }
-    mutated(target, &inputs);
+    run_mutated(target, &inputs);
 }
 
 /// Runs mutations of the saved inputs, the same ones for the same seed. Saves the first that fails.
-fn mutated(target: &Target, inputs: &[Vec<u8>]) {
+fn run_mutated(target: &Target, inputs: &[Vec<u8>]) {
     let setting = |name, default| env::var(name).map_or(default, |text| text.parse().unwrap());
     let seed = setting("SKIFF_FUZZ_SEED", 0);
     let mut rng = Rng::with_seed(seed);
@@ -115,19 +114,19 @@ fn mutate(input: &mut Vec<u8>, other: &[u8], rng: &mut Rng) {
     }
 }
 
-/// Bytes that look random, the same each time.
-fn made_up(target: &Target) {
+/// Runs the target on pseudo-random inputs from a fixed seed.
+fn run_random(target: &Target) {
     let mut state = 0x5eed_u64;
     let mut next = || {
         state =
             state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         state.to_be_bytes()[0]
     };
-    for number in 0..MADE_UP {
+    for number in 0..RANDOM_INPUTS {
         let length = usize::from(next()) * usize::from(next()) % 2_000;
         let input: Vec<u8> = (0..length).map(|_| next()).collect();
-        println!("made up: {number}");
-        check(target, &input, "bytes that are made up");
+        println!("random input {number}");
+        check(target, &input, "random bytes");
     }
 }
 
@@ -158,14 +157,14 @@ fn each_fuzz_target_is_replayed_and_has_a_corpus_and_source_file() {
 
 #[test]
 fn stored_fuzz_inputs_stay_within_the_size_limit() {
-    let folders = KEPT.iter().flat_map(|kept| files(&fuzz().join(kept)));
-    let all = folders.flat_map(|folder| files(&folder));
+    let dirs = INPUT_DIRS.iter().flat_map(|dir| files(&fuzz().join(dir)));
+    let all = dirs.flat_map(|dir| files(&dir));
     let bytes: u64 = all.map(|path| fs::metadata(path).unwrap().len()).sum();
-    assert!(bytes <= LIMIT, "{bytes} bytes are kept, at most {LIMIT} may be");
+    assert!(bytes <= LIMIT, "{bytes} bytes of saved inputs exceed the limit of {LIMIT}");
 }
 
 #[test]
-fn memory_is_counted() {
+fn allocations_of_a_target_are_counted() {
     let greedy = Target {
         name: "greedy",
         run: |input| drop(vec![0_u8; 50_000 * input.len()]),
@@ -175,7 +174,7 @@ fn memory_is_counted() {
 }
 
 #[test]
-fn other_threads_are_not_counted() {
+fn allocations_of_other_threads_are_not_counted() {
     let neighbour = Target {
         name: "neighbour",
         run: |_| thread::spawn(|| drop(black_box(vec![0_u8; 1 << 20]))).join().unwrap(),

@@ -23,14 +23,17 @@ impl Store {
         self.entries.get(usize::try_from(at).ok()?)
     }
 
-    /// Panics if `write` is invalid. The state machine has received all entries up to `handed`.
-    pub(crate) fn check(&self, write: &Write, handed: Index) {
+    /// Panics if `write` is invalid. The state machine has received all entries up to `delivered`.
+    pub(crate) fn check(&self, write: &Write, delivered: Index) {
         let span = Span { base: self.base.index, last: self.last().index };
         let after = span.after(write).unwrap_or_else(|error| panic!("{error}: {write:?}"));
-        assert_eq!(write.begin_after, None, "a core does not begin its log anew");
-        assert!(write.truncate_from.is_none_or(|from| from > handed), "cuts what is applied");
-        assert!(after.last >= handed, "loses what is applied");
-        assert!(write.hard_state.term >= self.hard.term, "a term goes back");
+        assert_eq!(write.begin_after, None, "unexpected log reset");
+        assert!(
+            write.truncate_from.is_none_or(|from| from > delivered),
+            "truncates applied entries"
+        );
+        assert!(after.last >= delivered, "loses applied entries");
+        assert!(write.hard_state.term >= self.hard.term, "the term decreases");
         let same_term = write.hard_state.term == self.hard.term;
         let keeps_vote = self.hard.vote.is_none() || write.hard_state.vote == self.hard.vote;
         assert!(!same_term || keeps_vote, "a second vote in one term");
@@ -38,7 +41,7 @@ impl Store {
         let kept = write.truncate_from.map_or(last, |from| from.prev().min(last));
         let mut term = self.get(kept).map_or(self.base.term, |entry| entry.term);
         for entry in &write.entries {
-            assert!(entry.term >= term, "a term goes back in the log");
+            assert!(entry.term >= term, "the term decreases in the log");
             term = entry.term;
         }
         assert!(term <= write.hard_state.term, "an entry above the current term");

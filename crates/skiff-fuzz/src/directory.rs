@@ -41,7 +41,7 @@ fn try_open_with(disk: &SimDisk, on_lost_data: OnLostData) -> Result<Opened<SimD
 }
 
 pub(crate) fn open(disk: &SimDisk) -> Opened<SimDisk> {
-    try_open(disk).unwrap_or_else(|error| panic!("a sound log cannot be opened: {error}"))
+    try_open(disk).unwrap_or_else(|error| panic!("a valid log cannot be opened: {error}"))
 }
 
 /// Closes the log and unlocks the directory.
@@ -51,7 +51,7 @@ pub(crate) fn close(opened: Opened<SimDisk>) {
 
 pub(crate) fn put(opened: &mut Opened<SimDisk>, write: Write) {
     if let Some(error) = opened.log.append(&[write]).error {
-        panic!("a sound write failed: {error}");
+        panic!("a valid write failed: {error}");
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn segment_name(number: u64) -> String {
 
 /// Maps a small offset into a file of this length. In a file of whole pages, sector `n` stands for
 /// the start of page `n`: the rest is mostly padding.
-pub(crate) fn spread(at: usize, length: usize) -> usize {
+pub(crate) fn page_offset(at: usize, length: usize) -> usize {
     let is_paged = length > 0 && length.is_multiple_of(PAGE);
     if is_paged { at / SECTOR * PAGE + at % SECTOR } else { at }
 }
@@ -81,14 +81,14 @@ pub(crate) fn entry(term: u64, index: u64, size: usize) -> Entry {
 pub(crate) fn save_snapshot(opened: &mut Opened<SimDisk>, position: Position) {
     let meta = SnapshotMeta { position, codec: "codec".to_owned(), ..SnapshotMeta::default() };
     let saved = opened.snapshots.save(&meta, b"the state of a machine");
-    saved.unwrap_or_else(|error| panic!("a sound snapshot cannot be saved: {error}"));
+    saved.unwrap_or_else(|error| panic!("a valid snapshot cannot be saved: {error}"));
 }
 
 /// Returns a directory that covers every feature: several segments, a log reset, a truncation, a
 /// vote and a snapshot.
 pub(crate) fn example() -> SimDisk {
-    static MADE: OnceLock<SimDisk> = OnceLock::new();
-    MADE.get_or_init(make_example).fork()
+    static EXAMPLE: OnceLock<SimDisk> = OnceLock::new();
+    EXAMPLE.get_or_init(make_example).fork()
 }
 
 fn make_example() -> SimDisk {
@@ -181,12 +181,12 @@ impl State {
             Vec::new()
         } else {
             let read = opened.log.reader().read(base.index.next(), last.index.next(), usize::MAX);
-            read.unwrap_or_else(|error| panic!("what was recovered cannot be read: {error}"))
+            read.unwrap_or_else(|error| panic!("cannot read the recovered entries: {error}"))
         };
         let state = Self { hard_state: recovered.hard_state, base, entries };
-        assert_eq!(state.last(), last, "where the log ends");
-        assert_eq!(state.terms(), recovered.terms, "the terms in it");
-        assert!(state.hard_state.term >= last.term, "an entry of a term that was not reached");
+        assert_eq!(state.last(), last, "the last position");
+        assert_eq!(state.terms(), recovered.terms, "the term history");
+        assert!(state.hard_state.term >= last.term, "an entry is above the current term");
         state
     }
 
@@ -210,36 +210,36 @@ impl State {
         let mut now = self.clone();
         if let Some(base) = write.begin_after {
             (now.base, now.entries) = (base, Vec::new());
-            states.push(now.settled());
+            states.push(now.with_raised_term());
         }
         if let Some(from) = write.truncate_from {
             now.entries.retain(|entry| entry.index < from);
-            states.push(now.settled());
+            states.push(now.with_raised_term());
         }
         for entry in &write.entries {
             now.entries.push(entry.clone());
-            states.push(now.settled());
+            states.push(now.with_raised_term());
         }
         now.hard_state = write.hard_state;
-        states.push(now.settled());
+        states.push(now.with_raised_term());
         states
     }
 
     /// Raises the hard state to the last entry's term, since an entry proves its term was reached.
-    fn settled(&self) -> Self {
-        let mut settled = self.clone();
+    fn with_raised_term(&self) -> Self {
+        let mut with_raised_term = self.clone();
         let term = self.last().term;
-        if settled.hard_state.term < term {
-            settled.hard_state = HardState { term, vote: None };
+        if with_raised_term.hard_state.term < term {
+            with_raised_term.hard_state = HardState { term, vote: None };
         }
-        settled
+        with_raised_term
     }
 }
 
 /// Checks that verifying and opening a directory both terminate and agree on its validity. An
 /// opened log must accept a write and retain all data when reopened.
-pub(crate) fn judge(disk: &SimDisk) -> Option<State> {
-    let verified = look(disk);
+pub(crate) fn check(disk: &SimDisk) -> Option<State> {
+    let verified = inspect(disk);
     let mut opened = match (try_open(disk), &verified) {
         (Ok(opened), true) => opened,
         (Err(_), false) => return None,
@@ -263,13 +263,13 @@ pub(crate) fn judge(disk: &SimDisk) -> Option<State> {
     let after = found.during(&next).pop();
     put(&mut opened, next);
     drop(opened);
-    assert_eq!(Some(State::of(&open(disk))), after, "what was written on top is not there");
+    assert_eq!(Some(State::of(&open(disk))), after, "a write after recovery was lost");
     Some(found)
 }
 
 /// Opens a rejected directory in repair mode and checks that every entry outside the reported gaps
 /// is readable. Returns the hard state and the last log position.
-pub(crate) fn judge_lost(disk: &SimDisk) -> Option<(HardState, Position)> {
+pub(crate) fn check_with_gaps(disk: &SimDisk) -> Option<(HardState, Position)> {
     let Opened { recovered, log, .. } = try_open_with(disk, OnLostData::Mend).ok()?;
     let reader = log.reader();
     let (first, last) = (recovered.base.index.next(), recovered.last.index);
@@ -283,10 +283,10 @@ pub(crate) fn judge_lost(disk: &SimDisk) -> Option<(HardState, Position)> {
 }
 
 /// Exercises every inspection method and returns `true` if the directory passes verification.
-fn look(disk: &SimDisk) -> bool {
+fn inspect(disk: &SimDisk) -> bool {
     let inspection = match Inspection::of(disk.clone()) {
         Ok(inspection) => inspection,
-        Err(error) => panic!("the files of a sound disk cannot be listed: {error}"),
+        Err(error) => panic!("the files of a valid disk cannot be listed: {error}"),
     };
     drop((inspection.segments(), inspection.snapshots(), inspection.strangers().len()));
     let bytes: u64 = inspection.segments().iter().map(|segment| segment.size).sum();

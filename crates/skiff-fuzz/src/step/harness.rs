@@ -11,23 +11,23 @@ use skiff_core::{
 use super::store::Store;
 use crate::{messages, source::Source, trace::trace};
 
-const ME: NodeId = NodeId(1);
+const LOCAL: NodeId = NodeId(1);
 /// The output limit per step, before the allowance for pending requests and log entries.
-const OUTPUTS: usize = 1_000;
+const OUTPUTS_MAX: usize = 1_000;
 
 #[derive(Debug)]
-pub(crate) struct Life {
+pub(crate) struct Harness {
     raft: Raft,
     config: Config,
     now: Instant,
     store: Store,
     /// The membership at the log's base.
-    founded: Membership,
+    base_members: Membership,
     pending: Option<Write>,
-    wanted: VecDeque<(LoadId, Index, Index, usize)>,
+    loads: VecDeque<(LoadId, Index, Index, usize)>,
     /// Entries delivered to the state machine but not yet applied.
     applying: VecDeque<Entry>,
-    handed: Index,
+    delivered: Index,
     applied: Index,
     /// Whether the state machine keeps its state across a crash.
     is_durable: bool,
@@ -37,27 +37,27 @@ pub(crate) struct Life {
     stopped: Option<Fatal>,
 }
 
-impl Life {
+impl Harness {
     /// Starts a node with the settings, membership and log that the first input bytes choose.
-    pub(crate) fn begin(source: &mut Source<'_>) -> Self {
+    pub(crate) fn start(source: &mut Source<'_>) -> Self {
         let config = config(source);
-        let founded = founded(source);
+        let base_members = base_members(source);
         let store = log(source);
         let now = Instant(0);
         let applied = store.base.index;
-        let recovered = store.recovered(founded.clone(), applied);
+        let recovered = store.recovered(base_members.clone(), applied);
         let raft = Raft::new(now, config.clone(), recovered)
-            .unwrap_or_else(|error| panic!("a sound log does not start: {error}"));
-        let mut life = Self {
+            .unwrap_or_else(|error| panic!("a valid log does not start: {error}"));
+        let mut node = Self {
             raft,
             config,
             now,
             store,
-            founded,
+            base_members,
             pending: None,
-            wanted: VecDeque::new(),
+            loads: VecDeque::new(),
             applying: VecDeque::new(),
-            handed: applied,
+            delivered: applied,
             applied,
             is_durable: source.flag(),
             last_token: 0,
@@ -65,15 +65,15 @@ impl Life {
             cancelled: BTreeSet::new(),
             stopped: None,
         };
-        life.drain();
-        life
+        node.drain();
+        node
     }
 
     pub(crate) const fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    pub(crate) const fn is_over(&self) -> bool {
+    pub(crate) const fn is_stopped(&self) -> bool {
         self.stopped.is_some()
     }
 
@@ -86,61 +86,64 @@ impl Life {
 
     /// Polls and handles all outputs.
     fn drain(&mut self) {
-        let limit = OUTPUTS + 4 * self.waiting.len() + 2 * self.store.entries.len();
+        let limit = OUTPUTS_MAX + 4 * self.waiting.len() + 2 * self.store.entries.len();
         for count in 0.. {
             assert!(count < limit, "more than {limit} outputs at once");
             let Some(output) = self.raft.poll() else { return };
-            assert!(self.stopped.is_none(), "stopped, and then: {output:?}");
-            self.take(output);
+            assert!(self.stopped.is_none(), "output after stopping: {output:?}");
+            self.handle(output);
         }
     }
 
-    fn take(&mut self, output: Output) {
+    fn handle(&mut self, output: Output) {
         match output {
             Output::Persist(write) => {
                 assert!(self.pending.is_none(), "two writes at once");
-                self.store.check(&write, self.handed);
+                self.store.check(&write, self.delivered);
                 self.pending = Some(write);
             }
             Output::Load { load, from, to, bytes_max } => {
-                assert!(from < to && bytes_max > 0, "nothing is loaded from {from} to {to}");
+                assert!(from < to && bytes_max > 0, "an empty load from {from} to {to}");
                 assert!(from > self.store.base.index, "{from} is not in the log");
-                self.wanted.push_back((load, from, to, bytes_max));
+                self.loads.push_back((load, from, to, bytes_max));
             }
-            Output::Apply(apply) => self.hand(apply),
+            Output::Apply(apply) => self.deliver(apply),
             Output::ReadReady { token, index } => {
-                assert!(index <= self.raft.committed(), "a read of what is not committed");
+                assert!(index <= self.raft.committed(), "an uncommitted read index");
                 self.answer(token);
             }
-            Output::Send { to, term, message } => self.send(to, term, &message),
+            Output::Send { to, term, message } => self.check_send(to, term, &message),
             Output::Done { token } | Output::Rejected { token, .. } => self.answer(token),
             // Snapshots are never delivered.
             Output::Event(_) | Output::SendSnapshot { .. } => {}
-            Output::RestoreSnapshot { position } => panic!("nobody has sent {position}"),
-            Output::Stop(Fatal::Broken(sentence)) => panic!("broken: {sentence}"),
+            Output::RestoreSnapshot { position } => panic!("unexpected snapshot at {position}"),
+            Output::Stop(Fatal::Broken(reason)) => panic!("broken: {reason}"),
             Output::Stop(fatal) => self.stopped = Some(fatal),
         }
     }
 
     fn answer(&mut self, token: Token) {
         let waited = self.waiting.remove(&token) || self.cancelled.remove(&token);
-        assert!(waited, "{token} has its answer, or never asked");
+        assert!(waited, "{token} is not a pending request");
     }
 
     /// Checks that entries to apply are durable, committed, contiguous and in order.
-    fn hand(&mut self, Apply { entries, tokens }: Apply) {
+    fn deliver(&mut self, Apply { entries, tokens }: Apply) {
         assert!(!entries.is_empty(), "nothing is applied");
-        let first = self.handed.next();
+        let first = self.delivered.next();
         for entry in entries {
-            assert_eq!(entry.index, self.handed.next(), "an entry is left out, or comes again");
+            assert_eq!(entry.index, self.delivered.next(), "an entry is skipped or repeated");
             assert_eq!(self.store.get(entry.index), Some(&entry), "applied, but not durable");
             assert!(entry.index <= self.raft.committed(), "applied, but not committed");
-            self.handed = entry.index;
+            self.delivered = entry.index;
             self.applying.push_back(entry);
         }
         let mut after = first.prev();
         for (index, token) in tokens {
-            assert!(index > after && index <= self.handed, "an answer for {index} out of place");
+            assert!(
+                index > after && index <= self.delivered,
+                "an answer for {index} is out of order"
+            );
             let entry = self.store.get(index).map(|entry| &entry.payload);
             assert!(matches!(entry, Some(Payload::Command(_))), "an answer to no command");
             after = index;
@@ -149,41 +152,41 @@ impl Life {
     }
 
     /// Checks that an outgoing message is consistent with the durable state.
-    fn send(&self, to: NodeId, term: Term, message: &Message) {
+    fn check_send(&self, to: NodeId, term: Term, message: &Message) {
         let hard = self.store.hard;
-        assert_ne!(to, ME, "to itself");
+        assert_ne!(to, LOCAL, "a message to itself");
         assert!(term <= hard.term, "in term {term}, durable is {}", hard.term);
-        let voted = |whom| hard == HardState { term, vote: Some(whom) };
+        let voted = |node| hard == HardState { term, vote: Some(node) };
         match message {
             Message::VoteReply { granted: true } => assert!(voted(to), "a vote not durable"),
-            Message::Vote { .. } => assert!(voted(ME), "asks without its own vote"),
-            Message::Append(append) => self.send_append(append, voted(ME)),
+            Message::Vote { .. } => assert!(voted(LOCAL), "campaigns without its own vote"),
+            Message::Append(append) => self.check_append(append, voted(LOCAL)),
             Message::AppendReply(reply) => {
                 if let AppendOutcome::Matched(index) = reply.outcome {
                     assert!(index <= self.store.last().index, "{index} is not durable");
                 }
             }
             Message::ReadIndexReply { index: Some(index), .. } => {
-                assert!(*index <= self.raft.committed(), "a read of what is not committed");
+                assert!(*index <= self.raft.committed(), "an uncommitted read index");
             }
             _ => {}
         }
     }
 
-    fn send_append(&self, append: &Append, voted: bool) {
+    fn check_append(&self, append: &Append, voted: bool) {
         assert!(voted, "leads without its own vote");
-        assert!(append.commit <= self.raft.committed(), "tells a commit index it has not");
+        assert!(append.commit <= self.raft.committed(), "the commit index sent is too high");
         let mut before = append.prev;
         for entry in &append.entries {
             assert_eq!(entry.index, before.index.next(), "entries with a gap");
-            assert!(entry.term >= before.term, "a term goes back");
-            assert_eq!(self.raft.term_at(entry.index), Some(entry.term), "not of its log");
+            assert!(entry.term >= before.term, "the term decreases");
+            assert_eq!(self.raft.term_at(entry.index), Some(entry.term), "not in the log");
             before = entry.position();
         }
     }
 
     /// Advances to the next deadline and checks that it does not stay expired.
-    pub(crate) fn due(&mut self) {
+    pub(crate) fn fire_deadline(&mut self) {
         for _ in 0..8 {
             let Some(deadline) = self.raft.deadline() else { return };
             let early = deadline > self.now;
@@ -193,10 +196,10 @@ impl Life {
                 return;
             }
         }
-        assert!(self.raft.deadline().is_none_or(|at| at > self.now), "due for ever");
+        assert!(self.raft.deadline().is_none_or(|at| at > self.now), "the deadline stays expired");
     }
 
-    pub(crate) fn pass(&mut self, nanos: u64) {
+    pub(crate) fn advance(&mut self, nanos: u64) {
         self.now = self.now.after(nanos);
         self.step(Input::Timeout);
     }
@@ -208,7 +211,7 @@ impl Life {
         self.step(Input::Persisted { write: id });
     }
 
-    pub(crate) fn refuse(&mut self) {
+    pub(crate) fn reject_write(&mut self) {
         let Some(write) = self.pending.take() else { return };
         self.step(Input::Fault(Fault::WriteRefused { write: write.id }));
     }
@@ -223,7 +226,7 @@ impl Life {
 
     /// Completes a load with the requested entries, too few, too many, wrong ones, or an error.
     pub(crate) fn load(&mut self, source: &mut Source<'_>) {
-        let Some((load, from, to, bytes_max)) = self.wanted.pop_front() else { return };
+        let Some((load, from, to, bytes_max)) = self.loads.pop_front() else { return };
         let mut entries = self.store.read(from, to, bytes_max);
         let result = match source.pick(8) {
             0 => Err(LoadError::Compacted),
@@ -241,7 +244,7 @@ impl Life {
         self.step(Input::Loaded { load, result });
     }
 
-    pub(crate) fn ask(&mut self, input: impl FnOnce(Token) -> Input) {
+    pub(crate) fn request(&mut self, input: impl FnOnce(Token) -> Input) {
         self.last_token += 1;
         let token = Token(self.last_token);
         self.waiting.insert(token);
@@ -259,22 +262,22 @@ impl Life {
     /// Restarts the process from its durable state.
     pub(crate) fn restart(&mut self) {
         self.pending = None;
-        self.wanted.clear();
+        self.loads.clear();
         self.applying.clear();
         (self.waiting, self.cancelled) = (BTreeSet::new(), BTreeSet::new());
         if !self.is_durable {
             self.applied = self.store.base.index;
         }
-        self.handed = self.applied;
+        self.delivered = self.applied;
         self.config.seed = self.config.seed.wrapping_add(1);
-        let recovered = self.store.recovered(self.founded.clone(), self.applied);
+        let recovered = self.store.recovered(self.base_members.clone(), self.applied);
         self.raft = Raft::new(self.now, self.config.clone(), recovered)
-            .unwrap_or_else(|error| panic!("what was durable does not start: {error}"));
+            .unwrap_or_else(|error| panic!("cannot restart from durable state: {error}"));
         self.drain();
     }
 
     /// Stops the node and checks that all pending requests are answered and that it stays idle.
-    pub(crate) fn end(mut self) {
+    pub(crate) fn stop(mut self) {
         if self.stopped.is_none() {
             self.step(Input::Fault(Fault::StoreFailed));
         }
@@ -287,7 +290,7 @@ impl Life {
 }
 
 fn config(source: &mut Source<'_>) -> Config {
-    let mut config = Config::new(ME);
+    let mut config = Config::new(LOCAL);
     config.check_invariants = true;
     config.seed = u64::from(source.byte());
     let bits = source.byte();
@@ -307,7 +310,7 @@ fn config(source: &mut Source<'_>) -> Config {
     config
 }
 
-fn founded(source: &mut Source<'_>) -> Membership {
+fn base_members(source: &mut Source<'_>) -> Membership {
     match source.byte() {
         voters @ 0..200 => Membership::of((0..=voters % 5).map(|id| NodeId(u128::from(id) + 1))),
         _ => messages::membership(source),
