@@ -200,11 +200,13 @@ pub(crate) struct BatchBuilder {
     alignment: Alignment,
 }
 
-impl BatchBuilder {
-    pub(crate) fn new() -> Self {
+impl Default for BatchBuilder {
+    fn default() -> Self {
         Self::aligned(Alignment::Page)
     }
+}
 
+impl BatchBuilder {
     pub(crate) fn aligned(alignment: Alignment) -> Self {
         Self { bytes: vec![0; HEADER], records: 0, alignment }
     }
@@ -259,7 +261,7 @@ mod tests {
     use super::*;
 
     fn sealed(header: BatchHeader) -> (Vec<u8>, BatchHeader) {
-        let mut batch = BatchBuilder::new();
+        let mut batch = BatchBuilder::default();
         batch.push(&Record::TruncateFrom(Index(5)));
         batch.push(&Record::NextSegment(6));
         let (bytes, header) = batch.seal(header);

@@ -43,7 +43,7 @@ pub(crate) fn first_batch(segments: &BTreeMap<u64, Found>, segment: u64) -> Plac
 }
 
 /// The contents of the directory.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Files {
     /// The segments, by number.
     pub(crate) segments: BTreeMap<u64, Found>,
@@ -62,14 +62,8 @@ impl Files {
         let mut names =
             disk.list().map_err(|error| StoreError::io("list", disk.path(""), error))?;
         names.sort_unstable();
-        let mut found = Self {
-            segments: BTreeMap::new(),
-            mends: BTreeMap::new(),
-            unfinished: Vec::new(),
-            snapshots: Vec::new(),
-            strangers: Vec::new(),
-            has_synced_file: names.iter().any(|name| name == synced::NAME),
-        };
+        let has_synced_file = names.iter().any(|name| name == synced::NAME);
+        let mut found = Self { has_synced_file, ..Self::default() };
         for name in names {
             if let Some(number) = segment::number(&name) {
                 found

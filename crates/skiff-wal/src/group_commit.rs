@@ -7,6 +7,7 @@ use skiff_core::{HardState, Index};
 use crate::{batch::BatchBuilder, record::Record, tail::Change};
 
 /// The batch under construction and the progress of its writes.
+#[derive(Default)]
 pub(crate) struct Group {
     pub(crate) batch: BatchBuilder,
     pub(crate) changes: Vec<Change>,
@@ -22,18 +23,6 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub(crate) fn new() -> Self {
-        Self {
-            batch: BatchBuilder::new(),
-            changes: Vec::new(),
-            hard_state: HardState::default(),
-            is_reset: false,
-            complete: 0,
-            durable: 0,
-            is_split: false,
-        }
-    }
-
     pub(crate) fn start(&mut self, hard_state: HardState) {
         self.batch.clear();
         self.changes.clear();

@@ -14,7 +14,7 @@ use crate::{
     location::{Alignment, LogId, Place, whole_pages},
     lost::Lost,
     reader::{Reader, Shared},
-    record::{self, RawEntry, Record},
+    record::{self, Record},
     segment::{self, FIRST_BATCH, RESERVE, SIZE_MIN, Segment, SegmentRequest},
     segment_starts::SegmentStarts,
     tail::{Change, Tail},
@@ -121,12 +121,7 @@ impl<D: Disk> Log<D> {
         check(self.tail.span(), &write)?;
         self.group.start(hard_state);
         self.group.push(&Record::TruncateFrom(entry.index));
-        self.group.push(&Record::Entry(RawEntry {
-            position: entry.position(),
-            time: entry.time,
-            kind: entry.payload.kind(),
-            payload: &entry.payload.body(),
-        }));
+        self.group.push(&record::of_entry(entry, &entry.payload.body()));
         self.group.complete = 1;
         self.flush().map_err(|error| self.classify_failure(error))
     }
@@ -269,12 +264,7 @@ impl<D: Disk> Log<D> {
                 is_split |= has_begun;
                 self.group.is_split = is_split;
             }
-            self.group.push(&Record::Entry(RawEntry {
-                position: entry.position(),
-                time: entry.time,
-                kind: entry.payload.kind(),
-                payload,
-            }));
+            self.group.push(&record::of_entry(entry, payload));
             has_begun = true;
         }
         self.group.hard_state = write.hard_state;
@@ -320,7 +310,7 @@ impl<D: Disk> Log<D> {
     /// recovery detects its loss.
     fn roll(&mut self, span: u64) -> Result<(), StoreError> {
         let next = self.next_segment_for(span)?;
-        let mut batch = BatchBuilder::new();
+        let mut batch = BatchBuilder::default();
         batch.push(&Record::NextSegment(next.number));
         let header = self.header(self.hard_state, self.first_segment);
         let (bytes, header) = batch.seal(header);

@@ -4,7 +4,7 @@
 use std::{fmt, sync::Arc};
 
 use skiff_core::NodeId;
-use skiff_storage::{Identity, OnLostData, Opening, Recovered, Span, Standing, StoreError};
+use skiff_storage::{Identity, OnLostData, Opening, Recovered, Standing, StoreError};
 
 use crate::{
     allocator::{Allocator, OnDemand},
@@ -17,22 +17,14 @@ use crate::{
     reader::{Reader, Shared, Visible},
     segment,
     snapshot::Snapshots,
-    tail::Extents,
 };
 
 /// A locked directory whose log cannot be opened because data is corrupt or missing.
+#[derive(Clone)]
 pub struct Lost<D: Disk> {
     directory: Arc<Directory<D>>,
     identity: Identity,
     reason: String,
-}
-
-impl<D: Disk> Clone for Lost<D> {
-    fn clone(&self) -> Self {
-        let Self { directory, identity, reason } = self;
-        let (identity, reason) = (identity.clone(), reason.clone());
-        Self { directory: Arc::clone(directory), identity, reason }
-    }
 }
 
 impl<D: Disk> fmt::Debug for Lost<D> {
@@ -112,14 +104,7 @@ impl<D: Disk> Lost<D> {
         // Registers the existing segments so that they are not counted as free space.
         let names = disk.list().unwrap_or_default();
         let segments = names.iter().filter_map(|name| segment::number(name)).map(|one| (one, 0));
-        let visible = Visible {
-            span: Span::default(),
-            extents: Extents::default(),
-            segments: segments.collect(),
-            version: 0,
-            free_bytes: 0,
-            step: 0,
-        };
+        let visible = Visible { segments: segments.collect(), ..Visible::default() };
         Reader::new(disk, LogId::default(), Arc::new(Shared::new(visible)))
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skiff_core::{Entry, HardState, Index, Position};
+use skiff_core::{Entry, HardState, Index, LogTime, Position};
 use skiff_storage::{Identity, LogReader, OnLostData, Opening, Recovered, Standing, StoreError};
 
 use crate::{
@@ -21,12 +21,9 @@ use crate::{
     recovery::{self, Recovery},
     repair,
     segment::{self, FIRST_BATCH, FORMAT, Segment, SegmentRequest},
-    segment_starts::SegmentStarts,
     snapshot::Snapshots,
     synced::{SyncedFile, Watermark},
-    tail::{Extents, Tail},
     tail_copy::{self, TailCopy},
-    walk::Link,
 };
 
 /// An open log with its recovered state.
@@ -168,21 +165,13 @@ fn create<D: Disk>(
     let current = segment::allocate(&disk, &request)?;
     let synced_file = SyncedFile::create(&disk, log, 0)?;
     let recovery = Recovery {
-        recovered: Recovered::default(),
-        tail: Tail::default(),
-        extents: Extents::default(),
         last: BatchHeader { first_segment: current.number, ..BatchHeader::default() },
-        link: Link::default(),
         is_segment_empty: true,
         end: Place { segment: current.number, offset: FIRST_BATCH },
-        highest: 0,
         segments: [(current.number, current.size)].into(),
-        starts: SegmentStarts::default(),
-        obsolete: Vec::new(),
-        needs_time: false,
-        fragments_end: None,
         next_segment: next_segment + 1,
         next_repair: segment::REPAIR_BIT,
+        ..Recovery::default()
     };
     let stored = IdentityFile { identity: identity.clone(), log, synced: 0, aside: 0 };
     let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
@@ -326,7 +315,7 @@ fn start<D: Disk>(
         is_requested: false,
         next_segment: recovery.next_segment,
         spare: Vec::new(),
-        group: Group::new(),
+        group: Group::default(),
         tail,
     };
     directory.cache_identity(stored);
@@ -413,7 +402,8 @@ impl<D: Disk> Log<D> {
 
     fn find_time(&self, recovered: &mut Recovered) -> Result<(), StoreError> {
         let index = self.tail.last.index;
-        recovery::set_time(recovered, &self.reader().read(index, index.next(), 0)?);
+        let last = self.reader().read(index, index.next(), 0)?.pop();
+        recovered.last_time = last.map_or(LogTime::ZERO, |entry| entry.time);
         Ok(())
     }
 }

@@ -21,6 +21,7 @@ use crate::{
 };
 
 /// The part of the log that readers can see. Only durable data is visible.
+#[derive(Default)]
 pub(crate) struct Visible {
     pub(crate) span: Span,
     pub(crate) extents: Extents,
@@ -51,19 +52,13 @@ impl Shared {
 }
 
 /// A handle for reading log entries. It may outlive the log, and then sees the log's final state.
+#[derive(Clone)]
 pub struct Reader<D: Disk> {
     disk: D,
     log: LogId,
     shared: Arc<Shared>,
     /// `None` if the log is not open for writing.
     watch: Option<Arc<FileWatch<D>>>,
-}
-
-impl<D: Disk> Clone for Reader<D> {
-    fn clone(&self) -> Self {
-        let (shared, watch) = (Arc::clone(&self.shared), self.watch.clone());
-        Self { disk: self.disk.clone(), log: self.log, shared, watch }
-    }
 }
 
 impl<D: Disk> fmt::Debug for Reader<D> {

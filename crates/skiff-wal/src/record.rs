@@ -16,8 +16,8 @@ pub(crate) const HEAD: usize = 12;
 const ENTRY: usize = 32;
 const ENTRY_CHECKED: usize = 28;
 
-mod kind {
-    pub(super) const ENTRY: u8 = 1;
+pub(crate) mod kind {
+    pub(crate) const ENTRY: u8 = 1;
     pub(super) const TRUNCATE: u8 = 2;
     pub(super) const BEGIN_AFTER: u8 = 3;
     pub(super) const NEXT_SEGMENT: u8 = 4;
@@ -74,6 +74,12 @@ impl RawEntry<'_> {
         let Position { term, index } = self.position;
         Ok(Entry { term, index, time: self.time, payload })
     }
+}
+
+/// Returns the record of `entry`, given its encoded payload.
+pub(crate) fn of_entry<'a>(entry: &Entry, payload: &'a [u8]) -> Record<'a> {
+    let (position, kind) = (entry.position(), entry.payload.kind());
+    Record::Entry(RawEntry { position, time: entry.time, kind, payload })
 }
 
 /// Returns the record size of an entry with `payload` bytes of payload.
@@ -184,6 +190,12 @@ pub(crate) fn decode<'a>(
     }
     *rest = after;
     parse(head[4], body).ok_or("a record is malformed or has an unknown type")
+}
+
+/// Decodes the body of an entry record if its own checksum is valid, ignoring the chain.
+pub(crate) fn salvage_entry(body: &[u8], seed: u32) -> Option<RawEntry<'_>> {
+    let Record::Entry(entry) = parse(kind::ENTRY, body)? else { return None };
+    (entry_checksum(seed, body) == (&body[ENTRY_CHECKED..]).get_u32_le()).then_some(entry)
 }
 
 fn parse(kind: u8, mut body: &[u8]) -> Option<Record<'_>> {

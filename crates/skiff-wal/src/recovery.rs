@@ -11,7 +11,7 @@
 
 use std::{collections::BTreeMap, io};
 
-use skiff_core::{Entry, Index, LogTime};
+use skiff_core::Index;
 use skiff_storage::{Recovered, Standing, StoreError};
 
 use crate::{
@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The result of a successful recovery.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Recovery {
     pub(crate) recovered: Recovered,
     pub(crate) tail: Tail,
@@ -88,33 +88,21 @@ pub(crate) fn recover<D: Disk>(
     let mut replay = Replay::new(&repairs);
     let place = files::first_batch(&files.segments, first);
     let mut walk = Walk::from(disk, &files.segments, stored.log, place);
-    // Read an invalid batch twice: a transient misread must not drop acknowledged data.
-    let mut is_read_twice = false;
     let (end, last, past_end) = loop {
-        let end = match walk.step().map_err(|error| log_files.unreadable(error))? {
-            Step::Batch(batch) => {
-                replay.apply_batch(&batch).map_err(|defect| log_files.inconsistent(defect))?;
-                is_read_twice = false;
-                continue;
-            }
-            Step::End(_) if !is_read_twice => {
-                is_read_twice = true;
-                walk.discard_buffer();
-                continue;
-            }
-            Step::End(end) => end,
-        };
+        let end = walk.visit_all(
+            |batch| replay.apply_batch(batch).map_err(|defect| log_files.inconsistent(defect)),
+            |error| log_files.unreadable(error),
+        )?;
         let last = replay.last.unwrap_or_default();
         let past_end = walk::scan_past_end(disk, &files.segments, stored.log, &end, last.number);
         let mut past_end = past_end.map_err(|error| log_files.unreadable(error))?;
         // A batch is written only after the previous one is synced, so a later batch proves that
         // this is corruption and not a torn tail.
         if let Some(later) = past_end.later {
-            replay.skip(log_files.corruption(&end, &later), end.reason == Reason::Unlinked);
+            replay.skip(Corruption::at(disk, &end, &later), end.reason == Reason::Unlinked);
             walk.resume(later.place);
             // Reading restarts there, so a read error that still matters is recorded again.
             drop(walk.take_error());
-            is_read_twice = false;
             continue;
         }
         // An unreadable region could hold anything, including the last synced batch.
@@ -246,7 +234,8 @@ impl<D: Disk> LogFiles<'_, D> {
     ) -> Result<(), StoreError> {
         match end.reason {
             Reason::NoSegment => {
-                let (missing, from) = (self.name(end.place.segment), self.name(last.place.segment));
+                let (missing, from) =
+                    (segment::name(end.place.segment), segment::name(last.place.segment));
                 return Err(self.lost(format!("{missing} is missing, but {from} continues in it")));
             }
             Reason::Header(_) => {
@@ -270,21 +259,6 @@ impl<D: Disk> LogFiles<'_, D> {
         Ok(())
     }
 
-    /// Describes the corruption at `end`, given a later batch that proves it was synced.
-    fn corruption(&self, end: &End, later: &BatchHeader) -> Corruption {
-        Corruption {
-            path: self.disk.path(&self.name(end.place.segment)),
-            offset: end.offset(),
-            reason: format!(
-                "{}, but the later batch {} at byte {} of {} shows that this data was synced",
-                end.reason.text(),
-                later.number,
-                later.place.offset,
-                self.name(later.place.segment)
-            ),
-        }
-    }
-
     /// Whether the sector at `end` is readable and no batch was ever written to it. Batches are
     /// contiguous, so any data after it, even if unreadable, is not part of the log.
     fn is_unwritten(&self, end: &End) -> bool {
@@ -304,7 +278,7 @@ impl<D: Disk> LogFiles<'_, D> {
         if size >= expected {
             return Ok(());
         }
-        let name = self.name(segment);
+        let name = segment::name(segment);
         Err(self.lost(format!("{name} was truncated to {size} of its {expected} bytes")))
     }
 
@@ -315,7 +289,7 @@ impl<D: Disk> LogFiles<'_, D> {
     }
 
     fn remarks(&self, end: &End, fragments_end: Option<u64>) -> Vec<String> {
-        let name = self.name(end.place.segment);
+        let name = segment::name(end.place.segment);
         let cause = "this is expected after a crash during a write; if the disk corrupted it \
                      instead, it may have been acknowledged";
         let mut remarks = Vec::new();
@@ -405,10 +379,6 @@ impl<D: Disk> LogFiles<'_, D> {
         }
     }
 
-    fn name(&self, segment: u64) -> String {
-        segment::name(segment)
-    }
-
     fn lost(&self, reason: String) -> StoreError {
         StoreError::Lost { path: self.disk.path(""), reason }
     }
@@ -420,7 +390,7 @@ impl<D: Disk> LogFiles<'_, D> {
     /// `index` is the index of the last valid entry.
     fn corrupt(&self, end: &End, index: Index, proof: &str) -> StoreError {
         StoreError::Corrupt {
-            path: self.disk.path(&self.name(end.place.segment)),
+            path: self.disk.path(&segment::name(end.place.segment)),
             offset: end.offset(),
             index: Some(index.next()),
             reason: format!("{}, {proof}", end.reason.text()),
@@ -429,15 +399,10 @@ impl<D: Disk> LogFiles<'_, D> {
 
     fn inconsistent(&self, defect: Inconsistency) -> StoreError {
         StoreError::Corrupt {
-            path: self.disk.path(&self.name(defect.place.segment)),
+            path: self.disk.path(&segment::name(defect.place.segment)),
             offset: defect.place.offset,
             index: Some(defect.index),
             reason: defect.reason.to_owned(),
         }
     }
-}
-
-/// Sets the time of the last entry, once that entry has been read.
-pub(crate) fn set_time(recovered: &mut Recovered, last: &[Entry]) {
-    recovered.last_time = last.last().map_or(LogTime::ZERO, |entry| entry.time);
 }

@@ -16,7 +16,7 @@ use crate::{
     files::Files,
     identity::UNFINISHED,
     location::{Alignment, LogId, Place, whole_sectors},
-    record::{RawEntry, Record},
+    record::{self, Record},
     replay::without_command,
     segment::{self, SegmentHeader},
     walk::{Step, Walk},
@@ -97,12 +97,7 @@ pub(crate) fn write<D: Disk>(
     let (name, place) = (segment::name(number), Place { segment: number, offset: FIRST_BATCH });
     let mut batch = BatchBuilder::aligned(ALIGNMENT);
     for entry in entries {
-        batch.push(&Record::Entry(RawEntry {
-            position: entry.position(),
-            time: entry.time,
-            kind: entry.payload.kind(),
-            payload: &entry.payload.body(),
-        }));
+        batch.push(&record::of_entry(entry, &entry.payload.body()));
     }
     let header = BatchHeader { log, place, base: prev, synced: prev, ..BatchHeader::default() };
     let (bytes, _) = batch.seal(header);

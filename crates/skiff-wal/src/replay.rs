@@ -12,12 +12,14 @@ use skiff_storage::{Hole, Recovered};
 
 use crate::{
     batch::{BatchHeader, HEADER},
+    disk::Disk,
     location::Place,
     record::{RawEntry, Record},
     repair::{RepairFile, RepairFiles},
+    segment,
     segment_starts::SegmentStarts,
     tail::{Change, Extents},
-    walk::Batch,
+    walk::{Batch, End},
 };
 
 /// A batch that has valid checksums but inconsistent contents.
@@ -329,6 +331,18 @@ impl<'a> Replay<'a> {
 }
 
 impl Corruption {
+    /// Describes the corruption at `end`, given a later batch that proves it was synced.
+    pub(crate) fn at(disk: &impl Disk, end: &End, later: &BatchHeader) -> Self {
+        let reason = format!(
+            "{}, but the later batch {} at byte {} of {} shows that this data was synced",
+            end.reason.text(),
+            later.number,
+            later.place.offset,
+            segment::name(later.place.segment)
+        );
+        Self { path: disk.path(&segment::name(end.place.segment)), offset: end.offset(), reason }
+    }
+
     fn of(gap: &Hole) -> Self {
         let Hole { path, offset, reason, .. } = gap;
         Self { path: path.clone(), offset: *offset, reason: reason.clone() }

@@ -59,17 +59,11 @@ impl Name {
 }
 
 /// The snapshot store of a data directory.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Snapshots<D: Disk> {
     directory: Arc<Directory<D>>,
     /// The snapshots being written.
     writing: Arc<Mutex<BTreeSet<Name>>>,
-}
-
-impl<D: Disk> Clone for Snapshots<D> {
-    fn clone(&self) -> Self {
-        Self { directory: Arc::clone(&self.directory), writing: Arc::clone(&self.writing) }
-    }
 }
 
 impl<D: Disk> Snapshots<D> {

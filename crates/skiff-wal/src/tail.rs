@@ -48,32 +48,29 @@ impl Tail {
         Span { base: self.base.index, last: self.last.index }
     }
 
-    /// Applies a change. Returns `false` if it is invalid in the current state.
-    pub(crate) fn apply(&mut self, change: Change) -> bool {
+    /// Applies a change, unless it is invalid in the current state.
+    pub(crate) fn apply(&mut self, change: Change) {
         match change {
             Change::BeginAfter(base) => {
                 self.terms.clear();
                 (self.base, self.last) = (base, base);
             }
-            Change::CompactTo(base) if base.index > self.last.index => return false,
+            Change::CompactTo(base) if base.index > self.last.index => {}
             Change::CompactTo(base) => {
                 let known = self.terms.partition_point(|(first, _)| *first <= base.index);
                 self.terms.drain(..known.saturating_sub(1));
                 self.base = base;
             }
-            Change::TruncateFrom(from) if from <= self.base.index => return false,
+            Change::TruncateFrom(from) if from <= self.base.index => {}
             Change::TruncateFrom(from) => self.truncate(from),
+            Change::Append(position, _) if position.index != self.last.index.next() => {}
             Change::Append(position, _) => {
-                if position.index != self.last.index.next() {
-                    return false;
-                }
                 if self.terms.last().is_none_or(|(_, term)| *term != position.term) {
                     self.terms.push((position.index, position.term));
                 }
                 self.last = position;
             }
         }
-        true
     }
 
     fn truncate(&mut self, from: Index) {

@@ -148,6 +148,29 @@ impl<'a, D: Disk> Walk<'a, D> {
         Ok(())
     }
 
+    /// Passes batches to `visit` until they end or `visit` fails. An invalid batch is read twice,
+    /// because a transient misread must not drop acknowledged data.
+    pub(crate) fn visit_all<E>(
+        &mut self,
+        mut visit: impl FnMut(&Batch<'_>) -> Result<(), E>,
+        read_error: impl Fn(io::Error) -> E,
+    ) -> Result<End, E> {
+        let mut is_retry = false;
+        loop {
+            match self.step().map_err(&read_error)? {
+                Step::Batch(batch) => {
+                    visit(&batch)?;
+                    is_retry = false;
+                }
+                Step::End(end) if is_retry => return Ok(end),
+                Step::End(_) => {
+                    is_retry = true;
+                    self.discard_buffer();
+                }
+            }
+        }
+    }
+
     /// Returns the next batch, or the end of the batches. Does not advance past the end.
     pub(crate) fn step(&mut self) -> io::Result<Step<'_>> {
         self.skip_upgrade_gap()?;

@@ -1,12 +1,13 @@
 //! Envelope encoding.
 
 use bytes::BytesMut;
-use prost::encoding::{message, uint64};
+use prost::encoding::message;
 use skiff_core::{Append, AppendOutcome, AppendReply, Index, Message, Round, Term};
 
 use super::{
     convert::{body, id, node, position},
-    entries, generated as pb,
+    entries::{self, put_number},
+    generated as pb,
 };
 use crate::envelope::{
     Admission, Answer, Ask, Body, Consistency, Envelope, Fetch, Fetched, Found, Genesis, Got,
@@ -55,13 +56,6 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
             put_number(5, term.0, out);
             put_message(message, out);
         }
-    }
-}
-
-/// Encodes an integer field, omitting zero as protobuf does.
-fn put_number(tag: u32, number: u64, out: &mut BytesMut) {
-    if number != 0 {
-        uint64::encode(tag, &number, out);
     }
 }
 

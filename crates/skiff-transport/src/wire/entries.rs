@@ -61,7 +61,8 @@ fn put_body(body: &[u8], out: &mut BytesMut) {
     }
 }
 
-fn put_number(tag: u32, number: u64, out: &mut BytesMut) {
+/// Encodes an integer field, omitting zero as protobuf does.
+pub(super) fn put_number(tag: u32, number: u64, out: &mut BytesMut) {
     if number != 0 {
         uint64::encode(tag, &number, out);
     }

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Buf;
-use crc32c::crc32c_append;
-use skiff_core::{Entry, Index, LogTime, Position, Term};
+use skiff_core::{Entry, Index, Position};
 
 use crate::{
     batch::HEADER,
@@ -13,15 +12,10 @@ use crate::{
     files::Files,
     location::{LogId, Place},
     read_buffer::ReadBuffer,
-    record::{self, HEAD, RawEntry},
+    record::{self, HEAD},
     walk::{End, Reason},
 };
 
-/// The record type of an entry.
-const ENTRY: u8 = 1;
-/// The size of an entry's fixed fields, and how many of those bytes its checksum covers.
-const FIXED: usize = 32;
-const CHECKED: usize = 28;
 /// Scan limit when the batch's length is unknown.
 const SCAN_BYTES_MAX: usize = 64 << 20;
 
@@ -51,8 +45,8 @@ impl Salvaged {
         let (mut rest, mut offset) = (payload, place.offset);
         while let Some((body, after)) = next(rest) {
             let size = rest.len() - after.len();
-            if rest[4] == ENTRY
-                && let Some(raw) = entry(body, seed)
+            if rest[4] == record::kind::ENTRY
+                && let Some(raw) = record::salvage_entry(body, seed)
             {
                 let at = Place { offset, ..place };
                 self.entries.insert(raw.position.index, (raw.position, at, size));
@@ -85,7 +79,7 @@ impl Salvaged {
             let mut buffer = ReadBuffer::for_reading(disk.clone(), *size);
             let bytes = buffer.get(*place, place.offset + *size as u64, *size).ok()?;
             let (body, _) = next(bytes)?;
-            entry(body, record::entry_seed(log, place.segment))?.to_entry().ok()
+            record::salvage_entry(body, record::entry_seed(log, place.segment))?.to_entry().ok()
         })
     }
 
@@ -101,14 +95,4 @@ fn next(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let length = (&head[..4]).get_u32_le() as usize;
     // Zero padding follows the last record.
     if head.iter().all(|byte| *byte == 0) { None } else { after.split_at_checked(length) }
-}
-
-/// Decodes the entry in a record's body, if its checksum is valid.
-fn entry(body: &[u8], seed: u32) -> Option<RawEntry<'_>> {
-    let (mut fixed, payload) = body.split_at_checked(FIXED)?;
-    let checksum = crc32c_append(crc32c_append(seed, &fixed[..CHECKED]), payload);
-    let (index, term) = (Index(fixed.get_u64_le()), Term(fixed.get_u64_le()));
-    let (time, kind) = (LogTime(fixed.get_u64_le()), fixed.get_u32_le());
-    let position = Position { term, index };
-    (fixed.get_u32_le() == checksum).then_some(RawEntry { position, time, kind, payload })
 }

@@ -10,7 +10,6 @@ use skiff_storage::{Hole, LogReader, Recovered, StoreError};
 
 use super::{read_only::Glass, salvage::Salvaged};
 use crate::{
-    batch::BatchHeader,
     disk::Disk,
     files::Files,
     location::{LogId, Place},
@@ -20,7 +19,7 @@ use crate::{
     replay::{Corruption, Replay},
     segment,
     tail::Tail,
-    walk::{self, Batch, End, Reason, Step, Walk},
+    walk::{self, Batch, End, Reason, Walk},
 };
 
 /// Chunk size for reads.
@@ -111,14 +110,8 @@ impl<D: Disk> Survey<D> {
         let all = files.segments.iter().chain(&files.mends);
         let segments = all.map(|(number, found)| (*number, found.size)).collect();
         let span = Tail::of(&recovered).span();
-        let shared = Arc::new(Shared::new(Visible {
-            span,
-            extents,
-            segments,
-            version: 0,
-            free_bytes: 0,
-            step: 0,
-        }));
+        let shared =
+            Arc::new(Shared::new(Visible { span, extents, segments, ..Visible::default() }));
         Self {
             disk: disk.clone(),
             log,
@@ -292,30 +285,21 @@ impl<D: Disk> Scan<'_, D> {
     /// Replays all valid batches and returns where they end.
     fn replay_batches(&mut self, place: Place) -> Option<End> {
         let mut walk = Walk::from(self.disk, &self.files.segments, self.log, place);
-        let mut is_read_twice = false;
         loop {
-            let end = match walk.step().ok()? {
-                Step::Batch(batch) => {
-                    self.apply_batch(&batch);
-                    is_read_twice = false;
-                    continue;
-                }
-                Step::End(_) if !is_read_twice => {
-                    is_read_twice = true;
-                    walk.discard_buffer();
-                    continue;
-                }
-                Step::End(end) => end,
+            let apply = |batch: &Batch<'_>| {
+                self.apply_batch(batch);
+                Ok(())
             };
+            let end = walk.visit_all(apply, drop).ok()?;
             let segments = &self.files.segments;
             let past_end = walk::scan_past_end(self.disk, segments, self.log, &end, self.newest);
             let Some(later) = past_end.ok().and_then(|past_end| past_end.later) else {
                 return Some(end);
             };
             self.salvaged.scan(self.disk, self.log, self.files, &end);
-            self.replay.skip(self.corruption(&end, &later), end.reason == Reason::Unlinked);
+            let corruption = Corruption::at(self.disk, &end, &later);
+            self.replay.skip(corruption, end.reason == Reason::Unlinked);
             walk.resume(later.place);
-            is_read_twice = false;
         }
     }
 
@@ -338,20 +322,6 @@ impl<D: Disk> Scan<'_, D> {
         let path = self.disk.path(&segment::name(place.segment));
         self.replay
             .skip(Corruption { path, offset: place.offset, reason: reason.to_owned() }, false);
-    }
-
-    fn corruption(&self, end: &End, later: &BatchHeader) -> Corruption {
-        let proof = segment::name(later.place.segment);
-        Corruption {
-            path: self.disk.path(&segment::name(end.place.segment)),
-            offset: end.offset(),
-            reason: format!(
-                "{}, but the later batch {} at byte {} of {proof} shows that this data was synced",
-                end.reason.text(),
-                later.number,
-                later.place.offset,
-            ),
-        }
     }
 
     /// Returns the torn batch at the end, if any.

@@ -52,10 +52,6 @@ impl<F: DiskFile> Content<F> {
     /// Writes the header before the content and syncs the file.
     pub(crate) fn complete(&self, head: &[u8]) -> Result<(), Failed> {
         self.file.write_at(head, 0).map_err(|error| ("write", error))?;
-        self.sync()
-    }
-
-    fn sync(&self) -> Result<(), Failed> {
         self.file.sync().map_err(|error| ("sync", error))
     }
 }

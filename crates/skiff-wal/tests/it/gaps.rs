@@ -8,23 +8,9 @@ use skiff_wal::{
         Disk,
         sim::{Fate, SimDisk},
     },
-    inspect::{Finding, Inspection},
 };
 
 use crate::common::*;
-
-/// Returns the location of each batch.
-fn batches(disk: &SimDisk) -> Vec<Place> {
-    let mut found = Vec::new();
-    let inspection = Inspection::of(disk.clone()).unwrap();
-    let walked = inspection.walk(|finding| {
-        if let Finding::Batch { header, .. } = finding {
-            found.push(header.place);
-        }
-    });
-    walked.unwrap();
-    found
-}
 
 /// Returns a log with truncations and several segments, and its expected contents.
 fn history() -> (SimDisk, Model) {

@@ -57,19 +57,6 @@ fn write(model: &Model, (kind, by, size): Step) -> Write {
     }
 }
 
-/// Returns the location and end offset of each batch.
-fn batches(disk: &SimDisk) -> Vec<(Place, u64)> {
-    let mut found = Vec::new();
-    let inspection = Inspection::of(disk.clone()).unwrap();
-    let walked = inspection.walk(|finding| {
-        if let Finding::Batch { header, .. } = finding {
-            found.push((header.place, header.place.offset + header.span()));
-        }
-    });
-    walked.unwrap();
-    found
-}
-
 /// Corrupts a batch's header, its first sector, or all of it.
 fn corrupt(disk: &SimDisk, (place, end): (Place, u64), (kind, at): (u8, u16)) {
     let name = segment(place.segment);
@@ -133,7 +120,7 @@ proptest! {
         }
         close(opened);
         // Keep the last batch intact: as the close marker, it proves that the others were synced.
-        let all = batches(&disk);
+        let all = batch_ranges(&disk);
         let (_, before) = all.split_last().unwrap();
         let mut corrupted: Vec<Place> = Vec::new();
         for (pick, how) in hits {

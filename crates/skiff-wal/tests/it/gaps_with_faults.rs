@@ -3,26 +3,13 @@
 use skiff_core::{HardState, Index, NodeId, Position, Term, Write};
 use skiff_storage::StoreError;
 use skiff_wal::{
-    Opened, Place,
+    Opened,
     disk::sim::{Fate, SimDisk},
-    inspect::{Finding, Inspection},
 };
 
 use crate::common::*;
 
 const SIZE: u64 = 64 << 10;
-
-fn batches(disk: &SimDisk) -> Vec<Place> {
-    let mut found = Vec::new();
-    let inspection = Inspection::of(disk.clone()).unwrap();
-    let walked = inspection.walk(|finding| {
-        if let Finding::Batch { header, .. } = finding {
-            found.push(header.place);
-        }
-    });
-    walked.unwrap();
-    found
-}
 
 /// Returns a log with a corrupt batch followed by a torn one. The torn batch's header survives, and
 /// proves that the corrupt batch was synced and may have been acknowledged.

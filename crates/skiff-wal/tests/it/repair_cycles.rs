@@ -13,18 +13,6 @@ use crate::common::*;
 
 const SIZE: u64 = 64 << 10;
 
-fn batches(disk: &SimDisk) -> Vec<(Place, u64)> {
-    let mut found = Vec::new();
-    let inspection = Inspection::of(disk.clone()).unwrap();
-    let walked = inspection.walk(|finding| {
-        if let Finding::Batch { header, .. } = finding {
-            found.push((header.place, header.place.offset + header.span()));
-        }
-    });
-    walked.unwrap();
-    found
-}
-
 /// Returns a repaired log whose entries 5 to 8 exist only in one repair file.
 fn repaired_log() -> (SimDisk, Model, skiff_wal::disk::sim::Image, String) {
     let disk = SimDisk::new();
@@ -35,7 +23,7 @@ fn repaired_log() -> (SimDisk, Model, skiff_wal::disk::sim::Image, String) {
         put(&mut opened.log, write);
     }
     close(opened);
-    let victim = batches(&disk)[2].0;
+    let victim = batch_ranges(&disk)[2].0;
     flip(&disk, &segment(victim.segment), usize::try_from(victim.offset).unwrap() + 40);
     let mut opened = try_open_with_gaps(&disk, SIZE).unwrap();
     let image = disk.image();
@@ -243,7 +231,7 @@ fn run_seed(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
                 put(&mut opened.log, write);
             }
         }
-        let acked = batches(&disk);
+        let acked = batch_ranges(&disk);
         // End the process with a clean close, a kill, or a power cut during a write.
         let mut possible = vec![model.clone()];
         let mut torn = false;
@@ -273,7 +261,7 @@ fn run_seed(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
         // Corrupt acknowledged batches; the last one only if a later header proves that it was
         // synced.
         let is_gone = |(place, _): &&(Place, u64)| disk.content(&segment(place.segment)).is_none();
-        let all: Vec<_> = batches(&disk);
+        let all: Vec<_> = batch_ranges(&disk);
         // Skip the batches whose segment has been deleted.
         let victims: Vec<(Place, u64)> = acked.iter().filter(|b| !is_gone(b)).copied().collect();
         let has_more = all.last() != acked.last();
@@ -513,13 +501,13 @@ fn unreadable_sector_past_the_end_of_a_recycled_segment_is_ignored() {
     drop(opened);
     disk.kill();
     let inspection = Inspection::of(disk.clone()).unwrap();
-    let newest = batches(&disk).last().unwrap().0.segment;
+    let newest = batch_ranges(&disk).last().unwrap().0.segment;
     let recycled = inspection
         .segments()
         .iter()
         .any(|s| s.header.as_ref().is_ok_and(|h| h.number == newest && h.recycled));
     assert!(recycled, "the test needs a recycled segment");
-    let end = batches(&disk).last().unwrap().1;
+    let end = batch_ranges(&disk).last().unwrap().1;
     assert!(disk.break_sector(&segment(newest), end + 512));
     if let Err(error) = try_open_with_gaps(&disk, TINY) {
         panic!("{error}");
@@ -534,7 +522,7 @@ fn log_opens_with_a_corrupt_synced_batch_before_a_torn_batch() {
     let mut opened = open(&disk, SIZE);
     put(&mut opened.log, append(1, 1, 5));
     put(&mut opened.log, append(1, 5, 9));
-    let victim = batches(&disk).last().unwrap().0;
+    let victim = batch_ranges(&disk).last().unwrap().0;
     opened.log.identify(&opened.identity).unwrap();
     disk.halt_after(1);
     let torn = Write { entries: vec![entry(1, 9, 3_000)], ..append(1, 1, 1) };

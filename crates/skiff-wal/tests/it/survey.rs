@@ -9,27 +9,14 @@ use proptest::{
 };
 use skiff_core::{Entry, Index, Position};
 use skiff_wal::{
-    Place,
     disk::{Disk, DiskFile, sim::SimDisk},
-    inspect::{Finding, Inspection, Part},
+    inspect::{Inspection, Part},
 };
 
 use crate::common::*;
 
 /// A segment size that fits the whole test log.
 const LARGE: u64 = 64 << 10;
-
-fn batches(disk: &SimDisk) -> Vec<Place> {
-    let mut found = Vec::new();
-    let inspection = Inspection::of(disk.clone()).unwrap();
-    let walked = inspection.walk(|finding| {
-        if let Finding::Batch { header, .. } = finding {
-            found.push(header.place);
-        }
-    });
-    walked.unwrap();
-    found
-}
 
 /// Summarises a survey: `4/t2` is entry 4 of term 2, `?` marks an entry that may have been
 /// replaced, and `-5..6/t2` is a missing range with its last term.

@@ -8,7 +8,11 @@ use std::fmt;
 use bytes::Bytes;
 use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Position, Term, Write};
 use skiff_storage::{LogReader, OnLostData, Opening, StoreError};
-use skiff_wal::{Log, LogId, Opened, Options, disk::sim::SimDisk};
+use skiff_wal::{
+    Log, LogId, Opened, Options, Place,
+    disk::sim::SimDisk,
+    inspect::{Finding, Inspection},
+};
 
 /// A segment size option that gives the smallest batches, and segments of `SMALLEST` bytes.
 pub const TINY: u64 = 2_048;
@@ -197,6 +201,23 @@ impl Model {
         }
         with_raised_term
     }
+}
+
+/// Returns the location of each batch.
+pub fn batches(disk: &SimDisk) -> Vec<Place> {
+    batch_ranges(disk).into_iter().map(|(place, _)| place).collect()
+}
+
+/// Returns the location and end offset of each batch.
+pub fn batch_ranges(disk: &SimDisk) -> Vec<(Place, u64)> {
+    let mut found = Vec::new();
+    let walked = Inspection::of(disk.clone()).unwrap().walk(|finding| {
+        if let Finding::Batch { header, .. } = finding {
+            found.push((header.place, header.place.offset + header.span()));
+        }
+    });
+    walked.unwrap();
+    found
 }
 
 /// Returns the file name of a segment.
