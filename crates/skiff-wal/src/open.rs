@@ -228,7 +228,7 @@ fn reopen<D: Disk>(
 }
 
 /// Upgrades a directory of format 1. From here on earlier versions refuse it; they would misread
-/// what is written next. Existing batches stay where they are.
+/// the new batches. Existing batches stay where they are.
 fn upgrade<D: Disk>(
     disk: &D,
     stored: &IdentityFile,

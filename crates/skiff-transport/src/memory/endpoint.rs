@@ -80,8 +80,8 @@ impl Endpoint {
         state.pending.put(Signal::Up);
     }
 
-    /// Detaches `wire`, if still current, and queues `Down`. The caller must [deliver](Self::deliver)
-    /// it.
+    /// Detaches `wire`, if still current, and queues `Down`. The caller must
+    /// [deliver](Self::deliver) it.
     pub(super) fn disconnect(&self, wire: u64, reason: &str) {
         let mut state = pending::lock(&self.state);
         if state.wire_id() == Some(wire) {

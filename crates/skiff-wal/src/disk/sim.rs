@@ -57,8 +57,8 @@ impl SimDisk {
         self.crash_destroying_pages(fate, |_, _| None);
     }
 
-    /// Like [`crash`](Self::crash), on a drive without power-loss protection. `destroy` is called for
-    /// each [page](PAGE) that an unsynced write touches, counted from the write's first. If it
+    /// Like [`crash`](Self::crash), on a drive without power-loss protection. `destroy` is called
+    /// for each [page](PAGE) that an unsynced write touches, counted from the write's first. If it
     /// returns a byte, the whole page is filled with it, including data that was synced earlier.
     pub fn crash_destroying_pages(
         &self,
