@@ -11,7 +11,7 @@ use h2::client::{ResponseFuture, SendRequest};
 use hyper::Request;
 use prost::Message;
 use serde_json::Value;
-use skiff::{Address, Consistency, Mark, Node, Snapshots, StateMachine};
+use skiff::{Address, Checkpoint, Consistency, Node, Snapshots, StateMachine};
 use skiff_etcd::{Config, Server, Store, proto::PutRequest};
 use tokio::{
     io::AsyncWriteExt,
@@ -96,7 +96,7 @@ async fn run(data: &[u8]) {
     control.check_serving().await;
     let (store, mut copy, mut snapshot) = (read(&node).await, Store::new(), Vec::new());
     store.snapshot().expect("a snapshot")(&mut snapshot).expect("a snapshot in memory");
-    copy.restore(&mut &snapshot[..], 0, Mark::default()).expect("the snapshot is valid");
+    copy.restore(&mut &snapshot[..], 0, Checkpoint::default()).expect("the snapshot is valid");
     assert_eq!(copy.digest(), store.digest());
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use skiff_kv::{Answer, Command, Kv, MAX_KEY_BYTES, MAX_PAGE, MAX_VALUE_BYTES, Query, Response};
-use skiff_replica::{At, Encoded, Mark, Queries, Snapshots, StateMachine};
+use skiff_replica::{At, Checkpoint, Encoded, Queries, Snapshots, StateMachine};
 
 use crate::source::Source;
 
@@ -46,11 +46,11 @@ fn round_trip<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
 
 fn restore(content: &[u8]) {
     let mut kv = Kv::new();
-    if kv.restore(&mut &content[..], 0, Mark::default()).is_err() {
+    if kv.restore(&mut &content[..], 0, Checkpoint::default()).is_err() {
         return;
     }
     let mut other = Kv::new();
-    assert_eq!(other.restore(&mut &saved(&kv)[..], 0, Mark::default()), Ok(()));
+    assert_eq!(other.restore(&mut &saved(&kv)[..], 0, Checkpoint::default()), Ok(()));
     assert_eq!((other.digest(), &other), (kv.digest(), &kv));
 }
 

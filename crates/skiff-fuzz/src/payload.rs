@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_core::{Membership, Payload, Position};
-use skiff_replica::Mark;
+use skiff_replica::Checkpoint;
 use skiff_storage::InstanceId;
 
 use crate::{messages, source::Source};
@@ -25,7 +25,8 @@ pub fn target(data: &[u8]) {
         4 => {
             let (instance, node) = (InstanceId(source.long().into()), messages::node(&mut source));
             let position = Position::new(source.number(), source.number());
-            let value = Mark::new(instance, node, position, messages::membership(&mut source));
+            let value =
+                Checkpoint::new(instance, node, position, messages::membership(&mut source));
             checkpoint(&source.mutate(value.encode().to_vec()));
         }
         _ => {
@@ -54,6 +55,6 @@ fn membership(bytes: &[u8]) {
 }
 
 fn checkpoint(bytes: &[u8]) {
-    let Ok(value) = Mark::decode(bytes) else { return };
-    assert_eq!(Mark::decode(&value.encode()).as_ref(), Ok(&value));
+    let Ok(value) = Checkpoint::decode(bytes) else { return };
+    assert_eq!(Checkpoint::decode(&value.encode()).as_ref(), Ok(&value));
 }

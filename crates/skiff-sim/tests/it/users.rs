@@ -332,7 +332,7 @@ fn check_example_reports_its_expected_findings() {
 #[allow(clippy::cast_possible_wrap, reason = "quotes the README")]
 fn the_line_in_the_readme_runs() -> Result<(), Finding> {
     let readme = include_str!("../../../../README.md");
-    let line = "\nskiff_sim::Check::new(Counter::default, |dice| dice.below(100) as i64).run()?;\n";
+    let line = "\nskiff_sim::Check::new(Counter::default, |rng| rng.below(100) as i64).run()?;\n";
     assert!(readme.contains(line));
     Check::new(Counter::default, |rng| rng.below(100) as i64).run()?;
     Ok(())
