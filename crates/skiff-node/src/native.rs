@@ -345,9 +345,8 @@ async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Re
         let Some(event) = event else { break };
         if matches!(event, Event::Lagged(_)) {
             // What was missed may have been a change of one of these.
-            let state = STATES.into_iter().find(|state| state.as_str() == node.state());
             let (leader, term) = (node.leader().map(|leader| leader.name), node.term());
-            link.put(Job::Enter { state: state.unwrap_or_default().as_str(), term });
+            link.put(Job::Enter { state: State::from(node.role()).as_str(), term });
             link.put(Job::Follow { leader, term });
         }
         // Listeners must see the membership that the event refers to.
@@ -387,8 +386,6 @@ const fn code(error: &StartError) -> &'static str {
         _ => "ESTART",
     }
 }
-
-const STATES: [State; 4] = [State::Idle, State::Follower, State::Candidate, State::Leader];
 
 fn span(milliseconds: f64) -> Duration {
     Duration::try_from_secs_f64(milliseconds / 1000.0).unwrap_or(Duration::MAX)

@@ -20,9 +20,9 @@ use std::{future::poll_fn, mem, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, Event, Index, Input, Instant, Job, Outcome, Refused, Replica, Token,
+    self as replica, Call, Event, Index, Input, Instant, Job, Outcome, Refused, Replica, Task,
     storage::{LogStore, Successor},
-    transport::{Ask, Signal},
+    transport::Signal,
 };
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -228,8 +228,13 @@ impl Driver {
             }
             _ => {}
         }
+        self.advance(|replica, now| replica.step(now, input));
+    }
+
+    /// Runs a step of the replica, and publishes the status if that ends the replay.
+    fn advance(&mut self, step: impl FnOnce(&mut Replica, Instant)) {
         let was_replaying = self.replica.is_replaying();
-        self.replica.step(self.now, input);
+        step(&mut self.replica, self.now);
         if was_replaying && !self.replica.is_replaying() {
             self.publish_status();
         }
@@ -289,29 +294,24 @@ impl Driver {
 
     fn serve(&mut self, request: Request) {
         match request {
-            Request::Command { command, mode: Mode::Indexed, timeout, reply } => {
-                self.ask(Caller::Command(reply), Ask::IndexedCommand(command), timeout);
-            }
-            Request::Demote { name, timeout, reply } => {
-                self.ask(Caller::Admin(reply), Ask::Demote { name }, timeout)
-            }
-            Request::Entries { range, reply } => self.storage.read_entries(range, reply),
-            Request::Command { command, mode: Mode::Ordered, timeout, reply } => {
-                let (token, now) = (self.callers.insert(Caller::Command(reply)), self.now);
-                self.replica.submit(now, token, command, now.after(nanos(timeout)));
-            }
-            Request::Command { command, timeout, reply, .. } => {
-                self.call(Caller::Command(reply), Call::Command(command), timeout);
+            Request::Command { command, mode, timeout, reply } => {
+                let request = match mode {
+                    Mode::Plain => Call::Command(command).into(),
+                    Mode::Ordered => replica::Request::OrderedCommand(command),
+                    Mode::Indexed => replica::Request::IndexedCommand(command),
+                };
+                self.request(Caller::Command(reply), request, timeout);
             }
             Request::Session { ask, timeout, reply } => {
-                self.call(Caller::Session(reply), Call::Session(ask), timeout);
+                self.request(Caller::Session(reply), Call::Session(ask).into(), timeout);
             }
             Request::Read { consistency, timeout, reply } => {
-                self.call(Caller::Read(reply), Call::Read(consistency), timeout);
+                self.request(Caller::Read(reply), Call::Read(consistency).into(), timeout);
             }
-            Request::Admin { call, timeout, reply } => {
-                self.call(Caller::Admin(reply), *call, timeout);
+            Request::Admin { request, timeout, reply } => {
+                self.request(Caller::Admin(reply), *request, timeout);
             }
+            Request::Entries { range, reply } => self.storage.read_entries(range, reply),
             Request::Status(reply) => {
                 self.publish_status();
                 let _gone = reply.send(self.telemetry.status());
@@ -320,49 +320,33 @@ impl Driver {
         }
     }
 
-    fn call(&mut self, caller: Caller, call: Call, timeout: Duration) {
-        self.open(caller, timeout, |driver, token, deadline| {
-            driver.step(Input::Call { token, call, deadline })
-        });
-    }
-
-    fn ask(&mut self, caller: Caller, ask: Ask, timeout: Duration) {
-        self.open(caller, timeout, |driver, token, deadline| {
-            driver.replica.ask(driver.now, token, ask, deadline)
-        });
-    }
-
-    /// Submits a local request unless its caller is gone. While the request can still be cancelled,
-    /// dropping the caller cancels it.
-    fn open(
-        &mut self,
-        caller: Caller,
-        timeout: Duration,
-        submit: impl FnOnce(&mut Self, Token, Instant),
-    ) {
-        if caller.is_gone() {
+    /// Submits a local request. Dropping the caller cancels it while that is still possible, unless
+    /// it is an ordered command.
+    fn request(&mut self, caller: Caller, request: replica::Request, timeout: Duration) {
+        let is_cancellable = !matches!(request, replica::Request::OrderedCommand(_));
+        if is_cancellable && caller.is_gone() {
             return;
         }
         let (token, deadline) = (self.callers.insert(caller), self.now.after(nanos(timeout)));
-        submit(self, token, deadline);
-        if self.replica.can_cancel(token) {
+        self.advance(|replica, now| replica.request(now, token, request, deadline));
+        if is_cancellable && self.replica.can_cancel(token) {
             self.callers.watch(token, &self.mailbox);
         }
     }
 
     fn run_jobs(&mut self) {
         loop {
-            let job = self.replica.poll();
+            let task = self.replica.next_task();
             self.publisher.publish(&self.replica);
-            let Some(job) = job else { break };
-            self.run_job(job);
+            let Some(task) = task else { break };
+            self.run_task(task);
         }
         let committed = self.replica.raft().map(|raft| raft.committed());
         self.telemetry.metrics().committed(committed.unwrap_or_default());
     }
 
-    fn run_job(&mut self, job: Job) {
-        match job {
+    fn run_task(&mut self, task: Task) {
+        match task.job {
             Job::Connect { link, address } => {
                 let failure = self.network.connect(link, &address);
                 self.step_if(failure);
@@ -376,7 +360,7 @@ impl Driver {
                 if let (Some(last), Some(raft)) = (write.entries.last(), self.replica.raft()) {
                     self.telemetry.metrics().sent(last.index, raft.is_leader());
                 }
-                let result = self.storage.write(write, self.replica.is_mending(), self.now);
+                let result = self.storage.write(write, task.is_repair, self.now);
                 self.step_if(result);
             }
             Job::SaveSnapshot { meta, content } => {
@@ -414,8 +398,7 @@ impl Driver {
             Job::KeepPiece(chunk) => self.storage.store_chunk(chunk),
             Job::ForgetPieces => self.storage.discard_chunks(),
             Job::ReadPiece { transfer, position, offset, bytes_max } => {
-                let is_stream = self.replica.reads_stream(transfer);
-                self.storage.read_chunk(transfer, (position, offset), bytes_max, is_stream);
+                self.storage.read_chunk(transfer, (position, offset), bytes_max, task.is_stream);
             }
 
             Job::Apply(apply) => {
@@ -432,7 +415,7 @@ impl Driver {
             Job::CloseMachine { index, reason } => {
                 self.submit(Work::Close { index, reason });
             }
-            Job::TakeSnapshot { meta } if self.replica.is_streaming() => {
+            Job::TakeSnapshot { meta } if task.is_stream => {
                 self.submit(Work::StreamSnapshot { meta, streams: self.storage.streams().clone() });
             }
             Job::TakeSnapshot { meta } => {

@@ -1,6 +1,8 @@
 //! Errors that prevent a node from starting, or stop it.
 
-use skiff_replica::{ReplicaError, storage::StoreError, transport::TransportError};
+use skiff_replica::{
+    MachineErrorKind, ReplicaError, storage::StoreError, transport::TransportError,
+};
 use thiserror::Error;
 
 use crate::options::OptionsError;
@@ -84,7 +86,9 @@ impl StartError {
     pub const fn is_damage(&self) -> bool {
         match self {
             Self::Store(error) => error.is_damage(),
-            Self::Machine { reason } => crate::MachineError::is_corruption(reason.as_str()),
+            Self::Machine { reason } => {
+                matches!(MachineErrorKind::of(reason.as_str()), MachineErrorKind::Corruption)
+            }
             Self::Replica(error) => has_lost_data(error),
             _ => false,
         }
@@ -118,7 +122,7 @@ impl NodeError {
                 | ReplicaError::Differs { .. },
             ) => true,
             Self::Fatal(ReplicaError::MachineState { reason, .. }) => {
-                crate::MachineError::is_corruption(reason.as_str())
+                matches!(MachineErrorKind::of(reason.as_str()), MachineErrorKind::Corruption)
             }
             Self::Fatal(ReplicaError::Store { damaged, .. }) => *damaged,
             Self::Fatal(ReplicaError::Start(error)) => has_lost_data(error),

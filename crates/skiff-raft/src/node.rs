@@ -32,7 +32,7 @@ pub use self::{
 use crate::{
     Condition, Consistency, Impact,
     driver::{
-        mailbox::{AdminReply, Message, Mode, Request},
+        mailbox::{Message, Mode, Request},
         reply,
         shutdown::stop_timeout,
     },
@@ -436,16 +436,17 @@ impl<M: Snapshots> Node<M> {
     }
 
     /// Sends a request for the node itself rather than its state machine.
-    async fn admin_request(&self, call: Call, timeout: Duration) -> Result<bytes::Bytes, Refused> {
-        self.request(|reply| Request::Admin { call: Box::new(call), timeout, reply }).await
-    }
-
-    async fn request(
+    async fn admin_request(
         &self,
-        request: impl FnOnce(AdminReply) -> Request,
+        request: impl Into<skiff_replica::Request>,
+        timeout: Duration,
     ) -> Result<bytes::Bytes, Refused> {
         let (reply, answer) = reply::channel();
-        let _ended = self.shared.mailbox.request(request(reply));
+        let _ended = self.shared.mailbox.request(Request::Admin {
+            request: Box::new(request.into()),
+            timeout,
+            reply,
+        });
         let gone = Refused::Stopped { outcome: Outcome::Unknown, position: None };
         answer.await.unwrap_or(Err(gone))
     }

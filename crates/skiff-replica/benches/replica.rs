@@ -86,8 +86,8 @@ impl Cluster {
                 while let Some(input) = self.inputs[at].pop_front() {
                     self.nodes[at].replica.step(Instant(self.now), input);
                 }
-                while let Some(job) = self.nodes[at].replica.poll() {
-                    self.work(at, job);
+                while let Some(task) = self.nodes[at].replica.next_task() {
+                    self.work(at, task.job);
                 }
             }
         }

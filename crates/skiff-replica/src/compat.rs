@@ -1,5 +1,9 @@
 //! Released names and methods that have a successor. The rest of the crate does not use them.
 
+use bytes::Bytes;
+use skiff_core::{Instant, Token};
+use skiff_transport::Ask;
+
 /// The former name of [`CommitStatus`](crate::CommitStatus).
 pub use crate::commit_status::CommitStatus as Fate;
 /// The former name of [`ChangeRejection`](crate::ChangeRejection).
@@ -10,3 +14,62 @@ pub use crate::machine::Checkpoint as Mark;
 pub use crate::machine::Stateless as KeepsNothing;
 /// The former name of [`TakenSnapshot`](crate::TakenSnapshot).
 pub use crate::taken_snapshot::TakenSnapshot as Taken;
+use crate::{
+    error::Refused,
+    input::Request,
+    job::Job,
+    replica::Replica,
+    types::{MachineError, MachineErrorKind},
+};
+
+impl Replica {
+    /// Calls [`request`](Self::request) with the equivalent of `ask`, or refuses it if it has none.
+    pub fn ask(&mut self, now: Instant, token: Token, ask: Ask, deadline: Instant) {
+        match Request::from_ask(ask, &self.cx.local) {
+            Some(request) => self.request(now, token, request, deadline),
+            None => self.advance(now, Some(token), |replica| {
+                let what = "this request from a local caller".to_owned();
+                replica.cx.requests.open(token, deadline, false);
+                replica.cx.refuse(token, Refused::Unsupported { what });
+                Ok(())
+            }),
+        }
+    }
+
+    /// Calls [`request`](Self::request) with a [`Request::OrderedCommand`].
+    pub fn submit(&mut self, now: Instant, token: Token, command: Bytes, deadline: Instant) {
+        self.request(now, token, Request::OrderedCommand(command), deadline);
+    }
+
+    /// Like [`next_task`](Self::next_task), but returns only the job.
+    pub fn poll(&mut self) -> Option<Job> {
+        self.next_job()
+    }
+
+    /// The former name of [`is_repairing`](Self::is_repairing).
+    #[must_use]
+    pub const fn is_mending(&self) -> bool {
+        self.is_repairing()
+    }
+
+    /// [`Task::is_stream`](crate::Task::is_stream) of the [`Job::TakeSnapshot`] in progress.
+    #[must_use]
+    pub const fn is_streaming(&self) -> bool {
+        self.snapshots.is_streaming()
+    }
+
+    /// [`Task::is_stream`](crate::Task::is_stream) of the [`Job::ReadPiece`] with this ID.
+    #[must_use]
+    pub fn reads_stream(&self, transfer: u64) -> bool {
+        self.snapshots.reads_stream(transfer)
+    }
+}
+
+impl MachineError {
+    /// Whether the [kind](MachineErrorKind::of) of `reason` is corruption.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_corruption(reason: &str) -> bool {
+        matches!(MachineErrorKind::of(reason), MachineErrorKind::Corruption)
+    }
+}

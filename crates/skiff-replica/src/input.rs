@@ -43,11 +43,10 @@ pub enum Input {
         /// The error message.
         reason: String,
     },
-    /// A request from a local caller.
+    /// A request from a local caller. [`Replica::request`](crate::Replica::request) takes more kinds.
     #[doc(alias = "request")]
     Call {
-        /// The request ID. The driver must number requests consecutively from 1, in the order it
-        /// submits them, which lets it keep its callers in a queue.
+        /// The request ID, numbered as for that method.
         token: Token,
         /// The requested operation.
         call: Call,
@@ -191,6 +190,27 @@ pub enum Input {
     Leave,
     /// Stops immediately: replies to every pending request, then emits [`Job::Stop`].
     Stop,
+}
+
+/// A request from a local caller, for [`Replica::request`](crate::Replica::request).
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Request {
+    /// A plain command, a read, or a session or admin operation.
+    Call(Call),
+    /// A command that is never applied before an earlier ordered command that succeeds. It is
+    /// forwarded to at most one leader.
+    OrderedCommand(Bytes),
+    /// A command whose index is returned: in its [`Job::Apply`], or before the encoded response.
+    IndexedCommand(Bytes),
+    /// Turns the named voter into a learner. Responds with no bytes.
+    Demote(String),
+}
+
+impl From<Call> for Request {
+    fn from(call: Call) -> Self {
+        Self::Call(call)
+    }
 }
 
 /// A request's operation. Unless noted, it completes with a [`Job::Respond`]. Any request can fail

@@ -12,7 +12,22 @@ use crate::{
     types::{LinkId, Piece},
 };
 
-/// Work for the driver, returned by [`Replica::poll`](crate::Replica::poll).
+/// A job and how to run it, from [`Replica::next_task`](crate::Replica::next_task). A task can be
+/// queued: it stays valid whatever the replica does meanwhile.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Task {
+    /// The work to do.
+    pub job: Job,
+    /// Whether this is a [`Job::Write`] during a log repair, which may block like a [`Job::Mend`].
+    pub is_repair: bool,
+    /// Whether this is a [`Job::TakeSnapshot`] or [`Job::ReadPiece`] of a backup that must not be
+    /// stored. The driver reports the snapshot's size and checksum as usual, and produces its
+    /// content on demand for each read.
+    pub is_stream: bool,
+}
+
+/// Work for the driver, as part of a [`Task`].
 ///
 /// Jobs of one lane must run in the order polled. Lanes are independent: the replica withholds a
 /// job until its prerequisites are complete, for example a vote until it is durable. The driver

@@ -41,8 +41,8 @@ pub use error::{
     NotMended, Outcome, ReadError, Refused, ReplicaError, SnapshotError, StartError, TransferError,
 };
 pub use event::{Event, Refusal};
-pub use input::{Call, Input};
-pub use job::Job;
+pub use input::{Call, Input, Request};
+pub use job::{Job, Task};
 pub use lineage::Lineage;
 pub use local::LEAVING_TIMEOUTS;
 pub use machine::{
@@ -66,4 +66,4 @@ pub use status::{
     Conflict, Health, PeerProgress, PeerStatus, State, Status, TrailsBy, TransferStatus, Waiting,
 };
 pub use taken_snapshot::TakenSnapshot;
-pub use types::{LinkId, MachineError, Malformed, Piece, is_remote};
+pub use types::{LinkId, MachineError, MachineErrorKind, Malformed, Piece, is_remote};

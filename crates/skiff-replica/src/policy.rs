@@ -46,7 +46,7 @@ pub struct Policy {
     /// snapshot, whichever is more.
     pub retained_log_bytes: Option<u64>,
     /// The driver can serve a backup without a snapshot file; see
-    /// [`Replica::is_streaming`](crate::Replica::is_streaming).
+    /// [`Task::is_stream`](crate::Task::is_stream).
     pub stream_backups: bool,
     /// The driver guarantees that the commands of local calls decode, so the replica checks only
     /// those that arrive over a connection.

@@ -13,7 +13,7 @@ mod routing;
 use bytes::Bytes;
 use skiff_core::{self as core, Fault, Instant, LogTime, Output, Raft, StateName, Token};
 use skiff_storage::{Identity, Standing};
-use skiff_transport::{Ask, Body};
+use skiff_transport::Body;
 
 use self::phase::{Exit, Phase};
 use crate::{
@@ -22,8 +22,8 @@ use crate::{
     context::Context,
     error::{Leader, Outcome, Refused, ReplicaError, StartError},
     event::Event,
-    input::{Call, Input},
-    job::Job,
+    input::{Input, Request},
+    job::{Job, Task},
     local::Local,
     log_io::LogIo,
     membership::{
@@ -40,25 +40,26 @@ use crate::{
     settings::{Settings, Start},
     snapshot::Snapshots,
     status::{Health, PeerStatus, Status},
-    types::{MachineError, is_remote},
+    types::{MachineError, MachineErrorKind, is_remote},
     view::View,
 };
 
 /// A complete node without I/O: the Raft core plus bootstrap, snapshots, repair and routing.
 ///
-/// A driver passes each input to [`step`](Self::step), calls [`poll`](Self::poll) until it returns
-/// `None`, and then waits for the next input or the [`deadline`](Self::deadline). The same inputs
-/// at the same instants yield the same jobs.
+/// A driver passes each input to [`step`](Self::step) and each local request to
+/// [`request`](Self::request), calls [`next_task`](Self::next_task) until it returns `None`, and
+/// then waits for the next input or the [`deadline`](Self::deadline). The same inputs at the same
+/// instants yield the same tasks.
 #[derive(Debug)]
 pub struct Replica {
     phase: Phase,
-    cx: Context,
+    pub(crate) cx: Context,
     bootstrap: Bootstrap,
     roster: Roster,
     peer_list: PeerListCheck,
     placement: Placement,
     timer: Timer,
-    snapshots: Snapshots,
+    pub(crate) snapshots: Snapshots,
     repair_server: RepairServer,
     /// Present until a restarted member has applied its log.
     replay: Option<Replay>,
@@ -140,15 +141,25 @@ impl Replica {
     /// Handles one input. An earlier `now` than before counts as the latest one seen. After
     /// [`Job::Stop`], requests are refused and all other inputs ignored.
     pub fn step(&mut self, now: Instant, input: Input) {
-        let token = if let Input::Call { token, .. } = input { Some(token) } else { None };
-        self.advance(now, token, |replica| replica.dispatch(input));
+        match input {
+            Input::Call { token, call, deadline } => {
+                self.request(now, token, call.into(), deadline)
+            }
+            input => self.advance(now, None, |replica| replica.dispatch(input)),
+        }
     }
 
-    /// Like an [`Input::Call`], for the requests that [`Call`] cannot express: [`Ask::Demote`] and
-    /// [`Ask::IndexedCommand`]. If the latter completes with a [`Job::Apply`], its index is there.
-    pub fn ask(&mut self, now: Instant, token: Token, ask: Ask, deadline: Instant) {
+    /// Handles a local request, which is completed or rejected by `deadline`. The driver must number
+    /// tokens consecutively from 1, which lets it keep its callers in a queue.
+    pub fn request(&mut self, now: Instant, token: Token, request: Request, deadline: Instant) {
         self.advance(now, Some(token), |replica| {
-            replica.local_request(token, ask, deadline);
+            let cx = &mut replica.cx;
+            cx.requests.open(token, deadline, matches!(request, Request::OrderedCommand(_)));
+            if let Request::IndexedCommand(_) = request {
+                cx.requests.set_indexed(token);
+            }
+            let operation = Operation::from_request(request, &cx.local);
+            replica.handle_request(token, operation, deadline);
             Ok(())
         });
     }
@@ -166,7 +177,7 @@ impl Replica {
     }
 
     /// Runs one step, and the checks that follow every step. `request` is the request that it opens.
-    fn advance(
+    pub(crate) fn advance(
         &mut self,
         now: Instant,
         request: Option<Token>,
@@ -197,15 +208,20 @@ impl Replica {
         self.cx.requests.trim();
     }
 
-    /// Like an [`Input::Call`] with a command, for an ordered one: it is never applied before an
-    /// earlier ordered command that succeeds. It is forwarded to at most one leader.
-    pub fn submit(&mut self, now: Instant, token: Token, command: Bytes, deadline: Instant) {
-        self.cx.requests.order_next(token);
-        self.step(now, Input::Call { token, call: Call::Command(command), deadline });
+    /// Returns the next task, or `None` if there is none until the next input.
+    #[inline]
+    pub fn next_task(&mut self) -> Option<Task> {
+        let job = self.next_job()?;
+        let is_repair = matches!(job, Job::Write(_)) && self.is_repairing();
+        let is_stream = match job {
+            Job::TakeSnapshot { .. } => self.snapshots.is_streaming(),
+            Job::ReadPiece { transfer, .. } => self.snapshots.reads_stream(transfer),
+            _ => false,
+        };
+        Some(Task { job, is_repair, is_stream })
     }
 
-    /// Returns the next job, or `None` if there is none until the next input.
-    pub fn poll(&mut self) -> Option<Job> {
+    pub(crate) fn next_job(&mut self) -> Option<Job> {
         loop {
             if let Some(job) = self.cx.local.pop() {
                 return Some(job);
@@ -290,8 +306,7 @@ impl Replica {
 
     /// Whether the node is repairing a corrupt log.
     #[must_use]
-    #[doc(alias = "is_repairing")]
-    pub const fn is_mending(&self) -> bool {
+    pub const fn is_repairing(&self) -> bool {
         matches!(self.phase, Phase::Repairing(_))
     }
 
@@ -299,20 +314,6 @@ impl Replica {
     #[must_use]
     pub const fn is_replaying(&self) -> bool {
         self.replay.is_some()
-    }
-
-    /// Whether the [`Job::TakeSnapshot`] in progress serves a backup and must not be stored. The
-    /// driver reports its size and checksum as usual, and produces its content on demand for each
-    /// [`Job::ReadPiece`] that [reads a stream](Self::reads_stream).
-    #[must_use]
-    pub const fn is_streaming(&self) -> bool {
-        self.snapshots.is_streaming()
-    }
-
-    /// Whether this [`Job::ReadPiece`] reads a [stream](Self::is_streaming).
-    #[must_use]
-    pub fn reads_stream(&self, transfer: u64) -> bool {
-        self.snapshots.reads_stream(transfer)
     }
 
     /// Whether [`Input::Cancel`] can still prevent a request's effect or shorten its wait. It
@@ -360,11 +361,6 @@ impl Replica {
             Input::ConnectFailed { link, reason } => {
                 cx.peers.connect_failed(link, reason, &mut cx.local)
             }
-            Input::Call { token, call, deadline } => {
-                cx.requests.open(token, deadline);
-                let operation = Operation::from_call(call, &cx.local);
-                self.request(token, operation, deadline);
-            }
             Input::Cancel { token } => self.cancel(token),
             Input::Responded { token, result } if is_remote(token) => {
                 match result {
@@ -403,7 +399,9 @@ impl Replica {
                     self.broadcast_hello();
                 }
             }
-            Input::MachineFailed { reason, .. } if MachineError::is_corruption(&reason) => {
+            Input::MachineFailed { reason, .. }
+                if MachineErrorKind::of(&reason) == MachineErrorKind::Corruption =>
+            {
                 return Err(ReplicaError::MachineState { action: "read", reason });
             }
             input => self.complete(input)?,

@@ -85,8 +85,7 @@ impl Requests {
         self.waiting_bytes
     }
 
-    pub(crate) fn open(&mut self, token: Token, deadline: Instant) {
-        let is_ordered = self.order.next.take() == Some(token);
+    pub(crate) fn open(&mut self, token: Token, deadline: Instant, is_ordered: bool) {
         self.ring_mut(token).open(token, deadline, is_ordered);
         self.deadlines.add(deadline, token);
     }
@@ -102,10 +101,8 @@ impl Requests {
         let bytes = self.remote_bytes;
         let token = self.register_remote(Origin { link, id, hops, bytes: operation.size() });
         let deadline = local.now.after(timeout_ms.min(TIMEOUT_MAX_MS) * MILLISECOND);
-        if hops >= local.settings.hops_max && matches!(operation, Operation::Command(_)) {
-            self.order_next(token);
-        }
-        self.open(token, deadline);
+        let is_command = matches!(operation, Operation::Command(_));
+        self.open(token, deadline, is_command && hops >= local.settings.hops_max);
         (
             token,
             (bytes <= local.settings.remote_bytes)
@@ -117,7 +114,7 @@ impl Requests {
     /// Opens a request of the replica's own, which ends when the connection does.
     pub(crate) fn open_internal(&mut self, link: LinkId, stage: Stage, deadline: Instant) -> Token {
         let token = self.register_remote(Origin { link, id: 0, hops: 0, bytes: 0 });
-        self.open(token, deadline);
+        self.open(token, deadline, false);
         self.advance(token, stage);
         token
     }
@@ -203,8 +200,8 @@ impl Requests {
         self.remote_bytes -= self.abandoned.remove(&token).unwrap_or(0);
     }
 
-    pub(crate) fn set_indexed(&mut self, token: Token, is_indexed: bool) {
-        self.indexed.extend(is_indexed.then_some(token));
+    pub(crate) fn set_indexed(&mut self, token: Token) {
+        self.indexed.insert(token);
     }
 
     pub(crate) fn is_indexed(&self, token: Token) -> bool {
@@ -316,7 +313,7 @@ mod tests {
     fn each_request_is_closed_once() {
         let mut requests = Requests::default();
         for token in 1..=3 {
-            requests.open(Token(token), Instant(10));
+            requests.open(Token(token), Instant(10), false);
         }
         assert!(requests.close(Token(2)).is_some());
         assert!(requests.close(Token(2)).is_none());
@@ -331,7 +328,7 @@ mod tests {
     fn long_pending_request_does_not_retain_closed_slots() {
         let mut requests = Requests::default();
         for token in 1..=100_000 {
-            requests.open(Token(token), Instant(token));
+            requests.open(Token(token), Instant(token), false);
             if token > 2 {
                 requests.close(Token(token));
             }
@@ -354,7 +351,7 @@ mod tests {
         let command = Bytes::from_static(&[0; 100]);
         let command = Proposal::Command(command);
         let held = Stage::Held(Operation::Command(command.clone()));
-        requests.open(Token(1), Instant(10));
+        requests.open(Token(1), Instant(10), false);
         requests.advance(Token(1), held.clone());
         assert_eq!(requests.waiting_bytes(), 100 + OVERHEAD);
         requests.advance(Token(1), Stage::Forwarded { link: LinkId::Dialled(1), command });
@@ -372,7 +369,7 @@ mod tests {
         let origin = Origin { link: LinkId::Accepted(1), id: 7, hops: 0, bytes: 5 };
         let remote = requests.register_remote(origin);
         for token in [Token(1), remote] {
-            requests.open(token, Instant(10));
+            requests.open(token, Instant(10), false);
             requests.advance(token, Stage::Appended { position: POSITION, in_session: false });
             requests.commit(Index(2), token);
         }

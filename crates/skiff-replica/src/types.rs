@@ -103,16 +103,27 @@ impl MachineError {
     pub fn corruption(file: impl Display, problem: impl Display, remedy: impl Display) -> Self {
         Self { reason: format!("{CORRUPTION}{file}: {problem}; {remedy}") }
     }
+}
 
-    /// Whether `reason` comes from [`corruption`](Self::corruption). The released types that carry
-    /// a state machine's error have room only for its text.
-    #[doc(hidden)]
+/// The class of a state machine failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MachineErrorKind {
+    /// Stored data failed verification; see [`MachineError::corruption`].
+    Corruption,
+    /// Any other failure.
+    Other,
+}
+
+impl MachineErrorKind {
+    /// The kind of the [`MachineError`] with this reason. That type, and the inputs and errors that
+    /// pass it on, are exhaustive and hold only the reason.
     #[must_use]
-    pub const fn is_corruption(reason: &str) -> bool {
+    pub const fn of(reason: &str) -> Self {
         const PREFIX: &[u8] = CORRUPTION.as_bytes();
         match reason.as_bytes().split_at_checked(PREFIX.len()) {
-            Some((start, _)) => matches!(start, PREFIX),
-            None => false,
+            Some((PREFIX, _)) => Self::Corruption,
+            _ => Self::Other,
         }
     }
 }

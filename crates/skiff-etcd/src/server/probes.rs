@@ -9,7 +9,10 @@ use serde_json::json;
 use skiff::Condition;
 
 use super::Response;
-use crate::service::{Service, VERSION};
+use crate::{
+    proto::AlarmType,
+    service::{Service, VERSION},
+};
 
 /// The response to a [probe](crate::Server::probe).
 #[derive(Clone, Debug)]
@@ -38,8 +41,8 @@ pub(super) async fn handle(
             Probe::json(true, format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.5.0"}}"#))
         }
         "/health" => {
-            let health =
-                probe(service, has("serializable", "true"), |alarm| has("exclude", alarm)).await;
+            let is_excluded = |alarm: AlarmType| has("exclude", alarm.as_str_name());
+            let health = probe(service, has("serializable", "true"), is_excluded).await;
             let (is_ok, reason) = (health.is_ok(), health.as_ref().err().cloned());
             let mut body =
                 json!({ "health": is_ok.to_string(), "reason": reason.unwrap_or_default() });
@@ -62,7 +65,7 @@ pub(super) async fn handle(
             _ => not_serving(),
         }),
         "/readyz/data_corruption" => {
-            Probe::text(probe(service, true, |alarm| alarm != "CORRUPT").await)
+            Probe::text(probe(service, true, |alarm| alarm != AlarmType::Corrupt).await)
         }
         _ => return None,
     })
@@ -71,7 +74,7 @@ pub(super) async fn handle(
 async fn probe(
     service: Option<&Service>,
     is_serializable: bool,
-    ignores: impl Fn(&str) -> bool,
+    ignores: impl Fn(AlarmType) -> bool,
 ) -> Result<Vec<Condition>, String> {
     match service {
         Some(service) => service.probe(is_serializable, ignores).await,

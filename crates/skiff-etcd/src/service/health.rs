@@ -124,7 +124,7 @@ impl Service {
     pub(crate) async fn probe(
         &self,
         is_serializable: bool,
-        ignores: impl Fn(&str) -> bool,
+        ignores: impl Fn(AlarmType) -> bool,
     ) -> Result<Vec<Condition>, String> {
         let status = self.backend.node.status().await;
         let is_starting = !self.backend.is_open()
@@ -145,15 +145,15 @@ impl Service {
         let store = store
             .map_err(|error| format!("RANGE ERROR:{}", tonic::Status::from(error).message()))?;
         let alarms = store.alarms().list(AlarmType::None, 0);
-        match alarms.iter().map(|one| one.alarm().as_str_name()).find(|name| !ignores(name)) {
-            Some(name) => Err(format!("ALARM {name}")),
+        match alarms.iter().map(|one| one.alarm()).find(|alarm| !ignores(*alarm)) {
+            Some(alarm) => Err(format!("ALARM {}", alarm.as_str_name())),
             None => Ok(conditions),
         }
     }
 
     /// The readiness probe. A full store still serves reads, and needs a client to compact it.
     pub(crate) async fn readiness(&self) -> Result<Vec<Condition>, String> {
-        self.probe(false, |alarm| alarm == "NOSPACE").await
+        self.probe(false, |alarm| alarm == AlarmType::Nospace).await
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

@@ -21,7 +21,7 @@ use tokio::{
 use super::{
     balancer::Redials,
     instances::Instances,
-    link::{Attempt, FAILURE_POLL, Link, refusal},
+    link::{Attempt, FAILURE_POLL, Link, OTHER_INSTANCE, TLS_FAILED, refusal},
 };
 use crate::{error::StartError, random::random_u64};
 
@@ -151,7 +151,7 @@ impl Cluster {
             }
             Refused::Busy { .. } => tokio::time::sleep_until(pause).await,
             // The node is superseded. The next request tries another.
-            Refused::Other(refusal) if refusal.code == "EOTHERINSTANCE" => {
+            Refused::Other(refusal) if refusal.code == OTHER_INSTANCE => {
                 self.rotate(address);
                 return false;
             }
@@ -182,7 +182,8 @@ impl Cluster {
                     Err(reason) => refused = Some(reason),
                 }
             }
-            let is_tls = |one: &Refused| matches!(one, Refused::Other(one) if one.code == "ETLS");
+            let is_tls =
+                |one: &Refused| matches!(one, Refused::Other(one) if one.code == TLS_FAILED);
             let tls_failure = refused.clone().filter(is_tls);
             if let (Some(refused), false) = (refused, may_connect) {
                 return Err(refused);

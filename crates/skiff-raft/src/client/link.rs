@@ -32,6 +32,10 @@ pub(super) const FAILURE_POLL: Duration = Duration::from_millis(20);
 /// a load balancer.
 const TLS_GRACE: Duration = Duration::from_millis(250);
 
+/// Error codes that have no variant in [`Refused`].
+pub(super) const OTHER_INSTANCE: &str = "EOTHERINSTANCE";
+pub(super) const TLS_FAILED: &str = "ETLS";
+
 /// The first feature level that knows demotions and reads at an index.
 const APPLICATION_API: u32 = 4;
 
@@ -148,7 +152,7 @@ impl Link {
         *since = error.is_some().then(|| since.unwrap_or_else(Instant::now));
         let (ConnectionError { address, reason, .. }, since) = error.zip(*since)?;
         let message = || format!("cannot connect to {address}: {reason}");
-        (since.elapsed() >= TLS_GRACE).then(|| refusal("ETLS", message()))
+        (since.elapsed() >= TLS_GRACE).then(|| refusal(TLS_FAILED, message()))
     }
 
     /// The record for a new link to the same address, if that might reach another node and is due.
@@ -213,7 +217,7 @@ impl Link {
                 ),
             )),
             Node::OtherInstance(theirs) => Some(refusal(
-                "EOTHERINSTANCE",
+                OTHER_INSTANCE,
                 self.state.instances.describe_conflict(*theirs, address),
             )),
             Node::Unknown => self.tls_failure(),

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, CommandError, Index, Input, LogTime, MachineError, Outcome, ReadError, Refused,
+    CommandError, Index, Input, LogTime, MachineError, Outcome, ReadError, Refused,
     core::Entry,
     storage::StoreError,
     transport::{Connection, Consistency, SessionAsk},
@@ -74,12 +74,7 @@ pub(crate) enum Request {
     },
     /// A request for the node itself rather than its state machine.
     Admin {
-        call: Box<Call>,
-        timeout: Duration,
-        reply: AdminReply,
-    },
-    Demote {
-        name: String,
+        request: Box<skiff_replica::Request>,
         timeout: Duration,
         reply: AdminReply,
     },
@@ -105,7 +100,6 @@ impl Request {
             Self::Session { .. } => Entry::OVERHEAD,
             Self::Read { .. }
             | Self::Admin { .. }
-            | Self::Demote { .. }
             | Self::Entries { .. }
             | Self::Status(_)
             | Self::Input(_) => 0,

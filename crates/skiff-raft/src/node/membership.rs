@@ -4,10 +4,10 @@ mod promotion;
 
 use std::time::Duration;
 
-use skiff_replica::{Call, ChangeError, MemberChange, Snapshots};
+use skiff_replica::{Call, ChangeError, MemberChange, Request, Snapshots};
 
 use super::Node;
-use crate::{driver::mailbox::Request, status::Status};
+use crate::status::Status;
 
 /// Membership changes. Any node accepts them and forwards them to the leader. Each method returns
 /// once the change is committed, or after the [change timeout](crate::Options::change_timeout). The
@@ -51,7 +51,7 @@ impl<M: Snapshots> Node<M> {
             if has_stopped { Err(ChangeError::Stopped) } else { Ok(status) }
         };
         match Status::prepare_promotion(&name, timeout, status).await? {
-            Some((change, timeout)) => self.call_change(Call::Change(change), timeout).await,
+            Some((change, timeout)) => self.request_change(Call::Change(change), timeout).await,
             None => Ok(()),
         }
     }
@@ -65,11 +65,7 @@ impl<M: Snapshots> Node<M> {
     /// If no member has this name, it is the last voter, the change would lose quorum, or that
     /// member or the leader runs a release without demotion.
     pub async fn demote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
-        let (name, timeout) = (name.into(), self.options().change_timeout);
-        self.request(|reply| Request::Demote { name, timeout, reply })
-            .await
-            .map(drop)
-            .map_err(Into::into)
+        self.request_change(Request::Demote(name.into()), self.options().change_timeout).await
     }
 
     /// Removes the named member. It is notified, and stays out of the cluster until it is started
@@ -103,14 +99,18 @@ impl<M: Snapshots> Node<M> {
     ///
     /// As [`remove`](Self::remove).
     pub async fn leave(&self) -> Result<(), ChangeError> {
-        self.call_change(Call::Leave, self.options().change_timeout).await
+        self.request_change(Call::Leave, self.options().change_timeout).await
     }
 
     async fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
-        self.call_change(Call::Change(change), self.options().change_timeout).await
+        self.request_change(Call::Change(change), self.options().change_timeout).await
     }
 
-    async fn call_change(&self, call: Call, timeout: Duration) -> Result<(), ChangeError> {
-        self.admin_request(call, timeout).await.map(drop).map_err(Into::into)
+    async fn request_change(
+        &self,
+        request: impl Into<Request>,
+        timeout: Duration,
+    ) -> Result<(), ChangeError> {
+        self.admin_request(request, timeout).await.map(drop).map_err(Into::into)
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use skiff_replica::State;
+
 /// Declares an enum together with the name that each variant has in a status.
 macro_rules! named_enum {
     (#[$doc:meta] $enum:ident { $(#[$variant_doc:meta] $variant:ident = $name:literal,)* }) => {
@@ -49,6 +51,17 @@ named_enum! {
         Leader = "leader",
         /// The node has stopped.
         Stopped = "stopped",
+    }
+}
+
+impl From<Role> for State {
+    fn from(role: Role) -> Self {
+        match role {
+            Role::Idle | Role::Stopped => Self::Idle,
+            Role::Learner | Role::Follower => Self::Follower,
+            Role::Candidate => Self::Candidate,
+            Role::Leader => Self::Leader,
+        }
     }
 }
 

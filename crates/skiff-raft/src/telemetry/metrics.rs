@@ -339,7 +339,7 @@ impl NodeMetrics {
     /// Updates the gauges from the status and the driver's queue sizes.
     pub(crate) fn measure(&mut self, status: &Status, queue_bytes: usize, batches: usize) {
         for (state, is, _) in &self.states {
-            is.set(u32::from(state.as_str() == status.state));
+            is.set(u32::from(*state == status.role().into()));
         }
         self.refused.absolute(status.refused);
         self.measure_conditions(&status.conditions);

@@ -350,7 +350,7 @@ mod tests {
         let (mut cx, mut raft) = (context(), leader());
         cx.requests.set_in_doubt(Token(2));
         for token in [Token(1), Token(2)] {
-            cx.requests.open(token, core::Instant(u64::MAX));
+            cx.requests.open(token, core::Instant(u64::MAX), false);
             route(token, MemberChange::Remove { name: "gone".into() }.into(), &mut raft, &mut cx);
         }
         let unknown = |reason: &_| {

@@ -42,8 +42,10 @@ impl Replica {
         match cx.requests.open_remote(link, (id, hops, timeout_ms), &operation, &cx.local) {
             (token, Ok(_)) if is_unwanted => cx.refuse(token, Refused::NotLeader { leader: None }),
             (token, Ok(deadline)) => {
-                cx.requests.set_indexed(token, is_indexed);
-                self.request(token, operation, deadline);
+                if is_indexed {
+                    cx.requests.set_indexed(token);
+                }
+                self.handle_request(token, operation, deadline);
             }
             (token, Err(busy)) => cx.refuse(token, busy),
         }
@@ -59,23 +61,8 @@ impl Replica {
         })
     }
 
-    pub(super) fn local_request(&mut self, token: Token, ask: Ask, deadline: Instant) {
-        let cx = &mut self.cx;
-        cx.requests.open(token, deadline);
-        cx.requests.set_indexed(token, matches!(ask, Ask::IndexedCommand(_)));
-        match Operation::from_ask(ask, &cx.local) {
-            Some(Operation::Status | Operation::Query { .. }) | None => {
-                cx.refuse(
-                    token,
-                    Refused::Unsupported { what: "this request from a local caller".to_owned() },
-                );
-            }
-            Some(operation) => self.request(token, operation, deadline),
-        }
-    }
-
     /// The entry point of all local and remote requests.
-    pub(super) fn request(&mut self, token: Token, operation: Operation, deadline: Instant) {
+    pub(super) fn handle_request(&mut self, token: Token, operation: Operation, deadline: Instant) {
         let is_inquiry = matches!(operation, Operation::Status | Operation::CommitStatus(_));
         if deadline <= self.cx.local.now {
             self.expire(token);
@@ -101,7 +88,7 @@ impl Replica {
     /// Whether a request would be answered from a state that is not replayed yet.
     fn needs_replay(&self, operation: &Operation) -> bool {
         self.is_replaying()
-            && !self.is_mending()
+            && !self.is_repairing()
             && !self.bootstrap.is_lost()
             && match operation {
                 Operation::Snapshot => !matches!(self.phase, Phase::New),

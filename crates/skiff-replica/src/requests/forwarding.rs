@@ -134,7 +134,7 @@ mod tests {
     fn a_held_command_is_not_applied_but_a_forwarded_one_is_in_doubt() {
         let (local, mut requests, token) = (context().local, Requests::default(), Token(1));
         let command = Proposal::Command("x".into());
-        requests.open(token, Instant(1_500_000));
+        requests.open(token, Instant(1_500_000), false);
         requests.hold(token, Operation::Command(command.clone()), &local).unwrap();
         assert!(requests.release(false, &local).is_empty());
         assert_eq!(requests.outcome(token, &local).0, Outcome::NotApplied);

@@ -1,4 +1,4 @@
-//! Keeps [ordered](crate::Replica::submit) commands in order on their way to the leader's log.
+//! Keeps [ordered](crate::Request::OrderedCommand) commands in order until the leader appends them.
 //!
 //! A command waits while an earlier one is held, or is in flight on another path. It is sent to one
 //! leader only, marked as out of hops, so that the receiver keeps the order and cannot pass it on.
@@ -15,8 +15,6 @@ pub(crate) type Path = (LinkId, bool);
 
 #[derive(Debug, Default)]
 pub(super) struct Order {
-    /// The request that is about to be opened as an ordered one.
-    pub(super) next: Option<Token>,
     /// Whether a local, and a remote, ordered command was held since the last release.
     is_holding: [bool; 2],
     /// The forwarded commands, oldest first. All of them took `path`.
@@ -25,11 +23,6 @@ pub(super) struct Order {
 }
 
 impl Requests {
-    /// Makes the request that is opened next with this token an ordered one.
-    pub(crate) const fn order_next(&mut self, token: Token) {
-        self.order.next = Some(token);
-    }
-
     pub(crate) fn is_ordered(&self, token: Token) -> bool {
         self.ring(token).get(token).is_some_and(|slot| slot.is_ordered)
     }

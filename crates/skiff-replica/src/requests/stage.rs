@@ -6,7 +6,11 @@ use skiff_storage::InstanceId;
 use skiff_transport::{Ask, Consistency, MemberChange};
 
 use crate::{
-    error::EntryPosition, input::Call, local::Local, sessions::Proposal, settings::DIGESTS,
+    error::EntryPosition,
+    input::{Call, Request},
+    local::Local,
+    sessions::Proposal,
+    settings::DIGESTS,
     types::LinkId,
 };
 
@@ -37,7 +41,18 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    pub(crate) fn from_call(call: Call, local: &Local) -> Self {
+    #[inline]
+    pub(crate) fn from_request(request: Request, local: &Local) -> Self {
+        match request {
+            Request::Call(call) => Self::from_call(call, local),
+            Request::OrderedCommand(command) | Request::IndexedCommand(command) => {
+                Self::Command(Proposal::Command(command))
+            }
+            Request::Demote(name) => Self::Change(ChangeRequest::Demote { name }),
+        }
+    }
+
+    fn from_call(call: Call, local: &Local) -> Self {
         match call {
             Call::Command(command) => Self::Command(Proposal::Command(command)),
             Call::Session(ask) => Self::Command(Proposal::Session(ask)),
@@ -60,27 +75,9 @@ impl Operation {
     /// `None` if this node does not support the request.
     pub(crate) fn from_ask(ask: Ask, local: &Local) -> Option<Self> {
         Some(match ask {
-            Ask::Command(command) | Ask::IndexedCommand(command) => {
-                Self::Command(Proposal::Command(command))
-            }
-            Ask::Session(ask) => Self::Command(Proposal::Session(ask)),
             Ask::Query { query, consistency } => Self::Query { query, consistency },
-            Ask::Transfer { to } => Self::Transfer(to),
-            Ask::Fate { instance, position } => {
-                Self::CommitStatus(EntryPosition::new(InstanceId(instance), position))
-            }
-            Ask::Snapshot => Self::Snapshot,
-            Ask::Compare if local.settings.feature_level >= DIGESTS => {
-                Self::Command(Proposal::Digest)
-            }
-            Ask::Time => Self::Time,
-            Ask::Backup { position, offset, bytes_max } => {
-                Self::Backup(BackupRead { position, offset, bytes_max })
-            }
             Ask::Status => Self::Status,
-            Ask::Demote { name } => Self::Change(ChangeRequest::Demote { name }),
-            Ask::Change(change) => Self::Change(change.into()),
-            _ => return None,
+            ask => Self::from_request(Request::from_ask(ask, local)?, local),
         })
     }
 
@@ -106,6 +103,31 @@ impl Operation {
     pub(crate) fn into_query(self) -> Option<Bytes> {
         let Self::Query { query, .. } = self else { return None };
         Some(query)
+    }
+}
+
+impl Request {
+    /// `None` if this node does not support the request, or serves it only for remote callers.
+    #[inline]
+    pub(crate) fn from_ask(ask: Ask, local: &Local) -> Option<Self> {
+        Some(Self::Call(match ask {
+            Ask::IndexedCommand(command) => return Some(Self::IndexedCommand(command)),
+            Ask::Demote { name } => return Some(Self::Demote(name)),
+            Ask::Command(command) => Call::Command(command),
+            Ask::Session(ask) => Call::Session(ask),
+            Ask::Transfer { to } => Call::Transfer(to),
+            Ask::Fate { instance, position } => {
+                Call::Fate(EntryPosition::new(InstanceId(instance), position))
+            }
+            Ask::Snapshot => Call::Snapshot,
+            Ask::Compare if local.settings.feature_level >= DIGESTS => Call::Compare,
+            Ask::Time => Call::Time,
+            Ask::Backup { position, offset, bytes_max } => {
+                Call::Backup { position, offset, bytes_max }
+            }
+            Ask::Change(change) => Call::Change(change),
+            _ => return None,
+        }))
     }
 }
 
