@@ -14,6 +14,7 @@ use skiff_wal::{DiskPersistence, backup::is_recovery_interrupted, disk::files::F
 use tokio::{
     runtime::Handle,
     sync::{broadcast, watch},
+    task::JoinHandle,
     time::timeout_at,
 };
 
@@ -24,7 +25,7 @@ use crate::{
         applied::AppliedLog,
         callers::Callers,
         machine::{Hooks, Initial, MachineLane, MachineSlot, MachineSource},
-        mailbox::{Mailbox, Message},
+        mailbox::{Mailbox, Message, Receiver},
         network::Network,
         publisher::{Publisher, ReadPermits},
         storage::Storage,
@@ -133,58 +134,32 @@ impl Startup {
         Box::pin(self.run())
     }
 
-    async fn run(self) -> Result<RunningNode, StartError> {
+    async fn run(mut self) -> Result<RunningNode, StartError> {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        let Self {
-            options,
-            machine,
-            transport,
-            persistence,
-            hooks,
-            events,
-            joined,
-            mut policy,
-            is_init,
-        } = self;
-        if options.has_tls() && options.listen.is_none() && !is_init {
-            return Err(OptionsError::TlsWithoutListen.into());
-        }
-        // Stored names stay usable whatever they contain. Check a directory before writing to it.
-        if options.data_dir.as_ref().is_some_and(|dir| !dir.join("IDENTITY").exists()) {
-            options.check_new_names()?;
-        }
-        let machine_type = machine.machine_type;
-        let lone = transport.is_none()
-            && options.listen.is_none()
-            && persistence.is_none()
-            && options.data_dir.is_none();
-        let provider = persistence.unwrap_or_else(|| match &options.data_dir {
+        let mut settings = self.settings()?;
+        let probe = PauseProbe::start();
+        let provider = self.persistence.take().unwrap_or_else(|| match &self.options.data_dir {
             Some(dir) => Provider::new(DiskPersistence::new(dir)),
             None => Provider::new(MemoryPersistence::new()),
         });
-        let probe = PauseProbe::start();
-        let (store, mut start, successor) = open(&options, provider.persistence).await?;
-        policy.successor = successor;
-        if start.identity.standing == Standing::Fresh && start.identity.instance.is_none() {
-            options.check_new_names()?;
-        } else if is_init {
-            return Err(StartError::AlreadyInitialised { name: start.identity.name });
-        }
+        let (store, mut start) = self.open_store(provider.persistence).await?;
+        let (options, machine_type) = (self.options, self.machine.machine_type);
         // Open the state machine after the store. Until the directory is locked, its files may
         // belong to another node or be due for quarantine.
         let machine = if start.identity.standing == Standing::Lost {
-            Initial::Deferred(machine)
+            Initial::Deferred(self.machine)
         } else {
-            let (machine, opened) = machine.open().await?;
+            let (machine, opened) = self.machine.open().await?;
             start.machine = opened;
             Initial::Open(machine, machine_type)
         };
-        let identity = store.identity.clone();
-        let transport = match transport {
+        let transport = match self.transport {
             Some(transport) => transport,
             None => default_transport(&options, machine_type.client_commands)?,
         };
         let payload_max = options.check_envelope_size(transport.envelope_max())?;
+        configure(&mut settings, &mut self.policy, &options, payload_max);
+
         // With a paused clock, the callers' timeouts would not wait for a node in real time.
         let is_real_time = !transport.is_in_process() && !probe.is_paused();
         let is_isolated = options.isolated.unwrap_or(is_real_time);
@@ -194,46 +169,107 @@ impl Startup {
         let runtime = thread.as_ref().map_or(&application, NodeThread::runtime).clone();
         let entered = runtime.enter();
         let (mailbox, inbox) = Mailbox::new(options.max_queue_bytes);
-        let address = listen(&options, &identity, &*transport, &mailbox)?;
+        let address = listen(&options, &store.identity, &*transport, &mailbox)?;
+        if !self.is_init {
+            settings.address = address.unwrap_or_default();
+        }
+        let clock =
+            if is_isolated || is_real_time { Clock::start_system() } else { Clock::start() };
+        let mut replica = Replica::with_policy(clock.now(), settings, self.policy, start)
+            .inspect_err(|_| transport.shutdown())?;
+        for input in initial_inputs(&options, self.joined) {
+            replica.step(clock.now(), input);
+        }
 
-        let mut settings =
-            (machine_type.settings)(core_config(&options)?, random_u64()?, random_u128()?);
-        settings.address = address.unwrap_or_default();
-        if is_init {
+        let (machine, may_block) = ((machine, self.hooks), provider.may_block);
+        let parts = Parts { replica, store, may_block, machine, transport, clock, mailbox, inbox };
+        let application = (is_isolated || machine_type.own_thread).then_some(&application);
+        let (node, task) = parts.spawn(options, &self.events, application);
+        drop(entered);
+        if let Some(thread) = thread {
+            thread.run_until(task);
+        }
+        Ok(node)
+    }
+
+    /// The settings that decide how the node bootstraps.
+    fn settings(&self) -> Result<Settings, StartError> {
+        let (options, new) = (&self.options, self.machine.machine_type.settings);
+        let mut settings = new(core_config(options)?, random_u64()?, random_u128()?);
+        if self.is_init {
             settings.address =
                 options.advertise.clone().or_else(|| options.listen.clone()).unwrap_or_default();
         }
         if let Some(admission) =
-            options.admission.or_else(|| is_init.then_some(Admission::Invitation))
+            options.admission.or_else(|| self.is_init.then_some(Admission::Invitation))
         {
             settings.instance_seed = Lineage::initial(admission, settings.instance_seed).0;
         }
-        settings.lone = lone;
-        settings.has_peers = options.peers.iter().flatten().chain(&joined).next().is_some();
-        configure(&mut settings, &mut policy, &options, payload_max);
-        let clock =
-            if is_isolated || is_real_time { Clock::start_system() } else { Clock::start() };
-        let mut replica = match Replica::with_policy(clock.now(), settings, policy, start) {
-            Ok(replica) => replica,
-            Err(error) => {
-                transport.shutdown();
-                return Err(error.into());
-            }
-        };
-        for input in initial_inputs(&options, joined) {
-            replica.step(clock.now(), input);
-        }
+        settings.lone = self.transport.is_none()
+            && options.listen.is_none()
+            && self.persistence.is_none()
+            && options.data_dir.is_none();
+        settings.has_peers = options.peers.iter().flatten().chain(&self.joined).next().is_some();
+        Ok(settings)
+    }
 
-        let metrics = NodeMetrics::new(&identity.name);
+    /// Opens the store, unless the options rule out a start with it.
+    async fn open_store(
+        &mut self,
+        persistence: Arc<dyn Persistence>,
+    ) -> Result<(Store, Start), StartError> {
+        let options = &self.options;
+        if options.has_tls() && options.listen.is_none() && !self.is_init {
+            return Err(OptionsError::TlsWithoutListen.into());
+        }
+        // Stored names stay usable whatever they contain. Check a directory before writing to it.
+        if options.data_dir.as_ref().is_some_and(|dir| !dir.join("IDENTITY").exists()) {
+            options.check_new_names()?;
+        }
+        let (store, start, successor) = open(options, persistence).await?;
+        self.policy.successor = successor;
+        if start.identity.standing == Standing::Fresh && start.identity.instance.is_none() {
+            options.check_new_names()?;
+        } else if self.is_init {
+            return Err(StartError::AlreadyInitialised { name: start.identity.name });
+        }
+        Ok((store, start))
+    }
+}
+
+/// The opened parts of a node, whose start can no longer fail.
+struct Parts {
+    replica: Replica,
+    store: Store,
+    may_block: bool,
+    machine: (Initial, Hooks),
+    transport: Arc<dyn Transport>,
+    clock: Clock,
+    mailbox: Mailbox,
+    inbox: Receiver,
+}
+
+impl Parts {
+    /// Spawns the driver on the current runtime. `application` is the callers' runtime, if the
+    /// state machine gets its own thread.
+    fn spawn(
+        self,
+        options: Options,
+        events: &broadcast::Sender<Event>,
+        application: Option<&Handle>,
+    ) -> (RunningNode, JoinHandle<()>) {
+        let Self { replica, store, may_block, machine, transport, clock, mailbox, inbox } = self;
+        let name = store.identity.name.clone();
+        let metrics = NodeMetrics::new(&name);
         let (status, watched) = watch::channel(Status::of(&replica));
         let calls = metrics.local.clone();
         let network =
             Network::new(transport, options.max_client_queue_bytes, mailbox.clone(), &metrics);
-        let storage = Storage::new(store, provider.may_block, clock, mailbox.clone(), &metrics);
-        let relay = (is_isolated || machine_type.own_thread).then(|| Relay::spawn(&application));
-        let own_thread = relay.clone().map(|relay| (&application, relay));
+        let storage = Storage::new(store, may_block, clock, mailbox.clone(), &metrics);
+        let relay = application.map(Relay::spawn);
+        let own_thread = application.zip(relay.clone());
         let machine = MachineLane::new(
-            (machine, hooks),
+            machine,
             own_thread,
             clock,
             &storage,
@@ -255,12 +291,8 @@ impl Startup {
             let result = driver.run(inbox).await;
             end.send_replace(Some(result));
         });
-        drop(entered);
-        if let Some(thread) = thread {
-            thread.run_until(task);
-        }
-        Ok(RunningNode {
-            name: identity.name,
+        let node = RunningNode {
+            name,
             options,
             mailbox,
             calls,
@@ -271,7 +303,8 @@ impl Startup {
             events: events.downgrade(),
             status: watched,
             ended,
-        })
+        };
+        (node, task)
     }
 }
 
