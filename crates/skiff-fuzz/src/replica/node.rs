@@ -6,7 +6,7 @@ use skiff_core::{Config, Fatal, HardState, LoadError, NodeId, Position, Raft, Te
 use skiff_kv::Kv;
 use skiff_replica::{
     Applier, Call, Encoded, Incoming, Input, Instant, Job, LinkId, Replica, ReplicaError, Settings,
-    Snapshots, Start, is_remote, read_piece, restore_snapshot, write_snapshot,
+    Snapshots, Start, Task, is_remote,
 };
 use skiff_storage::{
     Done, Identity, InstanceId, MemoryPersistence, OnLostData, Opening, Persistence, SnapshotMeta,
@@ -14,7 +14,7 @@ use skiff_storage::{
 };
 use skiff_transport::{Ask, Body, Envelope, Refusal, Signal};
 
-use super::{ME, strangers};
+use super::{ME, executor::execute, strangers};
 use crate::{messages, source::Source, trace::trace};
 
 pub(super) const CLUSTER: &str = "fuzz";
@@ -53,7 +53,7 @@ impl Node {
             make_member(&persistence);
         }
         let (replica, store, applier) = start(&persistence, Instant(0), &settings)
-            .unwrap_or_else(|error| panic!("a sound store does not start: {error}"));
+            .unwrap_or_else(|error| panic!("an intact store does not start: {error}"));
         let mut node = Self {
             replica,
             settings,
@@ -112,9 +112,9 @@ impl Node {
         let limit = JOBS + 4 * (self.links.len() + self.replica.status().waiting_calls + log);
         for count in 0.. {
             assert!(count < limit, "more than {limit} jobs at once");
-            let Some(job) = self.replica.poll() else { return };
-            let is_last_word = matches!(job, Job::Refuse { .. });
-            assert!(!self.stopped || is_last_word, "stopped, and then: {job:?}");
+            let Some(Task { job, .. }) = self.replica.next_task() else { return };
+            let is_rejection = matches!(job, Job::Refuse { .. });
+            assert!(!self.stopped || is_rejection, "job after the stop: {job:?}");
             self.take(job);
         }
     }
@@ -123,11 +123,11 @@ impl Node {
         match job {
             Job::Connect { link, .. } => {
                 let is_new = self.links.insert(link, false).is_none();
-                assert!(is_new, "{link} is made twice");
+                assert!(is_new, "{link} is opened twice");
             }
             Job::Send { link, envelope } => self.send(link, &envelope),
             Job::Close { link } => {
-                assert!(self.links.remove(&link).is_some(), "{link} is closed, and not there");
+                assert!(self.links.remove(&link).is_some(), "{link} is closed but was not open");
             }
             Job::Write(_)
             | Job::SaveSnapshot { .. }
@@ -139,9 +139,9 @@ impl Node {
                 self.disk.push_back(job);
             }
             Job::Mend { .. } | Job::EndWith { .. } | Job::Reload => {
-                panic!("a store in memory has no holes: {job:?}");
+                panic!("an in-memory log has no gaps: {job:?}");
             }
-            Job::BeginAnew(_) => panic!("nothing was lost here: {job:?}"),
+            Job::BeginAnew(_) => panic!("rejoin without data loss: {job:?}"),
             Job::Capture
             | Job::Restore { .. }
             | Job::RestoreSnapshot { .. }
@@ -154,7 +154,7 @@ impl Node {
                 self.machine.push_back(job);
             }
             Job::Describe { token } => {
-                assert!(is_remote(token), "nobody here asks that way");
+                assert!(is_remote(token), "status request with a local token");
                 self.machine.push_back(Job::Describe { token });
             }
             Job::ReadReady { token, .. } | Job::Respond { token, .. } => {
@@ -177,19 +177,19 @@ impl Node {
     }
 
     fn answer(&mut self, token: Token) {
-        assert!(self.waiting.remove(&token), "{token} has its answer, or never asked");
+        assert!(self.waiting.remove(&token), "{token} is not pending");
     }
 
     fn send(&mut self, link: LinkId, envelope: &Envelope) {
-        assert!(self.links.contains_key(&link), "sent on {link}, which is not there");
+        assert!(self.links.contains_key(&link), "sent on {link}, which is not open");
         assert_eq!(envelope.from, ME);
         if let Body::Request(request) = &envelope.body {
             let may = matches!(
                 request.ask,
                 Ask::Command(_) | Ask::Session(_) | Ask::Change(_) | Ask::Compare
             );
-            assert!(may, "only commands, changes and comparisons are passed on");
-            assert!(request.hops <= self.settings.hops_max, "passed on for ever");
+            assert!(may, "only commands, changes and comparisons are forwarded");
+            assert!(request.hops <= self.settings.hops_max, "the hop limit is exceeded");
             self.forwarded.push(request.id);
         }
     }
@@ -228,7 +228,7 @@ impl Node {
                 return;
             }
         }
-        assert!(self.replica.deadline().is_none_or(|at| at > self.now), "due for ever");
+        assert!(self.replica.deadline().is_none_or(|at| at > self.now), "the deadline is stuck");
     }
 
     pub(super) fn pass(&mut self, nanos: u64) {
@@ -256,46 +256,15 @@ impl Node {
         let Some(job) = self.disk.pop_front() else { return };
         let fails = source.byte() >= 245;
         let reason = || "the disk is full".to_owned();
-        let words = |fails: bool| if fails { Err(reason()) } else { Ok(()) };
-        let Store { log, snapshots, .. } = &mut self.store;
-        let input = match job {
+        let failure = match job {
             Job::Write(Write { id, .. }) if fails => {
-                let recoverable = source.flag();
-                Input::WriteFailed { write: id, recoverable, reason: reason() }
+                Input::WriteFailed { write: id, recoverable: source.flag(), reason: reason() }
             }
-            Job::Write(write) => {
-                let id = write.id;
-                let written = log.write(write, Done::new(drop));
-                assert!(written.is_ok(), "a write that does not fit: {written:?}");
-                Input::Persisted { write: id }
-            }
-            Job::SaveSnapshot { meta, content } => {
-                let saved = fails || snapshots.save(&meta, &content).is_ok();
-                assert!(saved, "memory does not fail");
-                Input::SnapshotSaved { result: words(fails) }
-            }
-            Job::Identify(identity) => {
-                assert!(fails || log.identify(&identity).is_ok(), "memory does not fail");
-                Input::Identified { result: words(fails) }
-            }
-            Job::Load { load, from, to, bytes_max } => {
-                let read = log.reader().read(from, to, bytes_max);
-                Input::Loaded { load, result: read.map_err(|_| LoadError::Truncated) }
-            }
-            Job::KeepPiece(piece) => {
-                let upto = piece.offset + piece.bytes.len() as u64;
-                let result = self.incoming.keep(&**snapshots, &piece);
-                Input::PieceKept { reception: piece.reception, upto, result }
-            }
-            Job::ForgetPieces => return self.incoming.forget(),
-            Job::ReadPiece { transfer, position, offset, bytes_max } => {
-                let read = read_piece(&**snapshots, position, offset, bytes_max);
-                let result = read.map_err(|error| error.to_string());
-                Input::PieceRead { transfer, offset, result }
-            }
-            other => panic!("no job of the disk: {other:?}"),
+            Job::SaveSnapshot { .. } if fails => Input::SnapshotSaved { result: Err(reason()) },
+            Job::Identify(_) if fails => Input::Identified { result: Err(reason()) },
+            job => return self.execute(job),
         };
-        self.step(input);
+        self.step(failure);
     }
 
     /// Runs the oldest queued state machine job.
@@ -303,46 +272,29 @@ impl Node {
         let Some(job) = self.machine.pop_front() else { return };
         let input = match job {
             Job::Capture if source.byte() >= 250 => Input::Captured { result: Err("no".into()) },
-            Job::Capture => {
-                Input::Captured { result: self.applier.capture().map_err(|error| error.reason) }
-            }
-            Job::Restore { content, mark } => {
-                let result = self.applier.restore(&content, *mark);
-                Input::Restored { result: result.map_err(|error| error.reason) }
-            }
-            Job::RestoreSnapshot { position, node } => {
-                let store = &*self.store.snapshots;
-                let restored = restore_snapshot(&mut self.applier, store, position, node);
-                Input::Restored { result: restored.map_err(|error| error.reason) }
-            }
-            Job::Checkpoint { mark } => {
-                let position = mark.position;
-                let result = self.applier.checkpoint(*mark).map_err(|error| error.reason);
-                Input::Checkpointed { position, result }
-            }
-            Job::TakeSnapshot { meta } => {
-                let view = self.applier.view(meta.position.index);
-                let view = view.unwrap_or_else(|error| panic!("no view: {error}"));
-                let result = write_snapshot(&*self.store.snapshots, &meta, view, &|| true);
-                Input::SnapshotTaken { position: meta.position, result }
-            }
-            Job::Digest { index } => {
-                let result = self.applier.digest(index);
-                let result = result.unwrap_or_else(|error| panic!("no digest: {error}"));
-                Input::Digested { index, result: Ok(result) }
-            }
-            Job::CloseMachine { index, reason } => return self.applier.close(index, reason),
-            Job::Query { token, query, .. } => {
-                Input::Responded { token, result: self.applier.query(&query) }
-            }
             Job::Describe { token } => {
                 let result = Ok(format!("{:?}", self.replica.status()).into());
                 Input::Responded { token, result }
             }
             Job::Apply(apply) => return self.apply(&apply),
-            other => panic!("no job of the machine: {other:?}"),
+            job => return self.execute(job),
         };
         self.step(input);
+    }
+
+    fn execute(&mut self, job: Job) {
+        match execute(job, &mut self.store, &mut self.applier, &mut self.incoming) {
+            Some(
+                Input::SnapshotSaved { result: Err(reason) }
+                | Input::Identified { result: Err(reason) }
+                | Input::Digested { result: Err(reason), .. },
+            ) => panic!("a job failed without a fault: {reason}"),
+            Some(Input::Loaded { load, result }) => {
+                self.step(Input::Loaded { load, result: result.map_err(|_| LoadError::Truncated) });
+            }
+            Some(input) => self.step(input),
+            None => {}
+        }
     }
 
     fn apply(&mut self, apply: &skiff_core::Apply) {
@@ -384,7 +336,7 @@ impl Node {
         (self.replica, self.store, self.applier) = (replica, store, applier);
         (self.replica, self.store, self.applier) =
             start(&self.persistence, self.now, &self.settings)
-                .unwrap_or_else(|error| panic!("what was durable does not start: {error}"));
+                .unwrap_or_else(|error| panic!("cannot restart from durable state: {error}"));
         self.drain();
     }
 
@@ -400,7 +352,7 @@ impl Node {
             }
             self.step(Input::Stop);
         }
-        assert!(self.stopped, "told to stop, it goes on");
+        assert!(self.stopped, "the node ignored `Stop`");
         assert!(self.waiting.is_empty(), "without an answer: {:?}", self.waiting);
         assert_eq!(self.replica.deadline(), None);
         self.call(Call::Command(Encoded::encode(&0_u8).unwrap_or_default()), 1 << 30);
@@ -469,11 +421,11 @@ fn start(
     now: Instant,
     settings: &Settings,
 ) -> Result<(Replica, Store, Applier<Kv>), String> {
-    let words = |error: skiff_storage::StoreError| error.to_string();
-    let mut store = persistence.open(&opening()).map_err(words)?;
+    let text = |error: skiff_storage::StoreError| error.to_string();
+    let mut store = persistence.open(&opening()).map_err(text)?;
     let machine = Kv::new();
-    let (identity, log) = (store.identity.clone(), store.log.load().map_err(words)?);
-    let start = Start::of(identity, log, &*store.snapshots, machine.opened_at()).map_err(words)?;
+    let (identity, log) = (store.identity.clone(), store.log.load().map_err(text)?);
+    let start = Start::of(identity, log, &*store.snapshots, machine.opened_at()).map_err(text)?;
     let replica = Replica::new(now, settings.clone(), start);
     Ok((replica.map_err(|error| error.to_string())?, store, Applier::new(machine)))
 }

@@ -4,6 +4,7 @@
 #![allow(dead_code, unused_imports, reason = "each test uses a part of it")]
 
 mod calls;
+mod executor;
 pub(crate) mod machine;
 mod network;
 pub(crate) mod node;

@@ -7,15 +7,15 @@ use skiff_core::{Config, Index, LoadError, NodeId, Write};
 use skiff_replica::{
     Applier, Apply, Encoded, Event, Incoming, Input, Instant, Job, LinkId, NotKept, Outcome,
     Refused, Replica, ReplicaError, Settings, Snapshots, Standing, Start, Token, is_remote,
-    read_piece, restore_snapshot, write_snapshot,
 };
 use skiff_storage::{
     Done as WriteDone, MemoryPersistence, OnLostData, Opening, Persistence, Recovered, Store,
-    StoreError, Written,
+    Written,
 };
 
 use super::{
     MS,
+    executor::execute,
     machine::{Counter, Disk},
 };
 
@@ -317,125 +317,58 @@ impl Node {
         true
     }
 
-    /// Does a job of the disk or the machine, and tells what comes of it and after how long.
+    /// Runs a disk or state machine job with this node's faults. Returns each result and its delay.
     pub(crate) fn work(&mut self, job: Job) -> Vec<(u64, Done)> {
-        let full = self.spec.full;
         let (disk, machine) = (self.spec.disk.max(MS / 10), self.spec.machine.max(MS / 100));
         let running = self.running.as_mut().expect("the node runs");
-        let Store { log, snapshots, .. } = &mut running.store;
-        let words = |result: Result<(), StoreError>| result.map_err(|error| error.to_string());
-        let (after, input) = match job {
-            Job::Write(write) if full => {
+        let done = |after, input| vec![(after, Done::Input(input))];
+        let mut after = disk;
+        match &job {
+            Job::Write(write) if self.spec.full => {
                 let (recoverable, reason) = (true, "no room at all".to_owned());
-                (disk, Input::WriteFailed { write: write.id, recoverable, reason })
+                return done(disk, Input::WriteFailed { write: write.id, recoverable, reason });
             }
-            Job::Write(write) => {
-                let id = write.id;
-                running.begun |= write.begin_after.is_some();
-                let written = log.write(write, WriteDone::new(|_| unreachable!("memory is done")));
-                assert_eq!(written.expect("memory does not fail"), Written::Done);
-                (disk, Input::Persisted { write: id })
-            }
-            Job::SaveSnapshot { meta, content } => {
-                let result = words(snapshots.save(&meta, &content));
-                (disk, Input::SnapshotSaved { result })
-            }
+            Job::Write(write) => running.begun |= write.begin_after.is_some(),
             Job::Identify(identity) => {
-                let held = snapshots.newest().expect("the snapshot loads");
+                let held = running.store.snapshots.newest().expect("the snapshot loads");
                 assert!(held.is_some(), "a member has a snapshot");
                 let is_member = identity.standing == Standing::Member;
                 assert!(running.begun || !is_member, "a member's log begins with its genesis");
-                running.is_member = identity.standing == Standing::Member;
-                (disk, Input::Identified { result: words(log.identify(&identity)) })
+                running.is_member = is_member;
             }
-            Job::BeginAnew(identity) => {
-                self.is_lost = false;
-                let begun = log.begin_anew(&identity).map(|log| log.remarks);
-                let machine = running.applier.machine().opened_at();
-                let result = begun.map(|remarks| (remarks, machine)).map_err(Into::into);
-                (disk, Input::BegunAnew { result })
-            }
-            Job::Mend { prev, entries } => {
-                let result = log.mend(prev, &entries).map_err(Into::into);
-                (disk, Input::Mended { prev: Some(prev), result })
-            }
-            Job::EndWith { entry } => {
-                let result = log.end_with(&entry).map_err(Into::into);
-                (disk, Input::Mended { prev: None, result })
-            }
-            Job::Reload => {
-                let result = log.load().map_err(Into::into);
-                (disk, Input::Reloaded { result })
-            }
-            Job::Load { load, from, to, bytes_max } => {
-                let read = log.reader().read(from, to, bytes_max).map_err(|_| LoadError::Failed);
-                let fails = std::mem::take(&mut self.spec.unreadable);
-                let result = if fails { Err(LoadError::Failed) } else { read };
-                (disk, Input::Loaded { load, result })
-            }
-            Job::Capture => {
-                let result = running.applier.capture().map_err(|error| error.reason);
-                (machine, Input::Captured { result })
-            }
-            Job::Restore { content, mark } => {
-                let result = running.applier.restore(&content, *mark);
-                (machine, Input::Restored { result: result.map_err(|error| error.reason) })
-            }
-            Job::RestoreSnapshot { position, node } => {
-                let restored = restore_snapshot(&mut running.applier, &**snapshots, position, node);
-                (machine, Input::Restored { result: restored.map_err(|error| error.reason) })
-            }
-            Job::Checkpoint { mark } => {
-                let position = mark.position;
-                let result = running.applier.checkpoint(*mark).map_err(|error| error.reason);
-                (machine, Input::Checkpointed { position, result })
-            }
-            Job::Digest { index } => {
-                let result = running.applier.digest(index).map_err(|error| error.reason);
-                (machine, Input::Digested { index, result })
-            }
-            Job::CloseMachine { index, reason } => {
-                running.applier.close(index, reason);
-                return Vec::new();
+            Job::BeginAnew(_) => self.is_lost = false,
+            Job::Load { load, .. } if std::mem::take(&mut self.spec.unreadable) => {
+                return done(disk, Input::Loaded { load: *load, result: Err(LoadError::Failed) });
             }
             Job::TakeSnapshot { meta } if self.spec.snapshots_fail => {
                 let result = Err(NotKept { recoverable: true, reason: "no space".to_owned() });
-                (disk, Input::SnapshotTaken { position: meta.position, result })
+                return done(disk, Input::SnapshotTaken { position: meta.position, result });
             }
-            Job::TakeSnapshot { meta } => {
-                let position = meta.position;
-                let view = running.applier.view(position.index).expect("the machine gives a view");
-                let result = write_snapshot(&**snapshots, &meta, view, &|| true);
+            Job::TakeSnapshot { .. } => {
                 self.is_snapshot_damaged = false;
-                (disk + self.spec.snapshot_write, Input::SnapshotTaken { position, result })
-            }
-            Job::KeepPiece(piece) => {
-                let upto = piece.offset + piece.bytes.len() as u64;
-                let result = running.incoming.keep(&**snapshots, &piece);
-                (disk, Input::PieceKept { reception: piece.reception, upto, result })
-            }
-            Job::ForgetPieces => {
-                running.incoming.forget();
-                return Vec::new();
-            }
-            Job::ReadPiece { transfer, position, offset, bytes_max } => {
-                let read = read_piece(&**snapshots, position, offset, bytes_max);
-                let zeros = |bytes: Bytes| vec![0; bytes.len()].into();
-                let read = if self.is_snapshot_damaged { read.map(zeros) } else { read };
-                let result = read.map_err(|error| error.to_string());
-                (disk, Input::PieceRead { transfer, offset, result })
-            }
-            Job::Query { token, query, .. } => {
-                (machine, Input::Responded { token, result: running.applier.query(&query) })
+                after += self.spec.snapshot_write;
             }
             Job::Describe { token } => {
                 let result = Ok(running.replica.status().name.into());
-                (machine, Input::Responded { token, result })
+                return done(machine, Input::Responded { token: *token, result });
             }
-            Job::Apply(apply) => return running.apply(&apply, machine),
-            other => unreachable!("{other:?} concerns others"),
-        };
-        vec![(after, Done::Input(input))]
+            Job::Apply(apply) => return running.apply(apply, machine),
+            Job::Capture
+            | Job::Restore { .. }
+            | Job::RestoreSnapshot { .. }
+            | Job::Checkpoint { .. }
+            | Job::Digest { .. }
+            | Job::Query { .. } => after = machine,
+            _ => {}
+        }
+        let Running { store, applier, incoming, .. } = running;
+        let Some(mut input) = execute(job, store, applier, incoming) else { return Vec::new() };
+        if let Input::PieceRead { result: Ok(bytes), .. } = &mut input
+            && self.is_snapshot_damaged
+        {
+            *bytes = vec![0; bytes.len()].into();
+        }
+        done(after, input)
     }
 }
 
