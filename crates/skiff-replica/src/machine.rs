@@ -6,6 +6,7 @@ mod checkpoint;
 mod chunks;
 mod codec;
 mod encoded;
+mod erased;
 mod snapshots;
 mod stateless;
 
@@ -17,6 +18,7 @@ pub use checkpoint::{Mark as Checkpoint, Opened};
 pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};
 pub(crate) use codec::is_extended;
 pub use encoded::{Encoded, Raw};
+pub use erased::ErasedApplier;
 use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
 pub(crate) use snapshots::SERDE_CODEC;

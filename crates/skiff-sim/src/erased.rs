@@ -5,15 +5,11 @@ use std::any::Any;
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, Applier, Apply, ApplyError, Encoded, Index, MachineError, Malformed, Mark, Opened,
-    Position, Sessions, Settings, SnapshotWriter, Snapshots, Token,
-    core::{Config, NodeId},
-    restore_snapshot,
-    storage::SnapshotStore,
+    Applier, Apply, ApplyError, Encoded, ErasedApplier, Index, MachineError, Malformed, Opened,
+    Settings, Snapshots, Token, core::Config,
 };
 
 use crate::{
-    checker::timers::Timer,
     kept::{Kept, Store},
     workload::{Operation, Workload},
 };
@@ -66,24 +62,8 @@ impl<W: Workload> AnyWorkload for W {
 type Responses = Vec<(Token, Result<Bytes, Malformed>)>;
 
 /// The methods of [`Applier`] and [`Kept`], for any state machine.
-pub(crate) trait AnyApplier: Any {
+pub(crate) trait AnyApplier: ErasedApplier {
     fn apply(&mut self, apply: &Apply, responses: &mut Responses) -> Result<Index, ApplyError>;
-    fn take_answers(&mut self) -> Vec<Answer>;
-    fn applied(&self) -> Index;
-    fn timer(&self) -> Result<Timer, MachineError>;
-    fn sessions(&self) -> &Sessions;
-    fn capture(&self) -> Result<Bytes, MachineError>;
-    fn view(&self, upto: Index) -> Result<SnapshotWriter, MachineError>;
-    fn digest(&self, index: Index) -> Result<Option<u64>, MachineError>;
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError>;
-    fn restore(&mut self, content: &[u8], mark: Mark) -> Result<(), MachineError>;
-    fn restore_snapshot(
-        &mut self,
-        store: &dyn SnapshotStore,
-        position: Position,
-        node: NodeId,
-    ) -> Result<(), MachineError>;
-    fn close(&mut self, index: Index, reason: String);
     fn opened_at(&self) -> Opened;
     fn slip(&self) -> bool;
     fn is_wrong(&self) -> bool;
@@ -96,55 +76,6 @@ impl<M: Snapshots> AnyApplier for Applier<Kept<M>> {
         let index = self.apply(apply, &mut typed)?;
         responses.extend(typed.iter().map(|(token, response)| (*token, response.encode())));
         Ok(index)
-    }
-
-    fn take_answers(&mut self) -> Vec<Answer> {
-        self.take_answers()
-    }
-
-    fn applied(&self) -> Index {
-        self.applied()
-    }
-
-    fn timer(&self) -> Result<Timer, MachineError> {
-        self.timer()
-    }
-
-    fn sessions(&self) -> &Sessions {
-        self.sessions()
-    }
-
-    fn capture(&self) -> Result<Bytes, MachineError> {
-        self.capture()
-    }
-
-    fn view(&self, upto: Index) -> Result<SnapshotWriter, MachineError> {
-        self.view(upto)
-    }
-
-    fn digest(&self, index: Index) -> Result<Option<u64>, MachineError> {
-        self.digest(index)
-    }
-
-    fn checkpoint(&mut self, mark: Mark) -> Result<(), MachineError> {
-        self.checkpoint(mark)
-    }
-
-    fn restore(&mut self, content: &[u8], mark: Mark) -> Result<(), MachineError> {
-        self.restore(content, mark)
-    }
-
-    fn restore_snapshot(
-        &mut self,
-        store: &dyn SnapshotStore,
-        position: Position,
-        node: NodeId,
-    ) -> Result<(), MachineError> {
-        restore_snapshot(self, store, position, node)
-    }
-
-    fn close(&mut self, index: Index, reason: String) {
-        self.close(index, reason);
     }
 
     fn opened_at(&self) -> Opened {

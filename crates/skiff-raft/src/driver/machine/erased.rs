@@ -5,15 +5,12 @@ use std::{any::Any, sync::Arc, vec};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, Applier, Apply, ApplyError, Checkpoint, Encoded, Index, MachineError, Outcome,
-    Position, Refused, Sessions, Settings, SnapshotWriter, Snapshots, Token,
-    core::{Config, NodeId},
-    restore_snapshot,
-    storage::SnapshotStore,
+    Answer, Applier, Apply, ApplyError, Encoded, ErasedApplier, Index, MachineError, Outcome,
+    Refused, Settings, Snapshots, Token, core::Config,
 };
 use tokio::sync::RwLock;
 
-use crate::driver::{mailbox::Timer, reply::CommandReply, wakeups::Wakeup};
+use crate::driver::{reply::CommandReply, wakeups::Wakeup};
 
 /// The state machine, shared by the task that applies entries and by readers.
 pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
@@ -56,28 +53,9 @@ impl MachineType {
 }
 
 /// The methods of [`Applier`], for any state machine.
-pub(crate) trait Machine: Any + Send + Sync {
+pub(crate) trait Machine: ErasedApplier {
     fn apply(&mut self, apply: &Apply) -> Applied;
-    fn applied(&self) -> Index;
-    fn sessions(&self) -> &Sessions;
-    fn sessions_at(&self) -> Index;
-    fn unexecuted(&self) -> &[Index];
-    fn timer(&self) -> Timer;
-    fn quota_usage(&self) -> u64;
-    fn capture(&self) -> Result<Bytes, MachineError>;
-    fn view(&self, upto: Index) -> Result<SnapshotWriter, MachineError>;
-    fn digest(&self, index: Index) -> Result<Option<u64>, MachineError>;
     fn scrub(&self) -> Option<Scrub>;
-    fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>);
-    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError>;
-    fn restore(&mut self, content: &[u8], mark: Checkpoint) -> Result<(), MachineError>;
-    fn restore_snapshot(
-        &mut self,
-        store: &dyn SnapshotStore,
-        position: Position,
-        node: NodeId,
-    ) -> Result<(), MachineError>;
-    fn close(&mut self, index: Index, reason: String);
 }
 
 impl dyn Machine {
@@ -96,69 +74,8 @@ impl<M: Snapshots> Machine for Applier<M> {
         Applied { result, responses, answers: self.take_answers() }
     }
 
-    fn applied(&self) -> Index {
-        self.applied()
-    }
-
-    fn sessions(&self) -> &Sessions {
-        self.sessions()
-    }
-
-    fn sessions_at(&self) -> Index {
-        self.sessions_at()
-    }
-
-    fn unexecuted(&self) -> &[Index] {
-        self.unexecuted()
-    }
-
-    fn timer(&self) -> Timer {
-        self.timer()
-    }
-
-    fn quota_usage(&self) -> u64 {
-        self.quota_usage()
-    }
-
-    fn capture(&self) -> Result<Bytes, MachineError> {
-        self.capture()
-    }
-
-    fn view(&self, upto: Index) -> Result<SnapshotWriter, MachineError> {
-        self.view(upto)
-    }
-
-    fn digest(&self, index: Index) -> Result<Option<u64>, MachineError> {
-        self.digest(index)
-    }
-
     fn scrub(&self) -> Option<Scrub> {
         self.machine().scrub()
-    }
-
-    fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>) {
-        self.on_corruption(report);
-    }
-
-    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
-        self.checkpoint(mark)
-    }
-
-    fn restore(&mut self, content: &[u8], mark: Checkpoint) -> Result<(), MachineError> {
-        self.restore(content, mark)
-    }
-
-    fn restore_snapshot(
-        &mut self,
-        store: &dyn SnapshotStore,
-        position: Position,
-        node: NodeId,
-    ) -> Result<(), MachineError> {
-        restore_snapshot(self, store, position, node)
-    }
-
-    fn close(&mut self, index: Index, reason: String) {
-        self.close(index, reason);
     }
 }
 

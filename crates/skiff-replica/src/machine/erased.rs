@@ -1,0 +1,61 @@
+//! The applier without its state machine's type, so that a driver is compiled only once.
+
+use std::any::Any;
+
+use bytes::Bytes;
+use skiff_core::{Index, LogTime, NodeId, Position};
+use skiff_storage::SnapshotStore;
+
+use super::{Answer, Applier, Checkpoint, SnapshotWriter, Snapshots, restore_snapshot};
+use crate::{sessions::Sessions, types::MachineError};
+
+/// Declares the trait, and implements each listed method with the applier's own.
+macro_rules! erased_applier {
+    ($(fn $name:ident(self: $self:ty $(, $arg:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
+        /// The methods of [`Applier`] whose signatures do not depend on the state machine. Shared
+        /// by `skiff` and `skiff-sim`; not a stable API.
+        #[doc(hidden)]
+        pub trait ErasedApplier: Any + Send + Sync {
+            $(fn $name(self: $self $(, $arg: $type)*) $(-> $result)?;)*
+
+            fn restore_snapshot(
+                &mut self,
+                store: &dyn SnapshotStore,
+                position: Position,
+                node: NodeId,
+            ) -> Result<(), MachineError>;
+        }
+
+        impl<M: Snapshots> ErasedApplier for Applier<M> {
+            $(fn $name(self: $self $(, $arg: $type)*) $(-> $result)? {
+                self.$name($($arg),*)
+            })*
+
+            fn restore_snapshot(
+                &mut self,
+                store: &dyn SnapshotStore,
+                position: Position,
+                node: NodeId,
+            ) -> Result<(), MachineError> {
+                restore_snapshot(self, store, position, node)
+            }
+        }
+    };
+}
+
+erased_applier! {
+    fn applied(self: &Self) -> Index;
+    fn sessions(self: &Self) -> &Sessions;
+    fn sessions_at(self: &Self) -> Index;
+    fn unexecuted(self: &Self) -> &[Index];
+    fn take_answers(self: &mut Self) -> Vec<Answer>;
+    fn timer(self: &Self) -> Result<Option<(LogTime, Bytes)>, MachineError>;
+    fn quota_usage(self: &Self) -> u64;
+    fn capture(self: &Self) -> Result<Bytes, MachineError>;
+    fn view(self: &Self, upto: Index) -> Result<SnapshotWriter, MachineError>;
+    fn digest(self: &Self, index: Index) -> Result<Option<u64>, MachineError>;
+    fn on_corruption(self: &mut Self, report: Box<dyn FnOnce(MachineError) + Send>);
+    fn checkpoint(self: &mut Self, mark: Checkpoint) -> Result<(), MachineError>;
+    fn restore(self: &mut Self, content: &[u8], mark: Checkpoint) -> Result<(), MachineError>;
+    fn close(self: &mut Self, index: Index, reason: String);
+}
