@@ -356,7 +356,7 @@ fn every_schedule_is_safe_and_ends_in_agreement() {
 }
 
 #[test]
-fn without_pre_vote_and_check_quorum_too() {
+fn schedules_are_safe_without_pre_vote_and_check_quorum() {
     let options = Options {
         pre_vote: false,
         check_quorum: false,
@@ -368,14 +368,14 @@ fn without_pre_vote_and_check_quorum_too() {
 
 /// Peers of the original's protocol, as long as nobody sets other members: plain Raft.
 #[test]
-fn with_foreign_rules_and_fixed_members_too() {
+fn schedules_are_safe_with_2014_rules_and_fixed_membership() {
     all_of(2_000_000..2_000_000 + seeds() / 2, Options::foreign());
 }
 
 /// Members that are set from outside at any time can lose entries: the original's risk. No node
 /// panics or breaks its own invariants over that, but for stopping where committed entries conflict.
 #[test]
-fn with_members_set_at_any_time_no_node_breaks() {
+fn setting_members_at_any_time_breaks_no_invariant() {
     for seed in 0..seeds() / 2 {
         let mut chaos = Chaos::new(3_000_000 + seed, Options::foreign());
         (chaos.cluster.may_stop, chaos.cluster.judge) = (true, None);

@@ -152,7 +152,7 @@ fn rule_4_node_votes_for_candidate_it_knows_only_as_learner() {
 /// A node outside of an uncommitted membership campaigns, without counting itself: perhaps it alone
 /// has the entry that removes it, and nobody else can win.
 #[test]
-fn rule_4_an_outsider_campaigns_while_uncommitted() {
+fn rule_4_removed_node_campaigns_until_its_removal_commits() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |_| {});
     cluster.put(A, 1, None, vec![change(1, 1, Membership::of([B, C]))]);
     cluster.start(A);

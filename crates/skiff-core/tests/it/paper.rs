@@ -458,7 +458,7 @@ fn section_6_4_read_index() {
 /// 6.4: a leader cannot serve reads before an entry of its own term is committed; hence the empty
 /// entry at the start of each term.
 #[test]
-fn section_6_4_not_before_an_entry_of_the_own_term() {
+fn section_6_4_reads_wait_for_a_commit_in_the_current_term() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
     cluster.propose(A, 1, "x");
@@ -493,7 +493,7 @@ fn section_6_4_reads_at_followers() {
 
 /// 6.4: one round of heartbeats serves all reads that have gathered, and a follower asks once for all of its own.
 #[test]
-fn section_6_4_one_round_for_all_that_wait() {
+fn section_6_4_one_round_confirms_all_pending_reads() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
     for (id, told) in [(A, vec![B, C]), (C, vec![A])] {
@@ -528,7 +528,7 @@ fn section_9_6_pre_vote() {
 /// 10.2.1: the leader writes its own log in parallel with sending, and an entry may be committed
 /// before the leader's disk has it, if a majority of others has.
 #[test]
-fn section_10_2_1_the_leaders_disk_in_parallel() {
+fn section_10_2_1_leader_writes_in_parallel_with_replication() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
     cluster.member(A).slow_disk = true;

@@ -43,7 +43,7 @@ fn founded(ids: &[u128], f: impl Fn(&mut Config)) -> Cluster {
 
 /// peer re-added in the same term: seq restarts at 0 at the leader, not at the follower.
 #[test]
-fn readded_peer_is_heard_again() {
+fn replies_of_a_readded_peer_are_accepted() {
     let mut c = Cluster::new(&[1, 2], |k| {
         k.options = Options::foreign();
     });

@@ -6,7 +6,7 @@ use skiff_test_support::free_address;
 use crate::common::soon;
 
 #[tokio::test]
-async fn mistakes_leave_the_directory_untouched() {
+async fn invalid_addresses_leave_the_directory_untouched() {
     let dir = tempfile::tempdir().unwrap();
     let node = || Node::builder().data_dir(dir.path().join("data")).listen("127.0.0.1:0");
     for (builder, cause) in [

@@ -19,7 +19,7 @@ fn default_timeouts_match_the_original_skiff() {
 }
 
 #[test]
-fn max_below_min_is_refused_with_both() {
+fn max_election_timeout_below_min_is_refused() {
     let builder = Node::builder().min_election_timeout(200 * MS).max_election_timeout(150 * MS);
     let error = builder.build().unwrap_err();
     assert_eq!(error, OptionsError::TimeoutRange { min: 200 * MS, max: 150 * MS });
@@ -30,7 +30,7 @@ fn max_below_min_is_refused_with_both() {
 }
 
 #[test]
-fn min_at_the_heartbeat_is_refused_with_both() {
+fn min_election_timeout_equal_to_heartbeat_is_refused() {
     let error = Node::builder().heartbeat_interval(150 * MS).build().unwrap_err();
     assert_eq!(error, OptionsError::HeartbeatTooSlow { min: 150 * MS, heartbeat: 150 * MS });
     assert_eq!(

@@ -361,7 +361,7 @@ impl skiff::Snapshots for Touchy {
 /// any more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::await_holding_lock, reason = "the machine waits for it, not this task")]
-async fn panic_beside_apply_stops_the_node() {
+async fn panic_outside_apply_stops_the_node() {
     let gate = Arc::new(std::sync::Mutex::new(()));
     let machine = Touchy(Arc::clone(&gate));
     let node = Node::builder().state_machine(machine).bootstrap().start().await.unwrap();

@@ -37,7 +37,7 @@ async fn session_executes_commands_and_resumes_through_another_node() {
 }
 
 #[tokio::test]
-async fn a_command_whose_outcome_is_unknown_is_tried_again_and_done_once() {
+async fn retry_after_unknown_outcome_executes_once() {
     let network = MemoryNetwork::new();
     let quick = Duration::from_millis(300);
     let nodes = start(&network, &["a", "b", "c"], |builder| builder.command_timeout(quick)).await;

@@ -239,7 +239,7 @@ async fn one_away(network: &MemoryNetwork, folder: &TempDir) -> (Node<Blocks>, N
 
 /// Stopping, again, while a snapshot is on its way: both ends do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stop_meets_snapshot_on_its_way() {
+async fn stop_during_snapshot_transfer() {
     let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
     let (a, b) = one_away(&network, &folder).await;
     for from in ["a", "b"] {
@@ -262,7 +262,7 @@ async fn stop_meets_snapshot_on_its_way() {
 
 /// And while leadership is handed over to somebody who never hears of it, or a node is invited that is not there.
 #[tokio::test]
-async fn stop_meets_transfer_and_change() {
+async fn stop_during_leadership_transfer_and_membership_change() {
     for changes in [false, true] {
         let network = MemoryNetwork::new();
         let nodes = common::three(&network).await;

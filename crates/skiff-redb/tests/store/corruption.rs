@@ -158,7 +158,7 @@ fn a_scrub_finds_corruption_behind_the_cache_and_reports_it() {
 }
 
 #[test]
-fn a_sound_file_passes_scrubs_while_it_grows_and_shrinks() {
+fn an_intact_file_passes_scrubs_while_it_grows_and_shrinks() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("kv.redb");
     fill(&path);

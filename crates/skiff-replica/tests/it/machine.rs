@@ -173,7 +173,7 @@ fn node_without_a_state_machine_responds_with_the_index() {
 
 /// A snapshot and commands written before a field was added are read; newer ones are refused.
 #[test]
-fn grown_struct() {
+fn struct_gains_field() {
     #[derive(Clone, Default, Serialize, Deserialize)]
     struct Old {
         value: i64,
@@ -312,7 +312,7 @@ impl<S: Send + Sync + 'static> Snapshots for Engine<S> {
 }
 
 #[test]
-fn an_engine_applies_a_batch_at_once_and_is_not_given_it_again() {
+fn engine_applies_a_whole_batch_exactly_once() {
     let mut applier = Applier::new(Engine::<String>::default());
     applier.restore(b"ab", mark(1).with_version(3)).expect("it restores");
     assert_eq!(applier.machine().given, 3);

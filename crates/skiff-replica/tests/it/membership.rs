@@ -321,7 +321,7 @@ fn member_restarted_at_a_new_address_reconnects() {
 
 /// A newcomer stays a learner while a voter is silent, and the leader says whom it waits for.
 #[test]
-fn a_silent_voter_keeps_a_newcomer_a_learner() {
+fn unreachable_voter_delays_promotion_of_a_new_node() {
     let mut world = World::of_three();
     let leader = world.elect();
     let silent = followers(&world, &leader)[0].clone();
@@ -342,7 +342,7 @@ fn a_silent_voter_keeps_a_newcomer_a_learner() {
 /// A node with an empty directory under the name of a voter takes that one's place once it has answered
 /// nobody for twenty election timeouts and ten seconds, and not before.
 #[test]
-fn a_wiped_node_takes_its_own_place() {
+fn wiped_node_replaces_its_former_id() {
     let mut world = World::of_three();
     let leader = world.elect();
     done(&mut world, 5);

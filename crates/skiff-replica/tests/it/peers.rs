@@ -167,7 +167,7 @@ fn peer_missing_committed_entries_is_rejected() {
 }
 
 #[test]
-fn a_member_whose_directory_was_put_back_is_refused() {
+fn member_with_stale_directory_is_refused() {
     let mut world = World::of_three();
     let leader = world.elect();
     let (name, node) = {

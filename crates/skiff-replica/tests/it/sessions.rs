@@ -203,7 +203,7 @@ fn sessions_with_durable_machine() {
 
 /// What a node is given by another has the sessions in it, and an old try gets its old answer there.
 #[test]
-fn sessions_ride_in_snapshots() {
+fn snapshots_include_sessions() {
     let mut applier = Applier::new(Sum::default());
     apply(&mut applier, vec![begin(1), in_session(2, 1, 1, 10)]);
     let (content, tables) = (applier.capture().expect("it can"), applier.sessions().encode());
@@ -274,7 +274,7 @@ fn retry_across_failover_once() {
 /// One that was away while the log was given up, and whose machine is slow, gets the sessions with a snapshot: when it
 /// leads, an old try gets its old answer.
 #[test]
-fn retry_at_who_was_given_a_snapshot_once() {
+fn retry_on_node_restored_from_snapshot_executes_once() {
     let (mut world, names) = (World::new(), ["a", "b", "c"]);
     for name in names {
         world.add(name, Spec { snapshots: Some(5), ..Spec::peers(&names) });

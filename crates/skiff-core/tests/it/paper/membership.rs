@@ -4,7 +4,7 @@ use super::*;
 
 /// 4.1: a server uses the newest configuration in its log, whether or not it is committed.
 #[test]
-fn section_4_1_the_newest_in_the_log() {
+fn section_4_1_latest_membership_in_the_log_applies() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     let bigger = Membership::of([A, B, C, D, E]);
     cluster.hear(A, B, 1, append(1, (0, 0), vec![change(1, 1, bigger.clone())], 0));
@@ -14,7 +14,7 @@ fn section_4_1_the_newest_in_the_log() {
 
 /// 4.1: if the entry is removed from the log, the server goes back to the previous configuration.
 #[test]
-fn section_4_1_falls_back_when_removed() {
+fn section_4_1_truncation_restores_the_previous_membership() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     let smaller = Membership::of([A, B]);
     cluster.hear(A, B, 1, append(1, (0, 0), vec![change(1, 1, smaller)], 0));
@@ -49,7 +49,7 @@ fn section_4_2_1_non_voting_members() {
 
 /// 4.2.2: a leader that is not in the newest configuration replicates without counting itself.
 #[test]
-fn section_4_2_2_a_leader_outside_does_not_count() {
+fn section_4_2_2_removed_leader_does_not_count_towards_quorum() {
     let mut cluster = Cluster::founded(Membership::of([A, B, C]), |c| c.options = no_pre_vote());
     cluster.put(A, 1, None, vec![change(1, 1, Membership::of([B, C]))]);
     cluster.start_all();

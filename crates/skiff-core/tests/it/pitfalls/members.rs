@@ -21,7 +21,7 @@ fn vote_by_candidates_config() {
 
 /// {A, B, C} has become {D, E} by way of both; D lags and knows only A, B, C; those are gone.
 #[test]
-fn stranger_may_campaign() {
+fn unknown_member_may_campaign() {
     let mut cluster = Cluster::founded(with_learners(&[A, B, C], &[D, E]), |_| {});
     let entries = vec![
         entry(1, 1),
@@ -255,7 +255,7 @@ fn made(cluster: &Cluster, at: NodeId, token: u64) -> bool {
 /// A node that was removed, wiped and added again was credited with what its earlier life had acknowledged,
 /// and voted a second time in an old term. C comes back as E.
 #[test]
-fn re_added_id_has_no_past() {
+fn re_added_id_resets_progress() {
     let mut cluster = Cluster::new(&[1, 2, 3], |_| {});
     cluster.make_leader(A);
     cluster.propose(A, 1, "x");
@@ -342,7 +342,7 @@ fn promotion_meets_compaction() {
 /// The log was kept for a learner whose disk hung, and still when that was gone: on a full disk no command came any more,
 /// so no snapshot either, which alone would have given it up.
 #[test]
-fn log_is_kept_for_a_learner_only_while_it_is_there() {
+fn log_is_kept_only_for_a_responsive_learner() {
     let mut cluster = Cluster::founded(with_learners(&[A], &[B]), |c| c.keep_entries = 0);
     cluster.start_all();
     cluster.make_leader(A);

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_role_and_the_address_decide() {
+    fn promotion_depends_on_role_and_address() {
         for replacement in [["voter", "joining"], ["leaving", "voter"]] {
             assert_eq!(promotion(&replacement.map(|role| (role, "b:1"))), Err("ETIMEOUT".into()));
         }

@@ -195,7 +195,7 @@ fn clone_with_higher_boot() {
 
 /// A node that is started again at once, where it was, waits for nothing.
 #[test]
-fn clone_with_higher_boot_is_told_from_a_restart() {
+fn clone_with_higher_boot_is_distinguished_from_a_restart() {
     let mut world = World::of_three();
     let leader = world.elect();
     let node = followers(&world, &leader).remove(0);

@@ -120,7 +120,7 @@ fn waits() -> Vec<Waiting> {
 /// Lines that alarm, without cause or remedy. What people may read stands in one file, to be judged by
 /// reading: what happened, to what, why, and what to do about it.
 #[test]
-fn message_tells_what_to_do() {
+fn message_states_remedy() {
     let listen = TransportError::Listen {
         address: "127.0.0.1:7001".into(),
         reason: "Address already in use".into(),

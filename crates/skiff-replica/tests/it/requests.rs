@@ -24,7 +24,7 @@ fn a_follower_names_the_leader() {
 }
 
 #[test]
-fn before_there_is_a_cluster_there_is_no_leader_to_name() {
+fn rejection_before_bootstrap_names_no_leader() {
     let mut world = World::new();
     world.add("a", Spec::peers(&["a", "b"]).forwarding());
     let call = world.command("a", 1);

@@ -1,4 +1,4 @@
-//! Snapshots on request, copies of them, and how fast they travel.
+//! Snapshots on request, backups, and transfer rate limits.
 
 use bytes::Bytes;
 use skiff_replica::{

@@ -247,7 +247,7 @@ fn bootstrap_waits_for_peer_lists_to_close() {
 
 /// Pairs that are left alone for long are two clusters, which refuse each other.
 #[test]
-fn pairs_joined_apart_are_two_clusters_and_say_so() {
+fn separately_bootstrapped_pairs_report_two_clusters() {
     let mut world = World::new();
     for name in ["a", "b", "c", "d"] {
         world.add(name, Spec::default());
@@ -406,7 +406,7 @@ fn join_after_start() {
 
 /// A command before the join founds alone; the join that comes later cannot undo it.
 #[test]
-fn join_after_a_command_is_an_error_that_says_so() {
+fn join_after_a_command_reports_an_error() {
     let mut world = World::new();
     for name in ["a", "b"] {
         world.add(name, Spec { lone: true, ..Spec::default() });

@@ -1,4 +1,4 @@
-//! Calls that travel: from clients, between nodes, and what is said about them on the wire.
+//! Client and forwarded requests, and their rejections on the wire.
 
 use bytes::Bytes;
 use skiff_core::{Message, NodeId};
