@@ -1,4 +1,4 @@
-//! What changes a store, and its bytes.
+//! Commands and their encoding.
 //!
 //! A command is its kind (one byte), then its fields. A text or value is its length, as a
 //! little-endian base-128 number, and then its bytes. One that may be missing begins with a byte

@@ -22,7 +22,7 @@ const FIELD: &str = "pairs";
 /// How much is read at once.
 const BUFFER: usize = 64 << 10;
 
-/// Whoever is told of the pairs, one by one. An error ends it.
+/// A callback for each pair. An error ends the iteration.
 type Tell<'a> = dyn FnMut(&str, &[u8]) -> io::Result<()> + 'a;
 
 /// Writes a snapshot of `count` pairs. `each` must pass them to its callback in key order.
@@ -61,10 +61,10 @@ pub fn read(
     }
 }
 
-/// What is written.
+/// The pairs to serialize.
 struct State<F> {
     count: usize,
-    /// Taken by whoever writes it.
+    /// Consumed by the serializer.
     each: RefCell<Option<F>>,
 }
 

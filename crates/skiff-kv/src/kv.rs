@@ -14,7 +14,7 @@ use crate::{
     response::Response,
 };
 
-/// A page ends once its pairs have so many bytes.
+/// A page ends once its pairs reach this size.
 const PAGE_BYTES: usize = 4 << 20;
 /// The memory that a pair takes besides its key and value.
 const PAIR_OVERHEAD: usize = 160;

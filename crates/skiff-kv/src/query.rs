@@ -1,4 +1,4 @@
-//! What can be asked from elsewhere.
+//! Queries of remote clients.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What a command answers.
+//! Responses to commands.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

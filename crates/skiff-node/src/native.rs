@@ -1,5 +1,5 @@
-//! A node with Skiff's own transport and log. It runs on threads of its own, and JavaScript hears of it only what
-//! it has to do: apply, answer, tell.
+//! A node with Skiff's own transport and log. It runs on its own threads, and sends JavaScript only
+//! jobs: entries to apply, responses and events.
 
 mod client;
 mod events;
@@ -315,7 +315,7 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
     if options.bootstrap { builder.bootstrap() } else { builder }
 }
 
-/// The life of a node, as it is told.
+/// Runs a node and forwards its events to JavaScript.
 async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Requests) {
     let mut events = idle.events();
     let node = match idle.start().await {
@@ -344,7 +344,7 @@ async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Re
         };
         let Some(event) = event else { break };
         if matches!(event, Event::Lagged(_)) {
-            // What was missed may have been a change of one of these.
+            // The missed events may have changed the role, leader or term.
             let (leader, term) = (node.leader().map(|leader| leader.name), node.term());
             link.put(Job::Enter { state: State::from(node.role()).as_str(), term });
             link.put(Job::Follow { leader, term });

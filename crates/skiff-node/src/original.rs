@@ -1,6 +1,5 @@
-//! A node of the original's protocol. It runs on the thread of JavaScript, which hands in what happened
-//! and is given back what is to be done, as JSON text: that crosses the border ten times faster than
-//! objects do.
+//! A node of the 2014 protocol. It runs on JavaScript's thread, and exchanges inputs and jobs as
+//! JSON text, which crosses the boundary ten times faster than objects.
 
 mod history;
 mod job;

@@ -23,9 +23,9 @@ use skiff::{
 /// The request handlers, keyed by receiver and sender. A real transport would use sockets.
 type Hub = Arc<Mutex<HashMap<(String, String), Calls>>>;
 
-fn calls_of(hub: &Hub, of: &str, from: &str) -> Option<Calls> {
+fn handler(hub: &Hub, to: &str, from: &str) -> Option<Calls> {
     let hub = hub.lock().unwrap_or_else(PoisonError::into_inner);
-    hub.get(&(of.to_owned(), from.to_owned())).cloned()
+    hub.get(&(to.to_owned(), from.to_owned())).cloned()
 }
 
 struct MyTransport {
@@ -52,7 +52,7 @@ struct MyConnection {
 
 impl CallConnection for MyConnection {
     fn invoke(&self, call: Call, reply: Reply) {
-        match calls_of(&self.hub, &self.other, &self.own) {
+        match handler(&self.hub, &self.other, &self.own) {
             Some(calls) => calls.tell(call, reply),
             None => reply.tell(Err(TransportError::Other(format!("no {} there", self.other)))),
         }

@@ -21,9 +21,9 @@ use skiff::{
 
 /// The counter itself.
 const VALUE: TableDefinition<'_, &str, i64> = TableDefinition::new("value");
-/// Skiff's metadata, written in the same transactions as the data: the last checkpoint's mark, and
+/// Skiff's metadata, written in the same transactions as the data: the last checkpoint, and
 /// a record of each batch since.
-const MARK: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("mark");
+const CHECKPOINT: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("mark");
 const STORED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("stored");
 
 struct Counter {
@@ -34,19 +34,22 @@ struct Counter {
 impl Counter {
     fn open(path: &Path) -> Result<Self, Box<dyn Error>> {
         let database = Database::create(path)?;
-        let begin = database.begin_write()?;
-        let (mark, stored) = {
+        let transaction = database.begin_write()?;
+        let (checkpoint, stored) = {
             // Opening a table creates it if it does not exist.
-            begin.open_table(VALUE)?;
-            let (marks, batches) = (begin.open_table(MARK)?, begin.open_table(STORED)?);
-            let mark =
-                marks.get("mark")?.map(|mark| Checkpoint::decode(mark.value())).transpose()?;
+            transaction.open_table(VALUE)?;
+            let (checkpoints, batches) =
+                (transaction.open_table(CHECKPOINT)?, transaction.open_table(STORED)?);
+            let checkpoint = checkpoints
+                .get("mark")?
+                .map(|checkpoint| Checkpoint::decode(checkpoint.value()))
+                .transpose()?;
             let stored = batches.iter()?.map(|row| Ok(Bytes::copy_from_slice(row?.1.value())));
-            (mark, stored.collect::<Result<_, redb::StorageError>>()?)
+            (checkpoint, stored.collect::<Result<_, redb::StorageError>>()?)
         };
-        begin.commit()?;
-        let at = |mark| Opened::At { mark: Box::new(mark), stored };
-        Ok(Self { database, opened: mark.map_or(Opened::Empty, at) })
+        transaction.commit()?;
+        let at = |checkpoint| Opened::At { mark: Box::new(checkpoint), stored };
+        Ok(Self { database, opened: checkpoint.map_or(Opened::Empty, at) })
     }
 
     fn value(&self) -> Result<i64, Box<dyn Error>> {
@@ -67,19 +70,19 @@ impl Counter {
                 batch.respond(value);
             }
             table.insert("value", value)?;
-            let (last, kept) = (batch.last().index.0, batch.stored()?);
-            transaction.open_table(STORED)?.insert(last, &*kept)?;
+            let (last, record) = (batch.last().index.0, batch.stored()?);
+            transaction.open_table(STORED)?.insert(last, &*record)?;
         }
         Ok(transaction.commit()?)
     }
 
-    /// Makes all applied batches durable together with the mark, and optionally replaces the value.
+    /// Makes all applied batches durable with the checkpoint, and optionally replaces the value.
     /// The records of individual batches are then obsolete.
-    fn keep(&self, mark: &Checkpoint, value: Option<i64>) -> Result<(), Box<dyn Error>> {
+    fn persist(&self, checkpoint: &Checkpoint, value: Option<i64>) -> Result<(), Box<dyn Error>> {
         let transaction = self.database.begin_write()?;
         transaction.delete_table(STORED)?;
         transaction.open_table(STORED)?;
-        transaction.open_table(MARK)?.insert("mark", &*mark.encode())?;
+        transaction.open_table(CHECKPOINT)?.insert("mark", &*checkpoint.encode())?;
         if let Some(value) = value {
             transaction.open_table(VALUE)?.insert("value", value)?;
         }
@@ -101,8 +104,8 @@ impl Snapshots for Counter {
         self.add(batch).map_err(MachineError::new)
     }
 
-    fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
-        self.keep(&mark, None).map_err(MachineError::new)
+    fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), MachineError> {
+        self.persist(&checkpoint, None).map_err(MachineError::new)
     }
 
     fn opened_at(&self) -> Opened {
@@ -116,16 +119,16 @@ impl Snapshots for Counter {
         Ok(Box::new(move |to: &mut dyn Write| to.write_all(&value.to_le_bytes())))
     }
 
-    /// Installs a snapshot and its mark in one transaction.
+    /// Installs a snapshot and its checkpoint in one transaction.
     fn restore(
         &mut self,
         from: &mut dyn Read,
         _: u32,
-        mark: Checkpoint,
+        checkpoint: Checkpoint,
     ) -> Result<(), MachineError> {
         let mut value = [0; 8];
         from.read_exact(&mut value)?;
-        self.keep(&mark, Some(i64::from_le_bytes(value))).map_err(MachineError::new)
+        self.persist(&checkpoint, Some(i64::from_le_bytes(value))).map_err(MachineError::new)
     }
 }
 
@@ -140,14 +143,14 @@ impl Queries for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut words = std::env::args().skip(1);
-    let usage = "usage: durable_counter ADDRESS FOLDER [PEER]...";
-    let (address, folder) = (words.next().ok_or(usage)?, words.next().ok_or(usage)?);
-    std::fs::create_dir_all(&folder)?;
-    let counter = Counter::open(&Path::new(&folder).join("counter.redb"))?;
+    let mut args = std::env::args().skip(1);
+    let usage = "usage: durable_counter ADDRESS DIRECTORY [PEER]...";
+    let (address, directory) = (args.next().ok_or(usage)?, args.next().ok_or(usage)?);
+    std::fs::create_dir_all(&directory)?;
+    let counter = Counter::open(&Path::new(&directory).join("counter.redb"))?;
     let builder =
         Node::builder().state_machine(counter).answer_queries().id(&address).listen(&address);
-    let builder = builder.data_dir(Path::new(&folder).join("raft")).peers(words);
+    let builder = builder.data_dir(Path::new(&directory).join("raft")).peers(args);
     // Low thresholds, so that checkpoints, snapshots and compaction happen within a short run.
     let builder = builder.checkpoint_after(200, 1 << 20, Duration::from_secs(1));
     let builder = builder.snapshot_after(Some(1000), None).log_keep(100, 1 << 20);

@@ -375,8 +375,8 @@ impl<M: Snapshots> Node<M> {
 
     /// Returns the commit status of a command whose outcome was [unknown](Outcome::Unknown), given
     /// the [position](CommandError::position) from its error. Any member can answer at any later
-    /// time, from its local state. While a majority is up, an [undecided](CommitStatus::Undecided) entry is
-    /// decided as soon as a leader commits any entry.
+    /// time, from its local state. While a majority is up, an [undecided](CommitStatus::Undecided)
+    /// entry is decided as soon as a leader commits any entry.
     ///
     /// # Errors
     ///

@@ -28,7 +28,7 @@ use crate::{
     tables::{MARK, PAIRS, Pairs, STORED, SUM},
 };
 
-/// How much memory the database may use for its cache, if nothing else is said.
+/// The default size of the database cache.
 const CACHE_BYTES: usize = 64 << 20;
 
 /// A key-value state machine that stores its data in a redb database file.
@@ -39,8 +39,8 @@ pub struct RedbKv {
     health: Arc<Health>,
 }
 
-/// What any part of it may fail with.
-type Told<T> = Result<T, redb::Error>;
+/// The result of a database operation.
+type DbResult<T> = Result<T, redb::Error>;
 
 impl fmt::Debug for RedbKv {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -67,8 +67,7 @@ impl RedbKv {
         open::open(path.as_ref(), bytes)
     }
 
-    /// One transaction for the whole batch. It need not be durable: what it did is lost all together or not
-    /// at all, and the log has it.
+    /// Applies a batch in one transaction, which need not be durable because the log is.
     fn apply_all(&self, mut batch: Batch<'_, Self>) -> Result<(), MachineError> {
         let mut transaction = self.database.begin_write().map_err(MachineError::new)?;
         transaction.set_durability(Durability::None).map_err(MachineError::new)?;
@@ -84,32 +83,32 @@ impl RedbKv {
         transaction.commit().map_err(MachineError::new)
     }
 
-    fn keep(&self, mark: &Checkpoint) -> Told<()> {
+    fn keep(&self, mark: &Checkpoint) -> DbResult<()> {
         let mut transaction = self.database.begin_write()?;
         // Implies a two-phase commit, so redb does not take corruption for an interrupted commit.
         transaction.set_quick_repair(true);
-        note(&transaction, mark)?;
+        store_checkpoint(&transaction, mark)?;
         Ok(transaction.commit()?)
     }
 
-    /// Everything anew, in one transaction: until it is committed the old state stands.
+    /// Replaces the whole state in one transaction.
     fn replace(&self, from: &mut dyn Read, mark: &Checkpoint) -> Result<(), MachineError> {
         let mut transaction = self.database.begin_write().map_err(MachineError::new)?;
         transaction.set_quick_repair(true);
         transaction.delete_table(PAIRS).map_err(MachineError::new)?;
         {
-            let mut pairs = Pairs::open_anew(&transaction).map_err(MachineError::new)?;
+            let mut pairs = Pairs::open_empty(&transaction).map_err(MachineError::new)?;
             content::read(from, |key, value| {
                 pairs.put(key, value).map(drop).map_err(MachineError::new)
             })?;
             pairs.keep_sum().map_err(MachineError::new)?;
         }
-        note(&transaction, mark).map_err(MachineError::new)?;
+        store_checkpoint(&transaction, mark).map_err(MachineError::new)?;
         transaction.commit().map_err(MachineError::new)
     }
 
-    /// Answers a question; `None` if it is of a kind that is not known here.
-    fn ask(&self, query: Query) -> Told<Option<Answer>> {
+    /// Answers a query; `None` if its kind is unknown.
+    fn ask(&self, query: Query) -> DbResult<Option<Answer>> {
         let transaction = self.database.begin_read()?;
         let pairs = transaction.open_table(PAIRS)?;
         Ok(Some(match query {
@@ -123,7 +122,7 @@ impl RedbKv {
         }))
     }
 
-    fn sum(&self) -> Told<u64> {
+    fn sum(&self) -> DbResult<u64> {
         let sums = self.database.begin_read()?.open_table(SUM)?;
         tables::sum(&sums)
     }
@@ -208,14 +207,14 @@ impl Queries for RedbKv {
     }
 }
 
-/// Notes how far a batch is, in its own transaction.
-fn store(transaction: &WriteTransaction, last: u64, stored: &[u8]) -> Told<()> {
+/// Stores a batch's record in that batch's transaction.
+fn store(transaction: &WriteTransaction, last: u64, stored: &[u8]) -> DbResult<()> {
     transaction.open_table(STORED)?.insert(last, stored)?;
     Ok(())
 }
 
-/// Notes a mark. What was kept of batches is in it.
-fn note(transaction: &WriteTransaction, mark: &Checkpoint) -> Told<()> {
+/// Stores a checkpoint, which supersedes the batch records.
+fn store_checkpoint(transaction: &WriteTransaction, mark: &Checkpoint) -> DbResult<()> {
     transaction.delete_table(STORED)?;
     transaction.open_table(STORED)?;
     transaction.open_table(MARK)?.insert("mark", &*mark.encode())?;

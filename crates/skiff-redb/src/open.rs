@@ -12,7 +12,7 @@ use redb::{Database, Error, backends::FileBackend};
 use skiff::{Checkpoint, MachineError, Opened, StateMachine};
 
 use crate::{
-    RedbKv, Told,
+    DbResult, RedbKv,
     health::Health,
     pages::{Backend, Pages},
     platform,
@@ -46,7 +46,7 @@ pub(crate) fn open(path: &Path, cache_bytes: usize) -> Result<RedbKv, MachineErr
     }
 }
 
-fn try_open(path: &Path, cache_bytes: usize, health: &Arc<Health>) -> Told<RedbKv> {
+fn try_open(path: &Path, cache_bytes: usize, health: &Arc<Health>) -> DbResult<RedbKv> {
     let pages = Arc::new(Pages::new(FileBackend::new(prepare(path)?)?, Arc::clone(health)));
     let database = Database::builder()
         .set_cache_size(cache_bytes)
@@ -75,7 +75,7 @@ fn prepare(path: &Path) -> io::Result<File> {
 
 /// Reads the log position, creates missing tables and verifies the pairs. The tables of a newer
 /// version are left alone: the node refuses to start with them.
-fn inspect(database: &Database) -> Told<Opened> {
+fn inspect(database: &Database) -> DbResult<Opened> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
     let mark = tables::mark(&transaction.open_table(MARK)?)?;

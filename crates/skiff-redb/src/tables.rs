@@ -7,16 +7,16 @@ use redb::{ReadableTable, ReadableTableMetadata, Table, TableDefinition, WriteTr
 use skiff::MachineError;
 use skiff_kv::{Answer, Command, MAX_PAGE, Response, checksum};
 
-use crate::Told;
+use crate::DbResult;
 
 pub(crate) const PAIRS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("pairs");
 /// The sum of the checksums of all pairs: the digest, known without reading them.
 pub(crate) const SUM: TableDefinition<'_, &str, u64> = TableDefinition::new("sum");
-/// Skiff's own notes: the mark of the last checkpoint, and what is kept of each batch since.
+/// Skiff's metadata: the last checkpoint, and a record of each batch since.
 pub(crate) const MARK: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("mark");
 pub(crate) const STORED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("stored");
 
-/// A page ends once its pairs have so many bytes.
+/// A page ends once its pairs reach this size.
 const PAGE_BYTES: usize = 4 << 20;
 
 /// The pairs, and their sum, in a transaction.
@@ -27,20 +27,20 @@ pub(crate) struct Pairs<'t> {
 }
 
 impl<'t> Pairs<'t> {
-    pub(crate) fn open(transaction: &'t WriteTransaction) -> Told<Self> {
+    pub(crate) fn open(transaction: &'t WriteTransaction) -> DbResult<Self> {
         let (pairs, sums) = (transaction.open_table(PAIRS)?, transaction.open_table(SUM)?);
         let sum = sum(&sums)?;
         Ok(Self { pairs, sums, sum })
     }
 
     /// There are no pairs so far.
-    pub(crate) fn open_anew(transaction: &'t WriteTransaction) -> Told<Self> {
+    pub(crate) fn open_empty(transaction: &'t WriteTransaction) -> DbResult<Self> {
         Ok(Self { sum: 0, ..Self::open(transaction)? })
     }
 
     /// Checks that every pair can be found by its key, and that all match the stored count and sum.
     /// Page checksums are not enough: earlier releases renewed them when writing to a corrupt page.
-    pub(crate) fn verify(&self) -> Told<()> {
+    pub(crate) fn verify(&self) -> DbResult<()> {
         let (mut count, mut sum) = (0, 0_u64);
         for pair in self.pairs.iter()? {
             let (key, value) = pair?;
@@ -54,7 +54,7 @@ impl<'t> Pairs<'t> {
         compare_sums(sum, self.sum).map_err(redb::Error::Corrupted)
     }
 
-    pub(crate) fn keep_sum(&mut self) -> Told<()> {
+    pub(crate) fn keep_sum(&mut self) -> DbResult<()> {
         self.sums.insert("sum", self.sum)?;
         Ok(())
     }
@@ -79,7 +79,7 @@ impl<'t> Pairs<'t> {
         key: &str,
         expected: Option<Bytes>,
         value: Option<&Bytes>,
-    ) -> Told<Response> {
+    ) -> DbResult<Response> {
         let found = get(&self.pairs, key)?;
         if found != expected {
             return Ok(Response::Differs { found });
@@ -87,7 +87,7 @@ impl<'t> Pairs<'t> {
         self.set(key, value)
     }
 
-    fn set(&mut self, key: &str, value: Option<&Bytes>) -> Told<Response> {
+    fn set(&mut self, key: &str, value: Option<&Bytes>) -> DbResult<Response> {
         let previous = match value {
             Some(value) => self.put(key, value)?,
             None => {
@@ -101,8 +101,8 @@ impl<'t> Pairs<'t> {
         Ok(Response::Done { previous })
     }
 
-    /// Puts a pair there; what the key held before.
-    pub(crate) fn put(&mut self, key: &str, value: &[u8]) -> Told<Option<Bytes>> {
+    /// Inserts a pair and returns the previous value.
+    pub(crate) fn put(&mut self, key: &str, value: &[u8]) -> DbResult<Option<Bytes>> {
         let previous = self.pairs.insert(key, value)?;
         let previous = previous.map(|value| Bytes::copy_from_slice(value.value()));
         let before = previous.as_ref().map_or(0, |previous| checksum(key, previous));
@@ -118,27 +118,29 @@ pub(crate) fn compare_sums(computed: u64, stored: u64) -> Result<(), String> {
     Err(format!("the keys and values have checksum {computed:016x}, but {stored:016x} is stored"))
 }
 
-/// What a key holds.
+/// The value of a key.
 pub(crate) fn get(
     pairs: &impl ReadableTable<&'static str, &'static [u8]>,
     key: &str,
-) -> Told<Option<Bytes>> {
+) -> DbResult<Option<Bytes>> {
     Ok(pairs.get(key)?.map(|value| Bytes::copy_from_slice(value.value())))
 }
 
-pub(crate) fn len(pairs: &impl ReadableTableMetadata) -> Told<u64> {
+pub(crate) fn len(pairs: &impl ReadableTableMetadata) -> DbResult<u64> {
     Ok(pairs.len()?)
 }
 
-pub(crate) fn sum(sums: &impl ReadableTable<&'static str, u64>) -> Told<u64> {
+pub(crate) fn sum(sums: &impl ReadableTable<&'static str, u64>) -> DbResult<u64> {
     Ok(sums.get("sum")?.map_or(0, |sum| sum.value()))
 }
 
-pub(crate) fn mark(marks: &impl ReadableTable<&'static str, &'static [u8]>) -> Told<Option<Bytes>> {
+pub(crate) fn mark(
+    marks: &impl ReadableTable<&'static str, &'static [u8]>,
+) -> DbResult<Option<Bytes>> {
     Ok(marks.get("mark")?.map(|mark| Bytes::copy_from_slice(mark.value())))
 }
 
-pub(crate) fn stored(batches: &impl ReadableTable<u64, &'static [u8]>) -> Told<Vec<Bytes>> {
+pub(crate) fn stored(batches: &impl ReadableTable<u64, &'static [u8]>) -> DbResult<Vec<Bytes>> {
     let rows = batches.iter()?;
     rows.map(|row| Ok(Bytes::copy_from_slice(row?.1.value()))).collect()
 }
@@ -149,7 +151,7 @@ pub(crate) fn page(
     prefix: &str,
     after: Option<&str>,
     limit: usize,
-) -> Told<Answer> {
+) -> DbResult<Answer> {
     let first = match after {
         Some(after) if after >= prefix => Bound::Excluded(after),
         _ => Bound::Included(prefix),

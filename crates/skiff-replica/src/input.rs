@@ -43,7 +43,7 @@ pub enum Input {
         /// The error message.
         reason: String,
     },
-    /// A request from a local caller. [`Replica::request`](crate::Replica::request) takes more kinds.
+    /// A local request. [`Replica::request`](crate::Replica::request) accepts more kinds.
     #[doc(alias = "request")]
     Call {
         /// The request ID, numbered as for that method.
@@ -229,11 +229,12 @@ pub enum Call {
     /// Transfers leadership to the named member, or to the most up-to-date one. Responds with no
     /// bytes once that member is the leader.
     Transfer(Option<String>),
-    /// Looks up an entry's commit status on this node. Responds with a [`CommitStatus`](crate::CommitStatus).
+    /// Responds with an entry's [`CommitStatus`](crate::CommitStatus) on this node.
     Fate(EntryPosition),
     /// Reads the log time; leader only. Responds with nanoseconds as a little-endian `u64`.
     Time,
-    /// Takes a snapshot, unless the latest is current. Responds with a [`TakenSnapshot`](crate::TakenSnapshot).
+    /// Takes a snapshot, unless the latest is current. Responds with a
+    /// [`TakenSnapshot`](crate::TakenSnapshot).
     Snapshot,
     /// Reads a snapshot for a backup. Responds with an encoded envelope that offers a snapshot if
     /// `position` is `None`, and otherwise with a chunk.

@@ -135,7 +135,7 @@ pub enum Job {
         node: NodeId,
     },
     /// [Checkpoint](crate::Applier::checkpoint) the state machine: make all applied entries durable
-    /// in it, together with the mark and the client sessions.
+    /// in it, together with the metadata and the client sessions.
     Checkpoint {
         /// The checkpoint metadata.
         mark: Box<Checkpoint>,

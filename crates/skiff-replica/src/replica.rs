@@ -149,8 +149,8 @@ impl Replica {
         }
     }
 
-    /// Handles a local request, which is completed or rejected by `deadline`. The driver must number
-    /// tokens consecutively from 1, which lets it keep its callers in a queue.
+    /// Handles a local request, which is completed or rejected by `deadline`. The driver must
+    /// number tokens consecutively from 1, which lets it keep its callers in a queue.
     pub fn request(&mut self, now: Instant, token: Token, request: Request, deadline: Instant) {
         self.advance(now, Some(token), |replica| {
             let cx = &mut replica.cx;

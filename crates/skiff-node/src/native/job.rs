@@ -1,4 +1,4 @@
-//! What is to be done in JavaScript, as it reads it.
+//! Jobs for JavaScript, and their JSON form.
 
 use serde::Serialize;
 use serde_json::{Value, value::RawValue};
@@ -57,7 +57,7 @@ pub(crate) enum Job {
         result: Option<Box<RawValue>>,
         error: Option<Refusal>,
     },
-    /// Apply these, and hand back what they answer.
+    /// Apply these commands and return their responses.
     Apply {
         commands: Vec<Box<RawValue>>,
         indices: Vec<u64>,

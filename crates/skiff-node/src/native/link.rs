@@ -14,11 +14,10 @@ use skiff::MachineError;
 
 use super::job::Job;
 
-/// So many jobs are handed over at once, and so many entries told by one of them: the thread of JavaScript has
-/// more to do.
+/// The most jobs per batch, and entries per job, so that the event loop is not blocked.
 const AT_ONCE: usize = 1_000;
 
-/// Tells JavaScript that there is something to take. While there is one, its process does not end.
+/// Notifies JavaScript of queued jobs, and keeps its process alive.
 pub(crate) type Wake = ThreadsafeFunction<(), (), (), Status, false>;
 
 pub(crate) struct Link(Mutex<State>);
@@ -64,7 +63,7 @@ impl Link {
         state.jobs.push_back(job);
     }
 
-    /// The next jobs, as JSON. Before it has said that there are none, nobody is woken for more.
+    /// The next jobs, as JSON. JavaScript is not woken again until this finds the queue empty.
     pub(crate) fn take(&self) -> Option<String> {
         let mut state = self.state();
         let count = state.jobs.len().min(AT_ONCE);
@@ -87,14 +86,14 @@ impl Link {
         answer.recv().map_err(|_| MachineError::new("the JavaScript state machine is closed"))
     }
 
-    /// What was asked last is answered.
+    /// Delivers the result of the pending state machine job.
     pub(crate) fn answer(&self, text: String) {
         if let Some(answer) = self.state().answer.take() {
             let _gone = answer.send(text);
         }
     }
 
-    /// Nothing more is told, and nobody waits for an answer.
+    /// Stops delivering jobs, and fails the pending state machine job.
     pub(crate) fn close(&self) {
         let mut state = self.state();
         state.answer = None;

@@ -22,7 +22,7 @@ use super::{
     values::{log_time, milliseconds},
 };
 
-/// JavaScript is asked to apply so many bytes at once: it reads them before it can do anything else.
+/// The bytes of commands per job. Parsing them blocks the event loop.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The state machine version of a node with the JSON encoding.

@@ -1,4 +1,4 @@
-//! What is to be done, as the JavaScript side reads it.
+//! Jobs for JavaScript, and their JSON form.
 
 use serde::Serialize;
 use skiff_core::StateName;

@@ -329,7 +329,7 @@ mod tests {
         assert!(space.refuse("no".to_owned()) && !space.refuse("never".to_owned()));
         assert_eq!(space.measured(Some(&room(1 << 30, 1 << 40)), RESERVE), None);
         assert_eq!(space.why_full(), Some("never"));
-        // Its end is told once both are over, and its beginning was.
+        // Recovery is reported only once a write has succeeded and space is free again.
         assert_eq!(space.measured(Some(&room(0, 1 << 40)), RESERVE), None);
         assert_eq!(space.written(), None);
         assert!(space.why_full().is_some());

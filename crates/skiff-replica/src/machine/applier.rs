@@ -90,7 +90,7 @@ impl<M: Snapshots> Applier<M> {
     ///
     /// # Errors
     ///
-    /// If the state machine fails, or its applied index differs from the mark's.
+    /// If the state machine fails, or its applied index differs from the checkpoint's.
     pub fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.ensure_applied(mark.position.index)?;
         let mark = mark.with_sessions(self.sessions.encode()).with_version(M::VERSION);
@@ -321,7 +321,8 @@ impl<M: Snapshots> Applier<M> {
     }
 
     /// Replaces the state with `content`, written by version `mark.version`, and resumes after the
-    /// mark. Except in the initial snapshot, `content` starts with the [sessions](Sessions::head).
+    /// checkpoint. Except in the initial snapshot, `content` starts with the
+    /// [sessions](Sessions::head).
     pub fn restore(&mut self, content: &[u8], mark: Checkpoint) -> Result<(), MachineError> {
         self.restore_from(&mut &content[..], mark)
     }

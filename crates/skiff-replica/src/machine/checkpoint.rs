@@ -6,7 +6,7 @@ use skiff_storage::InstanceId;
 
 use crate::types::Malformed;
 
-/// Checkpoint metadata. A persistent state machine stores the latest mark, [encoded](Self::encode),
+/// Checkpoint metadata. A persistent state machine stores the latest one, [encoded](Self::encode),
 /// in the same transaction as its data.
 #[doc(alias = "checkpoint")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Mark {
     /// The version of the encoding.
     const FORMAT: u8 = 1;
 
-    /// Creates a mark with no sessions and version zero.
+    /// Creates a checkpoint with no sessions and version zero.
     #[must_use]
     pub fn new(
         instance: InstanceId,
@@ -53,7 +53,7 @@ impl Mark {
         Self { version, ..self }
     }
 
-    /// Encodes the mark.
+    /// Encodes the checkpoint.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
@@ -70,7 +70,7 @@ impl Mark {
         out.into()
     }
 
-    /// Decodes a mark.
+    /// Decodes a checkpoint.
     ///
     /// # Errors
     ///
@@ -104,7 +104,7 @@ pub enum Opened {
     Empty,
     /// Persisted data.
     At {
-        /// The last checkpoint's mark.
+        /// The last checkpoint.
         mark: Box<Mark>,
         /// The [record](super::Batch::stored) of each later batch, in order. None is reapplied.
         stored: Vec<Bytes>,

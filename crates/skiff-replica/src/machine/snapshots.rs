@@ -70,8 +70,8 @@ pub trait Snapshots: StateMachine {
     ) -> Result<(), MachineError>;
 
     /// The state machine's contents on opening (`lastAppliedCommitIndex` in the 2014 API). It must
-    /// read data of an older [`Checkpoint::version`], or migrate it in one transaction with the mark. The
-    /// node refuses to start on newer data.
+    /// read data of an older [`Checkpoint::version`], or migrate it in one transaction with the
+    /// checkpoint. The node refuses to start on newer data.
     #[doc(alias = "lastAppliedCommitIndex")]
     fn opened_at(&self) -> Opened {
         Opened::Empty
