@@ -5,8 +5,9 @@ use clap::{Parser, Subcommand};
 use crate::{
     commands::{
         admin, backup, bench, cert, completions, demo, doctor, init, keys, log, member, recover,
-        serve, sim, snapshot, status,
+        sim, snapshot, status,
     },
+    config::Serve,
     error::EXIT_CODES,
     logging::Logging,
 };
@@ -43,7 +44,7 @@ With TLS, the node's certificate names the node and the cluster:
     Init(init::Init),
 
     /// Run a node of the key-value store until Ctrl-C
-    Serve(Box<serve::Serve>),
+    Serve(Box<Serve>),
 
     /// Set the value of a key
     #[command(after_help = "\

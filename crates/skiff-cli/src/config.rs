@@ -4,32 +4,33 @@
 //! values are parsed by that definition as one command line.
 
 mod environment;
+mod etcd;
 mod file;
 mod first_member;
 mod options;
+mod serve;
 
 use std::{
-    collections::BTreeMap,
     ffi::{OsStr, OsString},
-    fmt,
     path::{Path, PathBuf},
 };
 
 use clap::{
-    Arg, ArgMatches, Command, CommandFactory, FromArgMatches, ValueEnum,
+    Arg, ArgMatches, Command, FromArgMatches, Parser, ValueEnum,
     builder::Resettable,
     error::{ContextKind, ContextValue, ErrorKind},
     parser::ValueSource,
 };
 
-pub(crate) use self::environment::misspelt_variables;
+pub(crate) use self::{
+    environment::misspelt_variables,
+    serve::{Admission, Engine, Serve},
+};
 use self::{
     file::ConfigFile,
-    options::{Kind, key, variable},
+    options::{Kind, Setting, Settings, Source, key, variable},
 };
 use crate::{
-    args::Cli,
-    commands::serve::{Serve, etcd},
     error::Failure,
     logging::{Format, Logging},
     output,
@@ -143,49 +144,13 @@ impl Flags {
     }
 }
 
-/// Values by the option's long name.
-type Settings = BTreeMap<String, Setting>;
-
-#[derive(Clone, Debug)]
-struct Setting {
-    /// The value as it would follow the flag; `true` or `false` for a switch.
-    value: OsString,
-    source: Source,
-}
-
-/// Where an option was set.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
-    Flag(String),
-    Variable(String),
-    File { path: PathBuf, line: usize },
-    Default,
-}
-
-impl Source {
-    /// A usage error about a value from this source.
-    fn error(&self, problem: impl fmt::Display) -> Failure {
-        Failure::usage(format_args!("{self}: {problem}"))
-    }
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Flag(key) => write!(f, "flag --{key}"),
-            Self::Variable(name) => write!(f, "environment variable {name}"),
-            Self::File { path, line } => write!(f, "{}:{line}", path.display()),
-            Self::Default => f.write_str("default"),
-        }
-    }
-}
-
 /// Parses the command line, and exits if it is invalid or asks for help. The options of `serve` in
 /// the returned `Cli` are incomplete: pass the flags to [`Config::load`].
-pub(crate) fn parse_command_line() -> Result<(Cli, Flags), Failure> {
+pub(crate) fn parse_command_line<Cli: Parser>() -> Result<(Cli, Flags), Failure> {
     // Variables are read later, and another source may provide a required option.
-    let flags_only =
-        with_serve_options(|arg| arg.env(None).required_unless_present(Resettable::Reset));
+    let flags_only = with_serve_options(Cli::command(), |arg| {
+        arg.env(None).required_unless_present(Resettable::Reset)
+    });
     let matches =
         first_member::with_defaults(flags_only)?.try_get_matches().unwrap_or_else(|mut error| {
             if error.kind() != ErrorKind::DisplayHelp {
@@ -193,7 +158,7 @@ pub(crate) fn parse_command_line() -> Result<(Cli, Flags), Failure> {
                 error.exit();
             }
             // Only this definition lists the variables in its help.
-            let documented = with_serve_options(|arg| {
+            let documented = with_serve_options(Cli::command(), |arg| {
                 let name = options::has_variable(&arg).then(|| variable(key(&arg)));
                 name.into_iter().fold(arg, Arg::env)
             });
@@ -213,8 +178,8 @@ fn suggest_for_etcd_flag(error: &mut clap::Error) {
 }
 
 /// The program's command line, with `change` applied to each option of `serve`.
-fn with_serve_options(change: fn(Arg) -> Arg) -> Command {
-    Cli::command().mut_subcommands(|command| match command.get_name() {
+fn with_serve_options(program: Command, change: fn(Arg) -> Arg) -> Command {
+    program.mut_subcommands(|command| match command.get_name() {
         "serve" => command.mut_args(change),
         _ => command,
     })

@@ -43,6 +43,26 @@ impl Drop for KeepOwner {
     }
 }
 
+/// Refuses a path that cannot become a data directory.
+pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
+    let existing = dir.ancestors().find(|path| path.exists());
+    if let Some(file) = existing.filter(|path| !path.is_dir()) {
+        let (dir, file) = (dir.display(), file.display());
+        return Err(Failure::failed(format!(
+            "cannot use {dir} as a data directory: {file} is not a directory; choose another path"
+        )));
+    }
+    let is_etcds = ["member/wal", "member/snap"].iter().any(|name| dir.join(name).exists());
+    if is_etcds && !dir.join("IDENTITY").exists() {
+        return Err(Failure::failed(format!(
+            "{} is a data directory of etcd, and was not changed. Skiff cannot read it: use a new \
+             directory, and copy the keys from the running etcd with `etcdctl make-mirror`",
+            dir.display()
+        )));
+    }
+    Ok(())
+}
+
 /// The type of the file system that holds `dir` or its nearest existing ancestor.
 pub(crate) fn kind(dir: &Path) -> Result<String, Failure> {
     let dir = std::path::absolute(dir)?;

@@ -6,6 +6,7 @@ mod args;
 mod commands;
 mod config;
 mod connect;
+mod diagnosis;
 mod error;
 mod filesystem;
 mod local_cluster;
@@ -21,9 +22,10 @@ mod version;
 
 use std::{env, process::ExitCode, time::Duration};
 
+use clap::CommandFactory;
 use tokio::runtime::Builder;
 
-use args::Command;
+use args::{Cli, Command};
 #[doc(hidden)]
 pub use commands::serve::check::check_file;
 use commands::{
@@ -53,7 +55,7 @@ fn run() -> Result<(), Failure> {
     // SIGHUP kills a process until it is caught, so do not wait for the command line to be parsed.
     let is_serve = env::args_os().nth(1).is_some_and(|word| word == "serve");
     let reloads = is_serve.then(ReloadRequests::catch);
-    let (cli, flags) = config::parse_command_line()?;
+    let (cli, flags) = config::parse_command_line::<Cli>()?;
     match cli.command {
         // It starts the log once it has read its configuration.
         Command::Serve(_) => {}
@@ -74,7 +76,7 @@ fn run() -> Result<(), Failure> {
         Command::Status(args) => block_on_command(status::run(args)),
         Command::Doctor(args) => block_on_command(doctor::run(args)),
         Command::Cert(args) => cert::run(&args),
-        Command::Completions(args) => completions::run(&args),
+        Command::Completions(args) => completions::run(&args, Cli::command()),
         Command::Cas(args) => block_on_command(keys::cas(args)),
         Command::Transfer(args) => block_on_command(admin::transfer(args)),
         Command::Compare(args) => block_on_command(admin::compare(args)),

@@ -14,23 +14,17 @@ pub(crate) use skiff_console::log_filter::{Logging, Profile, check_filter};
 use tracing::Level;
 use tracing_subscriber::{
     EnvFilter, Registry,
-    fmt::{
-        self,
-        format::{JsonFields, Writer},
-        time::{FormatTime, SystemTime},
-    },
+    fmt::{self, format::JsonFields},
     layer::SubscriberExt,
     reload,
     util::SubscriberInitExt,
 };
 
+pub(crate) use self::json::TARGET;
 use crate::{
     error::Failure,
     output::{self, escaped},
 };
-
-/// The target of the messages of `skiff serve` itself.
-pub(crate) const TARGET: &str = "skiff::serve";
 
 static FORMAT: OnceLock<Format> = OnceLock::new();
 
@@ -93,7 +87,7 @@ pub(crate) fn status(text: impl Display) {
     match FORMAT.get() {
         Some(Format::Json) => output::line(json::line(Level::INFO, text)),
         Some(Format::Text) => {
-            output::line(format_args!("{} {}", timestamp(), escaped(&text.to_string())));
+            output::line(format_args!("{} {}", json::timestamp(), escaped(&text.to_string())));
         }
         _ => output::line(escaped(&text.to_string())),
     }
@@ -113,17 +107,10 @@ pub(crate) fn fatal(failure: &Failure) {
         Some(Format::Json) => output::note(json::line(Level::ERROR, failure)),
         Some(Format::Text) => {
             let lines: Vec<String> = failure.to_string().split('\n').map(escaped).collect();
-            output::note(format_args!("{} skiff: {}", timestamp(), lines.join("\n")));
+            output::note(format_args!("{} skiff: {}", json::timestamp(), lines.join("\n")));
         }
         _ => output::error(failure),
     }
-}
-
-/// The current time in RFC 3339 format, as in the log.
-fn timestamp() -> String {
-    let mut text = String::new();
-    let _infallible = SystemTime.format_time(&mut Writer::new(&mut text));
-    text
 }
 
 /// Writes each event as exactly one line. `tracing` passes a whole event to each `write`.

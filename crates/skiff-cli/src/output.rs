@@ -2,6 +2,7 @@
 
 mod next_steps;
 mod progress;
+pub(crate) mod text;
 
 use std::time::Duration;
 

@@ -9,13 +9,6 @@ mod mutants;
 mod progress;
 mod single;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
-
-use signal_hook::consts::{SIGINT, SIGTERM};
-
 pub use self::{args::Sim, failure::Failure};
 
 /// Runs the simulation that `args` select, and prints its results.
@@ -30,15 +23,4 @@ pub fn run(args: &Sim) -> Result<(), Failure> {
         (None, Some(seed)) => single::seed(args, seed),
         (None, None) => campaign::run(args),
     }
-}
-
-/// Catches Ctrl-C and SIGTERM. The closure returns `true` once either has arrived.
-fn interrupted() -> Result<impl Fn() -> bool + Sync, Failure> {
-    let flag = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&flag))?;
-    }
-    #[cfg(windows)]
-    signal_hook::flag::register(signal_hook::consts::SIGBREAK, Arc::clone(&flag))?;
-    Ok(move || flag.load(Ordering::Relaxed))
 }

@@ -4,28 +4,29 @@ use std::{
     collections::HashMap,
     io,
     net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use skiff_transport::Accepted;
 use tokio::{
     net::TcpStream,
-    sync::{Semaphore, mpsc},
+    sync::mpsc,
     time::{sleep, timeout},
 };
 
 use crate::{
     admission::Admission,
-    connection::{State, TcpConnection},
+    connection::{Registered, TcpConnection},
     counters::count,
     link::Link,
     listener::Listener,
-    platform,
+    lock::lock,
     preamble::{Flags, Lane, Preamble, PreambleError, VERSIONS, Welcome, common_version},
-    settings::Settings,
-    socket::{SecurityError, Socket, TLS_HANDSHAKE, refuse},
-    transport::Shared,
+    refusal::{SecurityError, refuse},
+    settings::connections_max,
+    shared::Shared,
+    socket::{Socket, TLS_HANDSHAKE},
 };
 
 /// How long to wait when the system has no socket left to give.
@@ -49,26 +50,6 @@ struct Waiting {
     others: mpsc::UnboundedSender<(Lane, Socket)>,
 }
 
-/// So many connections are let in at most. Whatever is set, the log and the connections to others need files, too, and a
-/// node that cannot make one takes no writes.
-fn connections_max(settings: &Settings) -> usize {
-    let files = platform::open_files_max();
-    let files = files.map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX));
-    // Each takes a socket for each lane.
-    settings.connections.min(files / 4 * 3 / Lane::ALL.len()).max(1)
-}
-
-/// So many may be those of clients: however many there are, members reach each other.
-pub(crate) fn clients_max(settings: &Settings) -> usize {
-    let connections = connections_max(settings);
-    (connections - connections / 4).min(Semaphore::MAX_PERMITS)
-}
-
-/// The limit of accepted sockets.
-pub(crate) fn sockets_max(settings: &Settings) -> usize {
-    connections_max(settings).saturating_mul(Lane::ALL.len())
-}
-
 impl Acceptor {
     pub(crate) fn new(shared: Arc<Shared>, accepted: Accepted) -> Arc<Self> {
         let settings = &shared.settings;
@@ -81,12 +62,7 @@ impl Acceptor {
     }
 
     pub(crate) async fn run(self: Arc<Self>, listener: Arc<Listener>) {
-        let stop = self.shared.stop.clone();
-        loop {
-            let arrived = tokio::select! {
-                () = stop.cancelled() => return,
-                arrived = listener.accept() => arrived,
-            };
+        while let Some(arrived) = self.shared.stop.run_until_cancelled(listener.accept()).await {
             match arrived {
                 Ok((stream, from)) => self.take(stream, from.ip()),
                 Err(error) => {
@@ -111,11 +87,7 @@ impl Acceptor {
         };
         let acceptor = self.clone();
         self.shared.runtime().spawn(async move {
-            let stop = acceptor.shared.stop.clone();
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = acceptor.introduce(socket, from) => {}
-            }
+            acceptor.shared.stop.run_until_cancelled(acceptor.introduce(socket, from)).await;
         });
     }
 
@@ -229,7 +201,7 @@ impl Acceptor {
         socket: Socket,
         others: mpsc::UnboundedSender<(Lane, Socket)>,
     ) -> Option<Socket> {
-        let mut waiting = self.waiting();
+        let mut waiting = lock(&self.waiting);
         let Some(first) = waiting.get_mut(key) else {
             waiting.insert(key.clone(), Waiting { lanes: vec![lane], others });
             return Some(socket);
@@ -249,29 +221,20 @@ impl Acceptor {
         None
     }
 
-    fn waiting(&self) -> MutexGuard<'_, HashMap<Key, Waiting>> {
-        // Nothing panics with this lock held.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn hand_over(&self, link: Arc<Link>, from: IpAddr) {
         count(&self.shared.tally.accepted);
-        let (state, inbox) = State::new(self.shared.clone(), from.to_string(), true);
-        if !state.attach(link.clone()) {
+        let (connection, inbox) = Registered::new(self.shared.clone(), from.to_string(), true);
+        if !connection.state.attach(link.clone()) {
             return;
         }
-        let task = state.clone();
+        let task = connection.clone();
         self.shared.runtime().spawn(async move {
-            let inbox = tokio::select! {
-                () = task.stop.cancelled() => None,
-                inbox = inbox => inbox.ok(),
-            };
-            if let Some(inbox) = inbox {
+            if let Some(Ok(inbox)) = task.state.stop.run_until_cancelled(inbox).await {
                 task.carry(&link, &inbox).await;
             }
             task.detach();
         });
-        self.accepted.accept(Arc::new(TcpConnection(state)));
+        self.accepted.accept(Arc::new(TcpConnection(connection)));
     }
 }
 
@@ -288,6 +251,6 @@ struct Place<'a> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        self.acceptor.waiting().remove(&self.key);
+        lock(&self.acceptor.waiting).remove(&self.key);
     }
 }

@@ -3,8 +3,10 @@
 use std::{
     collections::HashMap,
     net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
+
+use crate::lock::lock;
 
 /// Counts the accepted sockets.
 #[derive(Debug)]
@@ -34,7 +36,7 @@ impl Admission {
 
     /// `None` if there are as many as there may be.
     pub(crate) fn admit(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
-        let mut open = self.open();
+        let mut open = lock(&self.open);
         let from_there = open.by_address.get(&address).copied().unwrap_or(0);
         if open.in_all >= self.in_all || from_there >= self.per_address {
             return None;
@@ -44,16 +46,11 @@ impl Admission {
         drop(open);
         Some(Permit { admission: self.clone(), address })
     }
-
-    fn open(&self) -> MutexGuard<'_, Open> {
-        // Nothing panics with this lock held.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut open = self.admission.open();
+        let mut open = lock(&self.admission.open);
         open.in_all = open.in_all.saturating_sub(1);
         if let Some(from_there) = open.by_address.get_mut(&self.address) {
             *from_there = from_there.saturating_sub(1);

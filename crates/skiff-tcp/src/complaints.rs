@@ -2,9 +2,11 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::{Duration, Instant},
 };
+
+use crate::lock::lock;
 
 /// The same peer is complained about once in this time.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -25,7 +27,7 @@ impl Complaints {
     }
 
     fn may_at(&self, peer: &str, now: Instant) -> bool {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.last);
         let recent = |at: &Instant| now.saturating_duration_since(*at) < INTERVAL;
         if last.get(peer).is_some_and(recent) {
             return false;

@@ -18,12 +18,13 @@ use tokio::{
 
 use crate::{
     backoff::Backoff,
-    connection::State,
+    connection::Registered,
     counters::count,
     link::Link,
     preamble::{Flags, Lane, Preamble, PreambleError, VERSIONS, Welcome},
-    socket::{SecurityError, Socket, TLS_ALERT},
-    transport::Shared,
+    refusal::SecurityError,
+    shared::Shared,
+    socket::{Socket, TLS_ALERT},
 };
 
 /// A lookup that takes longer is reported, but its result is still used.
@@ -39,47 +40,44 @@ const TLS_FALLBACK_DELAY: Duration = Duration::from_millis(500);
 /// The initial and the maximum delay between attempts to replace a link's sockets.
 const RENEWAL_BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 
-/// Keeps a connection to `state.peer` until it is closed.
-pub(crate) async fn keep_dialling(state: Arc<State>, inbox: oneshot::Receiver<Inbox>) {
-    let stop = state.stop.clone();
-    tokio::select! {
-        () = stop.cancelled() => {}
-        () = dial_until_dropped(&state, inbox) => {}
-    }
+/// Keeps the connection up until it is closed.
+pub(crate) async fn keep_dialling(connection: Arc<Registered>, inbox: oneshot::Receiver<Inbox>) {
+    connection.state.stop.run_until_cancelled(dial_until_dropped(&connection, inbox)).await;
     // It may have been stopped in the middle.
-    state.detach();
+    connection.detach();
 }
 
-async fn dial_until_dropped(state: &Arc<State>, inbox: oneshot::Receiver<Inbox>) {
+async fn dial_until_dropped(connection: &Registered, inbox: oneshot::Receiver<Inbox>) {
     let Ok(inbox) = inbox.await else { return };
-    let mut backoff = Backoff::new(state.shared.settings.backoff);
+    let mut backoff = Backoff::new(connection.shared.settings.backoff);
     loop {
-        match connect(state).await {
+        match connect(connection).await {
             Ok(link) => {
-                if !state.attach(link.clone()) {
+                if !connection.state.attach(link.clone()) {
                     return;
                 }
-                state.set_error(None);
-                count(&state.shared.tally.dialled);
+                connection.state.set_error(None);
+                count(&connection.shared.tally.dialled);
                 let began = Instant::now();
                 tokio::select! {
-                    () = state.carry(&link, &inbox) => {}
-                    never = renew_on_request(state, &link) => match never {},
+                    () = connection.carry(&link, &inbox) => {}
+                    never = renew_on_request(connection, &link) => match never {},
                 }
                 // A link that the other side ends at once does not reset the backoff.
                 if began.elapsed() > backoff.most() {
                     backoff.reset();
                 }
             }
-            Err(error) => report(state, &error, "cannot connect; retrying"),
+            Err(error) => report(connection, &error, "cannot connect; retrying"),
         }
-        state.is_first_attempt.store(false, Ordering::Relaxed);
+        connection.is_first_attempt.store(false, Ordering::Relaxed);
         sleep(backoff.delay()).await;
     }
 }
 
-fn report(state: &State, error: &io::Error, message: &str) {
-    let (shared, peer, node) = (&state.shared, &state.peer, state.shared.node());
+fn report(connection: &Registered, error: &io::Error, message: &str) {
+    let Registered { shared, state, .. } = connection;
+    let (peer, node) = (&state.peer, shared.node());
     state.set_error(Some(error));
     let is_tls = SecurityError::caused(error);
     if is_tls {
@@ -98,31 +96,35 @@ fn report(state: &State, error: &io::Error, message: &str) {
     }
 }
 
-async fn connect(state: &State) -> io::Result<Arc<Link>> {
+async fn connect(connection: &Registered) -> io::Result<Arc<Link>> {
     let mut id = [0; 16];
     getrandom::fill(&mut id).map_err(io::Error::other)?;
     // A client has no heartbeats to protect, and one socket passes through a load balancer.
-    let flags = Flags { single: !state.shared.is_node(), renewal: false };
-    let dialler = Dialler { shared: &state.shared, id: u128::from_ne_bytes(id), flags };
-    Ok(Link::new(dialler.id, dialler.dial(state).await?))
+    let flags = Flags { single: !connection.shared.is_node(), renewal: false };
+    let dialler = Dialler { shared: &connection.shared, id: u128::from_ne_bytes(id), flags };
+    Ok(Link::new(dialler.id, dialler.dial(connection).await?))
 }
 
 /// Replaces the link's sockets whenever either side has new credentials. The old sockets stay in
 /// use until that succeeds. Behind a load balancer it takes several attempts to reach the same node.
-async fn renew_on_request(state: &State, link: &Link) -> Infallible {
+async fn renew_on_request(connection: &Registered, link: &Link) -> Infallible {
     let flags = Flags { single: link.is_single(), renewal: true };
-    let dialler = Dialler { shared: &state.shared, id: link.id, flags };
+    let dialler = Dialler { shared: &connection.shared, id: link.id, flags };
     let mut backoff = Backoff::new(RENEWAL_BACKOFF);
     loop {
         link.renewal_requested().await;
-        match dialler.dial(state).await.and_then(|sockets| link.renew(sockets, true)) {
+        match dialler.dial(connection).await.and_then(|sockets| link.renew(sockets, true)) {
             Ok(()) => {
-                count(&state.shared.tally.renewed);
-                state.set_error(None);
+                count(&connection.shared.tally.renewed);
+                connection.state.set_error(None);
                 backoff.reset();
             }
             Err(error) => {
-                report(state, &error, "cannot apply new TLS credentials to a connection; retrying");
+                report(
+                    connection,
+                    &error,
+                    "cannot apply new TLS credentials to a connection; retrying",
+                );
                 sleep(backoff.delay()).await;
             }
         }
@@ -137,12 +139,12 @@ enum LookupError {
     Failed(io::Error),
 }
 
-async fn resolve(state: &State) -> io::Result<impl Iterator<Item = SocketAddr>> {
-    let mut lookup = pin!(timeout(LOOKUP_TIMEOUT, lookup_host(state.peer.clone())));
+async fn resolve(connection: &Registered) -> io::Result<impl Iterator<Item = SocketAddr>> {
+    let mut lookup = pin!(timeout(LOOKUP_TIMEOUT, lookup_host(connection.state.peer.clone())));
     let found = match timeout(SLOW_LOOKUP, &mut lookup).await {
         Ok(found) => found,
         Err(_) => {
-            report(state, &io::Error::other(LookupError::Slow), "cannot connect yet");
+            report(connection, &io::Error::other(LookupError::Slow), "cannot connect yet");
             lookup.await
         }
     };
@@ -158,8 +160,8 @@ struct Dialler<'a> {
 
 impl Dialler<'_> {
     /// Tries each address that the name stands for now.
-    async fn dial(&self, state: &State) -> io::Result<Vec<Arc<Socket>>> {
-        let addresses = resolve(state).await?;
+    async fn dial(&self, connection: &Registered) -> io::Result<Vec<Arc<Socket>>> {
+        let addresses = resolve(connection).await?;
         let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no addresses");
         for address in addresses {
             match self.dial_one(address).await {

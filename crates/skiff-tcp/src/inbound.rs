@@ -11,33 +11,25 @@ use skiff_transport::{
 
 use crate::{
     audit,
-    connection::State,
     counters::count,
-    link::{Ended, Receiver},
+    refusal::Verdict,
+    shared::Shared,
     socket::Socket,
+    state::State,
+    strand::{Ended, Receiver},
 };
-
-/// The result of authorizing an envelope.
-#[derive(Debug, PartialEq, Eq)]
-#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "plaintext has no roles"))]
-pub(crate) enum Verdict {
-    Allow,
-    /// Answer the request with this message instead of delivering it.
-    Deny(String),
-    /// End the link for this reason.
-    Close(String),
-}
 
 /// The receiving end of one link.
 pub(crate) struct Inbound {
+    shared: Arc<Shared>,
     state: Arc<State>,
     inbox: Inbox,
     is_reading_backup: AtomicBool,
 }
 
 impl Inbound {
-    pub(crate) const fn new(state: Arc<State>, inbox: Inbox) -> Self {
-        Self { state, inbox, is_reading_backup: AtomicBool::new(false) }
+    pub(crate) const fn new(shared: Arc<Shared>, state: Arc<State>, inbox: Inbox) -> Self {
+        Self { shared, state, inbox, is_reading_backup: AtomicBool::new(false) }
     }
 
     /// Delivers a signal, unless the connection is closed.
@@ -48,11 +40,11 @@ impl Inbound {
     }
 
     fn require_client_place(&self) -> Result<(), Ended> {
-        self.state.take_client_place().then_some(()).ok_or(Ended::OverQuota)
+        self.state.take_client_place(&self.shared.clients).then_some(()).ok_or(Ended::OverQuota)
     }
 
     fn deny(&self, envelope: &Envelope, message: String) -> Result<(), Ended> {
-        let State { shared, peer, .. } = &*self.state;
+        let (shared, peer) = (&self.shared, &self.state.peer);
         let Body::Request(request) = &envelope.body else { return Err(Ended::Forbidden(message)) };
         count(&shared.tally.denied);
         if shared.complaints.may(&format!("denied {peer}")) {
@@ -67,7 +59,7 @@ impl Inbound {
     }
 
     fn is_forbidden_command(&self, ask: &Ask, socket: &Socket) -> bool {
-        !self.state.shared.settings.client_commands
+        !self.shared.settings.client_commands
             && matches!(ask, Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_))
             && socket.proof().is_some_and(|proof| proof.is_client())
     }
@@ -75,7 +67,7 @@ impl Inbound {
     fn audit(&self, request: &Request, socket: &Socket) {
         let is_reading = || self.is_reading_backup.swap(true, Ordering::Relaxed);
         if let Some(request) = audit::describe(request, is_reading) {
-            let (node, peer) = (self.state.shared.node(), &self.state.peer);
+            let (node, peer) = (self.shared.node(), &self.state.peer);
             let identity = socket.identity().unwrap_or("none (plaintext)");
             tracing::info!(target: audit::TARGET, node, %peer, identity, request, "admin request");
         }
@@ -85,7 +77,7 @@ impl Inbound {
 impl Receiver for Inbound {
     fn start(&self, socket: &Socket) -> Result<(), Ended> {
         // The credentials may have changed since the handshake.
-        if let Some(tls) = &self.state.shared.tls {
+        if let Some(tls) = &self.shared.tls {
             tls.check(socket).map_err(Ended::Forbidden)?;
         }
         let Some(proof) = socket.proof() else { return Ok(()) };
@@ -105,7 +97,7 @@ impl Receiver for Inbound {
             Some(Verdict::Deny(message)) => return self.deny(&envelope, message),
             Some(Verdict::Close(reason)) => return Err(Ended::Forbidden(reason)),
         }
-        let has_tls = self.state.shared.tls.is_some();
+        let has_tls = self.shared.tls.is_some();
         match &envelope.body {
             Body::Request(request) if self.is_forbidden_command(&request.ask, socket) => {
                 let reason = "permission denied: this cluster takes commands only from its nodes; \
@@ -128,7 +120,7 @@ impl Receiver for Inbound {
     }
 
     fn unknown(&self, error: &WireError) {
-        let State { shared, peer, .. } = &*self.state;
+        let (shared, peer) = (&self.shared, &self.state.peer);
         count(&shared.tally.unknown_envelopes);
         if shared.complaints.may(peer) {
             let node = shared.node();

@@ -6,6 +6,8 @@ mod address;
 mod admission;
 mod audit;
 mod backoff;
+mod builder;
+mod compat;
 mod complaints;
 mod connection;
 mod counters;
@@ -16,12 +18,16 @@ pub mod fuzzing;
 mod inbound;
 mod link;
 mod listener;
+mod lock;
 mod outbox;
 mod platform;
 mod preamble;
+mod refusal;
 mod registry;
 mod settings;
+mod shared;
 mod socket;
+mod state;
 mod strand;
 #[cfg(not(feature = "tls"))]
 #[path = "no_tls.rs"]
@@ -31,8 +37,8 @@ pub mod tls;
 mod transport;
 
 pub use address::{Address, AddressError};
+pub use builder::TcpBuilder;
+pub use compat::Security;
 pub use counters::TcpCounters;
 pub use preamble::VERSIONS as WIRE_FORMATS;
-pub use settings::TcpBuilder;
-pub use socket::Security;
 pub use transport::TcpTransport;

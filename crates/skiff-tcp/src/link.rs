@@ -2,12 +2,12 @@
 //! and one more task watches for timeouts.
 
 use std::{
-    fmt, io,
+    io,
     sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
-use skiff_transport::{Envelope, NotSent, wire::WireError};
+use skiff_transport::{Envelope, NotSent};
 use tokio::{
     sync::Notify,
     task::JoinSet,
@@ -16,12 +16,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    frame::{FrameError, Marker},
+    frame::Marker,
     outbox::Progress,
     preamble::Lane,
     settings::Settings,
     socket::Socket,
-    strand::{Strand, Turn},
+    strand::{Ended, Receiver, Strand, Turn},
 };
 
 /// A sign of life is sent, and looked for, so many times within the idle timeout.
@@ -29,50 +29,6 @@ const LOOKS: u32 = 4;
 
 /// When one socket has ended, what is left is read for so long at most.
 const LINGER: Duration = Duration::from_millis(50);
-
-/// The destination of a link's input. An error ends the link.
-pub(crate) trait Receiver: Send + Sync + 'static {
-    /// A lane begins to read from this socket.
-    fn start(&self, socket: &Socket) -> Result<(), Ended>;
-
-    fn receive(&self, envelope: Envelope, socket: &Socket) -> Result<(), Ended>;
-
-    /// The other side sent something of a kind that this version does not know.
-    fn unknown(&self, error: &WireError);
-}
-
-/// Why a link ended.
-#[derive(Debug)]
-pub(crate) enum Ended {
-    Io(io::Error),
-    Frame(FrameError),
-    Envelope(WireError),
-    /// The other side was not heard for the idle timeout.
-    Silent,
-    /// The other side took nothing for the idle timeout.
-    Stalled,
-    /// A part of it panicked.
-    Broken,
-    /// The client quota is exhausted.
-    OverQuota,
-    /// The remote party's certificate, or the lack of one, does not allow the link.
-    Forbidden(String),
-}
-
-impl fmt::Display for Ended {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => write!(f, "{error}"),
-            Self::Frame(error) => write!(f, "invalid data from the peer: {error}"),
-            Self::Envelope(error) => write!(f, "invalid message from the peer: {error}"),
-            Self::Silent => f.write_str("no data received within the idle timeout"),
-            Self::Stalled => f.write_str("the peer read no data within the idle timeout"),
-            Self::Broken => f.write_str("a connection task panicked"),
-            Self::OverQuota => f.write_str("too many client connections"),
-            Self::Forbidden(reason) => f.write_str(reason),
-        }
-    }
-}
 
 #[derive(Debug)]
 pub(crate) struct Link {

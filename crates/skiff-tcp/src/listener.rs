@@ -4,12 +4,14 @@ use std::{
     future::poll_fn,
     io,
     net::{Shutdown, SocketAddr},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::Mutex,
     task::Poll,
 };
 
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::lock::lock;
 
 pub(crate) struct Listener(Mutex<Option<TcpListener>>);
 
@@ -20,7 +22,7 @@ impl Listener {
 
     /// Waits for a connection. Never completes after [`close`](Self::close).
     pub(crate) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        poll_fn(|context| match &*self.socket() {
+        poll_fn(|context| match &*lock(&self.0) {
             Some(socket) => socket.poll_accept(context),
             None => Poll::Pending,
         })
@@ -29,14 +31,10 @@ impl Listener {
 
     /// Frees the port.
     pub(crate) fn close(&self) {
-        if let Some(socket) = self.socket().take() {
+        if let Some(socket) = lock(&self.0).take() {
             // On Linux this frees the port even while a forked child holds a copy of the
             // descriptor. Other systems reject it, and free the port when the socket is dropped.
             let _ = SockRef::from(&socket).shutdown(Shutdown::Both);
         }
-    }
-
-    fn socket(&self) -> MutexGuard<'_, Option<TcpListener>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,12 +1,13 @@
 //! Stands in for the `tls` module when that feature is off. No value of these types can exist.
+//! `S` stands for a type that itself contains one of them, such as a socket.
 
-use std::{io, net::IpAddr, sync::Arc};
+use std::{io, net::IpAddr};
 
 use bytes::BytesMut;
 use skiff_transport::{Envelope, Local, TlsStatus, TransportError};
 use tokio::net::TcpStream;
 
-use crate::{inbound::Verdict, socket::Socket, transport::Shared};
+use crate::refusal::Verdict;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Tls {}
@@ -29,15 +30,15 @@ impl Endpoint {
         match *self {}
     }
 
-    pub(crate) async fn accept(&self, _: &Socket, _: IpAddr) -> io::Result<Option<Session>> {
+    pub(crate) async fn accept<S>(&self, _: &S, _: IpAddr) -> io::Result<Option<Session>> {
         match *self {}
     }
 
-    pub(crate) async fn connect(&self, _: &Socket) -> io::Result<Option<Session>> {
+    pub(crate) async fn connect<S>(&self, _: &S) -> io::Result<Option<Session>> {
         match *self {}
     }
 
-    pub(crate) fn check(&self, _: &Socket) -> Result<(), String> {
+    pub(crate) fn check<S>(&self, _: &S) -> Result<(), String> {
         match *self {}
     }
 
@@ -46,10 +47,6 @@ impl Endpoint {
     }
 
     pub(crate) fn plaintext_client_left(&self, _: &str) {
-        match *self {}
-    }
-
-    pub(crate) fn supervise(&self, _: &Arc<Shared>) {
         match *self {}
     }
 
@@ -93,3 +90,5 @@ impl Proof {
         match *self {}
     }
 }
+
+pub(crate) const fn supervise<S>(_: &S) {}

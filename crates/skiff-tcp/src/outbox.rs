@@ -8,7 +8,7 @@
 use std::{
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -22,6 +22,7 @@ use tokio::{
 
 use crate::{
     frame::{self, Marker},
+    lock::lock,
     settings::Settings,
     socket::Socket,
 };
@@ -91,26 +92,21 @@ impl Outbox {
     }
 
     pub(crate) fn socket(&self) -> Arc<Socket> {
-        self.state().socket.clone()
+        lock(&self.state).socket.clone()
     }
 
     /// Ends the current socket with a marker after the next batch, and continues on `socket`.
     pub(crate) fn switch_to(&self, socket: &Arc<Socket>) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if !Arc::ptr_eq(&state.socket, socket) {
             state.next = Some(socket.clone());
             self.wake(state);
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing panics with this lock held.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes `envelope`, to be written. One of any allowed size is taken if nothing waits.
     pub(crate) fn send(&self, envelope: &Envelope, settings: &Settings) -> Result<(), NotSent> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.closed {
             return Err(NotSent::Down);
         }
@@ -133,7 +129,7 @@ impl Outbox {
 
     /// Queues a keepalive, unless other data is queued.
     pub(crate) fn ping(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.unsent() == 0 && !state.closed {
             Marker::Keepalive.put(&mut state.waiting);
             self.wake(state);
@@ -141,7 +137,7 @@ impl Outbox {
     }
 
     pub(crate) fn send_marker(&self, marker: Marker) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if !state.closed {
             marker.put(&mut state.waiting);
             self.wake(state);
@@ -201,7 +197,7 @@ impl Outbox {
     /// whoever puts something here wakes the writer: under this lock, so that none is missed.
     fn take(&self, mut spare: BytesMut) -> Result<(BytesMut, Arc<Socket>), BytesMut> {
         spare.clear();
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if spare.capacity() > if state.answers { KEPT_FOR_CLIENT } else { KEPT } {
             spare = BytesMut::new();
         }
@@ -223,18 +219,18 @@ impl Outbox {
     }
 
     fn wrote(&self, bytes: usize) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.writing -= bytes;
         state.written += bytes as u64;
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
-        let state = self.state();
+        let state = lock(&self.state);
         state.waiting.len() + state.batch
     }
 
     pub(crate) fn progress(&self) -> Progress {
-        let state = self.state();
+        let state = lock(&self.state);
         Progress {
             unsent: state.unsent(),
             written: state.written,
@@ -245,7 +241,7 @@ impl Outbox {
     /// Writes what the socket takes without waiting, and closes it. A socket that the writer is
     /// using closes when the writer ends.
     pub(crate) fn close(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.closed = true;
         if state.writing > 0 {
             return;

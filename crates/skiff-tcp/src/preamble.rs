@@ -1,6 +1,6 @@
 //! The first bytes on each socket, before any frame. They are the same in all versions.
 
-use std::{fmt, ops::RangeInclusive};
+use std::ops::RangeInclusive;
 
 use skiff_transport::Envelope;
 use thiserror::Error;
@@ -16,11 +16,11 @@ pub const VERSIONS: RangeInclusive<u16> = 1..=1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
     /// Everything but bulk.
-    Control,
+    Control = 0,
     /// Entries of the log.
-    Bulk,
+    Bulk = 1,
     /// Snapshots.
-    Snapshots,
+    Snapshots = 2,
 }
 
 impl Lane {
@@ -40,25 +40,7 @@ impl Lane {
 
     /// Its place among all.
     pub(crate) const fn place(self) -> usize {
-        self.number() as usize
-    }
-
-    const fn number(self) -> u8 {
-        match self {
-            Self::Control => 0,
-            Self::Bulk => 1,
-            Self::Snapshots => 2,
-        }
-    }
-}
-
-impl fmt::Display for Lane {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Control => "control",
-            Self::Bulk => "bulk",
-            Self::Snapshots => "snapshots",
-        })
+        self as usize
     }
 }
 
@@ -111,18 +93,8 @@ pub(crate) enum PreambleError {
     Early,
     #[error("unknown socket lane {0} in the handshake")]
     Lane(u8),
-    #[error("no common protocol version: the peer supports {}, this build {}", Versions(theirs), Versions(&VERSIONS))]
+    #[error("no common protocol version: the peer supports {}, this build {}", describe(theirs), describe(&VERSIONS))]
     Version { theirs: RangeInclusive<u16> },
-}
-
-/// Writes a range as people do.
-struct Versions<'a>(&'a RangeInclusive<u16>);
-
-impl fmt::Display for Versions<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (low, high) = (self.0.start(), self.0.end());
-        if low == high { write!(f, "version {low}") } else { write!(f, "versions {low} to {high}") }
-    }
 }
 
 /// The highest version that both speak.
@@ -136,11 +108,8 @@ impl Preamble {
     pub(crate) const LENGTH: usize = 36;
 
     pub(crate) fn encode(&self) -> [u8; Self::LENGTH] {
-        let mut bytes = [0; Self::LENGTH];
-        bytes[..8].copy_from_slice(&MAGIC);
-        bytes[8..10].copy_from_slice(&self.versions.start().to_le_bytes());
-        bytes[10..12].copy_from_slice(&self.versions.end().to_le_bytes());
-        bytes[12] = self.lane.number();
+        let mut bytes = greeting(&self.versions);
+        bytes[12] = self.lane as u8;
         bytes[13] = self.flags.encode();
         bytes[16..32].copy_from_slice(&self.connection.to_le_bytes());
         seal(&mut bytes);
@@ -152,12 +121,7 @@ impl Preamble {
         check(bytes)?;
         let versions = number(bytes, 8)..=number(bytes, 10);
         common_version(&versions)?;
-        let lane = match bytes[12] {
-            0 => Lane::Control,
-            1 => Lane::Bulk,
-            2 => Lane::Snapshots,
-            other => return Err(PreambleError::Lane(other)),
-        };
+        let lane = *Lane::ALL.get(usize::from(bytes[12])).ok_or(PreambleError::Lane(bytes[12]))?;
         let mut connection = [0; 16];
         connection.copy_from_slice(&bytes[16..32]);
         Ok(Self {
@@ -173,10 +137,7 @@ impl Welcome {
     pub(crate) const LENGTH: usize = 20;
 
     pub(crate) fn encode(&self) -> [u8; Self::LENGTH] {
-        let mut bytes = [0; Self::LENGTH];
-        bytes[..8].copy_from_slice(&MAGIC);
-        bytes[8..10].copy_from_slice(&self.versions.start().to_le_bytes());
-        bytes[10..12].copy_from_slice(&self.versions.end().to_le_bytes());
+        let mut bytes = greeting(&self.versions);
         bytes[12..14].copy_from_slice(&self.version.unwrap_or(0).to_le_bytes());
         bytes[14] = self.flags.encode();
         seal(&mut bytes);
@@ -194,6 +155,20 @@ impl Welcome {
             _ => Err(PreambleError::Version { theirs: versions }),
         }
     }
+}
+
+fn describe(versions: &RangeInclusive<u16>) -> String {
+    let (low, high) = (versions.start(), versions.end());
+    if low == high { format!("version {low}") } else { format!("versions {low} to {high}") }
+}
+
+/// The common start of a preamble and a welcome, followed by zeros.
+fn greeting<const LENGTH: usize>(versions: &RangeInclusive<u16>) -> [u8; LENGTH] {
+    let mut bytes = [0; LENGTH];
+    bytes[..8].copy_from_slice(&MAGIC);
+    bytes[8..10].copy_from_slice(&versions.start().to_le_bytes());
+    bytes[10..12].copy_from_slice(&versions.end().to_le_bytes());
+    bytes
 }
 
 fn number(bytes: &[u8], at: usize) -> u16 {

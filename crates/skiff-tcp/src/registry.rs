@@ -3,13 +3,16 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
 use skiff_transport::ConnectionError;
 
-use crate::connection::State;
+use crate::{
+    lock::lock,
+    state::{State, connection_error},
+};
 
 /// The number of refusals that are reported, and for how long.
 const REFUSALS_MAX: usize = 16;
@@ -24,35 +27,31 @@ pub(crate) struct Registry(Mutex<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     last_serial: u64,
-    connections: BTreeMap<Key, Weak<State>>,
+    connections: BTreeMap<Key, Arc<State>>,
     refusals: VecDeque<(ConnectionError, Instant)>,
 }
 
 impl Registry {
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn insert(&self, is_incoming: bool, state: Weak<State>) -> Key {
-        let mut inner = self.inner();
+    pub(crate) fn insert(&self, state: Arc<State>) -> Key {
+        let mut inner = lock(&self.0);
         inner.last_serial += 1;
-        let key = (is_incoming, inner.last_serial);
+        let key = (state.is_incoming, inner.last_serial);
         inner.connections.insert(key, state);
         key
     }
 
     pub(crate) fn remove(&self, key: Key) {
-        self.inner().connections.remove(&key);
+        lock(&self.0).connections.remove(&key);
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<State>> {
-        self.inner().connections.values().filter_map(Weak::upgrade).collect()
+        lock(&self.0).connections.values().cloned().collect()
     }
 
     /// Records why an incoming connection was refused or ended.
     pub(crate) fn refused(&self, from: IpAddr, reason: &str, tls: bool) {
         let new = connection_error(&from.to_string(), true, reason, tls);
-        let refusals = &mut self.inner().refusals;
+        let refusals = &mut lock(&self.0).refusals;
         if let Some((_, at)) = refusals.iter_mut().find(|(error, _)| *error == new) {
             *at = Instant::now();
             return;
@@ -62,26 +61,11 @@ impl Registry {
     }
 
     pub(crate) fn errors(&self) -> Vec<ConnectionError> {
-        let mut inner = self.inner();
+        let mut inner = lock(&self.0);
         inner.refusals.retain(|(_, at)| at.elapsed() < REFUSAL_LIFETIME);
-        let refusals: Vec<_> = inner.refusals.iter().map(|(error, _)| error.clone()).collect();
-        let dialled = inner.connections.range(..(true, 0)).filter_map(|(_, state)| state.upgrade());
-        let dialled: Vec<_> = dialled.collect();
-        // Dropping the last reference to a connection locks the registry.
-        drop(inner);
-        let open = dialled.iter().filter(|state| !state.stop.is_cancelled());
+        let refusals = inner.refusals.iter().map(|(error, _)| error.clone());
+        let dialled = inner.connections.range(..(true, 0)).map(|(_, state)| state);
+        let open = dialled.filter(|state| !state.stop.is_cancelled());
         open.filter_map(|state| state.last_error()).chain(refusals).collect()
     }
-}
-
-pub(crate) fn connection_error(
-    address: &str,
-    incoming: bool,
-    reason: &str,
-    tls: bool,
-) -> ConnectionError {
-    let mut error = ConnectionError::default();
-    (error.address, error.reason) = (address.to_owned(), reason.to_owned());
-    (error.incoming, error.tls) = (incoming, tls);
-    error
 }

@@ -3,52 +3,26 @@
 use std::{
     io,
     net::{Shutdown, SocketAddr},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::Mutex,
     time::Duration,
 };
 
 use bytes::BytesMut;
 use socket2::SockRef;
-use thiserror::Error;
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
     admission::Permit,
+    lock::lock,
     platform,
     preamble::{MAGIC, PreambleError},
+    refusal::closed,
     tls::{Proof, Session},
 };
 
 /// The first bytes of a TLS handshake record and of a TLS alert record.
 pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
 pub(crate) const TLS_ALERT: u8 = 0x15;
-
-/// How long a refused socket stays open, so that a reset does not overtake the reason.
-const REFUSAL_LINGER: Duration = Duration::from_millis(250);
-
-/// How connections are secured if [`TcpBuilder`](crate::TcpBuilder) has no TLS credentials.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Security {
-    /// No encryption or authentication. Anyone on the network path can read and modify messages.
-    #[default]
-    Plain,
-}
-
-/// A failure caused by certificates or TLS settings, which a retry alone does not fix.
-#[derive(Debug, Error)]
-#[error("{0}")]
-pub(crate) struct SecurityError(String);
-
-impl SecurityError {
-    pub(crate) fn io(reason: impl Into<String>) -> io::Error {
-        io::Error::other(Self(reason.into()))
-    }
-
-    pub(crate) fn caused(error: &io::Error) -> bool {
-        error.get_ref().is_some_and(|cause| cause.is::<Self>())
-    }
-}
 
 /// One reader and one writer may use a socket at the same time.
 #[derive(Debug)]
@@ -141,19 +115,15 @@ impl Socket {
         Ok(())
     }
 
-    fn unread(&self) -> MutexGuard<'_, BytesMut> {
-        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes the bytes that arrived together with the handshake.
     pub(crate) fn take_unread(&self) -> BytesMut {
-        std::mem::take(&mut *self.unread())
+        std::mem::take(&mut *lock(&self.unread))
     }
 
     async fn read_more(&self) -> io::Result<()> {
         self.stream.readable().await?;
         tokio::task::coop::consume_budget().await;
-        match self.try_read(&mut self.unread()) {
+        match self.try_read(&mut lock(&self.unread)) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
             _ => Ok(()),
         }
@@ -163,7 +133,7 @@ impl Socket {
     pub(crate) async fn read_greeting<const LENGTH: usize>(&self) -> io::Result<[u8; LENGTH]> {
         loop {
             {
-                let mut unread = self.unread();
+                let mut unread = lock(&self.unread);
                 if unread.iter().zip(MAGIC).any(|(got, expected)| *got != expected) {
                     return Err(io::Error::other(PreambleError::Magic));
                 }
@@ -184,7 +154,7 @@ impl Socket {
 
     /// Waits until the remote party closes the socket, or sends data before its turn.
     pub(crate) async fn gone(&self) -> io::Error {
-        while self.unread().is_empty() {
+        while lock(&self.unread).is_empty() {
             if let Err(error) = self.read_more().await {
                 return error;
             }
@@ -200,28 +170,4 @@ impl Socket {
         // It may be closed already.
         let _ = SockRef::from(&self.stream).shutdown(Shutdown::Both);
     }
-}
-
-pub(crate) fn closed() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")
-}
-
-/// Sends `reply` and discards input until the remote party closes. Closing with unread input would
-/// send a reset, which can destroy the reply.
-pub(crate) async fn refuse(stream: &TcpStream, reply: &[u8]) {
-    let _ = timeout(REFUSAL_LINGER, async {
-        stream.writable().await?;
-        stream.try_write(reply)?;
-        SockRef::from(stream).shutdown(Shutdown::Write)?;
-        loop {
-            stream.readable().await?;
-            tokio::task::coop::consume_budget().await;
-            match stream.try_read(&mut [0; 1024]) {
-                Ok(0) => return Ok(()),
-                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
-                _ => {}
-            }
-        }
-    })
-    .await;
 }

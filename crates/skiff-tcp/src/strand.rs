@@ -6,19 +6,22 @@
 use std::{
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
 
-use skiff_transport::wire;
+use skiff_transport::{
+    Envelope,
+    wire::{self, WireError},
+};
 use tokio::{sync::Notify, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    frame::{Frames, Marker},
-    link::{Ended, Receiver},
+    frame::{FrameError, Frames, Marker},
+    lock::lock,
     outbox::Outbox,
     socket::Socket,
 };
@@ -29,6 +32,39 @@ const BURST: usize = 128;
 
 /// How long a replacement socket waits for the `Switch` marker.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The destination of a link's input. An error ends the link.
+pub(crate) trait Receiver: Send + Sync + 'static {
+    /// A lane begins to read from this socket.
+    fn start(&self, socket: &Socket) -> Result<(), Ended>;
+
+    fn receive(&self, envelope: Envelope, socket: &Socket) -> Result<(), Ended>;
+
+    /// The other side sent something of a kind that this version does not know.
+    fn unknown(&self, error: &WireError);
+}
+
+/// Why a link ended.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Ended {
+    #[error("{0}")]
+    Io(io::Error),
+    #[error("invalid data from the peer: {0}")]
+    Frame(FrameError),
+    #[error("invalid message from the peer: {0}")]
+    Envelope(WireError),
+    #[error("no data received within the idle timeout")]
+    Silent,
+    #[error("the peer read no data within the idle timeout")]
+    Stalled,
+    #[error("a connection task panicked")]
+    Broken,
+    #[error("too many client connections")]
+    OverQuota,
+    /// The remote party's certificate, or the lack of one, does not allow the link.
+    #[error("{0}")]
+    Forbidden(String),
+}
 
 #[derive(Debug)]
 pub(crate) struct Strand {
@@ -58,27 +94,23 @@ impl Strand {
         Self { outbox, heard: AtomicU64::new(0), input: Mutex::new(Input { socket, next: None }) }
     }
 
-    fn input(&self) -> MutexGuard<'_, Input> {
-        self.input.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The sockets in use for reading and for writing, which differ during a replacement.
     pub(crate) fn sockets(&self) -> [Arc<Socket>; 2] {
-        let reading = self.input().socket.clone();
+        let reading = lock(&self.input).socket.clone();
         [reading, self.outbox.socket()]
     }
 
     pub(crate) fn is_switching(&self) -> bool {
-        self.input().next.is_some()
+        lock(&self.input).next.is_some()
     }
 
     pub(crate) fn set_next(&self, socket: Arc<Socket>) {
-        self.input().next = Some((socket, Instant::now()));
+        lock(&self.input).next = Some((socket, Instant::now()));
     }
 
     /// Drops a replacement socket that the remote side has not switched to in time.
     pub(crate) fn expire_next(&self) {
-        self.input().next.take_if(|(_, since)| since.elapsed() > SWITCH_TIMEOUT);
+        lock(&self.input).next.take_if(|(_, since)| since.elapsed() > SWITCH_TIMEOUT);
     }
 
     /// Delivers envelopes until the link ends. Notifies `renewal` if the remote side asks for one.
@@ -91,11 +123,11 @@ impl Strand {
     ) -> Ended {
         let mut reader = Reader { to, renewal, turn: Some(turn), burst: 0 };
         loop {
-            let socket = self.input().socket.clone();
+            let socket = lock(&self.input).socket.clone();
             if let Err(ended) = reader.until_switch(&socket, limit, &self.heard).await {
                 return ended;
             }
-            let mut input = self.input();
+            let mut input = lock(&self.input);
             let Some((next, _)) = input.next.take() else {
                 return Ended::Io(io::Error::other("the peer switched to an unknown socket"));
             };

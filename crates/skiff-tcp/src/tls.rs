@@ -10,6 +10,7 @@ mod endpoint;
 mod error;
 mod identity;
 mod pem;
+mod proof;
 mod session;
 mod supervisor;
 mod trust;
@@ -17,14 +18,13 @@ mod trust;
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use skiff_transport::TlsStatus;
 use tokio::sync::watch;
 
 use self::credentials::Credentials;
-pub(crate) use self::{certificate::Proof, endpoint::Endpoint, session::Session};
 pub use self::{
     certificate::explain_unsupported,
     der::Der,
@@ -33,6 +33,8 @@ pub use self::{
     pem::{Mode, Pem},
     trust::Trust,
 };
+pub(crate) use self::{endpoint::Endpoint, proof::Proof, session::Session, supervisor::supervise};
+use crate::lock::lock;
 
 /// The TLS credentials of a node or client: its certificate and key, and the CAs that it trusts.
 ///
@@ -204,8 +206,4 @@ impl fmt::Debug for Tls {
         let Inner { identity, dir, .. } = &*self.0;
         f.debug_struct("Tls").field("identity", identity).field("dir", dir).finish_non_exhaustive()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,62 +3,25 @@
 use std::{
     fmt, io,
     net::{SocketAddr, ToSocketAddrs},
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use skiff_transport::{
     Accepted, Connection, ConnectionError, Local, TlsStatus, Transport, TransportError,
 };
-use tokio::{net::TcpListener, runtime::Handle, sync::Semaphore};
-use tokio_util::sync::CancellationToken;
+use tokio::net::TcpListener;
 
 use crate::{
-    accept::{Acceptor, clients_max, sockets_max},
+    accept::Acceptor,
     address::Address,
-    complaints::Complaints,
-    connection::{State, TcpConnection},
-    counters::{Tally, TcpCounters},
+    connection::{Registered, TcpConnection},
+    counters::TcpCounters,
     dial,
     listener::Listener,
-    registry::Registry,
-    settings::{Settings, TcpBuilder},
-    tls::Endpoint,
+    lock::lock,
+    shared::Shared,
+    tls::{Endpoint, supervise},
 };
-
-/// What everything in a transport shares.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(crate) settings: Arc<Settings>,
-    /// The runtime that was set, or else the one that was current in `open`.
-    runtime: OnceLock<Handle>,
-    /// The runtime that was current in `build`.
-    fallback: Handle,
-    pub(crate) tally: Tally,
-    pub(crate) complaints: Complaints,
-    pub(crate) connections: Registry,
-    pub(crate) tls: Option<Endpoint>,
-    pub(crate) stop: CancellationToken,
-    /// The places for clients.
-    pub(crate) clients: Arc<Semaphore>,
-    /// Whose transport it is, once that is known: for the log.
-    node: OnceLock<String>,
-}
-
-impl Shared {
-    pub(crate) fn runtime(&self) -> &Handle {
-        self.runtime.get().unwrap_or(&self.fallback)
-    }
-
-    /// Whether a node has opened the transport. Otherwise it is a client's.
-    pub(crate) fn is_node(&self) -> bool {
-        self.node.get().is_some()
-    }
-
-    /// The name of the node; empty if it has none.
-    pub(crate) fn node(&self) -> &str {
-        self.node.get().map_or("", String::as_str)
-    }
-}
 
 /// A [`Transport`] over TCP. It runs on a tokio runtime, but any thread may call its methods.
 pub struct TcpTransport {
@@ -67,33 +30,7 @@ pub struct TcpTransport {
 }
 
 impl TcpTransport {
-    /// Creates a transport with default settings on the current tokio runtime.
-    ///
-    /// # Errors
-    ///
-    /// Fails if called outside a runtime.
-    pub fn new() -> Result<Self, TransportError> {
-        Self::builder().build()
-    }
-
-    /// Returns a builder for a transport with custom settings.
-    pub fn builder() -> TcpBuilder {
-        TcpBuilder::default()
-    }
-
-    pub(crate) fn start(settings: Settings, runtime: Option<Handle>, fallback: Handle) -> Self {
-        let shared = Shared {
-            runtime: runtime.map(OnceLock::from).unwrap_or_default(),
-            fallback,
-            tally: Tally::default(),
-            complaints: Complaints::default(),
-            connections: Registry::default(),
-            tls: settings.tls.clone().map(|tls| Endpoint::new(tls, sockets_max(&settings))),
-            stop: CancellationToken::new(),
-            clients: Arc::new(Semaphore::new(clients_max(&settings))),
-            node: OnceLock::new(),
-            settings: Arc::new(settings),
-        };
+    pub(crate) fn start(shared: Shared) -> Self {
         Self { shared: Arc::new(shared), listener: Mutex::default() }
     }
 
@@ -176,12 +113,8 @@ impl Transport for TcpTransport {
         if let Some(tls) = &self.shared.tls {
             tls.check_node(&local, self.shared.settings.insecure)?;
         }
-        // The first name stays: there is one node to a transport.
-        let _named = self.shared.node.set(local.name);
-        if let Ok(current) = Handle::try_current() {
-            self.shared.runtime.get_or_init(|| current);
-        }
-        self.shared.tls.iter().for_each(|tls| tls.supervise(&self.shared));
+        self.shared.set_node(local.name);
+        supervise(&self.shared);
         let Some(address) = local.listen else { return Ok(None) };
         let refused = |reason| TransportError::Listen { address: address.clone(), reason };
         let address = Address::listen(&address).map_err(|error| refused(error.reason))?;
@@ -191,7 +124,7 @@ impl Transport for TcpTransport {
         let listener = Arc::new(Listener::new(listener));
         let acceptor = Acceptor::new(self.shared.clone(), accepted);
         self.shared.runtime().spawn(acceptor.run(listener.clone()));
-        *self.listener.lock().unwrap_or_else(PoisonError::into_inner) = Some(listener);
+        *lock(&self.listener) = Some(listener);
         Ok(Some(advertised))
     }
 
@@ -200,10 +133,10 @@ impl Transport for TcpTransport {
         if self.shared.stop.is_cancelled() {
             return Err(TransportError::Closed("the transport is shut down"));
         }
-        self.shared.tls.iter().for_each(|tls| tls.supervise(&self.shared));
-        let (state, inbox) = State::new(self.shared.clone(), address.into(), false);
-        self.shared.runtime().spawn(dial::keep_dialling(state.clone(), inbox));
-        Ok(Arc::new(TcpConnection(state)))
+        supervise(&self.shared);
+        let (connection, inbox) = Registered::new(self.shared.clone(), address.into(), false);
+        self.shared.runtime().spawn(dial::keep_dialling(connection.clone(), inbox));
+        Ok(Arc::new(TcpConnection(connection)))
     }
 
     fn envelope_max(&self) -> usize {
@@ -224,7 +157,7 @@ impl Transport for TcpTransport {
 
     fn shutdown(&self) {
         self.shared.stop.cancel();
-        let listener = self.listener.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let listener = lock(&self.listener).take();
         if let Some(listener) = listener {
             listener.close();
         }

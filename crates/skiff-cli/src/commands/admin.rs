@@ -7,9 +7,10 @@ use serde_json::json;
 use skiff::{Client, EntryPosition, Fate, Index, InstanceId, Term, TransferError, core::Position};
 use skiff_kv::Kv;
 
-use super::{doctor::survey, status::preferred_over};
+use super::status::preferred_over;
 use crate::{
     connect::Nodes,
+    diagnosis::survey,
     error::{Exit, Failure},
     output,
 };

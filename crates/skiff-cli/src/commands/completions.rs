@@ -1,9 +1,9 @@
 //! `skiff completions`: prints a shell completion script.
 
-use clap::{Args, CommandFactory};
+use clap::Args;
 use clap_complete::Shell;
 
-use crate::{args::Cli, error::Failure, output};
+use crate::{error::Failure, output};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -17,10 +17,10 @@ pub(crate) struct Completions {
     shell: Shell,
 }
 
-pub(crate) fn run(args: &Completions) -> Result<(), Failure> {
+pub(crate) fn run(args: &Completions, mut program: clap::Command) -> Result<(), Failure> {
     // The generator panics on a write error, such as a closed pipe.
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "skiff", &mut script);
+    clap_complete::generate(args.shell, &mut program, "skiff", &mut script);
     output::raw(&script);
     Ok(())
 }

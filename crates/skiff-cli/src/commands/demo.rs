@@ -1,5 +1,6 @@
 //! `skiff demo`: kills the leader repeatedly under load and checks that no write is lost.
 
+mod args;
 mod ledger;
 mod plan;
 mod progress;
@@ -9,13 +10,11 @@ mod verify;
 mod writers;
 
 use std::{
-    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use clap::Args;
-
+pub(crate) use self::args::Demo;
 use self::{
     ledger::Ledger,
     plan::{Phase, Plan},
@@ -24,52 +23,8 @@ use self::{
     writers::Writers,
 };
 use crate::{
-    error::Failure, local_cluster::LocalCluster, output, parse, random, signals::unless_interrupted,
+    error::Failure, local_cluster::LocalCluster, output, random, signals::unless_interrupted,
 };
-
-#[derive(Args, Debug)]
-#[command(after_help = "\
-Runs three child processes with durable logs, and removes their data afterwards. Exit code 5 if an
-acknowledged write is missing or the nodes diverge.
-
-With --ui, the cluster runs until Ctrl-C, and a web page shows each failover.
-
-Example:
-  skiff demo
-  skiff demo --ui
-  skiff demo --commands 50000 --kill 10 --seed 7")]
-pub(crate) struct Demo {
-    /// Number of commands to write
-    #[arg(long, default_value_t = 10_000, value_name = "COUNT")]
-    commands: u64,
-    /// Number of times to kill the leader
-    #[arg(long, default_value_t = 3, value_name = "COUNT")]
-    kill: u64,
-    /// Seed for the kill points and the data. Default: random
-    #[arg(long, value_name = "NUMBER")]
-    seed: Option<u64>,
-    /// Number of concurrent writers
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024), value_name = "COUNT")]
-    clients: u16,
-    /// Parent of the temporary data directory; must be on a disk
-    #[arg(long, env = "SKIFF_DEMO_DIR", value_name = "DIR")]
-    dir: Option<PathBuf>,
-    /// Keep the nodes' data and logs afterwards
-    #[arg(long)]
-    keep: bool,
-    /// Print the result as a JSON object, and progress to stderr
-    #[arg(long)]
-    json: bool,
-    /// Run under a light load until Ctrl-C, and serve a status page that shows the failovers
-    #[arg(long, conflicts_with_all = ["commands", "kill", "seed", "clients", "json"])]
-    ui: bool,
-    /// Loopback port of the status page. Default: any free port
-    #[arg(long, requires = "ui", value_name = "PORT")]
-    port: Option<u16>,
-    /// Time from a completed failover to the next kill. Default: 15s
-    #[arg(long, requires = "ui", value_parser = parse::duration::parse, value_name = "DURATION")]
-    kill_after: Option<Duration>,
-}
 
 pub(crate) async fn run(args: Demo) -> Result<(), Failure> {
     if args.ui {

@@ -1,10 +1,5 @@
 //! `skiff doctor`: checks a cluster's health, and names each problem and its remedy.
 
-mod diagnosis;
-mod finding;
-mod survey;
-pub(crate) mod text;
-
 use std::time::Duration;
 
 use clap::Args;
@@ -13,18 +8,15 @@ use skiff::Client;
 use skiff_kv::Kv;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::{
-    diagnosis::{diagnose, is_in_contact, reported},
-    finding::{Finding, Severity},
-    survey::{Survey, SurveyedNode, survey},
+use crate::{
+    connect::Nodes,
+    diagnosis::{
+        DISCOVERY_TIMEOUT, Finding, Survey, SurveyedNode, diagnose, election_timeout_ms,
+        is_in_contact, is_settled, survey, survey_within,
+    },
+    error::Failure,
+    output::{self, escaped, text::count},
 };
-use self::{
-    diagnosis::{election_timeout_ms, is_settled},
-    survey::{DISCOVERY_TIMEOUT, survey_within},
-    text::count,
-};
-use crate::output::escaped;
-use crate::{connect::Nodes, error::Failure, output};
 
 /// A problem that an election or a restart can cause must last this many election timeouts.
 const CONFIRMATION_TIMEOUTS: u64 = 7;

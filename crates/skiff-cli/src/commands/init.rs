@@ -9,8 +9,9 @@ use serde_json::json;
 use skiff::{Address, Builder, InstanceId, Snapshots};
 
 use self::first_member::{AddressArgs, ConfigArgs, Names, TlsArgs};
-use super::serve::{Admission, check::check_directory, engine};
+use super::serve::engine;
 use crate::{
+    config::Admission,
     error::Failure,
     filesystem,
     output::{self, NextSteps},
@@ -52,7 +53,7 @@ pub(crate) async fn run(args: Init) -> Result<(), Failure> {
     let cluster = args.cluster.as_deref().filter(|name| !name.is_empty());
     let names = Names::new(args.id.as_deref(), cluster, certificate.as_ref())?;
     let (dir, cluster) = (&args.data_dir, names.cluster.as_deref().unwrap_or("skiff"));
-    check_directory(dir)?;
+    filesystem::check_directory(dir)?;
     filesystem::kind(dir)?;
     let _owner = filesystem::KeepOwner::of(dir);
     let admission = skiff::Admission::from(args.admission);

@@ -3,17 +3,19 @@
 mod cas;
 mod read;
 mod value;
+mod write;
 
-use bytes::Bytes;
 use clap::Args;
-use serde_json::{Map, Value};
-use skiff::{Client, CommandError, Outcome};
-use skiff_kv::{Answer, Command, Kv, MAX_PAGE, Query, Response};
+use skiff_kv::{Answer, Command, MAX_PAGE, Query};
 
 pub(crate) use self::cas::{Cas, cas};
-use self::read::ReadMode;
+use self::{
+    read::ReadMode,
+    value::object,
+    write::{unexpected, write},
+};
 use crate::{
-    connect::{Nodes, causes},
+    connect::Nodes,
     error::{Exit, Failure},
     output,
 };
@@ -143,91 +145,11 @@ pub(crate) async fn list(args: List) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Executes a command and returns the key's previous value.
-async fn write(nodes: &Nodes, command: Command) -> Result<Option<Bytes>, Failure> {
-    match execute(nodes, command).await? {
-        Response::Done { previous } => Ok(previous),
-        _ => Err(unexpected()),
-    }
-}
-
-/// Executes a command exactly once.
-async fn execute(nodes: &Nodes, command: Command) -> Result<Response, Failure> {
-    command.within_limits().map_err(Failure::usage)?;
-    let client = nodes.client()?;
-    match client.command_once(command).await {
-        Ok(Response::Refused(refusal)) => Err(Failure::usage(refusal)),
-        Ok(response) => Ok(response),
-        Err(error) => Err(write_error(nodes, &client, &error)),
-    }
-}
-
-fn write_error(nodes: &Nodes, client: &Client<Kv>, error: &CommandError) -> Failure {
-    let (flags, timeout) = (nodes.flags(), nodes.timeout);
-    match error.outcome() {
-        // `NotLeader` means that the client reached only non-leaders until the timeout.
-        Outcome::NotApplied
-            if matches!(error, CommandError::Timeout { .. } | CommandError::NotLeader { .. }) =>
-        {
-            Failure::failed(format!(
-                "no leader was found within {timeout:?}; nothing was written. Check `skiff status \
-                 {flags}`{}",
-                causes(client)
-            ))
-        }
-        Outcome::NotApplied => Failure::failed(format!("{error}; nothing was written")),
-        Outcome::Unknown => Failure::new(
-            Exit::Unknown,
-            format!(
-                "{error}. Before retrying, check the key with `skiff get`, and that a majority is \
-                 running with `skiff status {flags}`"
-            ),
-        ),
-        Outcome::AppliedResponseLost => Failure::new(
-            Exit::Unknown,
-            format!("the write was applied, but its response is unavailable: {error}"),
-        ),
-    }
-}
-
 fn not_found(key: &str) -> Failure {
     Failure::new(Exit::NotFound, format_args!("key `{}` not found", output::escaped(key)))
-}
-
-fn unexpected() -> Failure {
-    Failure::failed("unexpected response type; is the node running a different version?")
 }
 
 /// Decodes UTF-8, replacing invalid sequences.
 fn text(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(bytes)
-}
-
-/// A JSON object with the key and its value. A non-UTF-8 value is hex-encoded as `<name>_hex`.
-fn object(key: &str, name: &str, value: Option<&Bytes>) -> Value {
-    let mut object = Map::new();
-    object.insert("key".to_owned(), key.into());
-    match value.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
-        None => object.insert(name.to_owned(), Value::Null),
-        Some(Ok(text)) => object.insert(name.to_owned(), text.into()),
-        Some(Err(bytes)) => object.insert(format!("{name}_hex"), format!("{bytes:x}").into()),
-    };
-    Value::Object(object)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_value_is_text_in_json_or_else_hexadecimal() {
-        let value = Bytes::from_static(b"v\"");
-        assert_eq!(object("k", "value", Some(&value)).to_string(), r#"{"key":"k","value":"v\""}"#);
-        let value = Bytes::from_static(b"\xff\x00");
-        assert_eq!(
-            object("k", "value", Some(&value)).to_string(),
-            r#"{"key":"k","value_hex":"ff00"}"#
-        );
-        assert_eq!(object("k", "value", None).to_string(), r#"{"key":"k","value":null}"#);
-    }
 }

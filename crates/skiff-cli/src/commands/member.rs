@@ -8,11 +8,10 @@ use serde_json::json;
 use skiff::{Address, ChangeError, Client, MemberChange, ReadError, Status, Why};
 use skiff_kv::Kv;
 
-use crate::output::{escaped, quoted};
 use crate::{
     connect::{self, Nodes},
     error::{Exit, Failure},
-    output,
+    output::{self, escaped, quoted},
 };
 
 /// How long to wait for a new member's status, which is only needed for a note.

@@ -1,11 +1,9 @@
 //! `skiff serve`: runs one node until shutdown is requested.
 
-mod args;
 mod builder;
 mod changes;
 pub(crate) mod check;
 pub(crate) mod engine;
-pub(crate) mod etcd;
 mod http;
 mod process;
 mod reload;
@@ -28,12 +26,9 @@ use tokio::{
 };
 use tracing::warn;
 
-pub(crate) use self::args::{Admission, Serve};
-use self::{
-    builder::builder, changes::ChangeTracker, engine::Engine, http::HttpServer, reload::Reloader,
-};
+use self::{builder::builder, changes::ChangeTracker, http::HttpServer, reload::Reloader};
 use crate::{
-    config::{self, Config, Flags},
+    config::{self, Config, Engine, Flags, Serve},
     error::Failure,
     filesystem,
     logging::{self, Profile},

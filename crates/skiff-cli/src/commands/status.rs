@@ -9,12 +9,11 @@ use clap::Args;
 use serde_json::json;
 
 pub(crate) use self::priorities::preferred_over;
-use super::doctor::{Survey, SurveyedNode, survey};
-use crate::output::escaped;
 use crate::{
     connect::{Nodes, StatusReply, check_instances, is_contested, query_statuses},
+    diagnosis::{Survey, SurveyedNode, survey},
     error::Failure,
-    output,
+    output::{self, escaped},
 };
 
 #[derive(Args, Debug)]

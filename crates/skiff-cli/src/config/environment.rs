@@ -4,10 +4,7 @@ use std::{env, ffi::OsString};
 
 use clap::Command;
 
-use super::{
-    Settings, Source,
-    options::{self, Kind, key, variable},
-};
+use super::options::{self, Kind, Settings, Source, key, variable};
 use crate::error::Failure;
 
 /// The value of the variable for the option `key`. A blank one counts as unset.

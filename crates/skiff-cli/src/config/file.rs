@@ -11,10 +11,9 @@ use clap::{Arg, Command};
 use toml::de::{DeTable, DeValue};
 
 use super::{
-    Settings, Source,
-    options::{self, Kind, key},
+    etcd,
+    options::{self, Kind, Settings, Source, key},
 };
-use crate::commands::serve::etcd;
 use crate::error::Failure;
 
 const MAX_BYTES: usize = 1 << 20;

@@ -2,22 +2,60 @@
 
 use std::{
     any::TypeId,
+    collections::BTreeMap,
     error::Error as _,
     ffi::{OsStr, OsString},
+    fmt,
     path::PathBuf,
 };
 
 use clap::{Arg, Args, Command, error::ContextKind};
 
-use super::{Setting, Source};
+use super::Serve;
 use crate::{
-    commands::serve::Serve,
     error::Failure,
     logging::{self, Logging},
 };
 
 /// These select what one invocation does, so they are neither variables nor keys.
 const FLAGS_ONLY: [&str; 2] = ["check-config", "stop-with-stdin"];
+
+/// Values by the option's long name.
+pub(super) type Settings = BTreeMap<String, Setting>;
+
+#[derive(Clone, Debug)]
+pub(super) struct Setting {
+    /// The value as it would follow the flag; `true` or `false` for a switch.
+    pub(super) value: OsString,
+    pub(super) source: Source,
+}
+
+/// Where an option was set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Flag(String),
+    Variable(String),
+    File { path: PathBuf, line: usize },
+    Default,
+}
+
+impl Source {
+    /// A usage error about a value from this source.
+    pub(super) fn error(&self, problem: impl fmt::Display) -> Failure {
+        Failure::usage(format_args!("{self}: {problem}"))
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Flag(key) => write!(f, "flag --{key}"),
+            Self::Variable(name) => write!(f, "environment variable {name}"),
+            Self::File { path, line } => write!(f, "{}:{line}", path.display()),
+            Self::Default => f.write_str("default"),
+        }
+    }
+}
 
 /// The type of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,11 +12,13 @@ use tracing_subscriber::{
     fmt::{
         FmtContext, FormatEvent, FormatFields, FormattedFields,
         format::{JsonFields, Writer},
+        time::{FormatTime, SystemTime},
     },
     registry::LookupSpan,
 };
 
-use super::{TARGET, timestamp};
+/// The target of the messages of `skiff serve` itself.
+pub(crate) const TARGET: &str = "skiff::serve";
 
 #[derive(Serialize)]
 struct Record<'a> {
@@ -71,4 +73,11 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, JsonFields> for Even
 /// Formats a message that does not come from `tracing`.
 pub(super) fn line(level: Level, message: impl Display) -> String {
     Record::new(level, TARGET, message.to_string().into()).to_json()
+}
+
+/// The current time in RFC 3339 format, as in the log.
+pub(super) fn timestamp() -> String {
+    let mut text = String::new();
+    let _infallible = SystemTime.format_time(&mut Writer::new(&mut text));
+    text
 }

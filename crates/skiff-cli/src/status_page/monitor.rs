@@ -17,7 +17,7 @@ use super::{
     report::{Condition, Demo, Report, Step},
     view::{Source, View},
 };
-use crate::commands::doctor::{Finding, Survey};
+use crate::diagnosis::{Finding, Survey};
 
 /// All requests within this time get the same report.
 const REPORT_LIFETIME: Duration = Duration::from_millis(200);

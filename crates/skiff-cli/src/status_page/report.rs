@@ -10,7 +10,7 @@ use super::{
     events::{Event, Sentence},
     history::Sample,
 };
-use crate::commands::doctor::Finding;
+use crate::diagnosis::Finding;
 
 #[derive(Serialize)]
 pub(super) struct Report<'a> {

@@ -7,8 +7,10 @@ use skiff_kv::Kv;
 use tokio::time::sleep;
 
 use super::Monitor;
-use crate::commands::doctor::{diagnose, survey};
-use crate::output::quoted;
+use crate::{
+    diagnosis::{diagnose, survey},
+    output::quoted,
+};
 
 /// The pause between surveys, whatever the number of viewers.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,7 +6,12 @@ use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 use skiff_sim::{Coverage, Reached, Registers, Totals};
 
-use super::{Failure, args::Sim, progress::Progress, single};
+use super::{
+    Failure,
+    args::Sim,
+    progress::{self, Progress},
+    single,
+};
 use crate::output;
 
 const MAX_REPORTED_FAILURES: usize = 10;
@@ -35,7 +40,7 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     let progress = Progress::new(campaign.count);
     let started = Instant::now();
     let limit = args.minutes.map(|minutes| Duration::from_secs(60 * minutes));
-    let stop = super::interrupted()?;
+    let stop = progress::interrupted()?;
     let should_continue = |totals: &Totals| {
         progress.show(totals);
         !stop() && limit.is_none_or(|limit| started.elapsed() < limit)

@@ -23,7 +23,7 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
         return replay_case(case);
     }
     let points = if args.smoke { CrashPoints::SMOKE } else { CrashPoints::FULL };
-    let stop = super::interrupted()?;
+    let stop = progress::interrupted()?;
     let bar = progress::bar(None);
     let started = Instant::now();
     let reports = points.run_part(args.part, args.threads(), |progress| {

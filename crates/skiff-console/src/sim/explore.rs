@@ -36,7 +36,7 @@ struct Summary<'r> {
 
 pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     let all = if args.smoke { Bounds::smoke() } else { Bounds::full() };
-    let stop = super::interrupted()?;
+    let stop = progress::interrupted()?;
     let bar = progress::bar(None);
     let mut lines = Vec::new();
     for bounds in &args.part.select(all) {

@@ -1,9 +1,18 @@
-//! Progress bars for simulations.
+//! Progress bars for simulations, and their interruption by a signal.
 
-use std::time::Instant;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Instant,
+};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use signal_hook::consts::{SIGINT, SIGTERM};
 use skiff_sim::Totals;
+
+use super::Failure;
 
 /// A bar up to `count`, or a plain counter if the total is unknown.
 pub(super) fn bar(count: Option<u64>) -> ProgressBar {
@@ -45,4 +54,15 @@ impl Progress {
     pub(super) fn end(&self) {
         self.bar.finish_and_clear();
     }
+}
+
+/// Catches Ctrl-C and SIGTERM. The closure returns `true` once either has arrived.
+pub(super) fn interrupted() -> Result<impl Fn() -> bool + Sync, Failure> {
+    let flag = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(&flag))?;
+    }
+    #[cfg(windows)]
+    signal_hook::flag::register(signal_hook::consts::SIGBREAK, Arc::clone(&flag))?;
+    Ok(move || flag.load(Ordering::Relaxed))
 }

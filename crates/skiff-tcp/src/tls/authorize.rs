@@ -3,7 +3,7 @@
 use skiff_transport::{Ask, Body, Envelope, Hello, Standing};
 
 use super::{Identity, Role};
-use crate::inbound::Verdict;
+use crate::refusal::Verdict;
 
 /// Checks an envelope from the holder of `identity`. Anything not listed needs the peer role.
 pub(super) fn authorize(identity: &Identity, envelope: &Envelope) -> Verdict {

@@ -8,7 +8,7 @@ use std::{
 
 use tokio::sync::oneshot;
 
-use super::lock;
+use crate::lock::lock;
 
 /// The most unfinished handshakes in total. One address gets a quarter.
 const TOTAL_MAX: usize = 384;

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     io,
     net::IpAddr,
-    sync::{Arc, Mutex, Once},
+    sync::{Mutex, Once},
     time::Instant,
 };
 
@@ -12,13 +12,21 @@ use rustls::{ClientConnection, ServerConnection};
 use skiff_transport::{LinkStatus, Local, TlsStatus, TransportError};
 use tokio::sync::Semaphore;
 
-use super::{Mode, Session, Tls, budget::Budget, credentials::peer_name, lock, supervisor};
+use super::{
+    Mode, Session, Tls,
+    budget::Budget,
+    certificate,
+    credentials::{Credentials, peer_name},
+};
 use crate::{
+    lock::lock,
     preamble::{MAGIC, PreambleError},
-    socket::{SecurityError, Socket, TLS_ALERT, TLS_HANDSHAKE, refuse},
-    transport::Shared,
+    refusal::{SecurityError, refuse},
+    socket::{Socket, TLS_ALERT, TLS_HANDSHAKE},
 };
 
+/// The most entries in the status.
+pub(super) const LINKS_MAX: usize = 64;
 /// A fatal `unexpected_message` alert, the reply to plaintext.
 const PLAINTEXT_ALERT: [u8; 7] = [TLS_ALERT, 3, 3, 0, 2, 2, 10];
 
@@ -31,7 +39,7 @@ pub(crate) struct Endpoint {
     pub(super) departed: Mutex<BTreeMap<String, Instant>>,
     budget: Budget,
     turns: Semaphore,
-    supervised: Once,
+    pub(super) supervised: Once,
 }
 
 impl Endpoint {
@@ -122,18 +130,13 @@ impl Endpoint {
 
     /// Checks that the current credentials allow an established socket.
     pub(crate) fn check(&self, socket: &Socket) -> Result<(), String> {
-        supervisor::check_socket(socket, &self.tls.credentials())
-    }
-
-    /// Starts the tasks that reload the credentials and apply them to open connections, once.
-    pub(crate) fn supervise(&self, shared: &Arc<Shared>) {
-        self.supervised.call_once(|| supervisor::spawn(shared, &self.tls));
+        check_socket(socket, &self.tls.credentials())
     }
 
     /// Keeps a short-lived plaintext client in the status, so that a migration does not miss it.
     pub(crate) fn plaintext_client_left(&self, address: &str) {
         let mut departed = lock(&self.departed);
-        if departed.len() < supervisor::LINKS_MAX || departed.contains_key(address) {
+        if departed.len() < LINKS_MAX || departed.contains_key(address) {
             departed.insert(address.to_owned(), Instant::now());
         }
     }
@@ -142,5 +145,13 @@ impl Endpoint {
         let mut status = self.tls.status();
         status.links.clone_from(&lock(&self.links));
         status
+    }
+}
+
+pub(super) fn check_socket(socket: &Socket, own: &Credentials) -> Result<(), String> {
+    match socket.proof() {
+        Some(proof) => proof.check(own, certificate::now()),
+        None if own.pem.mode == Mode::Require => Err("TLS is now required".to_owned()),
+        None => Ok(()),
     }
 }

@@ -14,9 +14,11 @@ use super::{
     Proof,
     certificate::{date, rejection},
     credentials::Credentials,
-    lock,
 };
-use crate::socket::{SecurityError, closed, refuse};
+use crate::{
+    lock::lock,
+    refusal::{SecurityError, closed, refuse},
+};
 
 /// The most bytes per read from the socket. rustls itself would read 4 KiB at a time.
 const READ_MAX: usize = 32 << 10;

@@ -17,9 +17,9 @@ use super::{
     Mode, Pem, Tls,
     certificate::{self, date},
     credentials::Credentials,
-    lock,
+    endpoint::{LINKS_MAX, check_socket},
 };
-use crate::{connection::State, socket::Socket, transport::Shared};
+use crate::{lock::lock, shared::Shared, socket::Socket, state::State};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Changed files are used only if they are the same after this time. A bundle that is still being
@@ -29,14 +29,16 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long the status lists a plaintext client that has disconnected.
 const DEPARTED_LIFETIME: Duration = Duration::from_secs(60);
-/// The most entries in the status.
-pub(super) const LINKS_MAX: usize = 64;
 
-pub(super) fn spawn(shared: &Arc<Shared>, tls: &Tls) {
-    let (runtime, shared, tls) = (shared.runtime(), Arc::clone(shared), tls.clone());
-    runtime.spawn(async move {
-        let work = async { tokio::join!(watch_files(&tls), watch_connections(&shared, &tls)) };
-        shared.stop.run_until_cancelled(work).await;
+/// Starts the supervisor's task, unless it runs already or the transport has no credentials.
+pub(crate) fn supervise(shared: &Arc<Shared>) {
+    let Some(endpoint) = &shared.tls else { return };
+    endpoint.supervised.call_once(|| {
+        let (runtime, shared, tls) = (shared.runtime(), Arc::clone(shared), endpoint.tls.clone());
+        runtime.spawn(async move {
+            let work = async { tokio::join!(watch_files(&tls), watch_connections(&shared, &tls)) };
+            shared.stop.run_until_cancelled(work).await;
+        });
     });
 }
 
@@ -121,14 +123,6 @@ async fn check(state: &State, own: &Credentials) -> Option<LinkStatus> {
     (status.address, status.incoming) = (state.peer.clone(), state.is_incoming);
     status.certificate = proof.map(|proof| proof.summary.clone());
     Some(status)
-}
-
-pub(super) fn check_socket(socket: &Socket, own: &Credentials) -> Result<(), String> {
-    match socket.proof() {
-        Some(proof) => proof.check(own, certificate::now()),
-        None if own.pem.mode == Mode::Require => Err("TLS is now required".to_owned()),
-        None => Ok(()),
-    }
 }
 
 /// Lists nodes first, then the clients that a migration or a rotation has yet to move: those in

@@ -8,16 +8,15 @@ use super::{
     args::{Add, DEFAULT_CA_LIFETIME, Init, Renew, Revoke},
     authority::{self, Authority},
     files,
-    names::{self, CA_DIR, List},
+    names::{self, ADMIN, CA_DIR, List},
     record::{Holder, Issued},
-    report::{self},
+    report,
     tree::Tree,
 };
-use crate::output::quoted;
-use crate::{error::Failure, output};
-
-/// The name of the client certificate that `init` creates.
-pub(super) const ADMIN: &str = "admin";
+use crate::{
+    error::Failure,
+    output::{self, quoted},
+};
 
 pub(super) fn init(args: &Init) -> Result<(), Failure> {
     let Init { dir, cluster, .. } = args;

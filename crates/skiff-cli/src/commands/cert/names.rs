@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 /// The directory of the CA within the tree.
 pub(super) const CA_DIR: &str = "ca";
+/// The name of the client certificate that `init` creates.
+pub(super) const ADMIN: &str = "admin";
 /// Leaves room for a serial number within the usual limit of 255 bytes for a file name.
 const MAX_NAME_BYTES: usize = 200;
 const LIST_FORM: &str = "expected names separated by commas and without spaces, as in a,b,c";

@@ -160,3 +160,12 @@ mod role {
         String::deserialize(from)?.parse().map_err(D::Error::custom)
     }
 }
+
+/// The name of the step that follows `rotation`.
+pub(super) const fn next_step(rotation: Option<&Rotation>) -> &'static str {
+    match rotation {
+        None => "trust",
+        Some(Rotation::Trusted { .. }) => "reissue",
+        Some(Rotation::Reissued { .. }) => "drop",
+    }
+}

@@ -5,8 +5,7 @@ use skiff::tls::Role;
 use super::{
     authority,
     files::{self, CA, CRL},
-    holders::ADMIN,
-    names::CA_DIR,
+    names::{ADMIN, CA_DIR},
     record::{Issued, Rotation},
     tree::Tree,
 };

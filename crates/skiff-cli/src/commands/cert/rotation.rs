@@ -4,12 +4,14 @@
 use super::{
     args::{DEFAULT_CA_LIFETIME, RotateCa, Step},
     authority::Authority,
-    record::{Holder, Rotation},
-    report::{self},
+    record::{Holder, Rotation, next_step},
+    report,
     tree::Tree,
 };
-use crate::output::quoted;
-use crate::{error::Failure, output};
+use crate::{
+    error::Failure,
+    output::{self, quoted},
+};
 
 pub(super) fn run(args: &RotateCa) -> Result<(), Failure> {
     if args.ca_valid_for.is_some() && args.step != Step::Trust {
@@ -27,15 +29,6 @@ pub(super) fn run(args: &RotateCa) -> Result<(), Failure> {
     }
     report::rotated(&tree);
     Ok(())
-}
-
-/// The name of the step that follows `rotation`.
-pub(super) const fn next_step(rotation: Option<&Rotation>) -> &'static str {
-    name(match rotation {
-        None => Step::Trust,
-        Some(Rotation::Trusted { .. }) => Step::Reissue,
-        Some(Rotation::Reissued { .. }) => Step::Drop,
-    })
 }
 
 const fn name(step: Step) -> &'static str {

@@ -12,12 +12,13 @@ use super::{
     files::{self, CA, CERT, CRL, KEY},
     inspect::{self, State, Summary},
     names::CA_DIR,
-    record::{Issued, Record, hex},
-    rotation::next_step,
+    record::{Issued, Record, hex, next_step},
     tree::Tree,
 };
-use crate::output::{quoted, timestamp};
-use crate::{error::Failure, output};
+use crate::{
+    error::Failure,
+    output::{self, quoted, timestamp},
+};
 
 pub(super) fn run(args: &Show) -> Result<(), Failure> {
     let Show { dir, json } = args;

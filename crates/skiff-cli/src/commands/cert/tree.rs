@@ -15,11 +15,12 @@ use super::{
     authority::{self, Authority},
     files::{self, CA, CERT, CRL, KEY},
     names::CA_DIR,
-    record::{Ca, Holder, Issued, Record, hex},
-    rotation::next_step,
+    record::{Ca, Holder, Issued, Record, hex, next_step},
 };
-use crate::output::{quoted, timestamp};
-use crate::{error::Failure, output};
+use crate::{
+    error::Failure,
+    output::{self, quoted, timestamp},
+};
 
 const RECORD: &str = "record.json";
 const LOCK: &str = "lock";

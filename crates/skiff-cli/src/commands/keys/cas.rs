@@ -7,7 +7,10 @@ use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use skiff_kv::{Command, Response};
 
-use super::{execute, object, unexpected, value};
+use super::{
+    value::{self, object},
+    write::{execute, unexpected},
+};
 use crate::{
     commands::backup::is_stdin,
     connect::Nodes,

@@ -6,13 +6,9 @@ use skiff::{Address, Tls, tls::TlsError};
 use skiff_wal::backup::is_in_empty_directory;
 use tokio::net::lookup_host;
 
-use super::{
-    Serve,
-    builder::builder,
-    engine::{self, Engine},
-};
+use super::{builder::builder, engine};
 use crate::{
-    config::{Config, Flags},
+    config::{Config, Engine, Flags, Serve},
     error::{Exit, Failure},
     filesystem,
     machine::Machine,
@@ -97,26 +93,6 @@ fn check_ports(args: &Serve) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a path that cannot become a data directory.
-pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
-    let existing = dir.ancestors().find(|path| path.exists());
-    if let Some(file) = existing.filter(|path| !path.is_dir()) {
-        let (dir, file) = (dir.display(), file.display());
-        return Err(Failure::failed(format!(
-            "cannot use {dir} as a data directory: {file} is not a directory; choose another path"
-        )));
-    }
-    let is_etcds = ["member/wal", "member/snap"].iter().any(|name| dir.join(name).exists());
-    if is_etcds && !dir.join("IDENTITY").exists() {
-        return Err(Failure::failed(format!(
-            "{} is a data directory of etcd, and was not changed. Skiff cannot read it: use a new \
-             directory, and copy the keys from the running etcd with `etcdctl make-mirror`",
-            dir.display()
-        )));
-    }
-    Ok(())
-}
-
 /// Refuses a data directory of the other state machine. The node would too, but only after it has
 /// written to the directory.
 pub(super) fn check_machine(args: &Serve) -> Result<(), Failure> {
@@ -179,7 +155,7 @@ pub(super) fn describe_storage(args: &Serve) -> Result<String, Failure> {
     let Some(dir) = &args.data_dir else {
         return Ok("standalone, with data in memory only".to_owned());
     };
-    check_directory(dir)?;
+    filesystem::check_directory(dir)?;
     let alone = args.peers().is_none();
     if alone && !args.bootstrap && !args.wait && !args.no_bootstrap && is_empty(dir) {
         let etcd = if args.etcd.etcd.is_some() { " --etcd" } else { "" };

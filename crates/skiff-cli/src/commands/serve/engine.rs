@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use clap::ValueEnum;
 use skiff::{Builder, Node};
 use skiff_kv::Kv;
 use skiff_redb::RedbKv;
@@ -16,16 +15,6 @@ const FILE: &str = "machine-kv.redb";
 const ETCD_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// Only peers and operators use `--listen`, so most open files are left for the etcd port.
 const ETCD_PEER_CONNECTIONS: usize = 256;
-
-/// The engines are interchangeable: commands, responses, digests and snapshots are identical.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Engine {
-    /// In memory; a restart loads the newest snapshot and replays the log after it
-    Memory,
-    /// In a database in the data directory; a restart replays only the log since the last
-    /// checkpoint
-    Redb,
-}
 
 /// The path of the database in the data directory `dir`.
 pub(crate) fn file(dir: &Path) -> PathBuf {

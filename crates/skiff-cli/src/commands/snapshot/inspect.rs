@@ -11,12 +11,9 @@ use skiff::{Sessions, core::Membership, storage::StoreError};
 use skiff_wal::{backup::BackupReader, inspect::inspect};
 
 use crate::{
-    commands::{
-        backup::{Input, archive, is_stdin},
-        doctor::text,
-    },
+    commands::backup::{Input, archive, is_stdin},
     error::{Exit, Failure},
-    output::{self, Progress, escaped},
+    output::{self, Progress, escaped, text},
     parse::size,
 };
 

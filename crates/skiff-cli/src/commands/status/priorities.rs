@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use skiff::Status;
 
-use crate::commands::doctor::Survey;
+use crate::diagnosis::Survey;
 
 /// The responding voter with the highest priority, if that is above the priority of `leader`.
 pub(crate) fn preferred_over<'a>(survey: &'a Survey, leader: &Status) -> Option<&'a Status> {

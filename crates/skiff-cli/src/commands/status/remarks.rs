@@ -3,9 +3,9 @@
 use skiff::Status;
 
 use super::priorities;
-use crate::commands::doctor::{
-    Survey, SurveyedNode, is_in_contact, reported,
-    text::{HumanDuration, count, names},
+use crate::{
+    diagnosis::{Survey, SurveyedNode, is_in_contact, reported},
+    output::text::{HumanDuration, count, names},
 };
 
 pub(super) fn remarks(survey: &Survey) -> Vec<String> {

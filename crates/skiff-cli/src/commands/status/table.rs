@@ -4,8 +4,10 @@ use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use skiff::{PeerStatus, Status};
 
-use crate::commands::doctor::{Survey, text::HumanDuration};
-use crate::output::escaped;
+use crate::{
+    diagnosis::Survey,
+    output::{escaped, text::HumanDuration},
+};
 
 pub(super) fn table(survey: &Survey) -> Table {
     let mut table = Table::new();

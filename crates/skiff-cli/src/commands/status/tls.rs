@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use comfy_table::Table;
 use skiff::transport::{LinkStatus, TlsStatus};
 
-use crate::output::escaped;
 use crate::{
-    commands::doctor::{
-        Survey,
+    diagnosis::Survey,
+    output::{
+        self, escaped,
         text::{count, date, names},
     },
-    output,
 };
 
 pub(super) fn remarks(survey: &Survey) -> Vec<String> {

@@ -7,7 +7,7 @@ use skiff_sim::mutants::{Hunt, Quarry, Row, TABLE};
 
 use crate::{
     output,
-    sim::{Failure, Sim, interrupted, progress},
+    sim::{Failure, Sim, progress},
 };
 
 /// A mutant counts as a survivor if this many seeds do not detect it.
@@ -49,7 +49,7 @@ pub(in crate::sim) fn run(args: &Sim) -> Result<(), Failure> {
     }
     let rows = args.part.select(rows);
     let hunt = Hunt { seeds_max: MAX_SEEDS, threads: args.threads() };
-    let stop = interrupted()?;
+    let stop = progress::interrupted()?;
     let bar = progress::bar(Some(rows.len() as u64));
     let mut lines = Vec::new();
     if !args.json {

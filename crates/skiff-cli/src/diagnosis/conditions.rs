@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use skiff::{Condition, Impact};
 
-use crate::commands::doctor::{Finding, Survey, text::names};
+use super::{Finding, Survey};
+use crate::output::text::names;
 
 /// Other checks derive these from fields that older releases report too, and know more remedies.
 const CHECKED_ELSEWHERE: &[&str] = &[

@@ -7,11 +7,11 @@ use skiff::{
     transport::{CertificateStatus, TlsStatus},
 };
 
-use crate::commands::doctor::{
-    Finding, Survey,
+use super::{Finding, Survey};
+use crate::output::{
+    quoted,
     text::{date, names},
 };
-use crate::output::quoted;
 
 /// Certificates that are invalid now, which is the cause of any refused connection.
 pub(super) fn validity(survey: &Survey) -> Vec<Finding> {

@@ -3,8 +3,8 @@
 use indicatif::HumanBytes;
 use skiff::{LogWrite, Status};
 
-use super::cluster::Cluster;
-use crate::commands::doctor::{Finding, text::HumanDuration};
+use super::{Finding, cluster::Cluster};
+use crate::output::text::HumanDuration;
 
 /// The most that a typical write may take, and the most that any write may.
 const TYPICAL_WRITE_MS: u64 = 150;

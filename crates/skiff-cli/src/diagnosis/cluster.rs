@@ -2,7 +2,7 @@
 
 use skiff::{MemberStatus, PeerStatus, Status};
 
-use crate::commands::doctor::{Survey, SurveyedNode};
+use super::{Survey, SurveyedNode};
 use crate::output::quoted;
 
 /// Assumed for nodes that do not report theirs.

@@ -4,13 +4,11 @@ use indicatif::HumanBytes;
 use skiff::Status;
 
 use super::{
-    cluster::{Cluster, Member, election_timeout_ms},
-    is_explained,
-};
-use crate::commands::doctor::{
     Finding,
-    text::{HumanDuration, names},
+    cluster::{Cluster, Member, election_timeout_ms},
+    finding::is_explained,
 };
+use crate::output::text::{HumanDuration, names};
 
 /// A state machine is stuck after this long without progress, whatever its stall timeout.
 const STUCK_MS: u64 = 5_000;

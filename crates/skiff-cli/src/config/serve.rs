@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum, ValueHint};
 use skiff::{Address, AddressError};
 
-use super::{engine::Engine, etcd::EtcdArgs};
+use super::etcd::EtcdArgs;
 use crate::{
     logging::Format,
     parse::{
@@ -247,4 +247,14 @@ impl From<Admission> for skiff::Admission {
             Admission::Invitation => Self::Invitation,
         }
     }
+}
+
+/// The engines are interchangeable: commands, responses, digests and snapshots are identical.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Engine {
+    /// In memory; a restart loads the newest snapshot and replays the log after it
+    Memory,
+    /// In a database in the data directory; a restart replays only the log since the last
+    /// checkpoint
+    Redb,
 }

@@ -4,7 +4,7 @@ use clap::Parser as _;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{args::Cli, commands::doctor::SurveyedNode};
+use crate::args::Cli;
 
 const NOW: i64 = 1_000;
 

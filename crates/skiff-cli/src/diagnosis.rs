@@ -6,19 +6,23 @@ mod availability;
 mod certificates;
 mod cluster;
 mod conditions;
+mod finding;
 mod instances;
 mod links;
 mod replication;
 mod storage;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod versions;
 
 use self::cluster::Cluster;
-pub(super) use self::cluster::election_timeout_ms;
-pub(crate) use self::cluster::is_in_contact;
-pub(crate) use self::conditions::reported;
-use super::{Finding, Severity, Survey};
+pub(crate) use self::{
+    cluster::{election_timeout_ms, is_in_contact},
+    conditions::reported,
+    finding::{Finding, Severity},
+    survey::{DISCOVERY_TIMEOUT, Survey, SurveyedNode, survey, survey_within},
+};
 
 /// A node that has run for less than this may not have all its connections yet.
 const STARTUP_MS: u64 = 2_000;
@@ -45,7 +49,7 @@ pub(crate) fn diagnose(survey: &Survey) -> Vec<Finding> {
 }
 
 /// Whether a survey that is taken shortly afterwards can be expected to give the same findings.
-pub(super) fn is_settled(survey: &Survey) -> bool {
+pub(crate) fn is_settled(survey: &Survey) -> bool {
     examine(survey, 0).iter().all(|finding| !TRANSIENT.contains(&finding.code))
 }
 
@@ -80,9 +84,4 @@ fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
     findings.extend(versions::check(&cluster));
     findings.extend(certificates::maintenance(survey));
     findings
-}
-
-/// Whether a finding is about the node with this name.
-fn is_explained(findings: &[Finding], name: &str) -> bool {
-    findings.iter().any(|finding| finding.node.as_deref() == Some(name))
 }

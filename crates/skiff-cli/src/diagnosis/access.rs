@@ -1,7 +1,6 @@
 //! Nodes that the doctor cannot query, and connections that TLS refuses.
 
-use super::{cluster::Cluster, is_explained};
-use crate::commands::doctor::{Finding, Survey, SurveyedNode};
+use super::{Finding, Survey, SurveyedNode, cluster::Cluster, finding::is_explained};
 
 const SHOW_CERTIFICATE: &str = "skiff cert show TLS_DIR";
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use skiff::Status;
 
-use super::cluster::Cluster;
-use crate::commands::doctor::{Finding, text::names};
+use super::{Finding, cluster::Cluster};
+use crate::output::text::names;
 
 /// Ordered from old to new. A node that reports no version is older than any that does.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skiff::{MemberStatus, Status};
 
-use crate::commands::doctor::{Finding, Survey};
+use super::{Finding, Survey};
 
 pub(super) fn check(survey: &Survey) -> Option<Finding> {
     let mut instances = BTreeMap::<&str, Vec<&str>>::new();

@@ -124,7 +124,7 @@ fn parse_listen(text: &str) -> Result<Address, String> {
 
 impl EtcdArgs {
     /// The server's configuration; `None` without `--etcd`.
-    pub(super) fn config(
+    pub(crate) fn config(
         &self,
         tls: Option<&Tls>,
         insecure: bool,

@@ -3,13 +3,11 @@
 use skiff::Status;
 
 use super::{
-    cluster::{Cluster, Member},
-    is_explained,
-};
-use crate::commands::doctor::{
     Finding, Severity, Survey,
-    text::{HumanDuration, count, names},
+    cluster::{Cluster, Member},
+    finding::is_explained,
 };
+use crate::output::text::{HumanDuration, count, names};
 
 /// The findings if no node that responded is a working member.
 pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {

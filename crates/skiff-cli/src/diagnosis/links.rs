@@ -1,10 +1,11 @@
 //! Connections between running members: unreachable addresses and partitions.
 
 use super::{
+    Finding,
     cluster::{Cluster, Member, is_heard},
-    is_explained,
+    finding::is_explained,
 };
-use crate::commands::doctor::{Finding, text::names};
+use crate::output::text::names;
 
 /// Findings that leave a member's connections intact, so that they explain no broken one.
 const UNRELATED: &[&str] = &["disk-full", "disk-low", "disk-slow", "data-missing"];

@@ -68,3 +68,8 @@ impl fmt::Display for Severity {
         })
     }
 }
+
+/// Whether a finding is about the node with this name.
+pub(super) fn is_explained(findings: &[Finding], name: &str) -> bool {
+    findings.iter().any(|finding| finding.node.as_deref() == Some(name))
+}
