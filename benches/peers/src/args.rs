@@ -10,7 +10,8 @@ pub(crate) struct Args {
     /// Comma-separated suites to run. Default: all
     #[arg(long, value_enum, value_delimiter = ',')]
     suite: Vec<Suite>,
-    /// Trials per figure. Default: 3, and 1 for scaling and etcd-memory
+    /// Trials per figure. Default: 3; 1 for scaling and etcd-memory; 5 for log-append and
+    /// log-reopen; 20 for log-writes
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Length of a trial, after a warm-up of a fifth of it. Default: 1, and 2 for durable and etcd-api
@@ -26,6 +27,9 @@ pub(crate) struct Args {
     /// Measure a wider list of peer settings in every round, and print each
     #[arg(long)]
     pub(crate) tune: bool,
+    /// In log-reopen, add a log of 1,000,000 single-entry batches, which takes minutes to write
+    #[arg(long)]
+    pub(crate) long: bool,
     /// Directory for the SVG charts
     #[arg(long, value_name = "DIR")]
     pub(crate) charts: Option<PathBuf>,
@@ -35,7 +39,7 @@ pub(crate) struct Args {
     /// The etcd binary. Default: unpack Debian's package next to this program
     #[arg(long, value_name = "PATH")]
     pub(crate) etcd: Option<PathBuf>,
-    /// Directory for the servers' data; must be on a disk. Default: next to this program
+    /// Directory for servers and logs; must be on a disk. Default: next to this program
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
     /// Run one job, given as JSON, and print its result
@@ -52,6 +56,9 @@ pub(crate) enum Suite {
     Scaling,
     EtcdApi,
     EtcdMemory,
+    LogAppend,
+    LogWrites,
+    LogReopen,
 }
 
 impl Args {

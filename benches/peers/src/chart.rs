@@ -16,8 +16,13 @@ const PANEL_HEIGHT: u32 = 300;
 const HEADER_HEIGHT: u32 = 64;
 const FONT: &str = "sans-serif";
 /// From the Okabe-Ito palette, which suits colour-blind readers.
-const COLOURS: [RGBColor; 3] =
-    [RGBColor(0, 114, 178), RGBColor(230, 159, 0), RGBColor(0, 158, 115)];
+const COLOURS: [RGBColor; 5] = [
+    RGBColor(0, 114, 178),
+    RGBColor(230, 159, 0),
+    RGBColor(0, 158, 115),
+    RGBColor(204, 121, 167),
+    RGBColor(213, 94, 0),
+];
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 

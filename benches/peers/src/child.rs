@@ -10,12 +10,13 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::{libraries::Trial, suites::scaling::Windows};
+use crate::{libraries::Trial, logs, suites::scaling::Windows};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Job {
     Memory(Trial),
     Scaling(Windows),
+    Log(logs::Trial),
 }
 
 /// A child process that is killed on drop.
@@ -58,6 +59,7 @@ pub(crate) fn serve(job: &str) -> Result<()> {
     let result = match serde_json::from_str(job)? {
         Job::Memory(trial) => trial.run().map(|rate| vec![rate]),
         Job::Scaling(windows) => windows.run(),
+        Job::Log(trial) => trial.run(),
     };
     println!("{}", serde_json::to_string(&result.map_err(|error| format!("{error:#}")))?);
     Ok(())

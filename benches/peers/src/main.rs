@@ -6,6 +6,7 @@ mod child;
 mod instructions;
 mod libraries;
 mod load;
+mod logs;
 mod payload;
 mod report;
 mod servers;

@@ -73,6 +73,8 @@ pub(crate) struct Report {
     pub(crate) axis: &'static str,
     /// Skiff first.
     pub(crate) systems: &'static [&'static str],
+    /// Further table columns, which do not count as peers.
+    pub(crate) baselines: &'static [&'static str],
     /// The first decides which setting is best.
     pub(crate) metrics: &'static [Metric],
     pub(crate) series: Vec<Series>,

@@ -12,7 +12,7 @@ use std::fmt;
 pub(crate) use self::{
     client::Client,
     cluster::{Cluster, Layout},
-    environment::Environment,
+    environment::{Environment, data_dir},
     values::{Values, key},
 };
 use crate::report::SKIFF;

@@ -2,6 +2,7 @@
 
 mod durable;
 mod front_end;
+mod log;
 mod memory;
 mod restart;
 pub(crate) mod scaling;
@@ -28,13 +29,16 @@ pub(crate) struct Plan<'a> {
 impl<'a> Plan<'a> {
     /// Builds and fetches the servers first, so that nothing is compiled between measurements.
     pub(crate) fn new(args: &'a Args) -> Result<Self> {
-        let in_process = |suite: &Suite| matches!(suite, Suite::Memory | Suite::Scaling);
+        use Suite::{LogAppend, LogReopen, LogWrites, Memory, Scaling};
+        let in_process =
+            |suite: &Suite| matches!(suite, Memory | Scaling | LogAppend | LogWrites | LogReopen);
         let needs_servers = !args.suites().iter().all(in_process);
         Ok(Self { args, environment: needs_servers.then(|| Environment::new(args)).transpose()? })
     }
 
     pub(crate) fn describe(&self) -> Result<String> {
-        let mut versions = vec![locked_version("openraft")?, locked_version("raft")?];
+        let libraries = ["openraft", "raft", "raft-engine", "redb", "fjall"];
+        let mut versions = libraries.into_iter().map(locked_version).collect::<Result<Vec<_>>>()?;
         if let Some(environment) = &self.environment {
             versions.extend(environment.versions()?);
         }
@@ -51,6 +55,9 @@ impl<'a> Plan<'a> {
             Suite::Shapes => durable::run_shapes(self.args, environment()?).await,
             Suite::EtcdApi => front_end::run(self.args, environment()?).await,
             Suite::EtcdMemory => front_end::run_memory(self.args, environment()?).await,
+            Suite::LogAppend => log::run_append(self.args).await?,
+            Suite::LogWrites => log::run_writes(self.args).await?,
+            Suite::LogReopen => log::run_reopen(self.args).await?,
             Suite::Scaling => scaling::run(self.args).await?,
         })
     }

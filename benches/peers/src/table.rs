@@ -5,7 +5,7 @@ use crate::report::{Report, Row, SKIFF, Spread};
 pub(crate) fn render(report: &Report, every_setting: bool) -> String {
     let peers = &report.systems[1..];
     let mut header = vec!["Workload", report.axis, "Metric"];
-    header.extend(report.systems);
+    header.extend(report.systems.iter().chain(report.baselines));
     if !peers.is_empty() {
         header.extend(["Skiff / best peer", "Peer settings"]);
     }
@@ -28,7 +28,7 @@ pub(crate) fn render(report: &Report, every_setting: bool) -> String {
 fn cells(report: &Report, row: &Row, index: usize) -> Vec<String> {
     let metric = report.metrics[index];
     let mut cells = vec![row.group.clone(), row.label.clone(), metric.name.to_owned()];
-    for system in report.systems {
+    for system in report.systems.iter().chain(report.baselines) {
         cells.push(report.best(row, system).map_or_else(String::new, |s| spread(s.spread(index))));
     }
     let peers = || report.systems[1..].iter().filter_map(|system| report.best(row, system));

@@ -22,15 +22,8 @@ pub(crate) struct Environment {
 
 impl Environment {
     pub(crate) fn new(args: &Args) -> Result<Self> {
-        let program = env::current_exe()?;
-        let data = args.dir.clone().unwrap_or_else(|| program.with_file_name("peers-data"));
-        fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
-        ensure!(
-            !MEMORY_FILE_SYSTEMS.contains(&(rustix::fs::statfs(&data)?.f_type as u32)),
-            "{} is in memory, where a sync costs nothing; pass --dir",
-            data.display()
-        );
-        let unpacked = program.with_file_name("etcd-debian");
+        let data = data_dir(args)?;
+        let unpacked = env::current_exe()?.with_file_name("etcd-debian");
         let etcd = args.etcd.clone().map_or_else(|| fetch_etcd(&unpacked), Ok)?;
         let skiff = args.skiff.clone().map_or_else(build_skiff, Ok)?;
         Ok(Self { skiff, etcd, data })
@@ -43,6 +36,19 @@ impl Environment {
         };
         Ok([version(&self.etcd)?, version(&self.skiff)?])
     }
+}
+
+/// Creates the directory for all data, and checks that it is on a disk.
+pub(crate) fn data_dir(args: &Args) -> Result<PathBuf> {
+    let program = env::current_exe()?;
+    let data = args.dir.clone().unwrap_or_else(|| program.with_file_name("peers-data"));
+    fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
+    ensure!(
+        !MEMORY_FILE_SYSTEMS.contains(&(rustix::fs::statfs(&data)?.f_type as u32)),
+        "{} is in memory, where a sync costs nothing; pass --dir",
+        data.display()
+    );
+    Ok(data)
 }
 
 fn build_skiff() -> Result<PathBuf> {

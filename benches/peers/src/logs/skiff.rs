@@ -1,17 +1,18 @@
-//! Skiff's log: as a node uses it, and without the thread between.
+//! Skiff's log: as a node uses it, and without the writer thread.
 
 use std::{path::Path, sync::mpsc};
 
 use anyhow::Result;
 use bytes::Bytes;
-use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Term, Write};
-use skiff_storage::{Done, LogStore, Opening, Persistence, Recovered, Store, Written};
-use skiff_wal::{DiskPersistence, Log, LogId, Opened, Options, disk::files::FileDisk};
+use skiff::{
+    core::{Entry, HardState, Index, LogTime, NodeId, Payload, Term, Write},
+    disk::{DiskPersistence, Log, LogId, Opened, Options, disk::files::FileDisk},
+    storage::{Done, LogStore, Opening, Persistence, Recovered, Store, Written},
+};
 
-use super::Contestant;
-use crate::load::Load;
+use super::appender::{Appender, Load};
 
-/// Opens a folder as a node does, all defaults.
+/// Opens a directory as a node does, with the defaults.
 pub(crate) fn reopen(dir: &Path) -> Result<(Store, Recovered)> {
     let mut store = DiskPersistence::new(dir).open(&opening())?;
     let recovered = store.log.load()?;
@@ -21,17 +22,17 @@ pub(crate) fn reopen(dir: &Path) -> Result<(Store, Recovered)> {
 /// One write is outstanding: it is handed to the thread that writes, and its answer is awaited.
 struct OneOutstanding(Box<dyn LogStore>);
 
-pub(super) fn open_store(dir: &Path, _: &Load) -> Result<Box<dyn Contestant>> {
+pub(super) fn open_store(dir: &Path, _: &Load) -> Result<Box<dyn Appender>> {
     Ok(Box::new(OneOutstanding(reopen(dir)?.0.log)))
 }
 
-impl Contestant for OneOutstanding {
+impl Appender for OneOutstanding {
     fn append(&mut self, index: u64, payloads: &[Bytes]) -> Result<()> {
-        let (tell, told) = mpsc::sync_channel(1);
-        // If nobody listens any more, the run is over.
-        let done = Done::new(move |result| drop(tell.send(result)));
+        let (sender, receiver) = mpsc::sync_channel(1);
+        // The receiver is gone once the trial has ended.
+        let done = Done::new(move |result| drop(sender.send(result)));
         if self.0.write(write(index, payloads), done)? == Written::Later {
-            told.recv()??;
+            receiver.recv()??;
         }
         Ok(())
     }
@@ -40,10 +41,10 @@ impl Contestant for OneOutstanding {
 /// The log itself, in a segment that holds the whole run: it is made before the clock starts.
 struct Direct(Log<FileDisk>);
 
-pub(super) fn open_log(dir: &Path, load: &Load) -> Result<Box<dyn Contestant>> {
+pub(super) fn open_log(dir: &Path, load: &Load) -> Result<Box<dyn Appender>> {
     /// Head of a record and of an entry, before the payload.
     const ENTRY_HEAD: u64 = 44;
-    /// Header of a batch, and what is left free in its last page.
+    /// Header of a batch, and the padding of its last page.
     const BATCH_HEAD: u64 = 160 + 4096;
     let batch = load.entries as u64 * (load.bytes as u64 + ENTRY_HEAD) + BATCH_HEAD;
     let segment_size = (load.batches as u64 + 16) * batch;
@@ -52,7 +53,7 @@ pub(super) fn open_log(dir: &Path, load: &Load) -> Result<Box<dyn Contestant>> {
     Ok(Box::new(Direct(log)))
 }
 
-impl Contestant for Direct {
+impl Appender for Direct {
     fn append(&mut self, index: u64, payloads: &[Bytes]) -> Result<()> {
         match self.0.append(&[write(index, payloads)]).error {
             Some(error) => Err(error.into()),

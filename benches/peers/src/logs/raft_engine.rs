@@ -9,13 +9,12 @@ use bytes::Bytes;
 use protobuf::well_known_types::BytesValue;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 
-use super::Contestant;
-use crate::load::Load;
+use super::appender::{Appender, Load};
 
 const GROUP: u64 = 1;
 const INDEX: usize = 8;
 
-/// An entry is a message of bytes: the index, then the payload. It takes as much room as a usual
+/// An entry is a message of bytes: the index, then the payload. It takes as much space as a usual
 /// entry with index and term.
 struct Entries;
 
@@ -32,15 +31,14 @@ struct RaftEngine {
     batch: LogBatch,
 }
 
-/// All else as it comes: a file that grows.
-pub(super) fn open(dir: &Path, _: &Load) -> Result<Box<dyn Contestant>> {
+/// The defaults, with a growing file.
+pub(super) fn open(dir: &Path, _: &Load) -> Result<Box<dyn Appender>> {
     open_with(config(dir))
 }
 
 /// Files that are written with zeros before the clock starts and overwritten then: its best case.
-/// Only the first file grows; of this size, it is full before the clock starts (unless the turn is made
-/// shorter than it is by default).
-pub(super) fn open_prefilled(dir: &Path, load: &Load) -> Result<Box<dyn Contestant>> {
+/// Only the first file grows, and it is full by the end of the warm-up.
+pub(super) fn open_prefilled(dir: &Path, load: &Load) -> Result<Box<dyn Appender>> {
     const FILE: u64 = 16 << 20;
     let needed = load.entries as u64 * (load.bytes as u64 + 32) * load.batches as u64;
     open_with(Config {
@@ -59,11 +57,11 @@ fn config(dir: &Path) -> Config {
     }
 }
 
-fn open_with(config: Config) -> Result<Box<dyn Contestant>> {
+fn open_with(config: Config) -> Result<Box<dyn Appender>> {
     Ok(Box::new(RaftEngine { engine: Engine::open(config)?, batch: LogBatch::default() }))
 }
 
-impl Contestant for RaftEngine {
+impl Appender for RaftEngine {
     fn append(&mut self, index: u64, payloads: &[Bytes]) -> Result<()> {
         let entry = |(index, payload): (u64, &Bytes)| {
             let mut entry = BytesValue::new();

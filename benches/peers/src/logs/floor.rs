@@ -14,8 +14,7 @@ use std::{
 use anyhow::Result;
 use bytes::Bytes;
 
-use super::Contestant;
-use crate::load::Load;
+use super::appender::{Appender, Load};
 
 struct Floor {
     file: File,
@@ -25,11 +24,11 @@ struct Floor {
 
 impl Floor {
     fn new(dir: &Path, load: &Load) -> io::Result<Self> {
-        const PIECE: usize = 1 << 20;
+        const CHUNK: usize = 1 << 20;
         let file = File::create(dir.join("floor"))?;
-        let zeros = vec![0; PIECE];
-        for piece in 0..load.payload_total().div_ceil(PIECE as u64) {
-            file.write_all_at(&zeros, piece * PIECE as u64)?;
+        let zeros = vec![0; CHUNK];
+        for chunk in 0..((load.bytes * load.entries * load.batches) as u64).div_ceil(CHUNK as u64) {
+            file.write_all_at(&zeros, chunk * CHUNK as u64)?;
         }
         file.sync_all()?;
         Ok(Self { file, at: 0, batch: Vec::new() })
@@ -45,36 +44,36 @@ impl Floor {
     }
 }
 
-pub(super) fn open(dir: &Path, load: &Load) -> Result<Box<dyn Contestant>> {
+pub(super) fn open(dir: &Path, load: &Load) -> Result<Box<dyn Appender>> {
     Ok(Box::new(Floor::new(dir, load)?))
 }
 
-impl Contestant for Floor {
+impl Appender for Floor {
     fn append(&mut self, _: u64, payloads: &[Bytes]) -> Result<()> {
         Ok(self.write(payloads)?)
     }
 }
 
-/// The same, on a thread of its own: what it costs to wake that and to be woken.
-struct Apart {
+/// The same, on a separate thread, to show the cost of two wake-ups.
+struct Threaded {
     batches: Sender<Vec<Bytes>>,
     written: Receiver<io::Result<()>>,
 }
 
-pub(super) fn open_apart(dir: &Path, load: &Load) -> Result<Box<dyn Contestant>> {
+pub(super) fn open_threaded(dir: &Path, load: &Load) -> Result<Box<dyn Appender>> {
     let mut floor = Floor::new(dir, load)?;
     let (batches, to_write) = mpsc::channel::<Vec<Bytes>>();
-    let (tell, written) = mpsc::channel();
+    let (sender, written) = mpsc::channel();
     thread::spawn(move || {
         for batch in to_write {
-            // Nobody listens any more once the turn is over.
-            let _ = tell.send(floor.write(&batch));
+            // The receiver is gone once the trial has ended.
+            let _ = sender.send(floor.write(&batch));
         }
     });
-    Ok(Box::new(Apart { batches, written }))
+    Ok(Box::new(Threaded { batches, written }))
 }
 
-impl Contestant for Apart {
+impl Appender for Threaded {
     fn append(&mut self, _: u64, payloads: &[Bytes]) -> Result<()> {
         self.batches.send(payloads.to_vec())?;
         Ok(self.written.recv()??)

@@ -1,4 +1,4 @@
-//! redb: a transaction a batch, durable at once, all else as it comes.
+//! redb: one durable transaction per batch, otherwise the defaults.
 
 use std::path::Path;
 
@@ -6,18 +6,17 @@ use anyhow::Result;
 use bytes::Bytes;
 use redb::{Database, Durability, TableDefinition};
 
-use super::Contestant;
-use crate::load::Load;
+use super::appender::{Appender, Load};
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 
 struct Redb(Database);
 
-pub(super) fn open(dir: &Path, _: &Load) -> Result<Box<dyn Contestant>> {
+pub(super) fn open(dir: &Path, _: &Load) -> Result<Box<dyn Appender>> {
     Ok(Box::new(Redb(Database::create(dir.join("log.redb"))?)))
 }
 
-impl Contestant for Redb {
+impl Appender for Redb {
     fn append(&mut self, index: u64, payloads: &[Bytes]) -> Result<()> {
         let mut transaction = self.0.begin_write()?;
         transaction.set_durability(Durability::Immediate)?;
