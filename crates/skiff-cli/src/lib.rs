@@ -15,7 +15,6 @@ mod machine;
 mod output;
 mod parse;
 mod platform;
-mod random;
 mod signals;
 mod status_page;
 mod version;

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use self::child::Child;
 use crate::{
     error::{Exit, Failure},
-    filesystem, output, random,
+    filesystem, output,
 };
 
 pub(crate) const NODES: usize = 3;
@@ -106,7 +106,7 @@ impl LocalCluster {
         let metrics = addresses.split_off(NODES);
         // A unique cluster name keeps out other nodes on this machine.
         let unique = dir.path().file_name().unwrap_or_default().to_string_lossy();
-        let cluster = format!("{unique}-{}", random::seed());
+        let cluster = format!("{unique}-{}", fastrand::u32(..1_000_000));
         let certs = (extra == Extra::Tls).then(|| create_certificates(dir.path(), &cluster));
         let certs = certs.transpose()?;
         let mut nodes = Vec::new();

@@ -22,15 +22,13 @@ use self::{
     report::Report,
     writers::Writers,
 };
-use crate::{
-    error::Failure, local_cluster::LocalCluster, output, random, signals::unless_interrupted,
-};
+use crate::{error::Failure, local_cluster::LocalCluster, output, signals::unless_interrupted};
 
 pub(crate) async fn run(args: Demo) -> Result<(), Failure> {
     if args.ui {
         return ui::run(&args).await;
     }
-    let seed = args.seed.unwrap_or_else(random::seed);
+    let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     let plan = Plan::new(args.commands, args.kill, seed).map_err(Failure::usage)?;
     // On any exit the cluster is dropped, which kills the processes and removes their data.
     let report = unless_interrupted(run_plan(&args, plan)).await?;

@@ -98,16 +98,11 @@ fn client(runtime: &Runtime, nodes: &[&Node], size: &Size) -> Client<Kv> {
     Client::new("skiff", addresses).unwrap().with_timeout(size.patience)
 }
 
-/// Bytes that cannot be made small, another for each key.
+/// Incompressible bytes that differ for each key.
 fn value(number: u64) -> Vec<u8> {
-    let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut word = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state.to_le_bytes()
-    };
-    (0..VALUE / 8).flat_map(|_| word()).collect()
+    let mut bytes = vec![0; VALUE];
+    fastrand::Rng::with_seed(number).fill(&mut bytes);
+    bytes
 }
 
 async fn fill(client: &Client<Kv>, bytes: u64) {

@@ -25,9 +25,8 @@ fn node() -> Node {
 #[test]
 fn random_bytes_are_refused() {
     let node = node();
-    // The same each time; the first is not the magic's.
-    let mut noise = (1_u32..2000).map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()[3]);
-    let noise: Vec<u8> = noise.by_ref().collect();
+    let mut noise = [0; 2000];
+    fastrand::Rng::with_seed(1).fill(&mut noise);
     let mut stream = raw(&node.address);
     let _ = stream.write_all(&noise);
     assert_eq!(read_to_end(&mut stream), b"");

@@ -1,6 +1,6 @@
 //! The demo's schedule of writes and leader kills, derived from a seed.
 
-use crate::random::Random;
+use fastrand::Rng;
 
 const MIN_PHASE_COMMANDS: u64 = 8;
 
@@ -36,12 +36,12 @@ impl Plan {
                  more, or a smaller --kill"
             ));
         }
-        let mut random = Random::new(seed);
+        let mut random = Rng::with_seed(seed);
         let mut phases = Vec::new();
         let length = commands / (kills + 1);
         for number in 0..kills {
             let (from, until) = (number * length, (number + 1) * length);
-            let after = from + random.between(length / 4, length * 5 / 8);
+            let after = from + random.u64(length / 4..length * 5 / 8);
             let allowed_before = after + (until - after) / 2;
             phases.push(Phase { until, kill: Some(Kill { after, allowed_before }) });
         }
@@ -51,10 +51,10 @@ impl Plan {
 
     /// The key and value that command `number` writes. Every command has a distinct key.
     pub(crate) fn pair(seed: u64, number: u64) -> (String, String) {
-        let mut random = Random::new(seed ^ number.rotate_left(32));
+        let mut random = Rng::with_seed(seed ^ number.rotate_left(32));
         let key = format!("demo/{number:08}");
-        let words = random.between(1, 9);
-        let value = (0..words).map(|_| format!("{:016x}", random.next())).collect();
+        let words = random.u64(1..9);
+        let value = (0..words).map(|_| format!("{:016x}", random.u64(..))).collect();
         (key, value)
     }
 }
