@@ -140,24 +140,15 @@ pub(crate) fn check_instances(
     replies: &[StatusReply],
     is_fatal: impl Fn(&Status) -> bool,
 ) -> Result<(), Failure> {
-    let mut instances = BTreeMap::<&str, Vec<&str>>::new();
+    let statuses = replies.iter().filter_map(|(at, reply)| Some((at, reply.as_ref().ok()?)));
     let (mut conflicts, mut fails) = (Vec::new(), false);
-    for (address, status) in
-        replies.iter().filter_map(|(address, reply)| Some((address, reply.as_ref().ok()?)))
-    {
-        // A node that lost its identity reports instance zero.
-        if let Some(instance) = status.instance.as_deref().filter(|id| id.contains(|c| c != '0')) {
-            instances.entry(instance).or_default().push(address);
-        }
+    for (address, status) in statuses.clone() {
         fails |= is_fatal(status);
-        conflicts.extend(
-            status.conflicts.iter().map(|conflict| format!("{address}: {}", escaped(conflict))),
-        );
+        conflicts.extend(status.conflicts.iter().map(|one| format!("{address}: {}", escaped(one))));
     }
+    let instances = instances(statuses);
     if instances.len() > 1 {
-        let lines =
-            instances.iter().map(|(id, nodes)| format!("instance {id:.8} at {}", nodes.join(", ")));
-        conflicts.splice(..0, lines);
+        conflicts.splice(..0, instances);
     } else if !fails {
         conflicts.iter().for_each(|conflict| output::note(format_args!("warning: {conflict}")));
         return Ok(());
@@ -168,6 +159,18 @@ pub(crate) fn check_instances(
          only copy of some writes",
         conflicts.join("\n  ")
     )))
+}
+
+/// Describes each instance among these statuses, with the addresses of its nodes.
+pub(crate) fn instances<'a>(nodes: impl Iterator<Item = (&'a String, &'a Status)>) -> Vec<String> {
+    let mut instances = BTreeMap::<&str, Vec<&str>>::new();
+    for (address, status) in nodes {
+        // A node that lost its identity reports instance zero.
+        if let Some(instance) = status.instance.as_deref().filter(|id| id.contains(|c| c != '0')) {
+            instances.entry(instance).or_default().push(address);
+        }
+    }
+    instances.iter().map(|(id, at)| format!("instance {id:.8} at {}", at.join(", "))).collect()
 }
 
 /// Whether the node has met another instance, and has no leader or may be in the wrong one.

@@ -21,6 +21,7 @@ pub(crate) use self::{
     cluster::{election_timeout_ms, is_in_contact},
     conditions::reported,
     finding::{Finding, Severity},
+    instances::is_foreign,
     survey::{DISCOVERY_TIMEOUT, Survey, SurveyedNode, survey, survey_within},
 };
 
@@ -64,7 +65,7 @@ fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
         Some(finding) if finding.severity == Severity::Critical => return vec![finding],
         Some(finding) => {
             own.nodes.retain(|node| {
-                node.status.as_ref().is_none_or(|status| !instances::is_foreign(survey, status))
+                node.status.as_ref().is_none_or(|status| !is_foreign(survey, status))
             });
             findings.push(finding);
         }

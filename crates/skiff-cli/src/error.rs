@@ -55,10 +55,7 @@ impl Failure {
 
     /// Converts a storage error. Corrupt or lost data has its own exit code.
     pub(crate) fn store(error: StoreError) -> Self {
-        let exit = match &error {
-            error if error.is_damage() => Exit::Corrupt,
-            _ => Exit::Failed,
-        };
+        let exit = if error.is_damage() { Exit::Corrupt } else { Exit::Failed };
         Self { exit, error: error.into() }
     }
 }

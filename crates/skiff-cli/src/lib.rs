@@ -3,6 +3,7 @@
 //! This library exists for the program and its fuzz target, and has no stable API.
 
 mod args;
+mod clock;
 mod commands;
 mod config;
 mod connect;

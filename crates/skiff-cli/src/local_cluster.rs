@@ -41,9 +41,9 @@ pub(crate) struct LocalCluster {
     file_system: String,
 }
 
-/// What the nodes have beyond the defaults.
+/// A metrics listener on each node, or TLS between the nodes and for the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extra {
+pub(crate) enum Extra {
     Nothing,
     Metrics,
     Tls,
@@ -52,28 +52,6 @@ enum Extra {
 impl LocalCluster {
     /// Starts the nodes and waits until they have formed a cluster.
     pub(crate) async fn start(
-        dir: Option<&Path>,
-        keep: bool,
-        arguments: &[&str],
-    ) -> Result<Self, Failure> {
-        Self::start_on_free_ports(dir, keep, arguments, Extra::Nothing).await
-    }
-
-    /// Like [`start`](Self::start), with a metrics listener on each node.
-    pub(crate) async fn start_with_metrics(
-        dir: Option<&Path>,
-        keep: bool,
-        arguments: &[&str],
-    ) -> Result<Self, Failure> {
-        Self::start_on_free_ports(dir, keep, arguments, Extra::Metrics).await
-    }
-
-    /// Like [`start`](Self::start), with TLS between the nodes and for the client.
-    pub(crate) async fn start_with_tls(dir: Option<&Path>) -> Result<Self, Failure> {
-        Self::start_on_free_ports(dir, false, &[], Extra::Tls).await
-    }
-
-    async fn start_on_free_ports(
         dir: Option<&Path>,
         keep: bool,
         arguments: &[&str],
@@ -146,11 +124,11 @@ impl LocalCluster {
     }
 
     pub(crate) fn name(&self, index: usize) -> &str {
-        self.nodes[index].name()
+        &self.nodes[index].name
     }
 
     pub(crate) fn address(&self, index: usize) -> &str {
-        self.nodes[index].address()
+        &self.nodes[index].address
     }
 
     /// The address of each node's metrics listener; empty if they have none.
@@ -182,7 +160,7 @@ impl LocalCluster {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let client = self.client.clone().with_timeout(Duration::from_millis(500));
         loop {
-            let answer = client.status(self.nodes[index].address()).await;
+            let answer = client.status(&self.nodes[index].address).await;
             if let Ok(status) = &answer
                 && condition(status)
             {
@@ -193,7 +171,7 @@ impl LocalCluster {
                 let node = &self.nodes[index];
                 return Err(Failure::failed(format!(
                     "timed out waiting for {} after {WAIT_TIMEOUT:?}; last status: {answer:?}\n{}",
-                    node.name(),
+                    node.name,
                     node.log_tail()
                 )));
             }
@@ -208,7 +186,7 @@ impl LocalCluster {
         loop {
             let mut leaders = Vec::new();
             for index in (0..NODES).filter(|index| self.nodes[*index].pid().is_some()) {
-                if let Ok(status) = client.status(self.nodes[index].address()).await
+                if let Ok(status) = client.status(&self.nodes[index].address).await
                     && status.state == "leader"
                 {
                     leaders.push((index, status));
@@ -224,23 +202,21 @@ impl LocalCluster {
         }
     }
 
-    /// Cuts the middle out of each node's output file once it is long. The start is kept, because
-    /// it shows that the node has joined.
-    pub(crate) fn trim_output(&self) -> Result<(), Failure> {
-        for node in &self.nodes {
-            let path = self.dir().join(format!("{}.log", node.name()));
-            if let Some(trimmed) = without_middle(&fs::read(&path)?) {
-                fs::write(path, trimmed)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Prints the directory if it will be kept.
     pub(crate) fn print_location(&self, keep: bool) {
         if keep {
             output::note(format_args!("data and logs are kept in {}", self.dir().display()));
         }
+    }
+
+    /// Cuts the middle out of each node's output file once it is long.
+    pub(crate) fn trim_output(&self) -> Result<(), Failure> {
+        for node in &self.nodes {
+            if let Some(trimmed) = without_middle(&fs::read(&node.log)?) {
+                fs::write(&node.log, trimmed)?;
+            }
+        }
+        Ok(())
     }
 }
 

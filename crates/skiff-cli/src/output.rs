@@ -12,7 +12,10 @@ pub(crate) use skiff_console::output::{
     value,
 };
 
-pub(crate) use self::{next_steps::NextSteps, progress::Progress};
+pub(crate) use self::{
+    next_steps::NextSteps,
+    progress::{Progress, style},
+};
 use crate::error::Failure;
 
 /// Prints a value to stdout as one line of JSON.
@@ -24,11 +27,6 @@ pub(crate) fn json(object: &impl Serialize) -> Result<(), Failure> {
 pub(crate) fn timestamp(seconds: i64) -> String {
     let since_epoch = Duration::from_secs(seconds.clamp(0, 253_402_300_799).unsigned_abs());
     humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + since_epoch).to_string()
-}
-
-/// Converts to fractional microseconds.
-pub(crate) fn micros(duration: Duration) -> f64 {
-    duration.as_secs_f64() * 1e6
 }
 
 /// Converts to milliseconds, rounded to tenths.

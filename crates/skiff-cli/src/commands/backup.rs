@@ -33,6 +33,7 @@ pub(crate) use self::{
     restore::{Restore, restore},
 };
 use crate::{
+    clock,
     connect::Nodes,
     error::{Exit, Failure},
     machine::Machine,
@@ -84,7 +85,7 @@ pub(crate) async fn run(mut args: Backup) -> Result<(), Failure> {
             "{dir} is a directory; name a file, or add --keep COUNT"
         )));
     }
-    let started = archive::now();
+    let started = clock::now();
     let pipe = Output::open(&args.file)?;
     let is_stdout = pipe.as_ref().is_some_and(|pipe| pipe.is_stdout);
     let mut name = if is_stdout { "stdout".to_owned() } else { args.file.display().to_string() };

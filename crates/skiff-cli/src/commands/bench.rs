@@ -25,21 +25,22 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
         }
     };
     let mut rows = Vec::new();
+    let report = &mut |row| report(args, &mut rows, row);
     runtime.block_on(unless_interrupted(async {
         if args.memory {
-            memory::measure(args, |row| report(args, &mut rows, row)).await?;
+            memory::measure(args, report).await?;
         }
         if args.durable {
-            durable::measure_writes(args, |row| report(args, &mut rows, row)).await?;
+            durable::measure_writes(args, report).await?;
         }
         if args.tls {
-            tls::measure(args, |row| report(args, &mut rows, row)).await?;
+            tls::measure(args, report).await?;
         }
         if let Some(bytes) = args.snapshot {
-            snapshots::measure(args, bytes, |row| report(args, &mut rows, row)).await?;
+            snapshots::measure(args, bytes, report).await?;
         }
         if args.reads {
-            durable::measure_reads(args, |row| report(args, &mut rows, row)).await?;
+            durable::measure_reads(args, report).await?;
         }
         if args.consistency {
             consistency::measure(args).await?;

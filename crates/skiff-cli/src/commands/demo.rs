@@ -22,7 +22,12 @@ use self::{
     report::Report,
     writers::Writers,
 };
-use crate::{error::Failure, local_cluster::LocalCluster, output, signals::unless_interrupted};
+use crate::{
+    error::Failure,
+    local_cluster::{Extra, LocalCluster},
+    output,
+    signals::unless_interrupted,
+};
 
 pub(crate) async fn run(args: Demo) -> Result<(), Failure> {
     if args.ui {
@@ -49,7 +54,8 @@ async fn run_plan(args: &Demo, plan: Plan) -> Result<Report, Failure> {
         args.clients,
         plan.seed
     ));
-    let mut cluster = LocalCluster::start(args.dir.as_deref(), args.keep, &[]).await?;
+    let mut cluster =
+        LocalCluster::start(args.dir.as_deref(), args.keep, &[], Extra::Nothing).await?;
     progress.line(format_args!(
         "started three nodes in {} ({})",
         cluster.dir().display(),
@@ -68,7 +74,7 @@ async fn run_plan(args: &Demo, plan: Plan) -> Result<Report, Failure> {
         let running = run_phase(&mut cluster, &progress, &ledger, phase);
         tokio::select! {
             result = running => failovers.extend(result?),
-            failed = writers.failure() => return Err(failed),
+            Err(failed) = writers.finish() => return Err(failed),
         }
     }
     writers.finish().await?;

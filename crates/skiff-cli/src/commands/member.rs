@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use comfy_table::{Table, presets};
 use serde_json::json;
 use skiff::{Address, ChangeError, Client, MemberChange, ReadError, Status, Why};
 use skiff_kv::Kv;
@@ -225,43 +224,26 @@ async fn list(nodes: &Nodes, json: bool) -> Result<(), Failure> {
     if json {
         return output::json(&serde_json::to_value(&status.members).map_err(Failure::failed)?);
     }
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(["NAME", "ADDRESS", "ROLE"]);
-    for member in &status.members {
-        let leads = status.leader.as_deref() == Some(member.name.as_str());
-        let role = if leads { "leader" } else { member.role.as_str() };
-        table.add_row([member.name.as_str(), member.address.as_str(), role].map(escaped));
-    }
-    output::line(table.trim_fmt());
+    let rows = status.members.iter().map(|member| {
+        let role =
+            if status.leader.as_ref() == Some(&member.name) { "leader" } else { &member.role };
+        [&member.name, &member.address, role].map(escaped)
+    });
+    output::line(output::table(["NAME", "ADDRESS", "ROLE"], 0..0, rows).trim_fmt());
     status.waiting_for.iter().map(|reason| escaped(reason)).for_each(output::line);
     Ok(())
 }
 
 async fn freshest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure> {
-    let mut freshest: Option<Status> = None;
-    let mut failed = None;
     let answers = connect::query_statuses(client, &nodes.nodes).await;
     connect::check_instances(&answers, |status| status.superseded_by.is_some())?;
-    for (node, answer) in answers {
-        match answer {
-            Ok(status) => {
-                let rank =
-                    |status: &Status| (status.state == "leader", status.term, status.committed);
-                if freshest.as_ref().is_none_or(|best| rank(&status) > rank(best)) {
-                    freshest = Some(status);
-                }
-            }
-            Err(error) => failed = Some((node, error)),
+    // Reversed, so that the first node wins a tie.
+    let statuses = answers.iter().rev().filter_map(|(_, answer)| answer.as_ref().ok());
+    let freshest = statuses.max_by_key(|one| (one.state == "leader", one.term, one.committed));
+    freshest.cloned().ok_or_else(|| match answers.last() {
+        Some((node, Err(error))) if !matches!(error, ReadError::Disconnected) => {
+            Failure::failed(format!("no node responded; {node}: {error}"))
         }
-    }
-    match (freshest, failed) {
-        (Some(status), _) => Ok(status),
-        (None, Some((_, ReadError::Disconnected))) => {
-            Err(Failure::failed(nodes.unreachable_message()))
-        }
-        (None, Some((node, error))) => {
-            Err(Failure::failed(format!("no node responded; {node}: {error}")))
-        }
-        (None, None) => Err(Failure::usage("--nodes is empty")),
-    }
+        _ => Failure::failed(nodes.unreachable_message()),
+    })
 }

@@ -116,9 +116,7 @@ async fn serve<M: Snapshots>(
     platform::raise_open_file_limit();
     let _printer = output::BackgroundPrinter::start()?;
     let http_server = match &args.metrics {
-        Some(address) => {
-            Some(HttpServer::bind(address.as_str(), args.allows_public_metrics(), etcd).await?)
-        }
+        Some(address) => Some(HttpServer::bind(address, args.allows_public_metrics(), etcd).await?),
         None => None,
     };
     let (current, node) = watch::channel(None);

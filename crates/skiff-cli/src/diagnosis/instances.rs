@@ -1,23 +1,15 @@
 //! Detects two instances of the cluster.
 
-use std::collections::BTreeMap;
-
 use skiff::{MemberStatus, Status};
 
 use super::{Finding, Survey};
+use crate::connect::instances;
 
 pub(super) fn check(survey: &Survey) -> Option<Finding> {
-    let mut instances = BTreeMap::<&str, Vec<&str>>::new();
-    for node in &survey.nodes {
-        let instance = node.status.as_ref().and_then(|status| status.instance.as_deref());
-        // A node that lost its identity reports instance zero.
-        if let Some(instance) = instance.filter(|id| id.contains(|c| c != '0')) {
-            instances.entry(instance).or_default().push(&node.address);
-        }
-    }
+    let statuses = survey.nodes.iter().filter_map(|one| Some((&one.address, one.status.as_ref()?)));
+    let instances = instances(statuses);
     let evidence = if instances.len() > 1 {
-        let all = instances.iter().map(|(id, at)| format!("instance {id:.8} at {}", at.join(", ")));
-        all.collect::<Vec<_>>().join("; ")
+        instances.join("; ")
     } else {
         survey.statuses().find_map(|status| {
             Some(format!("`{}` reports: {}", status.id, status.conflicts.first()?))
@@ -68,7 +60,7 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
 }
 
 /// Whether a node belongs to another instance than the first given node that responded.
-pub(super) fn is_foreign(survey: &Survey, status: &Status) -> bool {
+pub(crate) fn is_foreign(survey: &Survey, status: &Status) -> bool {
     let own = survey.given.iter().find_map(|node| node.status.as_ref()?.instance.as_ref());
     status.instance.as_ref().is_some_and(|instance| Some(instance) != own)
 }

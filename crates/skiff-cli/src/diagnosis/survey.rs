@@ -1,12 +1,7 @@
 //! Discovers the members of a cluster from any of its addresses, and collects their statuses.
 
-use std::{
-    net::SocketAddr,
-    time::{Duration, SystemTime},
-};
+use std::{net::SocketAddr, time::Duration};
 
-use crate::output::quoted;
-use serde::Serialize;
 use skiff::{Client, MemberStatus, ReadError, Status};
 use skiff_kv::Kv;
 use tokio::{
@@ -14,6 +9,8 @@ use tokio::{
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
+
+use crate::{clock, output::quoted};
 
 /// The longest wait for a discovered address, and for a member that the others report as down.
 pub(crate) const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,22 +20,20 @@ const DISCOVERED_MAX: usize = 256;
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The nodes of a cluster at one moment. All text in it comes from the network, unescaped.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Survey {
     /// When the survey ended, in seconds since the Unix epoch.
     pub(crate) taken_at: i64,
     /// Each node once: those at the given addresses in their order, then the others by name.
     pub(crate) nodes: Vec<SurveyedNode>,
     /// The connection flags of the commands in findings, quoted for a shell.
-    #[serde(skip)]
     pub(crate) flags: String,
     /// The result for each given address, including those that lead to the same node.
-    #[serde(skip)]
     pub(crate) given: Vec<SurveyedNode>,
 }
 
 /// A node, or an address at which none responded.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SurveyedNode {
     /// The address that was queried.
     pub(crate) address: String,
@@ -152,9 +147,8 @@ pub(crate) async fn survey_within(
     });
     let members = current_members(&nodes);
     let _late = timeout(LOOKUP_TIMEOUT, identify(&mut nodes, &members)).await;
-    let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     Survey {
-        taken_at: i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX),
+        taken_at: clock::now(),
         given: nodes.iter().filter(|node| !node.discovered).cloned().collect(),
         nodes: merge(nodes, &members),
         flags: format!("--nodes {}", quoted(seeds.join(","))),

@@ -18,11 +18,12 @@ use crate::{
 const TAIL_LINES: usize = 12;
 
 pub(crate) struct Child {
-    name: String,
-    address: String,
-    log: PathBuf,
+    pub(super) name: String,
+    pub(super) address: String,
+    pub(super) log: PathBuf,
     arguments: Vec<String>,
     process: Option<process::Child>,
+    was_killed: bool,
 }
 
 impl Child {
@@ -45,17 +46,10 @@ impl Child {
             log: dir.join(format!("{name}.log")),
             arguments,
             process: None,
+            was_killed: false,
         };
         child.restart()?;
         Ok(child)
-    }
-
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-
-    pub(crate) fn address(&self) -> &str {
-        &self.address
     }
 
     /// The process ID, unless the node was killed.
@@ -90,29 +84,25 @@ impl Child {
     /// Kills the process and waits for it to exit.
     pub(crate) fn kill(&mut self) -> Result<(), Failure> {
         if let Some(mut process) = self.process.take() {
+            self.was_killed = true;
             process.kill()?;
             process.wait()?;
         }
         Ok(())
     }
 
-    /// Fails if the process has exited. A node that has joined the cluster and then finds its port
-    /// taken is restarted instead, until `deadline`.
+    /// Fails if the process has exited. A node that was killed and then finds its port taken is
+    /// restarted instead, until `deadline`.
     pub(crate) fn check_running(&mut self, deadline: Instant) -> Result<(), Failure> {
         let Some(process) = &mut self.process else { return Ok(()) };
         let Some(status) = process.try_wait()? else { return Ok(()) };
         let port_taken = status.code() == Some(Exit::Listen as i32);
-        if port_taken && self.has_joined() && Instant::now() < deadline {
+        if port_taken && self.was_killed && Instant::now() < deadline {
             return self.restart();
         }
         let exit = if port_taken { Exit::Listen } else { Exit::Failed };
         let (name, tail) = (&self.name, self.log_tail());
         Err(Failure::new(exit, format_args!("{name} exited unexpectedly ({status}):\n{tail}")))
-    }
-
-    /// Whether the node has ever been a member of the cluster.
-    fn has_joined(&self) -> bool {
-        fs::read_to_string(&self.log).is_ok_and(|log| log.contains("\nmember of a cluster"))
     }
 
     pub(crate) fn log_tail(&self) -> String {

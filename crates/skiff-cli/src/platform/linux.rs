@@ -28,15 +28,11 @@ const KINDS: [(u64, &str); 14] = [
 pub(crate) fn file_system(path: &Path) -> io::Result<String> {
     let stat = rustix::fs::statfs(path)?;
     // The type of `f_type` differs between architectures; its value does not.
-    #[expect(
-        clippy::allow_attributes,
-        reason = "whether the cast is lossless depends on the architecture"
-    )]
     #[allow(
         clippy::unnecessary_cast,
         clippy::cast_sign_loss,
         clippy::cast_lossless,
-        reason = "as above"
+        reason = "whether the cast is lossless depends on the architecture"
     )]
     let number = (stat.f_type as u64) & 0xffff_ffff;
     let known = KINDS.iter().find(|(known, _)| *known == number);

@@ -8,6 +8,8 @@ use std::collections::{BTreeSet, VecDeque};
 use serde::Serialize;
 use skiff::{MemberStatus, PeerStatus, Status};
 
+use crate::output::text::count;
+
 const MAX_EVENTS: usize = 100;
 /// Longer names and details are cut, in characters.
 const MAX_TEXT: usize = 200;
@@ -103,9 +105,7 @@ impl EventLog {
         let before = std::mem::replace(&mut self.members, now.members.clone());
         let mut log = |tone, sentence| changes.push((Kind::Membership, tone, sentence));
         if before.is_empty() {
-            let count = now.members.len();
-            let text =
-                format!("The cluster has {count} member{}", if count == 1 { "" } else { "s" });
+            let text = format!("The cluster has {}", count(now.members.len(), "member"));
             return log(Tone::Neutral, Sentence::new(text, &[]));
         }
         for old in before.iter().filter(|old| now.members.iter().all(|new| new.node != old.node)) {

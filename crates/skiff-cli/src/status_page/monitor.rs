@@ -17,7 +17,10 @@ use super::{
     report::{Condition, Demo, Report, Step},
     view::{Source, View},
 };
-use crate::diagnosis::{Finding, Survey};
+use crate::{
+    clock,
+    diagnosis::{Finding, Survey},
+};
 
 /// All requests within this time get the same report.
 const REPORT_LIFETIME: Duration = Duration::from_millis(200);
@@ -33,6 +36,7 @@ pub(crate) struct Monitor {
     requested: Notify,
 }
 
+#[derive(Default)]
 struct State {
     source: Source,
     /// The latest status of each node that the source watches and that is running, by name.
@@ -54,20 +58,7 @@ struct State {
 
 impl Monitor {
     pub(crate) fn new(source: Source) -> Self {
-        let state = State {
-            source,
-            watched: BTreeMap::new(),
-            killed: None,
-            is_unresponsive: false,
-            diagnosis: None,
-            progress: BTreeMap::new(),
-            was_leaderless: false,
-            history: History::default(),
-            events: EventLog::default(),
-            demo: None,
-            requested_at: None,
-            cached: None,
-        };
+        let state = State { source, ..State::default() };
         Self { started: Instant::now(), state: Mutex::new(state), requested: Notify::new() }
     }
 
@@ -226,9 +217,7 @@ impl State {
             committed: reference.map_or(0, |status| status.committed),
             voters: reference.map_or(0, |status| status.voters),
             tolerates: leader.and(view).and_then(|view| view.leader_status()?.tolerates),
-            members: view
-                .map(|view| view.members(unix.as_secs().try_into().unwrap_or(i64::MAX)))
-                .unwrap_or_default(),
+            members: view.map(|view| view.members(clock::now())).unwrap_or_default(),
             links: view.map(View::links).unwrap_or_default(),
             samples: &self.history.samples,
             events: &self.events.events,

@@ -6,10 +6,11 @@ use skiff::{MemberStatus, PeerStatus, Status};
 
 use super::report::{Condition, Link, LinkState, Member, MemberState, Tls};
 
-/// Who feeds the monitor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The origin of the monitor's data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
     /// One node. The page shows the cluster as that node sees it.
+    #[default]
     Node,
     /// The demo, which watches all nodes from outside.
     Demo,

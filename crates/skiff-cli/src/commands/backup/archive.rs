@@ -5,7 +5,6 @@ use std::{
     io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::{Context, ensure};
@@ -15,7 +14,11 @@ use skiff_wal::{
     disk::{Disk, files::FileDisk},
 };
 
-use crate::{error::Failure, output};
+use crate::{
+    clock::{now, seconds},
+    error::Failure,
+    output,
+};
 
 /// A backup has this name until it is verified, so the next run cleans up after a killed one.
 const INCOMING: &str = "skiff-incoming.backup";
@@ -103,14 +106,6 @@ pub(crate) fn date_of(path: &Path) -> Option<(i64, &'static str)> {
         Some(date) => Some((date, "name")),
         None => Some((seconds(file.modified().ok()?), "modification time")),
     }
-}
-
-pub(crate) fn now() -> i64 {
-    seconds(SystemTime::now())
-}
-
-fn seconds(time: SystemTime) -> i64 {
-    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed()
 }
 
 /// Checks the file's header and length, but not its content.

@@ -5,10 +5,14 @@ use std::{sync::Arc, time::Duration};
 use skiff::{Client, Consistency};
 use skiff_kv::{Answer, Command, Kv, Query};
 
-use super::{args::Bench, closed_loop, floor, row::Row};
+use super::{
+    args::Bench,
+    closed_loop, floor,
+    row::{Measurement, Report, Row},
+};
 use crate::{
     error::Failure,
-    local_cluster::{LocalCluster, NODES},
+    local_cluster::{Extra, LocalCluster, NODES},
     output, platform,
 };
 
@@ -24,7 +28,7 @@ pub(super) struct Setup {
     pub(super) client: Client<Kv>,
     pub(super) leader: usize,
     /// IDs of the processes whose context switches are counted.
-    pub(super) processes: Vec<u32>,
+    processes: Vec<u32>,
 }
 
 impl Setup {
@@ -33,11 +37,23 @@ impl Setup {
         self.client.clone().exactly_once(COMMAND_TIMEOUT)
     }
 
-    pub(super) async fn start(args: &Bench, options: &[&str]) -> Result<Self, Failure> {
-        Self::of(LocalCluster::start(args.dir.as_deref(), false, options).await?).await
+    /// Measures closed-loop writes. The future does not borrow the cluster.
+    pub(super) fn writes(
+        &self,
+        clients: u32,
+        duration: Duration,
+    ) -> impl Future<Output = Result<Measurement, Failure>> + use<> {
+        let (client, processes) = (self.client.clone(), self.processes.clone());
+        let call = move |number| put(client.clone(), number);
+        async move { closed_loop::measure(clients, duration, &processes, call).await }
     }
 
-    pub(super) async fn of(mut cluster: LocalCluster) -> Result<Self, Failure> {
+    pub(super) async fn start(
+        args: &Bench,
+        options: &[&str],
+        extra: Extra,
+    ) -> Result<Self, Failure> {
+        let mut cluster = LocalCluster::start(args.dir.as_deref(), false, options, extra).await?;
         let (dir, kind) = (cluster.dir(), cluster.file_system());
         output::note(format_args!("started three nodes in {} ({kind})", dir.display()));
         let (leader, _) = cluster.leader().await?;
@@ -48,18 +64,12 @@ impl Setup {
     }
 }
 
-pub(crate) async fn measure_writes(
-    args: &Bench,
-    mut report: impl FnMut(Row) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut setup = Setup::start(args, &[]).await?;
+pub(crate) async fn measure_writes(args: &Bench, report: Report<'_>) -> Result<(), Failure> {
+    let mut setup = Setup::start(args, &[], Extra::Nothing).await?;
     let dir = setup.cluster.dir().to_owned();
     for clients in &args.clients {
         let before = floor::durable_command(&dir)?;
-        let client = setup.client.clone();
-        let call = move |number: u32| put(client.clone(), number);
-        let measurement =
-            closed_loop::measure(*clients, args.seconds, &setup.processes, call).await?;
+        let measurement = setup.writes(*clients, args.seconds).await?;
         // Disk speed varies, so the floor is the mean of a sample before and one after.
         let after = floor::durable_command(&dir)?;
         report(Row::new("durable", *clients, (before + after) / 2, &measurement))?;
@@ -70,16 +80,13 @@ pub(crate) async fn measure_writes(
     Ok(())
 }
 
-pub(super) async fn put(client: Client<Kv>, number: u32) -> Result<(), String> {
+async fn put(client: Client<Kv>, number: u32) -> Result<(), String> {
     let command = Command::put(key(number), vec![b'v'; VALUE_BYTES]);
     client.command(command).await.map(drop).map_err(|error| error.to_string())
 }
 
-pub(crate) async fn measure_reads(
-    args: &Bench,
-    mut report: impl FnMut(Row) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let setup = Setup::start(args, &[]).await?;
+pub(crate) async fn measure_reads(args: &Bench, report: Report<'_>) -> Result<(), Failure> {
+    let setup = Setup::start(args, &[], Extra::Nothing).await?;
     let retrying_client = setup.retrying_client();
     for number in 0..KEYS {
         put(retrying_client.clone(), number).await.map_err(Failure::failed)?;

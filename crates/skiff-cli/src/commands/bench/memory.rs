@@ -6,7 +6,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use skiff::{At, Node, Raw, StateMachine, transport::MemoryNetwork};
 
-use super::{args::Bench, closed_loop, floor, row::Row};
+use super::{
+    args::Bench,
+    closed_loop, floor,
+    row::{Report, Row},
+};
 use crate::error::Failure;
 
 const COMMAND_BYTES: usize = 64;
@@ -29,10 +33,7 @@ impl StateMachine for Counter {
     }
 }
 
-pub(crate) async fn measure(
-    args: &Bench,
-    mut report: impl FnMut(Row) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+pub(crate) async fn measure(args: &Bench, report: Report<'_>) -> Result<(), Failure> {
     for clients in &args.clients {
         let floor = floor::task_wakeup().await?;
         // Use a new cluster for each measurement, because an in-memory log only grows.

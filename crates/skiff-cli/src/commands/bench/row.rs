@@ -6,7 +6,7 @@ use comfy_table::Table;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::{local_cluster::NODES, output};
+use crate::{error::Failure, local_cluster::NODES, output};
 
 /// The result for one client count. The field names are a stable JSON interface.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -25,6 +25,9 @@ pub(crate) struct Row {
     /// Median latency divided by `floor_us`.
     pub(crate) ratio_to_floor: f64,
 }
+
+/// Receives each row as soon as it is measured.
+pub(super) type Report<'a> = &'a mut dyn FnMut(Row) -> Result<(), Failure>;
 
 /// The raw result of a closed-loop run.
 pub(crate) struct Measurement {
@@ -45,7 +48,7 @@ impl Row {
     ) -> Self {
         let micros = |quantile| measurement.latency.value_at_quantile(quantile) as f64 / 1e3;
         let commands = measurement.commands.max(1) as f64;
-        let floor_us = output::micros(floor);
+        let floor_us = floor.as_secs_f64() * 1e6;
         Self {
             mode,
             nodes: NODES,
@@ -55,7 +58,7 @@ impl Row {
             p50_us: hundredths(micros(0.5)),
             p99_us: hundredths(micros(0.99)),
             p999_us: hundredths(micros(0.999)),
-            switches_per_command: thousandths(measurement.switches as f64 / commands),
+            switches_per_command: (measurement.switches as f64 / commands * 1e3).round() / 1e3,
             floor_us: hundredths(floor_us),
             ratio_to_floor: hundredths(micros(0.5) / floor_us),
         }
@@ -79,10 +82,6 @@ impl Row {
 
 fn hundredths(value: f64) -> f64 {
     (value * 1e2).round() / 1e2
-}
-
-fn thousandths(value: f64) -> f64 {
-    (value * 1e3).round() / 1e3
 }
 
 pub(crate) fn table(rows: &[Row]) -> Table {

@@ -9,12 +9,15 @@ use tokio::task::JoinSet;
 
 use super::{
     args::Bench,
-    closed_loop,
-    durable::{Setup, put},
+    durable::Setup,
     floor,
-    row::Row,
+    row::{Report, Row},
 };
-use crate::{error::Failure, local_cluster::NODES, output};
+use crate::{
+    error::Failure,
+    local_cluster::{Extra, NODES},
+    output,
+};
 
 /// Size of each value that fills the store.
 const VALUE_BYTES: usize = 16 << 10;
@@ -23,33 +26,25 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Fills the store while one follower is down, so that it needs a snapshot. Measures writes during
 /// the snapshot and its transfer, then again on the otherwise idle cluster.
-pub(crate) async fn measure(
-    args: &Bench,
-    bytes: u64,
-    mut report: impl FnMut(Row) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+pub(crate) async fn measure(args: &Bench, bytes: u64, report: Report<'_>) -> Result<(), Failure> {
     let options = ["--snapshot-after", "never", "--log-keep", "1000,1MiB"];
-    let mut setup = Setup::start(args, &options).await?;
+    let mut setup = Setup::start(args, &options, Extra::Nothing).await?;
     let lagging = (setup.leader + 1) % NODES;
     let at = setup.cluster.address(setup.leader).to_owned();
     for clients in &args.clients {
         setup.cluster.kill(lagging)?;
         fill(&setup.retrying_client(), bytes).await?;
-        let dir = setup.cluster.dir().to_owned();
-        let floor = floor::durable_command(&dir)?;
-        let client = setup.client.clone();
-        let call = move |number: u32| put(client.clone(), number);
-        let (processes, duration) = (setup.processes.clone(), args.seconds);
+        let floor = floor::durable_command(setup.cluster.dir())?;
+        let measurement = setup.writes(*clients, args.seconds);
         let transfer = transfer_snapshot(&mut setup, lagging, &at);
-        let measurement = closed_loop::measure(*clients, duration, &processes, call.clone());
         let (measurement, elapsed) = tokio::join!(measurement, transfer);
         let elapsed = elapsed?;
         output::note(format_args!("snapshot taken and sent in {:.1} s", elapsed.as_secs_f64()));
-        if elapsed > duration {
+        if elapsed > args.seconds {
             output::note("the transfer outlasted the measurement; increase --seconds");
         }
         report(Row::new("snapshot", *clients, floor, &measurement?))?;
-        let measurement = closed_loop::measure(*clients, duration, &processes, call).await?;
+        let measurement = setup.writes(*clients, args.seconds).await?;
         report(Row::new("without", *clients, floor, &measurement))?;
     }
     Ok(())

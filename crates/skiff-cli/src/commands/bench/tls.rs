@@ -2,32 +2,26 @@
 
 use super::{
     args::Bench,
-    closed_loop,
-    durable::{Setup, put},
+    durable::Setup,
     floor,
-    row::Row,
+    row::{Report, Row},
 };
-use crate::{error::Failure, local_cluster::LocalCluster, output};
+use crate::{error::Failure, local_cluster::Extra, output};
 
 /// The two clusters take turns this often, so that changes in the machine's speed affect both.
 const ROUNDS: usize = 7;
 
 /// Reports each cluster's median round, and the ratio of the throughputs over all rounds.
-pub(super) async fn measure(
-    args: &Bench,
-    mut report: impl FnMut(Row) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let secured = Setup::of(LocalCluster::start_with_tls(args.dir.as_deref()).await?).await?;
-    let setups = [("plaintext", Setup::start(args, &[]).await?), ("tls", secured)];
+pub(super) async fn measure(args: &Bench, report: Report<'_>) -> Result<(), Failure> {
+    let secured = Setup::start(args, &[], Extra::Tls).await?;
+    let setups = [("plaintext", Setup::start(args, &[], Extra::Nothing).await?), ("tls", secured)];
     for clients in &args.clients {
         let mut rows: [Vec<Row>; 2] = Default::default();
         for round in 0..ROUNDS {
             for side in [round % 2, 1 - round % 2] {
                 let (mode, setup) = &setups[side];
                 let floor = floor::durable_command(setup.cluster.dir())?;
-                let client = setup.client.clone();
-                let call = move |number: u32| put(client.clone(), number);
-                let measured = closed_loop::measure(*clients, args.seconds, &setup.processes, call);
+                let measured = setup.writes(*clients, args.seconds);
                 rows[side].push(Row::new(mode, *clients, floor, &measured.await?));
             }
         }

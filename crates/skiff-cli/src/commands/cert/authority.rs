@@ -3,7 +3,7 @@
 //! Every certificate has a new P-256 key. rcgen derives the serial number from a hash of that key,
 //! so serial numbers are random.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rcgen::{
@@ -16,6 +16,7 @@ use time::OffsetDateTime;
 use x509_parser::{parse_x509_certificate, pem::parse_x509_pem};
 
 use super::record::{Ca, Holder, Issued, Record, hex};
+use crate::clock::now;
 
 /// Validity starts this many seconds in the past, to allow for clocks that are behind.
 const BACKDATE: i64 = 3600;
@@ -112,11 +113,6 @@ impl Authority {
 /// The common name of a CA.
 pub(super) fn subject(cluster: &str, id: &str) -> String {
     format!("Skiff CA {} {id}", cluster.chars().take(40).collect::<String>())
-}
-
-/// The current time in seconds since the Unix epoch.
-pub(super) fn now() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed()
 }
 
 /// The end of a lifetime that starts now.

@@ -6,7 +6,7 @@ use skiff::tls::Role;
 
 use super::{
     args::{Add, DEFAULT_CA_LIFETIME, Init, Renew, Revoke},
-    authority::{self, Authority},
+    authority::Authority,
     files,
     names::{self, ADMIN, CA_DIR, List},
     record::{Holder, Issued},
@@ -14,6 +14,7 @@ use super::{
     tree::Tree,
 };
 use crate::{
+    clock,
     error::Failure,
     output::{self, quoted},
 };
@@ -131,7 +132,7 @@ pub(super) fn revoke(args: &Revoke) -> Result<(), Failure> {
     let mut tree = Tree::open(&args.dir, &format!("revoke {}", names.join(",")))?;
     names.iter().try_for_each(|name| known(&tree, name).map(drop))?;
     for issued in tree.record.issued.iter_mut().filter(|old| names.contains(&old.holder.name)) {
-        issued.revoked_at.get_or_insert_with(authority::now);
+        issued.revoked_at.get_or_insert_with(clock::now);
     }
     tree.sign_revocations()?;
     tree.commit()?;

@@ -15,11 +15,10 @@ use x509_parser::{
 };
 
 use super::{
-    authority,
     files::{CA, CERT, CRL},
     record::hex,
 };
-use crate::output::timestamp;
+use crate::{clock, output::timestamp};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -79,7 +78,7 @@ impl Summary {
             Ok(tls) => summary.mode = Some(tls.mode().to_string()),
             Err(error) => summary.reject(State::Invalid, format!("{:#}", anyhow::anyhow!(error))),
         }
-        let now = authority::now();
+        let now = clock::now();
         let is_expiring = summary.chain().any(|one| one.is_expiring(now));
         let expired = summary.chain().find(|one| one.not_after < now).cloned();
         match &expired {

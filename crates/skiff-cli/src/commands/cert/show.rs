@@ -16,6 +16,7 @@ use super::{
     tree::Tree,
 };
 use crate::{
+    clock,
     error::Failure,
     output::{self, quoted, timestamp},
 };
@@ -161,7 +162,7 @@ fn print_tree(record: &Record, authorities: &[CertificateStatus], holders: &[Sum
 }
 
 fn describe_ca(ca: &CertificateStatus) -> String {
-    let warning = match authority::now() {
+    let warning = match clock::now() {
         now if ca.not_after < now => " (expired)",
         now if ca.is_expiring(now) => " (expiring)",
         _ => "",

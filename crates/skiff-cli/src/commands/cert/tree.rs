@@ -12,12 +12,13 @@ use std::{
 use anyhow::{Context, Result, ensure};
 
 use super::{
-    authority::{self, Authority},
+    authority::Authority,
     files::{self, CA, CERT, CRL, KEY},
     names::CA_DIR,
     record::{Ca, Holder, Issued, Record, hex, next_step},
 };
 use crate::{
+    clock,
     error::Failure,
     output::{self, quoted, timestamp},
 };
@@ -112,7 +113,7 @@ impl Tree {
         let Ca { subject, not_after, .. } = &authority.ca;
         let step = next_step(self.record.rotation.as_ref());
         ensure!(
-            *not_after >= authority::now(),
+            *not_after >= clock::now(),
             "{subject:?} expired at {}; replace it, continuing with `skiff cert rotate-ca {} \
              {step}`",
             timestamp(*not_after),

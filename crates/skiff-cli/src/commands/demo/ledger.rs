@@ -1,6 +1,7 @@
 //! Hands out commands to the writers and records their acknowledgements.
 
 use std::{
+    collections::BTreeSet,
     sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -31,7 +32,7 @@ struct Acknowledged {
 
 struct Claims {
     next: u64,
-    acknowledged: Vec<bool>,
+    acknowledged: BTreeSet<u64>,
     /// In microseconds, from the first attempt to the response.
     latency: Histogram<u64>,
     retries: u64,
@@ -41,7 +42,7 @@ impl Ledger {
     pub(crate) fn new(plan: &Plan) -> Self {
         let claims = Claims {
             next: 0,
-            acknowledged: Vec::new(),
+            acknowledged: BTreeSet::new(),
             latency: Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, 3)
                 .expect("these bounds are valid"),
             retries: 0,
@@ -85,11 +86,7 @@ impl Ledger {
         let now = Instant::now();
         {
             let mut claims = self.claims();
-            let index = usize::try_from(number).unwrap_or(usize::MAX);
-            if claims.acknowledged.len() <= index {
-                claims.acknowledged.resize(index + 1, false);
-            }
-            claims.acknowledged[index] = true;
+            claims.acknowledged.insert(number);
             let micros = u64::try_from((now - first).as_micros()).unwrap_or(u64::MAX);
             claims.latency.saturating_record(micros);
         }
@@ -121,24 +118,14 @@ impl Ledger {
     /// Earlier attempts do not count: their responses may already have been in flight.
     pub(crate) async fn next_after(&self, moment: Instant) -> Instant {
         let mut acknowledged = self.acknowledged.subscribe();
-        loop {
-            let newest = acknowledged.borrow_and_update().newest;
-            if let Some((started, answered)) = newest
-                && started > moment
-            {
-                return answered;
-            }
-            if acknowledged.changed().await.is_err() {
-                return std::future::pending().await;
-            }
-        }
+        let is_later = |it: &Acknowledged| it.newest.is_some_and(|(started, _)| started > moment);
+        let newest = acknowledged.wait_for(is_later).await.ok().and_then(|it| it.newest);
+        newest.expect("`self` owns the sender, and the condition requires an attempt").1
     }
 
     /// The keys and values of all acknowledged commands, in key order.
     pub(crate) fn pairs(&self) -> Vec<(String, String)> {
-        let claims = self.claims();
-        let numbers = (0..).zip(&claims.acknowledged);
-        numbers.filter(|(_, yes)| **yes).map(|(number, _)| self.pair(number)).collect()
+        self.claims().acknowledged.iter().map(|number| self.pair(*number)).collect()
     }
 
     pub(crate) fn retries(&self) -> u64 {

@@ -2,12 +2,12 @@
 
 use std::{
     fmt::Display,
-    io::IsTerminal,
+    io::{IsTerminal, stderr},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 use tokio::task::AbortHandle;
 
 use super::ledger::Ledger;
@@ -17,6 +17,7 @@ const BAR_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between progress lines when there is no bar.
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
+#[derive(Clone)]
 pub(crate) struct Progress {
     started: Instant,
     /// Whether lines go to stderr, because stdout carries JSON.
@@ -26,7 +27,8 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) fn new(to_stderr: bool, commands: u64) -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| bar(commands));
+        let style = output::style("{bar:40} {pos}/{len} acknowledged, {per_sec}");
+        let bar = stderr().is_terminal().then(|| ProgressBar::new(commands).with_style(style));
         Self { started: Instant::now(), to_stderr, bar }
     }
 
@@ -46,32 +48,19 @@ impl Progress {
 
     /// Shows the number of acknowledged commands until the guard is dropped.
     pub(crate) fn show_progress(&self, ledger: &Arc<Ledger>) -> ProgressGuard {
-        let (ledger, bar, to_stderr, started) =
-            (Arc::clone(ledger), self.bar.clone(), self.to_stderr, self.started);
-        let task = tokio::spawn({
-            let bar = bar.clone();
-            async move {
-                let progress = Self { started, to_stderr, bar: None };
-                loop {
-                    tokio::time::sleep(if bar.is_some() { BAR_INTERVAL } else { LINE_INTERVAL })
-                        .await;
-                    match &bar {
-                        Some(bar) => bar.set_position(ledger.count()),
-                        None => progress.line(format_args!("{} acknowledged", ledger.count())),
-                    }
+        let (ledger, progress) = (Arc::clone(ledger), self.clone());
+        let interval = if self.bar.is_some() { BAR_INTERVAL } else { LINE_INTERVAL };
+        let task = tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(interval).await;
+                match &progress.bar {
+                    Some(bar) => bar.set_position(ledger.count()),
+                    None => progress.line(format_args!("{} acknowledged", ledger.count())),
                 }
             }
         });
-        ProgressGuard { task: task.abort_handle(), bar }
+        ProgressGuard { task: task.abort_handle(), bar: self.bar.clone() }
     }
-}
-
-fn bar(commands: u64) -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(Some(commands), ProgressDrawTarget::stderr());
-    let template = "{bar:40} {pos}/{len} acknowledged, {per_sec}";
-    bar.with_style(
-        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()),
-    )
 }
 
 /// Stops the progress display when dropped.

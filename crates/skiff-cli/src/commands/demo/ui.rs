@@ -14,7 +14,7 @@ use self::failovers::Failovers;
 use super::{Demo, progress::Progress};
 use crate::{
     error::{Exit, Failure},
-    local_cluster::LocalCluster,
+    local_cluster::{Extra, LocalCluster},
     output, signals,
     status_page::{self, Monitor, Sentence, Source, Step, listener, surveyor},
 };
@@ -75,7 +75,7 @@ pub(super) async fn run(args: &Demo) -> Result<(), Failure> {
 async fn run_cluster(args: &Demo, monitor: &Arc<Monitor>) -> Result<Infallible, Failure> {
     let progress = Progress::lines_only();
     let mut cluster =
-        LocalCluster::start_with_metrics(args.dir.as_deref(), args.keep, &NODE_OPTIONS).await?;
+        LocalCluster::start(args.dir.as_deref(), args.keep, &NODE_OPTIONS, Extra::Metrics).await?;
     progress.line(format_args!("started three nodes in {}", cluster.dir().display()));
     cluster.print_location(args.keep);
     let _source = source::start(&cluster, monitor);

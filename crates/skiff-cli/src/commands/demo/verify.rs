@@ -71,17 +71,14 @@ async fn read_all(client: &Client<Kv>, node: &str) -> Result<Vec<(String, String
     loop {
         let after = all.last().map(|(key, _)| key.clone());
         let query = Query::List { prefix: String::new(), after, limit: MAX_PAGE };
-        match read_local(client, node, query).await? {
-            Answer::Page { pairs, more } => {
-                let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                all.extend(pairs.iter().map(|(key, value)| (key.clone(), text(value))));
-                if !more {
-                    return Ok(all);
-                }
-            }
-            answer => {
-                return Err(Failure::failed(format!("unexpected reply from {node}: {answer:?}")));
-            }
+        let answer = read_local(client, node, query).await?;
+        let Answer::Page { pairs, more } = answer else {
+            return Err(Failure::failed(format!("unexpected reply from {node}: {answer:?}")));
+        };
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        all.extend(pairs.iter().map(|(key, value)| (key.clone(), text(value))));
+        if !more {
+            return Ok(all);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use skiff::Client;
 use skiff_kv::{Command, Kv, Response};
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinSet;
 
 use super::ledger::Ledger;
 use crate::error::Failure;
@@ -37,27 +37,13 @@ impl Writers {
         Self { tasks }
     }
 
-    /// Waits until a writer fails. Never completes if none does.
-    pub(crate) async fn failure(&mut self) -> Failure {
-        while let Some(ended) = self.tasks.join_next().await {
-            if let Err(failure) = result(ended) {
-                return failure;
-            }
-        }
-        std::future::pending().await
-    }
-
-    /// Waits until all writers have finished.
+    /// Waits until all writers have finished, or one has failed.
     pub(crate) async fn finish(&mut self) -> Result<(), Failure> {
         while let Some(ended) = self.tasks.join_next().await {
-            result(ended)?;
+            ended.map_err(|error| Failure::failed(format!("a writer task failed: {error}")))??;
         }
         Ok(())
     }
-}
-
-fn result(ended: Result<Result<(), Failure>, JoinError>) -> Result<(), Failure> {
-    ended.map_err(|error| Failure::failed(format!("a writer task failed: {error}")))?
 }
 
 async fn write(client: &Client<Kv>, ledger: &Ledger, number: u64) -> Result<(), Failure> {

@@ -56,11 +56,6 @@ pub(super) fn gap(gap: &Hole) -> String {
     format!("{entries} {are} corrupt: {path} at byte {offset}: {reason}")
 }
 
-/// "1 file", or "2 files".
-pub(super) fn count(number: usize, noun: &str) -> String {
-    if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
-}
-
 pub(super) fn standing(identity: &Identity) -> String {
     format!("{:?}", identity.standing).to_lowercase()
 }

@@ -8,7 +8,10 @@ use super::{
     diagnosis::{Diagnosis, Startup, names},
     verify,
 };
-use crate::{error::Failure, output};
+use crate::{
+    error::Failure,
+    output::{self, text::count},
+};
 
 pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
     let survey = diagnosis.inspection.survey();
@@ -81,7 +84,7 @@ fn skip_hint(diagnosis: &Diagnosis) -> Option<String> {
 
 fn describe_torn_tail(torn: &Torn) -> String {
     let Torn { path, offset, batch, records, after, reason } = torn;
-    let records = describe::count(usize::try_from(*records).unwrap_or(usize::MAX), "record");
+    let records = count(usize::try_from(*records).unwrap_or(usize::MAX), "record");
     format!(
         "the last write (batch {batch} at byte {offset} of {}, {records} after entry {after}) is \
          incomplete ({reason}); there is no evidence that it was synced",
@@ -101,22 +104,12 @@ fn as_json(diagnosis: &Diagnosis, torn: Option<&Torn>) -> Value {
         Startup::Refuse { reason, .. } | Startup::Rejoin { reason } => Some(reason.clone()),
         _ => None,
     };
-    let log = diagnosis.examined.as_ref().ok().map(|found| {
-        json!({
-            "first": found.recovered.base.index.0 + 1,
-            "last": found.recovered.last.index.0,
-            "last_term": found.recovered.last.term.0,
-            "term": found.recovered.hard_state.term.0,
-            "mended": found.mended,
-            "left_over": found.left_over,
-        })
-    });
     json!({
         "dir": diagnosis.dir.display().to_string(),
         "node": identity.map(|node| json!({
             "name": node.name, "cluster": node.cluster, "standing": describe::standing(node),
         })),
-        "log": log,
+        "log": diagnosis.examined.as_ref().ok().map(verify::size_json),
         "cannot_open": diagnosis.examined.as_ref().err().map(ToString::to_string),
         "holes": diagnosis.gaps().iter().map(describe::gap_json).collect::<Vec<_>>(),
         "asked": others,

@@ -7,7 +7,10 @@ use super::{
     describe,
     diagnosis::{Diagnosis, Startup},
 };
-use crate::{error::Failure, output};
+use crate::{
+    error::Failure,
+    output::{self, text::count},
+};
 
 pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
     let checked = diagnosis.check();
@@ -56,17 +59,7 @@ fn as_json(
 ) -> serde_json::Value {
     let gaps: Vec<_> = diagnosis.gaps().iter().map(describe::gap_json).collect();
     let reason = checked.as_ref().err().map(ToString::to_string);
-    let mut object = match &diagnosis.examined {
-        Ok(Examined { recovered: found, mended, left_over }) => json!({
-            "term": found.hard_state.term.0,
-            "first": found.base.index.0 + 1,
-            "last": found.last.index.0,
-            "last_term": found.last.term.0,
-            "mended": mended,
-            "left_over": left_over,
-        }),
-        Err(_) => json!({}),
-    };
+    let mut object = diagnosis.examined.as_ref().map_or_else(|_| json!({}), size_json);
     object["sound"] = checked.is_ok().into();
     object["holes"] = gaps.into();
     object["remarks"] = remarks.into();
@@ -100,7 +93,15 @@ pub(super) fn size(diagnosis: &Diagnosis, found: &Examined) -> String {
         }
         None => "no entries".to_owned(),
     };
-    let files = describe::count(diagnosis.inspection.segments().len(), "file");
-    let mended = describe::count(found.mended, "repair chunk");
+    let files = count(diagnosis.inspection.segments().len(), "file");
+    let mended = count(found.mended, "repair chunk");
     format!("{entries}, term {}, in {files} and {mended}", recovered.hard_state.term)
+}
+
+pub(super) fn size_json(Examined { recovered, mended, left_over }: &Examined) -> serde_json::Value {
+    json!({
+        "term": recovered.hard_state.term.0, "first": recovered.base.index.0 + 1,
+        "last": recovered.last.index.0, "last_term": recovered.last.term.0,
+        "mended": mended, "left_over": left_over,
+    })
 }

@@ -48,13 +48,10 @@ impl HttpServer {
     /// Binds to `address` and installs the process-wide metrics recorder. An address other than
     /// loopback needs `consent`.
     pub(crate) async fn bind(
-        address: &str,
+        address: &Address,
         consent: bool,
         etcd: Option<Arc<Server>>,
     ) -> Result<Self, Failure> {
-        let address = Address::listen(address).map_err(|error| {
-            Failure::new(Exit::Listen, format!("cannot serve metrics: {error}"))
-        })?;
         let listen_error = |reason: String| {
             Failure::new(Exit::Listen, format!("cannot serve metrics at {address}: {reason}"))
         };

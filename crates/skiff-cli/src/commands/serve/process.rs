@@ -1,11 +1,6 @@
 //! Reports the process's resources and backups as metrics, and a shortage of memory as a condition.
 
-use std::{
-    convert::Infallible,
-    future::pending,
-    path::Path,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{convert::Infallible, future::pending, path::Path, time::Duration};
 
 use indicatif::HumanBytes;
 use metrics::{describe_gauge, gauge};
@@ -13,6 +8,7 @@ use skiff::{Condition, Impact, Node, Snapshots};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
+    clock,
     commands::backup::archive::Archive,
     platform::{self, MemoryLimit},
     status_page::node_source::CurrentNode,
@@ -27,7 +23,7 @@ pub(super) async fn monitor<M: Snapshots>(node: CurrentNode<M>) -> Infallible {
         describe_gauge!(name, help);
         gauge!(name).set(value.map_or(f64::NAN, |value| value as f64));
     };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs());
+    let now = clock::now().try_into().ok();
     set("process_start_time_seconds", "Unix time at which the process started", now);
     describe_gauge!("process_build_info", "1, with the version, commit and formats as labels");
     gauge!("process_build_info", &crate::version::labels()).set(1);

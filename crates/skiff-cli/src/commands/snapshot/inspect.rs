@@ -11,6 +11,7 @@ use skiff::{Sessions, core::Membership, storage::StoreError};
 use skiff_wal::{backup::BackupReader, inspect::inspect};
 
 use crate::{
+    clock,
     commands::backup::{Input, archive, is_stdin},
     error::{Exit, Failure},
     output::{self, Progress, escaped, text},
@@ -24,12 +25,8 @@ type Backup = BackupReader<Box<dyn Read + Send>>;
 
 pub(super) fn run(path: &Path, json: bool) -> Result<(), Failure> {
     let (files, cluster) = files_at(path)?;
-    let mut errors = Vec::new();
-    for file in &files {
-        if let Err(error) = show(file, cluster.as_deref(), json) {
-            errors.push(error);
-        }
-    }
+    let errors: Vec<_> =
+        files.iter().filter_map(|file| show(file, cluster.as_deref(), json).err()).collect();
     if errors.is_empty() {
         return Ok(());
     }
@@ -101,7 +98,7 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     let kind = if backup.cluster().is_some() { "backup" } else { "snapshot" };
     output::line(format_args!("{kind} {name}"));
     if let Some((date, source)) = date {
-        let date = text::date(date, archive::now());
+        let date = text::date(date, clock::now());
         output::line(format_args!("  date       {date}, from the file's {source}"));
     }
     output::line(format_args!("  position   {position}"));

@@ -4,7 +4,7 @@ use skiff::Status;
 
 use super::priorities;
 use crate::{
-    diagnosis::{Survey, SurveyedNode, is_in_contact, reported},
+    diagnosis::{Survey, SurveyedNode, is_foreign, is_in_contact, reported},
     output::text::{HumanDuration, count, names},
 };
 
@@ -27,14 +27,13 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
     for (condition, nodes) in reported(survey) {
         remarks.push(format!("{condition} (on {})", names(nodes)));
     }
-    let instance = survey.given.iter().find_map(|node| node.status.as_ref()?.instance.as_ref());
     for node in &survey.nodes {
         let Some(status) = &node.status else {
             remarks.push(no_status(survey, node));
             continue;
         };
         conditions(status, &mut remarks);
-        if node.discovered && status.instance.as_ref().is_some_and(|own| Some(own) != instance) {
+        if node.discovered && is_foreign(survey, status) {
             remarks.push(format!("{} belongs to another instance of the cluster", node.address));
         }
     }
