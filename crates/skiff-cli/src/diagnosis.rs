@@ -22,7 +22,7 @@ pub(crate) use self::{
     conditions::reported,
     finding::{Finding, Severity},
     instances::is_foreign,
-    survey::{DISCOVERY_TIMEOUT, Survey, SurveyedNode, survey, survey_within},
+    survey::{DISCOVERY_TIMEOUT, Refusal, Survey, SurveyedNode, survey, survey_within},
 };
 
 /// A node that has run for less than this may not have all its connections yet.

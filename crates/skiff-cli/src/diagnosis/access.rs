@@ -1,6 +1,6 @@
 //! Nodes that the doctor cannot query, and connections that TLS refuses.
 
-use super::{Finding, Survey, SurveyedNode, cluster::Cluster, finding::is_explained};
+use super::{Finding, Refusal, Survey, SurveyedNode, cluster::Cluster, finding::is_explained};
 
 const SHOW_CERTIFICATE: &str = "skiff cert show TLS_DIR";
 
@@ -14,12 +14,12 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
     };
     let errors = survey.nodes.iter().map(describe).collect::<Vec<_>>().join("; ");
     let problem = format!("no node could be queried ({errors})");
-    let has = |code| survey.nodes.iter().any(|node| node.error_code.as_deref() == Some(code));
-    Some(if has("ETLS") || has("EDENIED") {
+    let has = |kind| survey.nodes.iter().any(|node| node.refusal == Some(kind));
+    Some(if has(Refusal::Tls) || has(Refusal::Denied) {
         let remedy = "give --tls a valid certificate of this cluster, and renew those of the \
                       nodes if they have expired. To check a directory";
         Finding::critical("tls-refused", problem, remedy, SHOW_CERTIFICATE)
-    } else if has("EOTHERCLUSTER") {
+    } else if has(Refusal::OtherCluster) {
         let command = "skiff doctor --cluster NAME --nodes ADDRESSES";
         Finding::critical("wrong-cluster", problem, "name the nodes' cluster", command)
     } else {
@@ -60,7 +60,7 @@ pub(super) fn refusals(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     }
     for member in &cluster.members {
         let (name, query) = (member.name, cluster.failed_query(member));
-        let refused = query.filter(|node| node.error_code.as_deref() == Some("ETLS"));
+        let refused = query.filter(|node| node.refusal == Some(Refusal::Tls));
         if let Some(error) = refused.and_then(|node| node.error.as_ref())
             && !is_explained(findings, name)
         {

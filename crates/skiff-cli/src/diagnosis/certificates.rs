@@ -7,7 +7,7 @@ use skiff::{
     transport::{CertificateStatus, TlsStatus},
 };
 
-use super::{Finding, Survey};
+use super::{Finding, Refusal, Survey};
 use crate::output::{
     quoted,
     text::{date, names},
@@ -27,9 +27,10 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
         }
         let reported = tls.map(|tls| tls.certificate.not_after);
         // Usually such a node cannot be queried, and only the handshake's error tells.
-        let refusal = node.error.clone().filter(|error| {
-            node.error_code.as_deref() == Some("ETLS") && error.contains("expired at")
-        });
+        let refusal = node
+            .error
+            .clone()
+            .filter(|error| node.refusal == Some(Refusal::Tls) && error.contains("expired at"));
         let Some(evidence) = reported.map(|at| date(at, now)).or(refusal) else { continue };
         let holder = node.name.as_ref().map_or_else(|| node.address.clone(), |name| names([name]));
         let problem =

@@ -46,8 +46,15 @@ pub(crate) struct SurveyedNode {
     pub(crate) status: Option<Status>,
     /// Why there is no status.
     pub(crate) error: Option<String>,
-    /// The error's code if the node or the client refused the query; `None` after a timeout.
-    pub(crate) error_code: Option<String>,
+    /// Why the node or the client refused the query; `None` after any other error.
+    pub(crate) refusal: Option<Refusal>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    Tls,
+    Denied,
+    OtherCluster,
 }
 
 impl Survey {
@@ -88,7 +95,12 @@ impl SurveyedNode {
                 self.error = Some("no response".to_owned());
             }
             Err(error) => {
-                self.error_code = Some(error.code().to_owned());
+                self.refusal = match error.code() {
+                    "ETLS" => Some(Refusal::Tls),
+                    "EDENIED" => Some(Refusal::Denied),
+                    "EOTHERCLUSTER" => Some(Refusal::OtherCluster),
+                    _ => None,
+                };
                 self.error = Some(error.to_string());
             }
         }

@@ -4,7 +4,7 @@ use skiff::Status;
 
 use super::priorities;
 use crate::{
-    diagnosis::{Survey, SurveyedNode, is_foreign, is_in_contact, reported},
+    diagnosis::{Refusal, Survey, SurveyedNode, is_foreign, is_in_contact, reported},
     output::text::{HumanDuration, count, names},
 };
 
@@ -57,7 +57,8 @@ fn leadership(survey: &Survey) -> Option<String> {
 
 fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
     let (address, error) = (&node.address, node.error.as_deref().unwrap_or("no response"));
-    let line = if error.starts_with("cannot connect") {
+    // A TLS error names the address already.
+    let line = if node.refusal == Some(Refusal::Tls) {
         error.to_owned()
     } else {
         format!("{address}: {error}")
