@@ -86,6 +86,20 @@ fn a_flag_overrides_a_variable_which_overrides_the_file() {
 }
 
 #[test]
+fn on_lost_data_accepts_repair_and_its_former_name_from_every_source() {
+    for value in ["repair", "mend"] {
+        let plain = Setup::new("dev = true\n");
+        for output in [
+            plain.check(&[], &["--on-lost-data", value]),
+            plain.check(&[("SKIFF_ON_LOST_DATA", value)], &[]),
+            Setup::new(format!("dev = true\non-lost-data = '{value}'\n")).check(&[], &[]),
+        ] {
+            assert_contains(&succeeded(&output), &[&format!("on-lost-data = \"{value}\"")]);
+        }
+    }
+}
+
+#[test]
 fn a_drift_bound_is_a_fraction_or_a_percentage() {
     for value in ["0.1", "1e-1", "0.000_1", "0", "'0.1'", "'10%'"] {
         succeeded(&Setup::new(format!("dev = true\nlease-reads = {value}")).check(&[], &[]));

@@ -138,7 +138,7 @@ fn on_lost_data_refuse_leaves_the_corrupt_directory_unchanged() {
     assert_eq!(bytes(&cluster), before);
     cluster.start(1);
     cluster.start(2);
-    let mends = [&args[1..], &["--on-lost-data", "mend"]].concat();
+    let mends = [&args[1..], &["--on-lost-data", "repair"]].concat();
     let mut server = Server::start(&mends);
     server.hear("repaired the log");
     cluster.servers[0] = Some(server);
