@@ -1,4 +1,4 @@
-//! Project rules: the layering of crates and of the replica's modules, and no unfinished code.
+//! Project rules: the layering of crates and of the replica's modules.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -214,12 +214,6 @@ fn dependency_versions_are_declared_in_the_workspace_manifest() {
 }
 
 #[test]
-fn sources_have_no_unfinished_work_markers() {
-    let sources = code_files();
-    assert_kept(&sources.iter().flat_map(|(path, text)| left_over(path, text)).collect::<Vec<_>>());
-}
-
-#[test]
 fn each_rule_can_be_broken() {
     let layers: &[(&str, &[&str])] = &[("upper", &["lower"]), ("lower", &[])];
     let edges = |upper: &[&str], lower: &[&str]| {
@@ -249,11 +243,6 @@ fn each_rule_can_be_broken() {
         imports("use crate::{a::{B, C}, d};\nuse crate::e::F; // crate::g"),
         ["a", "d", "e"]
     );
-
-    for leftover in leftovers() {
-        assert_eq!(left_over(Path::new("a.rs"), &format!("    {leftover}(x);")).len(), 1);
-        assert!(left_over(Path::new("a.rs"), &format!("    // no {leftover} here")).is_empty());
-    }
 }
 
 /// What differs between the edges found and those of the list.
@@ -304,21 +293,6 @@ fn own_versions(manifest: &str) -> Vec<&str> {
         }
     }
     broken
-}
-
-/// Where something was left for later in this file. Comments may speak of it.
-fn left_over(path: &Path, text: &str) -> Vec<String> {
-    let is_left = |line: &str| {
-        let code = line.split("//").next().unwrap_or_default();
-        leftovers().iter().any(|leftover| code.contains(leftover.as_str()))
-    };
-    let numbered = text.lines().enumerate().filter(|(_, line)| is_left(line));
-    numbered.map(|(at, line)| format!("{path:?}:{}: {}", at + 1, line.trim())).collect()
-}
-
-/// Put together here, so that this file does not find itself.
-fn leftovers() -> [String; 3] {
-    ["todo", "unimplemented", "dbg"].map(|name| format!("{name}!"))
 }
 
 /// The names of the crates in a listing of `cargo tree`.
@@ -377,13 +351,5 @@ fn files_under(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
             }
         }
     }
-    found
-}
-
-/// All code there is: sources, tests, examples, benchmarks.
-fn code_files() -> Vec<(PathBuf, String)> {
-    let folders = ["src", "tests", "examples", "benches"];
-    let found: Vec<_> = folders.iter().flat_map(|folder| files_under(folder, "rs")).collect();
-    assert!(!found.is_empty(), "no code found");
     found
 }

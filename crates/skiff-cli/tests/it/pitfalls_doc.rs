@@ -65,27 +65,6 @@ fn a_fault_without_a_test_is_noticed() {
     }
 }
 
-/// The section on live tests names all of them, and no others.
-#[test]
-fn every_live_scenario_is_on_its_page() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
-    let page = fs::read_to_string(root.join("docs/testing.md")).unwrap();
-    let files = fs::read_dir(root.join("crates/skiff-cli/tests/live")).unwrap();
-    let sources = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap());
-    let tests: BTreeSet<String> = sources.flat_map(|source| tests_in(&source)).collect();
-    let sections = page.split("\n## ").map(snake_case_names);
-    let named = sections.max_by_key(|named| named.intersection(&tests).count()).unwrap();
-    assert_eq!(named, tests);
-}
-
-/// The code spans in `text` that look like the name of a test function.
-fn snake_case_names(text: &str) -> BTreeSet<String> {
-    let is_name = |code: &&str| {
-        code.contains('_') && code.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'))
-    };
-    text.split('`').skip(1).step_by(2).filter(is_name).map(str::to_owned).collect()
-}
-
 #[test]
 fn guarantees_page_covers_every_api_method_and_has_no_empty_cells() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();

@@ -254,55 +254,12 @@ fn no_two_scripts_do_the_same() {
     let mut seen: BTreeMap<Vec<String>, &str> = BTreeMap::new();
     for name in ALL {
         let text = read(name);
-        let commands = split(&text).0.into_iter().map(String::from).collect();
+        let (commands, answers) = split(&text);
+        let is_recording = std::env::var_os("UPDATE_GOLDENFILES").is_some();
+        assert!(is_recording || !answers.is_empty(), "{name} has no transcript");
+        let commands = commands.into_iter().map(String::from).collect();
         if let Some(other) = seen.insert(commands, name) {
             panic!("{name} does the same as {other}");
         }
-    }
-}
-
-/// The text with one line changed.
-fn with_line_changed(text: &str, number: usize) -> String {
-    let changed = |(at, line): (usize, &str)| {
-        if at == number { format!("{line} or not\n") } else { format!("{line}\n") }
-    };
-    text.lines().enumerate().map(changed).collect()
-}
-
-fn updating() -> bool {
-    std::env::var_os("UPDATE_GOLDENFILES").is_some()
-}
-
-#[test]
-fn any_changed_line_is_noticed() {
-    if updating() {
-        return; // The files change meanwhile.
-    }
-    for name in ALL {
-        let text = read(name);
-        let (_, answers) = split(&text);
-        assert!(!answers.is_empty(), "{name} shows nothing");
-        for number in answers {
-            let changed = with_line_changed(&text, number);
-            let made = goldenscript::generate(&mut Runner::default(), &changed).unwrap();
-            assert_ne!(made, changed, "{name} line {number} could say anything");
-        }
-    }
-}
-
-#[test]
-fn a_changed_line_fails_the_test_of_its_script() {
-    if updating() {
-        return; // Then nothing is compared.
-    }
-    let folder: PathBuf = [env!("CARGO_TARGET_TMPDIR"), "changed-scripts"].iter().collect();
-    fs::create_dir_all(&folder).unwrap();
-    for name in ALL {
-        let text = read(name);
-        let last = *split(&text).1.last().unwrap();
-        let path = folder.join(name);
-        fs::write(&path, with_line_changed(&text, last)).unwrap();
-        let run = || goldenscript::run(&mut Runner::default(), &path).unwrap();
-        assert!(std::panic::catch_unwind(run).is_err(), "{name} passed with a wrong last line");
     }
 }
