@@ -1,4 +1,6 @@
-//! Project rules: the layering of crates and of the replica's modules.
+//! Project rules: the layering of crates and of modules.
+
+mod imports;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +11,7 @@ use std::{
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
-/// The layers, from the top. To the right stands all that a crate may use of ours.
+/// The layers, from the top. Each crate is listed with the workspace crates that it uses.
 const LAYERS: &[(&str, &[&str])] = &[
     (
         "skiff-cli",
@@ -50,7 +52,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("skiff-test-support", &[]),
 ];
 
-/// Who may name tokio in a manifest. `skiff-kv` and `skiff-redb` only run it in tests.
+/// The crates that may name tokio in a manifest. `skiff-kv` and `skiff-redb` only run it in tests.
 const TOKIO: &[(&str, DependencyKind)] = &[
     ("skiff-raft", DependencyKind::Normal),
     ("skiff-raft", DependencyKind::Development),
@@ -101,50 +103,53 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["types"],
 ];
 
+const CLI_LAYERS: &[&[&str]] = &[
+    &["args"],
+    &["commands"],
+    &["config", "local_cluster", "status_page"],
+    &["diagnosis"],
+    &["connect", "filesystem", "logging", "signals"],
+    &["output"],
+    &["clock", "error", "machine", "parse", "platform", "version"],
+];
+
+/// Directories below `crates/`, and the layers of the modules in them.
+const LAYERED: &[(&str, &[&[&str]])] =
+    &[("skiff-replica/src", REPLICA_LAYERS), ("skiff-cli/src", CLI_LAYERS)];
+
+/// Directories below `crates/` none of whose files is part of an import cycle.
+const ACYCLIC: &[&str] = &["skiff-cli/src", "skiff-console/src", "skiff-tcp/src"];
+
 #[test]
-fn the_replicas_modules_depend_one_way() {
-    let layer = |module: &str| REPLICA_LAYERS.iter().position(|row| row.contains(&module));
-    let source = root().join("crates/skiff-replica/src");
-    let (mut broken, mut checked) = (Vec::new(), 0);
-    for (path, text) in files_under("src", "rs") {
-        let Ok(relative) = path.strip_prefix(&source) else { continue };
-        let top = Path::new(relative.iter().next().unwrap()).file_stem().unwrap().to_str().unwrap();
-        if ["lib", "testing"].contains(&top) || path.ends_with("tests.rs") {
-            continue;
-        }
-        let own = layer(top).unwrap_or_else(|| panic!("`{top}` is in no layer"));
-        for import in imports(&text).into_iter().filter(|import| import != top) {
-            checked += 1;
-            if layer(&import).is_none_or(|other| other <= own) {
-                broken.push(format!("{relative:?} imports `{import}`"));
-            }
+fn modules_import_only_lower_layers() {
+    let mut broken = Vec::new();
+    for (dir, layers) in LAYERED {
+        let (graph, parent) = imports::of_directory(&root().join("crates"), dir);
+        let layer = |module: &str| {
+            let name = module.strip_prefix(&parent)?.split("::").next()?.to_owned();
+            let row = layers.iter().position(|row| row.contains(&&*name));
+            Some((row.unwrap_or_else(|| panic!("`{name}` of {dir} is in no layer")), name))
+        };
+        for (module, imported) in &graph {
+            let Some(own) = layer(module) else { continue };
+            let is_upward = |other: &&String| match layer(other) {
+                Some(other) => other != own && other.0 <= own.0,
+                None => format!("{other}::") == parent,
+            };
+            let upward = imported.iter().filter(is_upward);
+            broken.extend(upward.map(|other| format!("{dir}: {module} imports {other}")));
         }
     }
-    assert!(checked > 0);
     assert_kept(&broken);
 }
 
-/// The first segment of each `crate::` path in a file, without its comments and unit tests.
-fn imports(text: &str) -> Vec<String> {
-    let lines = text.lines().take_while(|line| *line != "mod tests {");
-    let code: String = lines.map(|line| line.split("//").next().unwrap()).collect();
-    let is_name = |c: char| c.is_alphanumeric() || c == '_';
-    let name = |path: &str| path.trim_start().chars().take_while(|c| is_name(*c)).collect();
-    let mut found: Vec<String> = Vec::new();
-    for path in code.split("crate::").skip(1) {
-        found.push(name(path));
-        let mut depth = 0;
-        for (at, c) in path.char_indices() {
-            depth += i32::from(c == '{') - i32::from(c == '}');
-            match (depth, c) {
-                (0, _) => break,
-                (1, '{' | ',') => found.push(name(&path[at + 1..])),
-                _ => {}
-            }
-        }
+#[test]
+fn files_have_no_import_cycles() {
+    for dir in ACYCLIC {
+        let (graph, parent) = imports::of_directory(&root().join("crates"), dir);
+        let cyclic = imports::cyclic(&graph).filter(|module| module.starts_with(&parent));
+        assert_kept(&cyclic.map(|module| format!("{dir}: {module}")).collect::<Vec<_>>());
     }
-    found.retain(|name| !name.is_empty());
-    found
 }
 
 #[test]
@@ -238,14 +243,9 @@ fn each_rule_can_be_broken() {
         own_versions(manifest),
         ["b = \"1\"", "d = { version = \"2\" }", "[dev-dependencies.e]"]
     );
-
-    assert_eq!(
-        imports("use crate::{a::{B, C}, d};\nuse crate::e::F; // crate::g"),
-        ["a", "d", "e"]
-    );
 }
 
-/// What differs between the edges found and those of the list.
+/// The differences between the edges found and those of the list.
 fn edges_beside(
     found: &BTreeMap<String, BTreeSet<String>>,
     listed: &[(&str, &[&str])],
@@ -264,7 +264,7 @@ fn edges_beside(
         .collect()
 }
 
-/// Who names tokio without being on the list.
+/// The crates that name tokio without being on the list.
 fn tokio_beside(
     named: impl Iterator<Item = (String, DependencyKind)>,
     listed: &[(&str, DependencyKind)],
@@ -308,13 +308,13 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the workspace")
 }
 
-/// What the manifests say. Nothing is resolved, so nothing is downloaded.
+/// The contents of the manifests. Nothing is resolved, so nothing is downloaded.
 fn metadata() -> Metadata {
     let manifest = root().join("Cargo.toml");
     MetadataCommand::new().manifest_path(manifest).no_deps().exec().expect("cargo metadata")
 }
 
-/// What cargo resolves for the machine this runs on.
+/// The dependencies that cargo resolves for this platform.
 fn tree(arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--offline", "--locked", "--prefix", "none"])
@@ -334,22 +334,4 @@ fn crate_dirs() -> Vec<PathBuf> {
     dirs.sort();
     assert!(!dirs.is_empty(), "no crates found");
     dirs
-}
-
-/// All files of this kind below this folder of each crate, with what is in them.
-fn files_under(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
-    let mut found = Vec::new();
-    let mut folders: Vec<PathBuf> = crate_dirs().iter().map(|dir| dir.join(folder)).collect();
-    while let Some(folder) = folders.pop() {
-        let Ok(entries) = fs::read_dir(&folder) else { continue };
-        for path in entries.map(|entry| entry.expect("an entry").path()) {
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|found| found == extension) {
-                let text = fs::read_to_string(&path).expect("a source file");
-                found.push((path, text));
-            }
-        }
-    }
-    found
 }
