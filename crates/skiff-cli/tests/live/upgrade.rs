@@ -3,7 +3,7 @@
 #[path = "../common/findings.rs"]
 mod findings;
 
-use std::{env, ffi::OsStr, process::Command, time::Instant};
+use std::{env, ffi::OsStr, process::Command};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::{
     cluster::Cluster,
-    common::{PATIENCE, SKIFF, Server, free_address, said, say},
+    common::{SKIFF, Server, eventually, free_address, said, say},
 };
 
 /// The log is short, so a restarted node needs a snapshot from the leader.
@@ -108,10 +108,9 @@ impl Etcd {
         let running: Vec<usize> = (0..3).filter(|node| self.servers[*node].is_some()).collect();
         for &node in running.iter().cycle().take(rounds) {
             // A read waits for a node that has just started.
-            let end = Instant::now() + PATIENCE;
-            while self.call(node, "kv/range", json!({ "key": "keyA" })).get("header").is_none() {
-                assert!(Instant::now() < end, "n{node} does not serve");
-            }
+            eventually(&format!("n{node} to serve"), || {
+                self.call(node, "kv/range", json!({ "key": "keyA" })).get("header").is_some()
+            });
             let id = self.revision;
             let unchanged = json!({ "key": "keyA", "target": "MOD", "mod_revision": id + 1 });
             let leased = json!({ "request_put": { "key": "keyB", "lease": id } });
