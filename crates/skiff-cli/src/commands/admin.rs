@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_is_read_as_it_is_written() {
+    fn position_round_trips_through_its_text_form() {
         let position = Position::new(7, 1204);
         assert_eq!(parse_position(&position.to_string()), Ok(position));
         for wrong in ["", "7", "1204/7", "1204/t", "/t7", "1204/t7 "] {

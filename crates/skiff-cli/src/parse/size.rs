@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_people_write_them() {
+    fn sizes_parse_in_common_notations() {
         assert_eq!(parse("64MiB"), Ok(64 << 20));
         assert_eq!(parse("64mib"), Ok(64 << 20));
         assert_eq!(parse("2GB"), Ok(2_000_000_000));

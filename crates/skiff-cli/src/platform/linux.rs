@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_has_memory() {
+    fn resident_memory_is_reported() {
         assert!(resident_memory(std::process::id()) > 1 << 16);
         assert_eq!(resident_memory(u32::MAX), 0, "no such process");
     }

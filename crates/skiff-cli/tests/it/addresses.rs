@@ -31,7 +31,7 @@ fn an_unusable_address_is_refused_before_anything_is_written() {
 }
 
 #[test]
-fn peer_lists_work_as_people_type_them() {
+fn peer_lists_parse_in_common_notations() {
     let cluster = Cluster::new();
     let [a, b, c] = &cluster.addresses[..] else { unreachable!() };
     let lists = [

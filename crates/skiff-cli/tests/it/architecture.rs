@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 #[test]
-fn every_dependency_has_its_reason() {
+fn every_dependency_is_justified_in_the_architecture_page() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
     let manifest = fs::read_to_string(root.join("Cargo.toml")).unwrap();
     let table = manifest.split("[workspace.dependencies]").nth(1).unwrap();

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     common::{Server, eventually, free_address, said},
-    door::ask,
+    http_server::ask,
     site::Site,
 };
 

@@ -212,7 +212,7 @@ fn a_mistake_in_the_file_is_named_with_its_line() {
 }
 
 #[test]
-fn a_file_that_is_no_configuration_is_refused() {
+fn non_configuration_file_is_rejected() {
     for (bytes, cause) in [
         (vec![b'#'; (1 << 20) + 1], "1 MiB"),
         (b"dev = true\nid = '\xe9'".to_vec(), "line 2 is not valid UTF-8"),

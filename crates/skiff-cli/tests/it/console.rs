@@ -9,7 +9,7 @@ use skiff_console::{
 };
 
 #[test]
-fn durations_are_read_as_people_write_them() {
+fn durations_parse_in_common_notations() {
     for (text, millis) in [
         ("500ms", 500),
         ("3s", 3000),
@@ -32,7 +32,7 @@ fn durations_are_read_as_people_write_them() {
 }
 
 #[test]
-fn each_mistake_is_named() {
+fn invalid_duration_error_states_the_cause() {
     for (reason, texts) in [
         (
             "use a form such as",
@@ -52,7 +52,7 @@ fn each_mistake_is_named() {
 }
 
 #[test]
-fn levels_are_understood_as_people_write_them() {
+fn log_levels_parse_in_common_spellings() {
     for (text, expected) in [
         ("", "warn"),
         (" \r", "warn"),

@@ -112,7 +112,7 @@ fn a_paused_member_is_down() {
 }
 
 #[test]
-fn nodes_that_wait_for_a_peer_have_not_formed_a_cluster() {
+fn nodes_waiting_for_a_peer_are_reported_as_not_bootstrapped() {
     let mut cluster = Cluster::new();
     cluster.start(0);
     let finding = only(&["--nodes", &cluster.addresses[0]], "not-formed");

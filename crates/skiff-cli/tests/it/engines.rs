@@ -57,7 +57,7 @@ fn ask(args: &[&str], nodes: &str) -> String {
 
 /// Each gets the other's snapshot, and all hold the same; a backup of it begins a cluster of either kind.
 #[test]
-fn nodes_of_both_engines_take_each_others_snapshots() {
+fn both_engines_install_each_others_snapshots() {
     let mut nodes = formed(["memory", "redb", "redb"]);
     put(&nodes, 0..10);
     nodes.kill(0);
@@ -137,7 +137,7 @@ fn removed_node_quarantines_its_engine_file_and_rejoins() {
 
 /// Somebody has put an engine's file where it does not belong. What is printed helps.
 #[test]
-fn an_engines_file_of_another_directory_is_refused() {
+fn engine_file_from_another_directory_is_rejected() {
     let mut nodes = formed(["redb", "memory", "memory"]);
     put(&nodes, 0..3);
     // A cluster of its own.
@@ -175,7 +175,7 @@ fn an_engines_file_of_another_directory_is_refused() {
 }
 
 #[test]
-fn an_engine_on_disk_needs_a_disk() {
+fn redb_engine_requires_a_data_directory() {
     let output = skiff(&["serve", "--dev", "--engine", "redb"]);
     assert_eq!(output.status.code(), Some(2), "{}", said(&output));
     assert!(said(&output).contains("--data-dir"), "{}", said(&output));

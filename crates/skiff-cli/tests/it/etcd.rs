@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::{
     common::{Cluster, Server, eventually, finish, free_address, path, said},
-    door::{ask, values},
+    http_server::{ask, values},
     site::Site,
 };
 

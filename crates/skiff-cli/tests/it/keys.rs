@@ -51,7 +51,7 @@ fn key_commands_print_previous_values_as_text_and_json() {
 }
 
 #[test]
-fn a_list_is_in_order_and_no_longer_than_asked_for() {
+fn list_is_sorted_and_respects_the_limit() {
     let node = Node::start();
     for key in ["b/2", "a/1", "b/1", "b/3"] {
         node.print(&["put", key, "v"]);
@@ -66,7 +66,7 @@ fn a_list_is_in_order_and_no_longer_than_asked_for() {
 }
 
 #[test]
-fn a_value_from_stdin_comes_back_as_it_was() {
+fn value_from_stdin_round_trips() {
     let node = Node::start();
     let value = [0xff, 0, b'\n', 7];
     let put = ["put", "bytes", "-", "--nodes", &node.address];

@@ -45,7 +45,7 @@ impl Written {
 }
 
 #[test]
-fn a_dump_shows_each_entry_in_words_and_as_json() {
+fn log_dump_shows_each_entry_as_text_and_json() {
     let written = Written::new();
     let dir = written.dir();
     let words = said(&skiff(&["log", "dump", path(&dir)]));

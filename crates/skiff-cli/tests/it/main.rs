@@ -21,14 +21,13 @@ mod compat;
 mod config;
 mod console;
 mod doctor;
-mod door;
-#[cfg(target_os = "linux")]
-mod endings;
 mod engines;
 mod etcd;
 #[cfg(target_os = "linux")]
 mod guides;
 mod house;
+mod http_server;
+mod invalid_peers;
 mod keys;
 #[cfg(unix)]
 mod lock_service;
@@ -36,7 +35,6 @@ mod log;
 #[cfg(target_os = "linux")]
 mod log_tools;
 mod members;
-mod mending;
 mod outages;
 mod page;
 mod pitfalls;
@@ -44,12 +42,14 @@ mod pitfalls_doc;
 mod priorities;
 mod reads;
 mod refusals;
+mod repair;
 mod routine;
+#[cfg(target_os = "linux")]
+mod shutdown;
 mod sim;
 mod site;
 #[cfg(target_os = "linux")]
 mod slow_readers;
-mod strangers;
 mod tls;
 mod tools;
 mod transfers;

@@ -9,7 +9,7 @@ use std::{
 
 use crate::{
     common::{Cluster, Server, eventually, free_address, path, said, segments, skiff},
-    door,
+    http_server,
 };
 
 #[track_caller]
@@ -93,9 +93,9 @@ fn the_old_majority_is_superseded(replace: impl Fn(&Cluster, &str)) {
         for command in [&["put", "k", "lost"][..], &["get", "k"], &["get", "k", "--local"]] {
             expect(&at(&old, command), 1, "serves nothing");
         }
-        let (code, reason) = door::ask(&http, "GET", "/readyz");
+        let (code, reason) = http_server::ask(&http, "GET", "/readyz");
         assert!(code == 503 && reason.contains("--clear-superseded-mark"), "{code}: {reason}");
-        assert_eq!(door::ask(&http, "GET", "/livez").0, 200);
+        assert_eq!(http_server::ask(&http, "GET", "/livez").0, 200);
         expect(&at(&old, &["status"]), 1, "two instances");
         expect(&at(&old, &["doctor"]), 1, "--clear-superseded-mark");
         cluster.kill_at_once(&cluster.running().collect::<Vec<_>>());
@@ -115,7 +115,7 @@ fn the_old_majority_is_superseded(replace: impl Fn(&Cluster, &str)) {
     start_old(&mut cluster);
     (1..3).for_each(|node| drop(cluster.server(node).hear("recovered or restored from it")));
     expect(&at(&old, &["put", "k", "kept"]), 0, "replaced old");
-    eventually("readiness", || door::ask(&http, "GET", "/readyz").0 == 200);
+    eventually("readiness", || http_server::ask(&http, "GET", "/readyz").0 == 200);
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn clients_and_status_fail_on_two_instances_in_any_order() {
 }
 
 #[test]
-fn a_second_instance_on_wiped_founders_fails_status_and_readiness() {
+fn second_instance_on_wiped_initial_members_fails_status_and_readiness() {
     let (cluster, http) = (Cluster::new(), free_address());
     let founders = cluster.addresses[..2].join(",");
     let start = |node: usize| {
@@ -284,11 +284,11 @@ fn a_second_instance_on_wiped_founders_fails_status_and_readiness() {
     drop(first);
     (0..2).for_each(|node| fs::remove_dir_all(cluster.dir(node)).unwrap());
     let _second = [0, 1].map(start);
-    eventually("readiness", || door::ask(&http, "GET", "/readyz").0 == 200);
+    eventually("readiness", || http_server::ask(&http, "GET", "/readyz").0 == 200);
     let _survivor = start(2);
     eventually(
         "the conflict",
-        || matches!(door::ask(&http, "GET", "/readyz"), (503, why) if why.contains("lists its name or address")),
+        || matches!(http_server::ask(&http, "GET", "/readyz"), (503, why) if why.contains("lists its name or address")),
     );
     expect(&at(&founders, &["status"]), 1, "two instances");
 }
@@ -305,7 +305,7 @@ fn a_deleted_directory_refuses_writes_and_is_rescued_onto_a_new_volume() {
     expect(&at(&address, &["put", "late", "v"]), 1, "nothing was written");
     expect(&at(&address, &["delete", "k"]), 1, "nothing was written");
     expect(&at(&address, &["status"]), 0, "refuses writes");
-    assert_eq!(door::ask(&http, "GET", "/readyz").0, 503);
+    assert_eq!(http_server::ask(&http, "GET", "/readyz").0, 503);
     expect(&at(&address, &["backup", path(&backup)]), 0, "");
     server.kill();
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::{
     common::{Cluster, PATIENCE, Server, eventually, free_address, path, said, skiff, such_that},
-    door::{ask, say, values},
+    http_server::{ask, say, values},
 };
 
 const REPORT: &str = "/page/report.json";

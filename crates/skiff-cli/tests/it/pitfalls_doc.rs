@@ -55,7 +55,7 @@ fn every_storage_fault_has_its_tests() {
 }
 
 #[test]
-fn a_fault_without_a_test_is_noticed() {
+fn storage_fault_without_a_test_is_detected() {
     let tests = BTreeMap::from([("a".to_owned(), BTreeSet::from(["b".to_owned()]))]);
     assert!(complaints_of_fault("| x | y | z | `a::b` |", 4, &tests).is_empty());
     for row in

@@ -151,7 +151,7 @@ fn a_flipped_bit_in_an_acknowledged_record_is_refused_with_file_offset_and_index
 }
 
 #[test]
-fn a_random_file_in_the_directory_does_no_harm() {
+fn unrelated_file_in_the_data_directory_is_ignored() {
     let listen = free_address();
     let folder = written(&listen);
     let dir = folder.path().join("data");
@@ -180,7 +180,7 @@ fn invalid_settings_are_refused_with_their_values() {
 }
 
 #[test]
-fn two_nodes_of_one_name_are_refused() {
+fn duplicate_node_name_is_rejected() {
     let cluster = Cluster::new();
     let mut servers: Vec<Server> = (0..3)
         .map(|node| {

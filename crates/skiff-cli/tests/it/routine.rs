@@ -5,7 +5,7 @@ use std::{fs, ops::Range};
 use crate::{
     authority::Authority,
     common::{Cluster, Server, eventually, free_address},
-    door::{ask, values},
+    http_server::{ask, values},
     site::Site,
 };
 

@@ -101,7 +101,7 @@ fn peak_mebibytes(server: &Server) -> u64 {
 }
 
 #[tokio::test]
-async fn a_thousand_slow_readers_leave_the_node_small_and_serving() {
+async fn node_serves_a_thousand_slow_readers_with_bounded_memory() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     if maximum.is_some_and(|files| files < 8_192) {
         return skip("the limit of open files is below 8192");

@@ -3,7 +3,7 @@
 use crate::common::{said, skiff};
 
 #[test]
-fn the_demonstration_loses_nothing() {
+fn demo_loses_no_write() {
     let output = skiff(&["demo", "--commands", "300", "--kill", "1", "--seed", "7"]);
     let text = said(&output);
     assert!(output.status.success() && text.contains("lost 0"), "{text}");
@@ -81,7 +81,7 @@ fn the_read_benchmark_compares_each_consistency_with_a_local_read() {
 }
 
 #[test]
-fn every_command_teaches_by_an_example() {
+fn help_of_every_command_has_an_example() {
     let commands = [
         "serve",
         "put",

@@ -5,7 +5,9 @@ mod findings;
 
 use std::cell::Cell;
 
-use crate::{history::History, means::can_trace, mounted::Mounted, nodes::Nodes, traced::Attached};
+use crate::{
+    history::History, mounted::Mounted, nodes::Nodes, requirements::can_trace, traced::Attached,
+};
 
 #[test]
 fn a_slow_disk_is_named_until_it_recovers() {

@@ -8,8 +8,8 @@ use skiff::Outcome;
 use crate::{
     history::History,
     load::Load,
-    means::can_trace,
     nodes::Nodes,
+    requirements::can_trace,
     traced::{Call, Trace, real},
 };
 

@@ -9,8 +9,8 @@ use crate::{
     common::{path, said, skiff},
     history::History,
     load::Load,
-    means::can_trace,
     nodes::Nodes,
+    requirements::can_trace,
     traced::{Trace, real},
 };
 

@@ -9,9 +9,9 @@ use skiff_kv::{Command, Kv};
 use crate::{
     common::{PATIENCE, Server, eventually_async, free_address, path, said, skiff},
     history::History,
-    means::works,
     mounted::{Ballast, Mounted, PAGE},
     nodes::Nodes,
+    requirements::works,
 };
 
 /// How long a segment of the log is made.

@@ -7,8 +7,8 @@ use rustix::process::Signal;
 use crate::{
     history::History,
     load::Load,
-    means::can_trace,
     nodes::Nodes,
+    requirements::can_trace,
     traced::{Trace, real},
 };
 

@@ -6,8 +6,8 @@ use crate::{
     common::{rng, say},
     history::History,
     load::Load,
-    means::can_trace,
     nodes::Nodes,
+    requirements::can_trace,
     traced::{Trace, real},
 };
 

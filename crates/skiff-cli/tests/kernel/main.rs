@@ -11,7 +11,7 @@
 mod common;
 
 /// What a test needs of the machine, and what it says if that is not there.
-mod means;
+mod requirements;
 
 mod history;
 mod load;

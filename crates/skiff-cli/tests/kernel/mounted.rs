@@ -15,7 +15,7 @@ use rustix::{
 
 use crate::{
     common::path,
-    means::{privileged, works},
+    requirements::{privileged, works},
 };
 
 /// What both kinds of file system give out room by.

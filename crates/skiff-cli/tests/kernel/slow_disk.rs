@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::{common::PATIENCE, history::History, means::can_trace, nodes::Nodes, traced::Attached};
+use crate::{
+    common::PATIENCE, history::History, nodes::Nodes, requirements::can_trace, traced::Attached,
+};
 
 const SLOW: &str = "fdatasync:delay_exit=2000000";
 /// More than could be written in the time there is, if each waited for that disk.

@@ -13,8 +13,8 @@ use crate::{
     clients::{ATTEMPT, get},
     cluster::Cluster,
     common::{said, skip},
-    cuts::leader_alone,
     history::End,
+    partitions::leader_alone,
     store::{Act, Op},
 };
 

@@ -6,8 +6,8 @@ use skiff_kv::Command;
 use crate::{
     clients::{ATTEMPT, get},
     cluster::Cluster,
-    cuts::leader_hears_nobody,
     history::End,
+    partitions::leader_hears_nobody,
     store::Told,
 };
 

@@ -32,7 +32,7 @@ fn rolling(mut cluster: Cluster, times: usize) {
 }
 
 #[test]
-fn a_wiped_node_comes_back() {
+fn wiped_node_rejoins_under_load() {
     wipe(1);
 }
 

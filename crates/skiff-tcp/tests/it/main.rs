@@ -7,7 +7,7 @@ mod support;
 mod addresses;
 mod conformance;
 mod hostile;
-mod life;
+mod lifecycle;
 mod proxied;
 mod single_socket;
 #[cfg(feature = "tls")]

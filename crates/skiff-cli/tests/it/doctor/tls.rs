@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     common::{Cluster, PATIENCE, free_address, path},
-    door,
+    http_server,
 };
 
 /// Three nodes with TLS. `n0` serves metrics.
@@ -45,7 +45,7 @@ impl Secure {
 
     /// The value of a gauge of `n0`.
     fn gauge(&self, name: &str) -> f64 {
-        let (_, text) = door::ask(&self.http, "GET", "/metrics");
+        let (_, text) = http_server::ask(&self.http, "GET", "/metrics");
         let line = text.lines().find(|line| line.starts_with(&format!("skiff_tls_{name}{{")));
         line.unwrap().rsplit(' ').next().unwrap().parse().unwrap()
     }

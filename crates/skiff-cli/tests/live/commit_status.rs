@@ -10,8 +10,8 @@ use crate::{
     clients::UNHURRIED,
     cluster::Cluster,
     common::say,
-    cuts::{leader_alone, leader_hears_nobody},
-    unknowns::{answered, member},
+    partitions::{leader_alone, leader_hears_nobody},
+    unknown_outcomes::{answered, member},
 };
 
 /// So many calls are under way at each leader.

@@ -28,7 +28,7 @@ fn silent_connection_is_closed_after_the_idle_timeout() {
 
 /// Both lanes must live: the one that is silent takes the other with it.
 #[test]
-fn half_a_connection_that_is_silent_is_noticed() {
+fn one_silent_lane_closes_the_connection() {
     let node = Node::start(TcpTransport::builder().idle_timeout(SHORT));
     let mut peer = RawPeer::dial(&node.address, 1);
     let mut control = peer.control.try_clone().unwrap();

@@ -57,7 +57,7 @@ fn node_shuts_down_gracefully_on_sigterm_and_sigint() {
 }
 
 #[test]
-fn a_demonstration_that_is_interrupted_leaves_nothing_behind() {
+fn interrupted_demo_cleans_up() {
     let folder = tempfile::tempdir().unwrap();
     let mut demo = demonstration(folder.path());
     send(demo.id(), Signal::INT);
@@ -67,7 +67,7 @@ fn a_demonstration_that_is_interrupted_leaves_nothing_behind() {
 }
 
 #[test]
-fn nodes_end_with_the_demonstration_even_if_that_is_killed() {
+fn demo_nodes_exit_when_the_demo_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let mut demo = demonstration(folder.path());
     demo.kill().unwrap();

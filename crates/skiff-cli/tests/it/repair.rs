@@ -83,7 +83,7 @@ fn assert_mends(mut cluster: Cluster, damaged: &[usize]) {
 }
 
 #[test]
-fn two_of_three_are_damaged_in_different_places() {
+fn two_logs_corrupt_at_different_entries_are_repaired() {
     let cluster = written();
     damage(&cluster, 0, 3..6);
     damage(&cluster, 1, 20..22);

@@ -84,7 +84,7 @@ fn connection_sending_garbage_is_closed_without_disrupting_writes() {
 }
 
 #[test]
-fn a_frame_that_claims_four_gigabytes_is_cut_off_at_its_header() {
+fn frame_declaring_four_gigabytes_is_rejected_at_its_header() {
     let cluster = Cluster::formed();
     let addresses = &cluster.addresses.clone();
     let put = put_meanwhile(&cluster, || {

@@ -13,8 +13,8 @@ use skiff::{METRICS, Metric, MetricKind};
 use crate::common::{Cluster, PATIENCE, Server, eventually, free_address, said, skiff, such_that};
 
 /// What comes back for these bytes, until the other side closes or says nothing more.
-pub(crate) fn say(door: &str, request: &str) -> String {
-    let mut stream = TcpStream::connect(door).unwrap();
+pub(crate) fn say(endpoint: &str, request: &str) -> String {
+    let mut stream = TcpStream::connect(endpoint).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = Vec::new();
@@ -22,18 +22,18 @@ pub(crate) fn say(door: &str, request: &str) -> String {
     String::from_utf8(answer).unwrap()
 }
 
-pub(crate) fn ask(door: &str, method: &str, path: &str) -> (u16, String) {
+pub(crate) fn ask(endpoint: &str, method: &str, path: &str) -> (u16, String) {
     let answer =
-        say(door, &format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"));
+        say(endpoint, &format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"));
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
-/// Three nodes, of which the first has a door.
+/// Three nodes, of which the first has a endpoint.
 fn cluster() -> (Cluster, String) {
-    let door = free_address();
-    let options = |node| if node == 0 { vec!["--metrics", door.as_str()] } else { Vec::new() };
-    (Cluster::formed_with(options), door)
+    let endpoint = free_address();
+    let options = |node| if node == 0 { vec!["--metrics", endpoint.as_str()] } else { Vec::new() };
+    (Cluster::formed_with(options), endpoint)
 }
 
 /// The values of a metric, by its labels.
@@ -46,9 +46,9 @@ pub(crate) fn values(text: &str, name: &str) -> BTreeMap<String, f64> {
 /// All metrics, once this one is at least as large: a node may hear a little later than its client what is
 /// committed.
 #[track_caller]
-fn metrics_with(door: &str, name: &str, least: f64) -> String {
+fn metrics_with(endpoint: &str, name: &str, least: f64) -> String {
     eventually(&format!("{name} to reach {least}"), || {
-        let (code, text) = ask(door, "GET", "/metrics");
+        let (code, text) = ask(endpoint, "GET", "/metrics");
         assert_eq!(code, 200, "{text}");
         such_that(text, |text| values(text, name).values().sum::<f64>() >= least)
     })
@@ -56,10 +56,10 @@ fn metrics_with(door: &str, name: &str, least: f64) -> String {
 
 #[test]
 fn metrics_endpoint_exposes_every_metric() {
-    let (cluster, door) = cluster();
+    let (cluster, endpoint) = cluster();
     let put = cluster.run(&["put", "key", "value"]);
     assert!(put.status.success(), "{}", said(&put));
-    let text = metrics_with(&door, "skiff_commit_index", 2.0);
+    let text = metrics_with(&endpoint, "skiff_commit_index", 2.0);
     let types: BTreeMap<&str, &str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))
@@ -82,14 +82,14 @@ fn metrics_endpoint_exposes_every_metric() {
     let of_node = "node=\"n0\"";
     assert_eq!(values(&text, "skiff_state").values().sum::<f64>(), 1.0, "{text}");
     assert!(values(&text, "skiff_commit_index")[of_node] >= 2.0, "{text}");
-    metrics_with(&door, "skiff_write_seconds_count", 1.0);
-    metrics_with(&door, "skiff_disk_free_bytes", 1.0);
+    metrics_with(&endpoint, "skiff_write_seconds_count", 1.0);
+    metrics_with(&endpoint, "skiff_disk_free_bytes", 1.0);
     assert_eq!(values(&text, "skiff_peer_connected").len(), 2, "{text}");
 }
 
 #[test]
 fn metrics_reflect_transfers_writes_and_snapshots() {
-    let (cluster, door) = cluster();
+    let (cluster, endpoint) = cluster();
     for order in [
         &["transfer", "--to", "n1"][..],
         &["transfer", "--to", "n0"],
@@ -119,46 +119,46 @@ fn metrics_reflect_transfers_writes_and_snapshots() {
         ("skiff_replication_seconds_sum", f64::MIN_POSITIVE),
         ("skiff_apply_seconds_sum", f64::MIN_POSITIVE),
     ] {
-        metrics_with(&door, name, least);
+        metrics_with(&endpoint, name, least);
     }
 }
 
 #[test]
 fn node_is_live_without_a_quorum_and_ready_only_with_one() {
-    let (mut cluster, door) = cluster();
+    let (mut cluster, endpoint) = cluster();
     let put = cluster.run(&["put", "key", "value"]);
     assert!(put.status.success(), "{}", said(&put));
-    assert_eq!(ask(&door, "GET", "/readyz"), (200, "ok\n".to_owned()));
-    assert_eq!(ask(&door, "GET", "/livez"), (200, "ok\n".to_owned()));
-    assert_eq!(ask(&door, "HEAD", "/livez"), (200, String::new()));
+    assert_eq!(ask(&endpoint, "GET", "/readyz"), (200, "ok\n".to_owned()));
+    assert_eq!(ask(&endpoint, "GET", "/livez"), (200, "ok\n".to_owned()));
+    assert_eq!(ask(&endpoint, "HEAD", "/livez"), (200, String::new()));
     cluster.kill(1);
     cluster.kill(2);
-    let (code, text) = ask(&door, "GET", "/readyz");
+    let (code, text) = ask(&endpoint, "GET", "/readyz");
     assert_eq!(code, 503, "{text}");
     assert!(text.contains("linearizable read"), "{text}");
-    assert_eq!(ask(&door, "GET", "/livez"), (200, "ok\n".to_owned()));
+    assert_eq!(ask(&endpoint, "GET", "/livez"), (200, "ok\n".to_owned()));
 }
 
 #[test]
 fn http_server_answers_unsupported_requests_without_side_effects() {
-    let (listen, door) = (free_address(), free_address());
-    let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &door]);
+    let (listen, endpoint) = (free_address(), free_address());
+    let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &endpoint]);
     server.hear("leads in term");
-    server.hear(&format!("serving /metrics, /livez and /readyz at http://{door}"));
-    assert_eq!(ask(&door, "GET", "/").0, 200);
-    assert_eq!(ask(&door, "GET", "/index").0, 404);
-    assert_eq!(ask(&door, "GET", "/metrics/x").0, 404);
-    assert_eq!(ask(&door, "POST", "/metrics").0, 405);
-    assert_eq!(ask(&door, "DELETE", "/livez").0, 405);
-    assert!(say(&door, "nonsense\r\n\r\n").starts_with("HTTP/1.1 400"));
+    server.hear(&format!("serving /metrics, /livez and /readyz at http://{endpoint}"));
+    assert_eq!(ask(&endpoint, "GET", "/").0, 200);
+    assert_eq!(ask(&endpoint, "GET", "/index").0, 404);
+    assert_eq!(ask(&endpoint, "GET", "/metrics/x").0, 404);
+    assert_eq!(ask(&endpoint, "POST", "/metrics").0, 405);
+    assert_eq!(ask(&endpoint, "DELETE", "/livez").0, 405);
+    assert!(say(&endpoint, "nonsense\r\n\r\n").starts_with("HTTP/1.1 400"));
     let long = format!("GET /{} HTTP/1.1\r\n\r\n", "x".repeat(100_000));
-    let mut stream = TcpStream::connect(&door).unwrap();
+    let mut stream = TcpStream::connect(&endpoint).unwrap();
     // It may hang up before all of it is written.
     let _refused = stream.write_all(long.as_bytes());
     let mut answer = Vec::new();
     let _refused = stream.read_to_end(&mut answer);
     assert!(!answer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&answer));
-    assert_eq!(ask(&door, "GET", "/livez"), (200, "ok\n".to_owned()));
+    assert_eq!(ask(&endpoint, "GET", "/livez"), (200, "ok\n".to_owned()));
 }
 
 /// Each line of the log says of which node it is, and where that stood.
@@ -174,17 +174,17 @@ fn the_log_names_node_term_and_index() {
 
 #[test]
 fn at_the_limit_a_probe_displaces_the_longest_idle_connection() {
-    let (listen, door) = (free_address(), free_address());
-    let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &door]);
+    let (listen, endpoint) = (free_address(), free_address());
+    let mut server = Server::start(&["--dev", "--listen", &listen, "--metrics", &endpoint]);
     server.hear("leads in term");
     server.hear("serving /metrics");
     let open = || {
-        let stream = TcpStream::connect(&door).unwrap();
+        let stream = TcpStream::connect(&endpoint).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream
     };
     let mut idle: Vec<TcpStream> = (0..40).map(|_| open()).collect();
-    assert_eq!(ask(&door, "GET", "/livez").0, 200);
+    assert_eq!(ask(&endpoint, "GET", "/livez").0, 200);
     assert!(matches!(idle[0].read(&mut [0; 1]), Ok(0) | Err(_)));
     drop(idle);
     server.hear("leads in term");
@@ -192,8 +192,8 @@ fn at_the_limit_a_probe_displaces_the_longest_idle_connection() {
 
 #[test]
 fn metrics_address_off_loopback_requires_an_insecure_flag() {
-    let (listen, door) = (free_address(), free_address());
-    let port = door.rsplit_once(':').unwrap().1;
+    let (listen, endpoint) = (free_address(), free_address());
+    let port = endpoint.rsplit_once(':').unwrap().1;
     let open = format!("0.0.0.0:{port}");
     let refused = skiff(&["serve", "--dev", "--listen", &listen, "--metrics", &open]);
     assert_eq!(refused.status.code(), Some(6), "{}", said(&refused));
