@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::Context;
-use skiff::{Client, Status, Tls};
+use skiff::{Client, Role, Status, Tls};
 use skiff_kv::Kv;
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -187,7 +187,7 @@ impl LocalCluster {
             let mut leaders = Vec::new();
             for index in (0..NODES).filter(|index| self.nodes[*index].pid().is_some()) {
                 if let Ok(status) = client.status(&self.nodes[index].address).await
-                    && status.state == "leader"
+                    && status.role() == Role::Leader
                 {
                     leaders.push((index, status));
                 }

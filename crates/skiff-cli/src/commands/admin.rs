@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use skiff::{Client, EntryPosition, Fate, Index, InstanceId, Term, TransferError, core::Position};
+use skiff::{
+    Client, CommitStatus, EntryPosition, Index, InstanceId, Term, TransferError, core::Position,
+};
 use skiff_kv::Kv;
 
 use super::status::preferred_over;
@@ -152,7 +154,7 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
         !format!("{:032x}", instance.0).starts_with(&digits.to_ascii_lowercase())
     });
     let status = match other {
-        true => Fate::OtherInstance,
+        true => CommitStatus::OtherInstance,
         false => client
             .outcome(EntryPosition { instance, term, index })
             .await
@@ -165,8 +167,8 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
         false => output::line(status),
     }
     match status {
-        Fate::Applied | Fate::Never => Ok(()),
-        Fate::Undecided => Err(Failure::new(
+        CommitStatus::Applied | CommitStatus::Never => Ok(()),
+        CommitStatus::Undecided => Err(Failure::new(
             Exit::Unknown,
             format_args!(
                 "the outcome is undecided until a leader commits an entry; check that a majority \
@@ -174,7 +176,7 @@ pub(crate) async fn outcome(args: Outcome) -> Result<(), Failure> {
                 args.nodes.flags()
             ),
         )),
-        Fate::OtherInstance => Err(Failure::new(
+        CommitStatus::OtherInstance => Err(Failure::new(
             Exit::Unknown,
             format_args!("these nodes belong to instance {instance} of the cluster"),
         )),

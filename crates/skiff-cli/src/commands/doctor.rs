@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use skiff::Client;
+use skiff::{Client, NodeStanding};
 use skiff_kv::Kv;
 use tokio::time::{Instant, sleep};
 
@@ -113,7 +113,7 @@ fn notes(survey: &Survey) -> Vec<String> {
     let outsiders = survey.nodes.iter().filter(|node| !is_checked(node));
     let note = |node: &SurveyedNode| {
         let reason = match &node.status {
-            Some(status) if status.standing == "member" => return None,
+            Some(status) if status.standing() == NodeStanding::Member => return None,
             Some(status) if status.waiting_for.is_empty() => status.standing.clone(),
             Some(status) => status.waiting_for.join("; "),
             None => node.error.clone()?,

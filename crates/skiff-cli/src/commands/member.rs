@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use skiff::{Address, ChangeError, Client, MemberChange, ReadError, Status, Why};
+use skiff::{Address, ChangeError, ChangeRejection, Client, MemberChange, ReadError, Role, Status};
 use skiff_kv::Kv;
 
 use crate::{
@@ -41,7 +41,7 @@ still completes the promotion; `skiff member demote NAME` cancels it.
 
 Example:
   skiff member promote n4 --timeout 1m")]
-    Promote(MemberRole),
+    Promote(RoleChange),
     /// Demote a voter to a learner, which replicates the log but does not vote
     #[command(after_help = "\
 Succeeds if the member is a learner already, and cancels its pending promotion. A leader that is
@@ -49,7 +49,7 @@ demoted transfers leadership. The last voter cannot be demoted.
 
 Example:
   skiff member demote n4")]
-    Demote(MemberRole),
+    Demote(RoleChange),
     /// Remove a member; it keeps its data and does not rejoin by itself
     #[command(after_help = "\
 Example:
@@ -83,7 +83,7 @@ struct MemberAdd {
 }
 
 #[derive(Args, Debug)]
-struct MemberRole {
+struct RoleChange {
     /// Name of the member
     name: String,
     #[command(flatten)]
@@ -134,12 +134,12 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
     Ok(())
 }
 
-async fn promote(MemberRole { name, nodes, json }: MemberRole) -> Result<(), Failure> {
+async fn promote(RoleChange { name, nodes, json }: RoleChange) -> Result<(), Failure> {
     nodes.client()?.promote(&name).await.map_err(|error| change_error(&nodes, &error))?;
     print_role(&name, "voter", json)
 }
 
-async fn demote(MemberRole { name, nodes, json }: MemberRole) -> Result<(), Failure> {
+async fn demote(RoleChange { name, nodes, json }: RoleChange) -> Result<(), Failure> {
     nodes.client()?.demote(&name).await.map_err(|error| change_error(&nodes, &error))?;
     print_role(&name, "learner", json)
 }
@@ -210,10 +210,12 @@ fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
             "no leader was found within {:?}; nothing was changed. Check `skiff status {flags}`",
             nodes.timeout
         )),
-        ChangeError::Refused { why: Why::AlreadyVoter, message } => Failure::failed(format!(
-            "{}; to make it a learner, use `skiff member demote NAME {flags}`",
-            escaped(message)
-        )),
+        ChangeError::Refused { why: ChangeRejection::AlreadyVoter, message } => {
+            Failure::failed(format!(
+                "{}; to make it a learner, use `skiff member demote NAME {flags}`",
+                escaped(message)
+            ))
+        }
         _ => Failure::failed(escaped(&error.to_string())),
     }
 }
@@ -239,7 +241,7 @@ async fn freshest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure>
     connect::check_instances(&answers, |status| status.superseded_by.is_some())?;
     // Reversed, so that the first node wins a tie.
     let statuses = answers.iter().rev().filter_map(|(_, answer)| answer.as_ref().ok());
-    let freshest = statuses.max_by_key(|one| (one.state == "leader", one.term, one.committed));
+    let freshest = statuses.max_by_key(|one| (one.role() == Role::Leader, one.term, one.committed));
     freshest.cloned().ok_or_else(|| match answers.last() {
         Some((node, Err(error))) if !matches!(error, ReadError::Disconnected) => {
             Failure::failed(format!("no node responded; {node}: {error}"))

@@ -18,7 +18,8 @@ use std::{
 };
 
 use skiff::{
-    Builder, Node, NodeError, ReplicaError, Snapshots, StartError, Status, Tls, storage::StoreError,
+    Builder, Node, NodeError, NodeStanding, ReplicaError, Role, Snapshots, StartError, Status, Tls,
+    storage::StoreError,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -216,7 +217,7 @@ async fn supervise<M: Snapshots>(
             result => result.map(|()| false).map_err(Failure::node),
         },
     }
-    let is_leader = node.state() == "leader";
+    let is_leader = node.role() == Role::Leader;
     logging::status(if is_leader { "stopping and transferring leadership" } else { "stopping" });
     // A second signal may skip the graceful shutdown: that loses no data, only the handover.
     signals::unless_interrupted(async {
@@ -231,7 +232,8 @@ async fn supervise<M: Snapshots>(
 /// Whether the node learns of its removal at its start, before it finds a leader. A node that is
 /// removed later stays out, even with `--rejoin`.
 async fn was_removed_before<M: Snapshots>(node: &Node<M>) -> bool {
-    let (mut watch, is_removed) = (node.watch(), |status: &Status| status.standing == "removed");
+    let (mut watch, is_removed) =
+        (node.watch(), |status: &Status| status.standing() == NodeStanding::Removed);
     let decided = watch.wait_for(|status| is_removed(status) || status.leader.is_some());
     timeout(REJOIN_WINDOW, decided).await.ok().flatten().as_ref().is_some_and(is_removed)
 }

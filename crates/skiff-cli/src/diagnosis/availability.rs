@@ -1,6 +1,6 @@
 //! Members that are down, and what that means for the quorum.
 
-use skiff::Status;
+use skiff::{MemberRole, NodeStanding, Status};
 
 use super::{
     Finding, Severity, Survey,
@@ -13,7 +13,7 @@ use crate::output::text::{HumanDuration, count, names};
 pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {
     let describe = |status: &Status| format!("`{}`: {}", status.id, condition(status));
     let conditions = survey.statuses().map(describe).collect::<Vec<_>>().join("; ");
-    let finding = if survey.statuses().all(|status| status.standing == "fresh") {
+    let finding = if survey.statuses().all(|status| status.standing() == NodeStanding::Fresh) {
         Finding::critical(
             "not-formed",
             format!("no node is a member of a cluster yet ({conditions})"),
@@ -36,7 +36,8 @@ pub(super) fn absent_members(cluster: &Cluster<'_>, findings: &mut Vec<Finding>)
     let running = cluster.voters().filter(|voter| voter.is_running).count();
     let majority = voters / 2 + 1;
     // During a membership change there are two majorities, and the roles do not tell them apart.
-    let is_changing = cluster.members.iter().any(|member| member.entry.role == "leaving");
+    let is_changing =
+        cluster.members.iter().any(|member| member.entry.role() == MemberRole::Leaving);
     let is_lost = running < majority && !(is_changing && cluster.leader().is_some());
     if is_lost {
         let absent = cluster.voters().filter(|voter| !voter.is_running);
@@ -142,10 +143,10 @@ fn describe(cluster: &Cluster<'_>, member: &Member<'_>) -> String {
 
 /// Why a node is not a working member.
 fn condition(status: &Status) -> String {
-    match &*status.standing {
+    match status.standing() {
         _ if !status.waiting_for.is_empty() => status.waiting_for.join("; "),
-        "differs" => "its state has diverged".to_owned(),
-        "member" => format!("it knows {}", count(status.members.len(), "member")),
-        standing => format!("it is {standing}"),
+        NodeStanding::Diverged => "its state has diverged".to_owned(),
+        NodeStanding::Member => format!("it knows {}", count(status.members.len(), "member")),
+        _ => format!("it is {}", status.standing),
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use skiff::{
-    Status,
+    NodeStanding, Status,
+    tls::Mode,
     transport::{CertificateStatus, TlsStatus},
 };
 
@@ -152,10 +153,10 @@ fn revocations(survey: &Survey) -> Option<Finding> {
 fn mode(survey: &Survey) -> Option<Finding> {
     nodes(survey).next()?;
     let mut modes = BTreeMap::<_, Vec<_>>::new();
-    for status in survey.statuses().filter(|status| status.standing == "member") {
+    for status in survey.statuses().filter(|status| status.standing() == NodeStanding::Member) {
         // In the order of the migration: no TLS, `accept`, `dial`.
         let mode = status.tls.as_ref().map(|tls| tls.mode.as_str());
-        if mode != Some("require") {
+        if mode != Some(Mode::Require.as_str()) {
             modes.entry(mode).or_default().push(&status.id);
         }
     }

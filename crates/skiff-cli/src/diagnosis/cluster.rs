@@ -1,6 +1,6 @@
 //! A survey, arranged by the members of the most recent membership.
 
-use skiff::{MemberStatus, PeerStatus, Status};
+use skiff::{MemberRole, MemberStatus, NodeStanding, PeerStatus, Status};
 
 use super::{Survey, SurveyedNode};
 use crate::output::quoted;
@@ -28,7 +28,8 @@ pub(super) struct Member<'a> {
 impl<'a> Cluster<'a> {
     /// Returns `None` if no node that responded knows the members.
     pub(super) fn new(survey: &'a Survey) -> Option<Self> {
-        let entries = &survey.reference().filter(|status| status.standing == "member")?.members;
+        let entries =
+            &survey.reference().filter(|status| status.standing() == NodeStanding::Member)?.members;
         let member = |entry: &'a MemberStatus| {
             let status = survey.statuses().find(|status| status.node == entry.node);
             // During a replacement two members share a name, and only the new one runs.
@@ -36,7 +37,7 @@ impl<'a> Cluster<'a> {
                 survey.statuses().any(|other| other.id == entry.name && other.node != entry.node);
             let is_running = status.map_or_else(
                 || !is_replaced && is_in_contact(survey, &entry.name),
-                |status| matches!(&*status.standing, "member" | "fresh"),
+                |status| matches!(status.standing(), NodeStanding::Member | NodeStanding::Fresh),
             );
             Member { name: &entry.name, entry, status, is_running }
         };
@@ -92,7 +93,7 @@ impl<'a> Cluster<'a> {
 
 impl Member<'_> {
     pub(super) fn is_voter(&self) -> bool {
-        matches!(&*self.entry.role, "voter" | "leaving")
+        matches!(self.entry.role(), MemberRole::Voter | MemberRole::Leaving)
     }
 
     /// This member as the node with that status sees it.

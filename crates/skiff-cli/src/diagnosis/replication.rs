@@ -1,7 +1,7 @@
 //! Members that have diverged, are stuck, or lag behind the leader.
 
 use indicatif::HumanBytes;
-use skiff::Status;
+use skiff::{NodeStanding, Role, Status};
 
 use super::{
     Finding,
@@ -26,7 +26,9 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     for member in &cluster.members {
         let name = member.name;
         let found = decided().find(|found| found.different.contains(name));
-        if found.is_none() && member.status.is_none_or(|status| status.standing != "differs") {
+        if found.is_none()
+            && member.status.is_none_or(|status| status.standing() != NodeStanding::Diverged)
+        {
             continue;
         }
         let index = found.map(|found| format!(" at index {}", found.index)).unwrap_or_default();
@@ -55,7 +57,8 @@ pub(super) fn progress(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         let is_explained = is_explained(findings, member.name);
         let finding = member.status.and_then(|status| stuck(cluster, status)).or_else(|| {
             // A leader waits for absent voters before it promotes a learner.
-            let waits = member.status.filter(|status| !(has_absent && status.state == "leader"));
+            let waits =
+                member.status.filter(|status| !(has_absent && status.role() == Role::Leader));
             let lag = || lagging(cluster, member).filter(|_| !is_partitioned);
             waits.and_then(|status| waiting(cluster, status)).or_else(lag).filter(|_| !is_explained)
         });

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use skiff::{Client, MemberStatus, ReadError, Status};
+use skiff::{Client, MemberStatus, NodeStanding, ReadError, Role, Status};
 use skiff_kv::Kv;
 use tokio::{
     net::lookup_host,
@@ -65,7 +65,7 @@ impl Survey {
 
     /// The leader with the highest term. A deposed leader may still report itself as leader.
     pub(crate) fn leader(&self) -> Option<&Status> {
-        self.statuses().filter(|status| status.state == "leader").max_by_key(|status| status.term)
+        self.statuses().filter(|one| one.role() == Role::Leader).max_by_key(|one| one.term)
     }
 
     /// The status with the most recent membership.
@@ -170,7 +170,8 @@ pub(crate) async fn survey_within(
 fn newest<'a>(statuses: impl Iterator<Item = &'a Status>) -> Option<&'a Status> {
     let members = statuses.filter(|status| !status.members.is_empty());
     members.max_by_key(|one| {
-        (one.standing == "member", one.leader.is_some(), one.term, one.state == "leader", one.last)
+        let is_member = one.standing() == NodeStanding::Member;
+        (is_member, one.leader.is_some(), one.term, one.role() == Role::Leader, one.last)
     })
 }
 

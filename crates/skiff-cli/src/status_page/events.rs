@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use serde::Serialize;
-use skiff::{MemberStatus, PeerStatus, Status};
+use skiff::{MemberStatus, PeerStatus, Role, Status};
 
 use crate::output::text::count;
 
@@ -165,7 +165,7 @@ impl EventLog {
             }
             _ => {}
         }
-        if now.state == "candidate" && before.state != "candidate" {
+        if now.role() == Role::Candidate && before.role() != Role::Candidate {
             log(Kind::Election, Tone::Warning, "{} started an election", &[&now.id]);
         }
     }
@@ -178,8 +178,8 @@ fn diff_snapshots(before: &Status, now: &Status, changes: &mut Changes) {
     let transfer = |peer: &PeerStatus| peer.id.clone().zip(peer.transfer.map(|one| one.index));
     for started in now.peers.iter().filter_map(transfer) {
         if before.peers.iter().filter_map(transfer).all(|running| running != started) {
-            let action = match now.state.as_str() {
-                "leader" => "{} is sending a snapshot to {}",
+            let action = match now.role() {
+                Role::Leader => "{} is sending a snapshot to {}",
                 _ => "{} is receiving a snapshot from {}",
             };
             log(action, &[&now.id, &started.0]);

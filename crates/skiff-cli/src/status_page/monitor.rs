@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use skiff::Status;
+use skiff::{Role, Status};
 use tokio::sync::Notify;
 
 use super::{
@@ -169,7 +169,9 @@ impl Monitor {
 
 impl State {
     fn reference(&self) -> Option<&Status> {
-        self.watched.values().max_by_key(|one| (one.term, one.state == "leader", one.committed))
+        self.watched
+            .values()
+            .max_by_key(|one| (one.term, one.role() == Role::Leader, one.committed))
     }
 
     fn view(&self) -> Option<View<'_>> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skiff::{MemberStatus, PeerStatus, Status};
+use skiff::{MemberStatus, NodeStanding, PeerStatus, Role, Status};
 
 use super::report::{Condition, Link, LinkState, Member, MemberState, Tls};
 
@@ -28,9 +28,11 @@ pub(super) struct View<'a> {
 
 impl<'a> View<'a> {
     pub(super) fn condition(&self) -> Condition {
-        match self.reference.standing.as_str() {
-            "fresh" if self.source == Source::Node => Condition::Joining,
-            "removed" | "differs" | "lost" => Condition::Excluded,
+        match self.reference.standing() {
+            NodeStanding::Fresh if self.source == Source::Node => Condition::Joining,
+            NodeStanding::Removed | NodeStanding::Diverged | NodeStanding::Lost => {
+                Condition::Excluded
+            }
             _ if self.reference.superseded_by.is_some() => Condition::Excluded,
             _ if self.reference.members.is_empty() => Condition::Starting,
             _ if self.leader().is_none() => Condition::NoLeader,
@@ -40,10 +42,10 @@ impl<'a> View<'a> {
 
     /// Why the node is not a member.
     pub(super) fn reasons(&self) -> Vec<&'a str> {
-        let standing = match self.reference.standing.as_str() {
-            "removed" => Some("it was removed"),
-            "differs" => Some("its state has diverged from the majority"),
-            "lost" => Some("it has lost data"),
+        let standing = match self.reference.standing() {
+            NodeStanding::Removed => Some("it was removed"),
+            NodeStanding::Diverged => Some("its state has diverged from the majority"),
+            NodeStanding::Lost => Some("it has lost data"),
             _ => self.reference.superseded_by.as_ref().and(self.reference.unready.as_deref()),
         };
         standing.into_iter().chain(self.reference.waiting_for.iter().map(String::as_str)).collect()
@@ -59,7 +61,7 @@ impl<'a> View<'a> {
 
     /// The leader's own status, unless it is from an earlier term.
     pub(super) fn leader_status(&self) -> Option<&'a Status> {
-        let leaders = self.statuses.iter().copied().filter(|status| status.state == "leader");
+        let leaders = self.statuses.iter().copied().filter(|status| status.role() == Role::Leader);
         leaders.filter(|one| one.term >= self.reference.term).max_by_key(|one| one.term)
     }
 
@@ -126,11 +128,11 @@ impl<'a> View<'a> {
             None if self.source == Source::Demo || !is_connected() => MemberState::Unreachable,
             _ if self.leader() == Some(&member.name) => MemberState::Leader,
             None => MemberState::Unknown,
-            Some(status) => match status.state.as_str() {
-                "leader" if status.term >= self.reference.term => MemberState::Leader,
-                "follower" => MemberState::Follower,
-                "candidate" => MemberState::Candidate,
-                "idle" => MemberState::Idle,
+            Some(status) => match status.role() {
+                Role::Leader if status.term >= self.reference.term => MemberState::Leader,
+                Role::Follower | Role::Learner => MemberState::Follower,
+                Role::Candidate => MemberState::Candidate,
+                Role::Idle => MemberState::Idle,
                 _ => MemberState::Unknown,
             },
         }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde::Serialize;
-use skiff::{Consistency, Node, ReadError};
+use skiff::{Consistency, MemberRole, MemberStatus, Node, ReadError};
 
 use super::{
     args::Bench,
@@ -81,7 +81,8 @@ async fn start() -> Result<Vec<Node<Counter>>, Failure> {
         node.ready().await.map_err(Failure::failed)?;
         nodes.push(node);
     }
-    while leader(&nodes).await?.status().await.members.iter().any(|member| member.role != "voter") {
+    let is_voter = |member: &MemberStatus| member.role() == MemberRole::Voter;
+    while !leader(&nodes).await?.status().await.members.iter().all(is_voter) {
         tokio::time::sleep(TURN).await;
     }
     Ok(nodes)

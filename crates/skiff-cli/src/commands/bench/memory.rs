@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use skiff::{At, Node, Raw, StateMachine, transport::MemoryNetwork};
+use skiff::{At, Node, Raw, Role, StateMachine, transport::MemoryNetwork};
 
 use super::{
     args::Bench,
@@ -74,7 +74,7 @@ async fn start() -> Result<Vec<Node<Counter>>, Failure> {
 pub(super) async fn leader(nodes: &[Node<Counter>]) -> Result<Node<Counter>, Failure> {
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
-        if let Some(leader) = nodes.iter().find(|node| node.state() == "leader") {
+        if let Some(leader) = nodes.iter().find(|node| node.role() == Role::Leader) {
             return Ok(leader.clone());
         }
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -1,6 +1,6 @@
 //! Turns successive statuses of a node into lines that describe the changes.
 
-use skiff::{Snapshots, Status};
+use skiff::{NodeStanding, Role, Snapshots, Status};
 
 /// The state that was last reported.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ impl ChangeTracker {
 
     fn diff_membership(&mut self, status: &Status, lines: &mut Vec<String>) {
         // A member that has just started reports no voters yet.
-        let member = status.standing == "member" && status.voters > 0;
+        let member = status.standing() == NodeStanding::Member && status.voters > 0;
         if member && !self.member {
             let instance = status.instance.as_deref().unwrap_or_default();
             let short = instance.get(..8).unwrap_or(instance);
@@ -61,14 +61,14 @@ impl ChangeTracker {
     }
 
     fn diff_leader(&mut self, status: &Status, lines: &mut Vec<String>) {
-        if status.standing != "member" {
+        if status.standing() != NodeStanding::Member {
             return;
         }
         let leader = (status.leader.clone(), status.term);
         let known_before = self.leader.as_ref().is_some_and(|(leader, _)| leader.is_some());
         match &leader.0 {
             _ if self.leader.as_ref() == Some(&leader) => {}
-            Some(_) if status.state == "leader" => {
+            Some(_) if status.role() == Role::Leader => {
                 lines.push(format!("leads in term {}", status.term));
             }
             Some(name) => lines.push(format!(

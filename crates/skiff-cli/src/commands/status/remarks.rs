@@ -1,6 +1,6 @@
 //! The lines below the table.
 
-use skiff::Status;
+use skiff::{NodeStanding, Status};
 
 use super::priorities;
 use crate::{
@@ -77,7 +77,7 @@ fn conditions(status: &Status, remarks: &mut Vec<String>) {
     remarks.extend(status.stalled_ms.map(|ms| {
         format!("the state machine of `{id}` has made no progress for {}", HumanDuration(ms))
     }));
-    if status.replaying && status.standing == "member" {
+    if status.replaying && status.standing() == NodeStanding::Member {
         remarks.push(format!("`{id}` has not replayed its log since it started"));
     }
     for error in &status.connection_errors {

@@ -2,7 +2,7 @@
 
 use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
-use skiff::{PeerStatus, Status};
+use skiff::{NodeStanding, PeerStatus, Status};
 
 use crate::{
     diagnosis::Survey,
@@ -43,11 +43,11 @@ pub(super) fn table(survey: &Survey) -> Table {
 
 fn row(address: &str, status: &Status, leader: Option<&Status>) -> [String; 15] {
     let connected = status.peers.iter().filter(|peer| peer.connected).count();
-    let state = match &*status.standing {
-        "member" if status.voter => status.state.clone(),
-        "member" if status.voters > 0 => format!("{} (learner)", status.state),
-        "member" => status.state.clone(),
-        standing => format!("{} ({standing})", status.state),
+    let state = match status.standing() {
+        NodeStanding::Member if status.voter => status.state.clone(),
+        NodeStanding::Member if status.voters > 0 => format!("{} (learner)", status.state),
+        NodeStanding::Member => status.state.clone(),
+        _ => format!("{} ({})", status.state, status.standing),
     };
     let peer = leader.and_then(|leader| peer_status(leader, status));
     let unknown = || "-".to_owned();
