@@ -166,7 +166,7 @@ pub fn table<const N: usize>(
     table
 }
 
-/// The writer for `tracing`. It sends each line to stderr in one piece.
+/// The writer for `tracing`. It sends each line to stderr in one write.
 #[derive(Debug)]
 pub struct LogWriter;
 

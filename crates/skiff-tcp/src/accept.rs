@@ -29,10 +29,10 @@ use crate::{
     socket::{Socket, TLS_HANDSHAKE},
 };
 
-/// How long to wait when the system has no socket left to give.
+/// Delay after `accept` fails, typically for lack of file descriptors.
 const NO_SOCKETS: Duration = Duration::from_millis(50);
 
-/// What all sockets that arrive have in common.
+/// The state that all incoming handshakes share.
 pub(crate) struct Acceptor {
     shared: Arc<Shared>,
     accepted: Accepted,
@@ -45,7 +45,7 @@ type Key = (Option<String>, u128);
 
 /// The first socket of a connection waits for the others.
 struct Waiting {
-    /// Those that are there.
+    /// The lanes that have arrived.
     lanes: Vec<Lane>,
     others: mpsc::UnboundedSender<(Lane, Socket)>,
 }
@@ -137,7 +137,7 @@ impl Acceptor {
             socket.write(&Welcome { versions: VERSIONS, version, flags }.encode()).await?;
         }
         if !preamble.flags.renewal {
-            self.hand_over(Link::new(preamble.connection, sockets), from);
+            self.start_connection(Link::new(preamble.connection, sockets), from);
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ impl Acceptor {
         preamble.map_err(io::Error::other)
     }
 
-    /// Gives the socket to the one that waits for it, or back if it is the first.
+    /// Passes the socket to the connection's first one. Returns it if it is the first.
     fn meet(
         &self,
         key: &Key,
@@ -213,7 +213,7 @@ impl Acceptor {
         }
         first.lanes.push(lane);
         let is_last = first.lanes.len() == Lane::ALL.len();
-        // If it gave up meanwhile, this socket is closed, and the other side sees it.
+        // If the first socket has timed out, this one is closed, which the peer sees.
         let _ = first.others.send((lane, socket));
         if is_last {
             waiting.remove(key);
@@ -221,7 +221,7 @@ impl Acceptor {
         None
     }
 
-    fn hand_over(&self, link: Arc<Link>, from: IpAddr) {
+    fn start_connection(&self, link: Arc<Link>, from: IpAddr) {
         count(&self.shared.tally.accepted);
         let (connection, inbox) = Registered::new(self.shared.clone(), from.to_string(), true);
         if !connection.state.attach(link.clone()) {
@@ -243,7 +243,7 @@ fn no_welcome() -> [u8; Welcome::LENGTH] {
     Welcome { versions: VERSIONS, version: None, flags: Flags::default() }.encode()
 }
 
-/// Gives a place among those that wait free, however the waiting ends.
+/// Removes the entry of a waiting socket when dropped.
 struct Place<'a> {
     acceptor: &'a Acceptor,
     key: Key,

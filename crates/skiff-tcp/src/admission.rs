@@ -1,4 +1,4 @@
-//! How many sockets may be open, in all and from one address.
+//! Limits the open sockets, in total and per address.
 
 use std::{
     collections::HashMap,
@@ -34,7 +34,7 @@ impl Admission {
         Arc::new(Self { in_all, per_address, open: Mutex::default() })
     }
 
-    /// `None` if there are as many as there may be.
+    /// Returns `None` if a limit is reached.
     pub(crate) fn admit(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
         let mut open = lock(&self.open);
         let from_there = open.by_address.get(&address).copied().unwrap_or(0);

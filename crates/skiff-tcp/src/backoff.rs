@@ -1,9 +1,9 @@
-//! How long to wait before trying again.
+//! Delays between connection attempts.
 
 use std::time::Duration;
 
-/// Doubles from try to try, and is drawn at random from its upper half, so that those who lost the
-/// same peer do not all come back at once.
+/// Exponential backoff. Each delay is drawn from the upper half of its range, so that nodes that
+/// lost the same peer do not reconnect at once.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     first: Duration,

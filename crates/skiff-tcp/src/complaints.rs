@@ -1,4 +1,4 @@
-//! Says what is wrong with a peer, but not again and again.
+//! Rate-limits the warnings about each peer.
 
 use std::{
     collections::HashMap,
@@ -8,20 +8,20 @@ use std::{
 
 use crate::lock::lock;
 
-/// The same peer is complained about once in this time.
+/// The minimum interval between warnings about one peer.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// So many peers are remembered.
+/// The maximum number of tracked peers.
 const PEERS: usize = 1024;
 
-/// Remembers when whom was complained about.
+/// The time of the last warning about each peer.
 #[derive(Debug, Default)]
 pub(crate) struct Complaints {
     last: Mutex<HashMap<String, Instant>>,
 }
 
 impl Complaints {
-    /// Whether it is time for another complaint about `peer`.
+    /// Whether a warning about `peer` may be logged now.
     pub(crate) fn may(&self, peer: &str) -> bool {
         self.may_at(peer, Instant::now())
     }
@@ -35,12 +35,12 @@ impl Complaints {
         if last.len() >= PEERS {
             last.retain(|_, at| recent(at));
         }
-        // With so many at once, those beyond are not complained about.
-        let room = last.len() < PEERS;
-        if room {
+        // Warnings about peers beyond the limit are dropped.
+        let has_space = last.len() < PEERS;
+        if has_space {
             last.insert(peer.to_owned(), now);
         }
-        room
+        has_space
     }
 }
 

@@ -43,7 +43,7 @@ const RENEWAL_BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Durati
 /// Keeps the connection up until it is closed.
 pub(crate) async fn keep_dialling(connection: Arc<Registered>, inbox: oneshot::Receiver<Inbox>) {
     connection.state.stop.run_until_cancelled(dial_until_dropped(&connection, inbox)).await;
-    // It may have been stopped in the middle.
+    // Cancellation can leave a link attached.
     connection.detach();
 }
 

@@ -1,7 +1,6 @@
-//! Frames: what cuts the bytes of a socket into envelopes, and notices that one was damaged.
+//! Framing: splits a byte stream into envelopes, and detects corruption.
 //!
-//! The header has a checksum of its own, so that a damaged length is noticed at once and not only
-//! after as many bytes as it claims.
+//! The header has its own checksum, so a corrupt length is detected before its payload is awaited.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use skiff_transport::{Envelope, wire};
@@ -10,13 +9,13 @@ use thiserror::Error;
 /// Bytes before each payload: its length, its checksum, and the checksum of these two.
 pub(crate) const HEADER: usize = 12;
 
-/// How much is read at once: at first, and at most.
-const ROOM: (usize, usize) = (8 << 10, 256 << 10);
+/// The initial and the maximum size of a read.
+const READ_SIZE: (usize, usize) = (8 << 10, 256 << 10);
 
 /// The memory of a longer frame is not used again.
 const KEPT: usize = 1 << 20;
 
-/// Why what arrives are no frames. The connection cannot go on.
+/// An invalid frame. It ends the connection.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum FrameError {
     #[error("frame header checksum mismatch")]
@@ -87,37 +86,37 @@ pub(crate) fn header(length: u32, checksum: u32) -> [u8; HEADER] {
     header
 }
 
-/// Takes what arrives apart. Its memory grows with what has arrived, not with what a frame claims.
+/// The frame decoder. Its memory grows with the received bytes, not with a declared length.
 #[derive(Debug)]
 pub(crate) struct Frames {
     arrived: BytesMut,
     /// Length and checksum of the frame whose header has been taken.
     expected: Option<(usize, u32)>,
     limit: usize,
-    room: usize,
+    read_size: usize,
 }
 
 impl Frames {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { arrived: BytesMut::new(), expected: None, limit, room: ROOM.0 }
+        Self { arrived: BytesMut::new(), expected: None, limit, read_size: READ_SIZE.0 }
     }
 
-    /// Where the next bytes go.
-    pub(crate) fn room(&mut self) -> &mut BytesMut {
-        if self.arrived.capacity() - self.arrived.len() < self.room / 4 {
-            self.arrived.reserve(self.room);
+    /// The buffer for the next read.
+    pub(crate) fn buffer(&mut self) -> &mut BytesMut {
+        if self.arrived.capacity() - self.arrived.len() < self.read_size / 4 {
+            self.arrived.reserve(self.read_size);
         }
         &mut self.arrived
     }
 
-    /// So many bytes have arrived at once.
+    /// Adapts the read size to a read of this many bytes.
     pub(crate) fn took(&mut self, bytes: usize) {
-        if bytes >= self.room / 2 {
-            self.room = (self.room * 2).min(ROOM.1);
+        if bytes >= self.read_size / 2 {
+            self.read_size = (self.read_size * 2).min(READ_SIZE.1);
         }
     }
 
-    /// The next payload that is there as a whole. Empty: a sign of life.
+    /// The next complete payload. An empty one is a keepalive.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
         let (length, checksum) = match self.expected {
             Some(expected) => expected,
@@ -131,7 +130,7 @@ impl Frames {
         self.expected = None;
         let payload = self.arrived.split_to(length).freeze();
         if length > KEPT {
-            // What follows is little. The memory of a large frame goes with its payload.
+            // Copies the short remainder, so that a large buffer is freed with its payload.
             self.arrived = BytesMut::from(&self.arrived[..]);
         }
         if crc32c::crc32c(&payload) == checksum {
@@ -171,7 +170,7 @@ mod tests {
     }
 
     fn arrive(frames: &mut Frames, bytes: &[u8]) {
-        frames.room().extend_from_slice(bytes);
+        frames.buffer().extend_from_slice(bytes);
         frames.took(bytes.len());
     }
 
@@ -231,7 +230,7 @@ mod tests {
         assert_eq!(frames.next(), Ok(None));
         arrive(&mut frames, &[0; 100]);
         assert_eq!(frames.next(), Ok(None));
-        assert!(frames.room().capacity() < 100_000, "a claim of 32 MiB was believed");
+        assert!(frames.buffer().capacity() < 100_000, "a claim of 32 MiB was believed");
     }
 
     #[test]

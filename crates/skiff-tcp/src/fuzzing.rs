@@ -28,9 +28,9 @@ impl Arriving {
 
     /// Appends `bytes` as one read. Returns the buffer's capacity.
     pub fn take(&mut self, bytes: &[u8]) -> usize {
-        self.0.room().extend_from_slice(bytes);
+        self.0.buffer().extend_from_slice(bytes);
         self.0.took(bytes.len());
-        self.0.room().capacity()
+        self.0.buffer().capacity()
     }
 
     /// Returns the next complete payload, if any.

@@ -24,10 +24,10 @@ use crate::{
     strand::{Ended, Receiver, Strand, Turn},
 };
 
-/// A sign of life is sent, and looked for, so many times within the idle timeout.
-const LOOKS: u32 = 4;
+/// Keepalives are sent and checked this many times per idle timeout.
+const CHECKS: u32 = 4;
 
-/// When one socket has ended, what is left is read for so long at most.
+/// How long the other sockets are still read after one has ended.
 const LINGER: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -123,8 +123,8 @@ impl Link {
         self.strands.iter().map(|strand| strand.outbox.queued_bytes()).sum()
     }
 
-    /// Carries what is sent and received until it ends. When this returns, or is dropped, nothing
-    /// is told any more.
+    /// Sends and receives until the link ends. Nothing is delivered after this returns or is
+    /// dropped.
     pub(crate) async fn run(
         self: &Arc<Self>,
         to: &Arc<impl Receiver>,
@@ -146,14 +146,14 @@ impl Link {
             let link = self.clone();
             parts.spawn(async move {
                 let strand = link.strand(lane);
-                (Part::Other, Ended::Io(strand.outbox.write(&strand.heard).await))
+                (Part::Other, Ended::Io(strand.outbox.write(&strand.reads).await))
             });
         }
         let (link, settings) = (self.clone(), settings.clone());
         parts.spawn(async move { (Part::Other, link.watch(&settings).await) });
         let ended = match parts.join_next().await {
             Some(Ok((part, Ended::Io(error)))) => {
-                // What the other side said last may still be there to be read.
+                // The peer's last messages may still be unread on the other lanes.
                 let ended = usize::from(part == Part::Reader);
                 let readers = self.strands.len() - ended;
                 let _ = timeout(LINGER, readers_end(readers, &mut parts)).await;
@@ -166,27 +166,27 @@ impl Link {
         ended
     }
 
-    /// Says what is left to say and ends the sockets, whoever still holds them; one that the writer
-    /// is busy with ends when the writer does.
+    /// Flushes and closes the sockets, even if they are still shared. A socket in the middle of a
+    /// write closes when its writer ends.
     pub(crate) fn shut(&self) {
         for strand in &self.strands {
             strand.outbox.close();
         }
     }
 
-    /// Gives signs of life and looks for those of the other side. It counts its own looks and not
-    /// the time: a pause of this process is no silence of the other.
+    /// Sends keepalives and checks for the peer's. It counts ticks instead of time, so that a pause
+    /// of this process does not look like a silent peer.
     async fn watch(&self, settings: &Settings) -> Ended {
-        let mut looks = tokio::time::interval(settings.idle_timeout / LOOKS);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = tokio::time::interval(settings.idle_timeout / CHECKS);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut watched: Vec<_> = self.strands.iter().map(Watched::new).collect();
         loop {
-            if self.forbidden.run_until_cancelled(looks.tick()).await.is_none() {
+            if self.forbidden.run_until_cancelled(ticks.tick()).await.is_none() {
                 return Ended::Forbidden(self.why_forbidden.get().cloned().unwrap_or_default());
             }
             for one in &mut watched {
                 one.strand.expire_next();
-                if let Some(ended) = one.look() {
+                if let Some(ended) = one.check() {
                     return ended;
                 }
             }
@@ -212,10 +212,10 @@ async fn readers_end(mut readers: usize, parts: &mut JoinSet<(Part, Ended)>) {
     }
 }
 
-/// What was last seen of one socket.
+/// A lane's counters at the previous check.
 struct Watched<'a> {
     strand: &'a Strand,
-    heard: u64,
+    reads: u64,
     quiet: u32,
     progress: Progress,
     stuck: u32,
@@ -223,13 +223,13 @@ struct Watched<'a> {
 
 impl<'a> Watched<'a> {
     fn new(strand: &'a Strand) -> Self {
-        Self { strand, heard: 0, quiet: 0, progress: Progress::default(), stuck: 0 }
+        Self { strand, reads: 0, quiet: 0, progress: Progress::default(), stuck: 0 }
     }
 
-    fn look(&mut self) -> Option<Ended> {
-        let heard = self.strand.heard.load(Ordering::Relaxed);
-        self.quiet = if heard == self.heard { self.quiet + 1 } else { 0 };
-        self.heard = heard;
+    fn check(&mut self) -> Option<Ended> {
+        let reads = self.strand.reads.load(Ordering::Relaxed);
+        self.quiet = if reads == self.reads { self.quiet + 1 } else { 0 };
+        self.reads = reads;
         let progress = self.strand.outbox.progress();
         let moved = progress.unsent == 0
             || (progress.written, progress.encrypted)
@@ -239,9 +239,9 @@ impl<'a> Watched<'a> {
             self.strand.outbox.ping();
         }
         self.progress = progress;
-        if self.quiet > LOOKS {
+        if self.quiet > CHECKS {
             return Some(Ended::Silent);
         }
-        (self.stuck > LOOKS).then_some(Ended::Stalled)
+        (self.stuck > CHECKS).then_some(Ended::Stalled)
     }
 }

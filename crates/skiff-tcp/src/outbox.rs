@@ -1,9 +1,8 @@
-//! What waits to be sent on one socket.
+//! The send queue of one socket.
 //!
-//! A sender leaves its bytes here and wakes the writer, a task of the same runtime that runs as soon
-//! as the sender's own pauses: no other thread has to wake up for it. It takes all that waits at
-//! once. (That a sender writes to the socket itself was tried: no quicker with one caller, and four
-//! times slower with many.)
+//! A sender queues its bytes and wakes the writer, a task of the same runtime, which writes all
+//! queued bytes at once. Writing from the sender is no faster with one caller, and four times
+//! slower with many.
 
 use std::{
     io,
@@ -56,7 +55,7 @@ struct State {
     busy: bool,
     /// All bytes that went out.
     written: u64,
-    /// Nothing more is taken.
+    /// No further envelope is accepted.
     closed: bool,
 }
 
@@ -66,7 +65,7 @@ impl State {
     }
 }
 
-/// How far an outbox is.
+/// The byte counts by which a stalled socket is detected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) unsent: usize,
@@ -104,7 +103,7 @@ impl Outbox {
         }
     }
 
-    /// Takes `envelope`, to be written. One of any allowed size is taken if nothing waits.
+    /// Queues `envelope`. An empty queue accepts one of any allowed size.
     pub(crate) fn send(&self, envelope: &Envelope, settings: &Settings) -> Result<(), NotSent> {
         let mut state = lock(&self.state);
         if state.closed {
@@ -193,8 +192,8 @@ impl Outbox {
         }
     }
 
-    /// All that waits, with `spare` in its place; or `spare` back if nothing does. From then on
-    /// whoever puts something here wakes the writer: under this lock, so that none is missed.
+    /// Swaps the queued bytes for `spare`, or returns `spare` if there are none. In that case the
+    /// next sender wakes the writer; the lock ensures that no wake-up is missed.
     fn take(&self, mut spare: BytesMut) -> Result<(BytesMut, Arc<Socket>), BytesMut> {
         spare.clear();
         let mut state = lock(&self.state);

@@ -5,14 +5,14 @@ use std::ops::RangeInclusive;
 use skiff_transport::Envelope;
 use thiserror::Error;
 
-/// What both sides begin with: no text, so that what is not ours is noticed at the first byte, and
-/// an end of line, so that what translates line ends is noticed too.
+/// The first bytes from each side. The non-ASCII byte exposes another protocol at once, and the
+/// CRLF exposes a translation of line ends.
 pub(crate) const MAGIC: [u8; 8] = *b"\x89SKIFF\r\n";
 
 /// The versions of the protocol that this build speaks.
 pub const VERSIONS: RangeInclusive<u16> = 1..=1;
 
-/// What a socket of a connection is for.
+/// The kind of traffic on one socket of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
     /// Everything but bulk.
@@ -24,10 +24,10 @@ pub(crate) enum Lane {
 }
 
 impl Lane {
-    /// All there are: each has a socket of its own in every connection.
+    /// All lanes, in the order of their numbers on the wire.
     pub(crate) const ALL: [Self; 3] = [Self::Control, Self::Bulk, Self::Snapshots];
 
-    /// By which lane an envelope goes.
+    /// The lane that carries an envelope.
     pub(crate) fn of(envelope: &Envelope) -> Self {
         if envelope.is_snapshot() {
             Self::Snapshots
@@ -38,7 +38,7 @@ impl Lane {
         }
     }
 
-    /// Its place among all.
+    /// Its index in [`Self::ALL`].
     pub(crate) const fn place(self) -> usize {
         self as usize
     }
@@ -63,7 +63,7 @@ impl Flags {
     }
 }
 
-/// What the dialling side says first.
+/// The dialler's first message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Preamble {
     pub(crate) versions: RangeInclusive<u16>,
@@ -73,16 +73,16 @@ pub(crate) struct Preamble {
     pub(crate) connection: u128,
 }
 
-/// What the accepting side answers, once all sockets of the connection are there.
+/// The listener's reply, sent once all sockets of the connection have arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Welcome {
     pub(crate) versions: RangeInclusive<u16>,
-    /// The version that is spoken from here on; `None`: there is none that both speak.
+    /// The negotiated version; `None` if there is no common one.
     pub(crate) version: Option<u16>,
     pub(crate) flags: Flags,
 }
 
-/// Why the first bytes are not what they must be.
+/// An invalid preamble or welcome.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum PreambleError {
     #[error("the peer does not use the Skiff protocol")]
@@ -116,7 +116,7 @@ impl Preamble {
         bytes
     }
 
-    /// The version is told before the lane: a later version may know more lanes.
+    /// Checks the version before the lane, because a later version may have more lanes.
     pub(crate) fn decode(bytes: &[u8; Self::LENGTH]) -> Result<Self, PreambleError> {
         check(bytes)?;
         let versions = number(bytes, 8)..=number(bytes, 10);
@@ -177,16 +177,16 @@ fn number(bytes: &[u8], at: usize) -> u16 {
 
 /// Puts the checksum of all before it into the last four bytes.
 fn seal(bytes: &mut [u8]) {
-    let (said, checksum) = bytes.split_at_mut(bytes.len() - 4);
-    checksum.copy_from_slice(&crc32c::crc32c(said).to_le_bytes());
+    let (content, checksum) = bytes.split_at_mut(bytes.len() - 4);
+    checksum.copy_from_slice(&crc32c::crc32c(content).to_le_bytes());
 }
 
 fn check(bytes: &[u8]) -> Result<(), PreambleError> {
     if !bytes.starts_with(&MAGIC) {
         return Err(PreambleError::Magic);
     }
-    let (said, checksum) = bytes.split_at(bytes.len() - 4);
-    let sound = crc32c::crc32c(said).to_le_bytes() == checksum;
+    let (content, checksum) = bytes.split_at(bytes.len() - 4);
+    let sound = crc32c::crc32c(content).to_le_bytes() == checksum;
     if sound { Ok(()) } else { Err(PreambleError::Checksum) }
 }
 

@@ -1,4 +1,4 @@
-//! What can be set.
+//! A transport's settings, and the limits derived from them.
 
 use std::time::Duration;
 
@@ -41,8 +41,8 @@ impl Default for Settings {
     }
 }
 
-/// So many connections are let in at most. Whatever is set, the log and the connections to others need files, too, and a
-/// node that cannot make one takes no writes.
+/// The limit of incoming connections. It leaves file descriptors for outgoing connections and for
+/// the log, which refuses writes if it cannot create a file.
 pub(crate) fn connections_max(settings: &Settings) -> usize {
     let files = platform::open_files_max();
     let files = files.map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX));
@@ -50,7 +50,7 @@ pub(crate) fn connections_max(settings: &Settings) -> usize {
     settings.connections.min(files / 4 * 3 / Lane::ALL.len()).max(1)
 }
 
-/// So many may be those of clients: however many there are, members reach each other.
+/// The limit of client connections, which leaves some for the members.
 pub(crate) fn clients_max(settings: &Settings) -> usize {
     let connections = connections_max(settings);
     (connections - connections / 4).min(Semaphore::MAX_PERMITS)

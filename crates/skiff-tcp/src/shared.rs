@@ -25,9 +25,9 @@ pub(crate) struct Shared {
     pub(crate) connections: Registry,
     pub(crate) tls: Option<Endpoint>,
     pub(crate) stop: CancellationToken,
-    /// The places for clients.
+    /// The client quota.
     pub(crate) clients: Arc<Semaphore>,
-    /// Whose transport it is, once that is known: for the log.
+    /// The node's name, for the log.
     node: OnceLock<String>,
 }
 

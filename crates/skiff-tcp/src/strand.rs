@@ -70,7 +70,7 @@ pub(crate) enum Ended {
 pub(crate) struct Strand {
     pub(crate) outbox: Outbox,
     /// The number of reads.
-    pub(crate) heard: AtomicU64,
+    pub(crate) reads: AtomicU64,
     input: Mutex<Input>,
 }
 
@@ -91,7 +91,7 @@ pub(crate) enum Turn {
 impl Strand {
     pub(crate) fn new(socket: Arc<Socket>) -> Self {
         let outbox = Outbox::new(socket.clone());
-        Self { outbox, heard: AtomicU64::new(0), input: Mutex::new(Input { socket, next: None }) }
+        Self { outbox, reads: AtomicU64::new(0), input: Mutex::new(Input { socket, next: None }) }
     }
 
     /// The sockets in use for reading and for writing, which differ during a replacement.
@@ -124,7 +124,7 @@ impl Strand {
         let mut reader = Reader { to, renewal, turn: Some(turn), burst: 0 };
         loop {
             let socket = lock(&self.input).socket.clone();
-            if let Err(ended) = reader.until_switch(&socket, limit, &self.heard).await {
+            if let Err(ended) = reader.until_switch(&socket, limit, &self.reads).await {
                 return ended;
             }
             let mut input = lock(&self.input);
@@ -151,18 +151,18 @@ impl<R: Receiver> Reader<'_, R> {
         &mut self,
         socket: &Socket,
         limit: usize,
-        heard: &AtomicU64,
+        reads: &AtomicU64,
     ) -> Result<(), Ended> {
         self.to.start(socket)?;
         let mut frames = Frames::new(limit);
-        frames.room().extend_from_slice(&socket.take_unread());
+        frames.buffer().extend_from_slice(&socket.take_unread());
         while !self.deliver(&mut frames, socket).await? {
             // One busy connection does not keep a worker from the others.
             tokio::task::coop::consume_budget().await;
-            match socket.try_read(frames.room()) {
+            match socket.try_read(frames.buffer()) {
                 Ok(bytes) => {
                     frames.took(bytes);
-                    heard.fetch_add(1, Ordering::Relaxed);
+                    reads.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.burst = 0;

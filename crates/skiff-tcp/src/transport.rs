@@ -1,4 +1,4 @@
-//! The transport: what its connections share, and where they begin.
+//! The transport: binds the listener and starts connections.
 
 use std::{
     fmt, io,
@@ -50,7 +50,7 @@ impl TcpTransport {
             self.check_reach(at)?;
             match self.bind_one(at) {
                 Ok(bound) => return Ok(bound),
-                Err(error) => last = why_not(&error),
+                Err(error) => last = bind_error(&error),
             }
         }
         Err(last)
@@ -93,7 +93,7 @@ fn as_given(address: &Address, bound: SocketAddr) -> String {
     }
 }
 
-fn why_not(error: &io::Error) -> String {
+fn bind_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => "the port is in use; stop the process that listens on it, \
              which may be another node, or choose another port"
