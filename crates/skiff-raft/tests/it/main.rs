@@ -40,6 +40,7 @@ mod slow_clients;
 mod snapshot_lane;
 mod snapshot_pitfalls;
 mod snapshots;
+mod status;
 mod store_faults;
 #[cfg(feature = "tls")]
 mod tls;

@@ -322,3 +322,20 @@ fn corrupt_snapshot_is_replaced() {
     let is_aborted = |event: &Event| matches!(event, Event::SnapshotAborted { .. });
     assert!(world.events(&leader).iter().any(is_aborted));
 }
+
+#[test]
+fn backup_tasks_stream_only_if_the_snapshot_cannot_be_stored() {
+    for (detached, stream_jobs) in [(None, 0), (Some("deleted".to_owned()), 2)] {
+        let mut spec = Spec { bootstrap: true, ..Spec::default() };
+        spec.policy.stream_backups = true;
+        let mut world = World::new();
+        world.add("a", spec);
+        world.elect();
+        command(&mut world, "a", 1);
+        world.node_mut("a").running.as_mut().unwrap().replica.set_detached(detached);
+        let offer = begin(&mut world, "a");
+        let read = world.call("a", piece(Some(offer.position), 0, 100), PATIENCE);
+        assert!(!told(&mut world, &read).is_empty());
+        assert_eq!(world.node_mut("a").running.as_ref().unwrap().stream_jobs, stream_jobs);
+    }
+}

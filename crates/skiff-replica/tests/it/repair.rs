@@ -105,7 +105,13 @@ fn replica_of(
 }
 
 fn jobs(replica: &mut Replica) -> Vec<Job> {
-    std::iter::from_fn(|| replica.poll()).collect()
+    let next = || {
+        let task = replica.next_task()?;
+        let is_write = matches!(task.job, Job::Write(_));
+        assert_eq!(task.is_repair, is_write && replica.raft().is_none(), "{task:?}");
+        Some(task.job)
+    };
+    std::iter::from_fn(next).collect()
 }
 
 /// The peer connects and says who it is.

@@ -358,3 +358,11 @@ fn slow_state_machine_times_out_requests_but_causes_no_election() {
     world.run(10 * SECOND);
     assert_eq!(world.status(&leader).term, term);
 }
+
+#[test]
+fn local_ask_without_an_equivalent_request_is_unsupported() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let call = world.ask(&leader, skiff_transport::Ask::Status);
+    assert!(matches!(world.wait(&call), Answer::Refused(Refused::Unsupported { .. })));
+}

@@ -408,8 +408,9 @@ impl World {
         let now = self.now;
         let running = self.node_mut(name).running.as_mut().expect("it was just there");
         let mut jobs = VecDeque::new();
-        while let Some(job) = running.replica.poll() {
-            jobs.push_back(job);
+        while let Some(task) = running.replica.next_task() {
+            running.stream_jobs += usize::from(task.is_stream);
+            jobs.push_back(task.job);
         }
         for job in jobs {
             if let Some(record) = &mut self.record {
@@ -591,7 +592,7 @@ impl World {
         self.queue.insert((at, self.sequence), (name.to_owned(), run, happening));
     }
 
-    fn node_mut(&mut self, name: &str) -> &mut Node {
+    pub(crate) fn node_mut(&mut self, name: &str) -> &mut Node {
         self.nodes.get_mut(name).expect("there is such a node")
     }
 

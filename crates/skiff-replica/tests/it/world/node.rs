@@ -127,6 +127,8 @@ pub(crate) struct Running {
     store: Store,
     pub(crate) applier: Applier<Counter>,
     pub(crate) tokens: u64,
+    /// The number of jobs that took or read a streamed snapshot.
+    pub(crate) stream_jobs: usize,
     accepted: u64,
     woken_at: Option<Instant>,
     /// Whether the log was begun, in this run.
@@ -213,6 +215,7 @@ impl Node {
             store,
             applier: Applier::new(machine),
             tokens: 0,
+            stream_jobs: 0,
             accepted: 0,
             woken_at: None,
             begun: false,
