@@ -1,4 +1,4 @@
-//! Project rules: the layering of crates and of modules.
+//! Project rules: the layering of crates and modules, and the vocabulary of comments.
 
 mod imports;
 
@@ -120,6 +120,23 @@ const LAYERED: &[(&str, &[&[&str]])] =
 /// Directories below `crates/` none of whose files is part of an import cycle.
 const ACYCLIC: &[&str] = &["skiff-cli/src", "skiff-console/src", "skiff-tcp/src"];
 
+/// Vague pronouns, and words for which Raft or storage engineering has a standard term.
+const NONSTANDARD_TERMS: &str = "ailment, anew, by turns, damage, damaged, dice, door, fate, \
+    fates, folder, glass, hole, holes, illegible, judge, judged, judges, mend, mended, mending, \
+    mends, nobody, office, on its way, patience, piece, pieces, set aside, shelf, sign of life, \
+    signs of life, somebody, story, trails by, turned away, turns away, under way, vacancy, \
+    whoever, whom, wish, wishes";
+
+/// The comment lines with such terms that a crate may have; 0 if unlisted. Never raise a ceiling.
+const TERM_CEILINGS: &[(&str, usize)] = &[
+    ("skiff-etcd", 1),
+    ("skiff-node", 1),
+    ("skiff-original", 12),
+    ("skiff-raft", 1),
+    ("skiff-sim", 1),
+    ("skiff-storage", 5),
+];
+
 #[test]
 fn modules_import_only_lower_layers() {
     let mut broken = Vec::new();
@@ -150,6 +167,31 @@ fn files_have_no_import_cycles() {
         let cyclic = imports::cyclic(&graph).filter(|module| module.starts_with(&parent));
         assert_kept(&cyclic.map(|module| format!("{dir}: {module}")).collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn nonstandard_terms_in_source_comments_do_not_increase() {
+    let mut broken = Vec::new();
+    for dir in crate_dirs() {
+        let sources = imports::sources(&dir.join("src"));
+        let lines = sources.iter().flat_map(|(_, text)| text.lines());
+        let found: Vec<_> = lines.filter(|line| has_nonstandard_term(line)).collect();
+        let ceiling = TERM_CEILINGS.iter().find(|(name, _)| dir.ends_with(name));
+        let (count, ceiling) = (found.len(), ceiling.map_or(0, |(_, ceiling)| *ceiling));
+        if count > ceiling {
+            broken
+                .push(format!("{dir:?}: {count} lines, ceiling {ceiling}:\n{}", found.join("\n")));
+        }
+    }
+    assert_kept(&broken);
+}
+
+/// Paths and names in backticks do not count, because released ones cannot change.
+fn has_nonstandard_term(line: &str) -> bool {
+    let Some((_, comment)) = line.split_once("//") else { return false };
+    let prose = comment.split('`').step_by(2).collect::<String>().replace("::", "_").to_lowercase();
+    let words = format!(" {} ", prose.replace(|c: char| !c.is_alphanumeric() && c != '_', " "));
+    NONSTANDARD_TERMS.split(", ").any(|term| words.contains(&format!(" {term} ")))
 }
 
 #[test]
@@ -235,6 +277,10 @@ fn each_rule_can_be_broken() {
     let normal = [("skiff-kv".to_owned(), DependencyKind::Normal)];
     assert_eq!(tokio_beside(normal.into_iter(), TOKIO).len(), 1, "allowed in tests only");
     assert!(names_in("skiff v0.1.0 (/x)\ntokio v1.54.1\n").contains("tokio"));
+
+    assert!(
+        has_nonstandard_term("/// Mends the log.") && !has_nonstandard_term("mend() // `mend`")
+    );
 
     let manifest = "[package]\nname = \"x\"\n[dependencies]\na.workspace = true\nb = \"1\"\n\
         c = { workspace = true, features = [\n    \"x\",\n] }\n[target.'cfg(unix)'.dependencies]\n\
