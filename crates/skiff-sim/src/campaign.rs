@@ -13,15 +13,15 @@ use serde::Serialize;
 use crate::{
     coverage::Coverage,
     failure::Failure,
-    plan::{Limits, Mode, Plan},
+    plan::{Limits, Mode, SimPlan},
     random::mix,
     reached::Reached,
-    run::{Report, run, run_with_coverage},
+    run::{Report, run_with_coverage},
     workload::Workload,
 };
 
 /// Every seed divisible by this is run twice to check determinism.
-const TWICE_IN: u64 = 100;
+const RERUN_INTERVAL: u64 = 100;
 /// With `canary` set, about one in this many seeds is a canary, which must fail.
 const CANARY_IN: u64 = 100;
 
@@ -76,7 +76,7 @@ pub struct Totals {
 impl Campaign {
     /// Generates the plan for `seed`.
     #[must_use]
-    pub fn plan(&self, seed: u64) -> Plan {
+    pub fn sim_plan(&self, seed: u64) -> SimPlan {
         let canary = self.canary && mix(seed ^ 1).is_multiple_of(CANARY_IN);
         let mode = match (self.mode, mix(seed) % 10) {
             // Modes that corrupt disks relax some checks, so they could miss a canary.
@@ -86,20 +86,21 @@ impl Campaign {
             (None, 7..9) => Mode::Recoverable,
             (None, _) => Mode::Unlimited,
         };
-        let mut plan = Plan::of_seed(seed, Limits { mode, nodes: self.nodes, nanos: self.nanos });
+        let mut plan =
+            SimPlan::of_seed(seed, Limits { mode, nodes: self.nodes, nanos: self.nanos });
         plan.canary = canary;
         plan
     }
 
-    /// Runs the seeds on `threads` threads. `go_on` receives the totals after each seed and stops
+    /// Runs the seeds on `threads` threads. `proceed` receives the totals after each seed and stops
     /// the campaign by returning `false`.
     pub fn run<W: Workload + Sync>(
         &self,
         workload: &W,
         threads: usize,
-        go_on: impl Fn(&Totals) -> bool + Sync,
+        proceed: impl Fn(&Totals) -> bool + Sync,
     ) -> Totals {
-        self.run_with_coverage(workload, threads, go_on).0
+        self.run_with_coverage(workload, threads, proceed).0
     }
 
     /// Like [`run`](Self::run), and also returns how many runs had relaxed checks.
@@ -107,7 +108,7 @@ impl Campaign {
         &self,
         workload: &W,
         threads: usize,
-        go_on: impl Fn(&Totals) -> bool + Sync,
+        proceed: impl Fn(&Totals) -> bool + Sync,
     ) -> (Totals, Coverage) {
         let next = AtomicU64::new(0);
         let stop = AtomicBool::new(false);
@@ -118,12 +119,12 @@ impl Campaign {
                 if self.count.is_some_and(|count| number >= count) {
                     return;
                 }
-                let plan = self.plan(self.first + number);
+                let plan = self.sim_plan(self.first + number);
                 let (report, covered) = run_and_recheck(&plan, workload);
                 let (totals, coverage) = &mut *sums.lock().unwrap_or_else(PoisonError::into_inner);
                 coverage.add(&covered);
                 totals.add(&plan, report);
-                if !go_on(totals) {
+                if !proceed(totals) {
                     stop.store(true, Ordering::Relaxed);
                 }
             }
@@ -140,10 +141,10 @@ impl Campaign {
 }
 
 /// Runs a plan. Reruns a sample of the passing seeds to check that they are deterministic.
-fn run_and_recheck<W: Workload>(plan: &Plan, workload: &W) -> (Report, Coverage) {
+fn run_and_recheck<W: Workload>(plan: &SimPlan, workload: &W) -> (Report, Coverage) {
     let (mut report, coverage) = run_with_coverage(plan, workload);
-    if plan.seed.is_multiple_of(TWICE_IN) && report.failure.is_none() {
-        let again = run(plan, workload);
+    if plan.seed.is_multiple_of(RERUN_INTERVAL) && report.failure.is_none() {
+        let again = plan.run(workload);
         if again.hash != report.hash || again.reached != report.reached {
             let text = format!(
                 "two runs of the same seed differ: hashes {} and {}",
@@ -157,7 +158,7 @@ fn run_and_recheck<W: Workload>(plan: &Plan, workload: &W) -> (Report, Coverage)
 }
 
 impl Totals {
-    fn add(&mut self, plan: &Plan, report: Report) {
+    fn add(&mut self, plan: &SimPlan, report: Report) {
         self.seeds += 1;
         self.canaries += u64::from(plan.canary);
         self.events += report.events;

@@ -118,8 +118,7 @@ where
     /// Reruns `seed`, usually one named by a [`Finding`], and passes each trace line to `tracer`.
     pub fn trace(&self, seed: u64, mut tracer: impl FnMut(&str)) {
         let limits = crate::plan::Limits { mode: Mode::Crash, nodes: None, nanos: self.nanos };
-        let plan = crate::plan::Plan::of_seed(seed, limits);
-        crate::run::run_with_trace(&plan, self, &mut tracer);
+        crate::plan::SimPlan::of_seed(seed, limits).run_with_trace(self, &mut tracer);
     }
 }
 

@@ -4,6 +4,7 @@
 mod campaign;
 mod check;
 mod checker;
+mod compat;
 mod coverage;
 pub mod crash_points;
 mod erased;
@@ -25,12 +26,13 @@ mod world;
 
 pub use campaign::{Campaign, Failed, Totals};
 pub use check::{Cause, Check, Dice, Finding, Rng};
+pub use compat::{Plan, run, run_with_trace, shrink};
 pub use coverage::Coverage;
 pub use failure::Failure;
 pub use part::{InvalidPart, Part};
-pub use plan::{Limits, Mode, Plan};
+pub use plan::{Limits, Mode, SimPlan};
 pub use reached::Reached;
 pub use registers::{Cells, Registers};
-pub use run::{Report, run, run_with_trace};
-pub use shrink::{Shrunk, shrink};
+pub use run::Report;
+pub use shrink::Shrunk;
 pub use workload::{Operation, Workload};

@@ -3,27 +3,31 @@
 //! A plan generated from a seed can be saved, edited and run again. Details that it leaves open,
 //! such as each delay and each sector of a torn write, are drawn from the seed's random streams.
 
-mod ailment;
-mod extensions;
+mod action;
+mod calls;
 mod faults;
 mod features;
+mod generator;
 mod knobs;
-mod make;
+mod permanent_fault;
 mod scenarios;
 
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::features::NodeSettings;
 pub use self::{
-    ailment::Ailment,
+    action::Action,
+    calls::{ClientCall, CommandKind, PlannedSession, Request, SessionCall},
     faults::{Cut, Damage, Fault, Lie, Point, Reading, Successor, Who},
     features::Feature,
+    generator::Limits,
     knobs::{ClockKnobs, Forming, Knobs, MarkKnobs, SnapshotKnobs},
-    make::Limits,
+    permanent_fault::Ailment,
     scenarios::Scenario,
 };
-pub(crate) use self::{
-    extensions::{DEMOTION, Request},
-    features::NodeSettings,
-};
-use serde::{Deserialize, Serialize};
+pub use crate::compat::{Plan, PlannedCall};
 
 /// A millisecond, in nanoseconds.
 pub const MS: u64 = 1_000_000;
@@ -46,77 +50,77 @@ pub enum Mode {
     Unlimited,
 }
 
-/// The complete description of one run.
+/// The complete description of one run. Times are in nanoseconds.
+///
+/// ```
+/// use skiff_sim::{Registers, SimPlan, plan::*};
+///
+/// let mut plan = SimPlan::new(7, 3, 3 * SECOND);
+/// plan.features.insert(Feature::Leases);
+/// plan.calls.push(ClientCall::new(SECOND, 1, Request::LeaseRead, SECOND));
+/// plan.add(2 * SECOND, Fault::Crash { who: Who::Leader, power: true, down: 100 * MS });
+/// assert_eq!(plan.run(&Registers).failure, None);
+/// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Plan {
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SimPlan {
     /// The seed for all random choices that the plan leaves open.
     pub seed: u64,
     /// The fault mode.
     pub mode: Mode,
     /// The number of nodes.
     pub nodes: usize,
-    /// The duration of the fault phase, in nanoseconds. After it, a majority runs undisturbed and
-    /// must make progress.
+    /// The duration of the fault phase. After it, a majority runs undisturbed and must progress.
     pub nanos: u64,
     /// The settings of nodes, network and disks.
     pub knobs: Knobs,
-    /// The faults, each with its start time.
-    pub faults: Vec<(u64, Fault)>,
+    /// The enabled protocol features.
+    pub features: BTreeSet<Feature>,
+    /// [`Policy::stall_timeout`](skiff_replica::Policy::stall_timeout).
+    pub stall_timeout: Option<u64>,
+    /// [`Policy::commit_interval`](skiff_replica::Policy::commit_interval).
+    pub commit_interval: u64,
+    /// The faults and operators' requests, each with its start time.
+    pub actions: Vec<(u64, Action)>,
     /// The client requests.
-    pub calls: Vec<PlannedCall>,
+    pub calls: Vec<ClientCall>,
     /// The clients with sessions.
-    #[serde(default)]
     pub sessions: Vec<PlannedSession>,
     /// The fault that persists after the fault phase.
-    #[serde(default)]
-    pub ailment: Ailment,
+    pub permanent_fault: Ailment,
     /// If `true`, disks report writes as durable without performing them. This tests the checkers.
-    #[serde(default)]
     pub canary: bool,
 }
 
-/// A planned client request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlannedCall {
-    /// The time of the request, in nanoseconds from the start.
-    pub at: u64,
-    /// The seed from which the workload generates the command or read.
-    pub seed: u64,
-    /// `true` for a read, `false` for a command.
-    pub read: bool,
-    /// The request's timeout, in nanoseconds. Its last digit selects a variant. A command is
-    /// [ordered](skiff_replica::Replica::submit) if it is odd, and returns its index if it is 2. A
-    /// read is a lease read with 2, has bounded staleness with 4, and waits for an index with 6.
-    #[doc(alias = "timeout")]
-    pub patience: u64,
-}
+impl SimPlan {
+    /// Creates a plan with [baseline settings](Knobs::plain), no faults and no requests.
+    #[must_use]
+    pub fn new(seed: u64, nodes: usize, nanos: u64) -> Self {
+        Self {
+            seed,
+            mode: Mode::Crash,
+            nodes,
+            nanos,
+            knobs: Knobs::plain(nodes),
+            features: BTreeSet::new(),
+            stall_timeout: None,
+            commit_interval: 0,
+            actions: Vec::new(),
+            calls: Vec::new(),
+            sessions: Vec::new(),
+            permanent_fault: Ailment::None,
+            canary: false,
+        }
+    }
 
-/// A client that submits commands sequentially in a session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlannedSession {
-    /// The client's start time, in nanoseconds from the start of the run.
-    pub at: u64,
-    /// The idle time after which the session expires, in nanoseconds.
-    pub timeout: u64,
-    /// If `true`, each command is a single-command session that may be executed within `timeout`.
-    #[serde(default)]
-    pub single: bool,
-    /// The client's commands.
-    pub calls: Vec<SessionCall>,
-}
+    /// Schedules an action, after any others with the same start time.
+    pub fn add(&mut self, at: u64, action: impl Into<Action>) {
+        let position = self.actions.partition_point(|(other, _)| *other <= at);
+        self.actions.insert(position, (at, action.into()));
+    }
 
-/// A command of a client with a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SessionCall {
-    /// The seed of the command, as in [`PlannedCall`].
-    pub seed: u64,
-    /// The timeout of each attempt, in nanoseconds.
-    #[doc(alias = "timeout")]
-    pub patience: u64,
-    /// The pause before the next command, in nanoseconds.
-    pub gap: u64,
-    /// Whether each attempt is sent to two nodes at once.
-    pub twice: bool,
-    /// Whether the client makes only one attempt, whatever its outcome.
-    pub gives_up: bool,
+    pub(crate) fn has_fault(&self, matches: impl Fn(&Fault) -> bool) -> bool {
+        self.actions.iter().any(|(_, action)| matches!(action, Action::Fault(it) if matches(it)))
+    }
 }

@@ -46,3 +46,11 @@ pub(crate) const fn mix(number: u64) -> u64 {
 pub(crate) fn chance(random: &mut Rng, millionths: u32) -> bool {
     millionths > 0 && random.u32(0..1_000_000) < millionths
 }
+
+pub(crate) fn one_in(random: &mut Rng, count: u32) -> bool {
+    random.u32(0..count) == 0
+}
+
+pub(crate) fn pick<T: Copy>(random: &mut Rng, from: &[T]) -> T {
+    from[random.usize(0..from.len())]
+}

@@ -8,7 +8,7 @@ use skiff_replica::{At, LogTime, Raw, StateMachine};
 
 use crate::{
     linearizability::{self, Act, Observed, Register, Told, Verdict},
-    plan::MS,
+    plan::{CommandKind, MS},
     random::stream,
     workload::{Operation, Workload},
 };
@@ -20,24 +20,30 @@ const BULK: u64 = 0xb01c_b01c;
 /// The smallest command that a transport treats as bulk data.
 const BULK_BYTES: usize = (16 << 10) + 1;
 
-/// Turns a seed into that of a large command.
-pub(crate) const fn bulk_seed(seed: u64) -> u64 {
-    BULK << 32 | seed >> 32
-}
-
 /// The top three bytes of the seed of a command that also sets the timer.
 const TIMER: u64 = 0x71_3e12;
 /// The start of the timer's command, which is followed by the timer's time.
 const FIRE: &[u8; 4] = b"fire";
 
-/// Turns a seed into that of a command that sets the timer. It fires `times` times (at most 15),
-/// each after `delay` (at most 4 s).
-pub(crate) const fn timer_seed(seed: u64, delay: u64, times: u64) -> u64 {
-    TIMER << 40 | times << 36 | (delay / MS) << 24 | seed >> 40
+/// Combines a seed and a kind of command into the one number that a [`Workload`] receives.
+pub(crate) fn command_seed(seed: u64, kind: CommandKind) -> u64 {
+    match kind {
+        CommandKind::Plain => seed,
+        CommandKind::Bulk => BULK << 32 | seed & 0xffff_ffff,
+        CommandKind::Timer { delay, times } => {
+            TIMER << 40 | times.min(0xf) << 36 | (delay / MS).min(0xfff) << 24 | seed & 0xff_ffff
+        }
+    }
 }
 
-pub(crate) const fn is_timer_seed(seed: u64) -> bool {
-    seed >> 40 == TIMER
+/// The inverse of [`command_seed`].
+pub(crate) const fn split_seed(seed: u64) -> (u64, CommandKind) {
+    let (delay, times) = ((seed >> 24 & 0xfff) * MS, seed >> 36 & 0xf);
+    match (seed >> 32, seed >> 40) {
+        (BULK, _) => (seed & 0xffff_ffff, CommandKind::Bulk),
+        (_, TIMER) => (seed & 0xff_ffff, CommandKind::Timer { delay, times }),
+        _ => (seed, CommandKind::Plain),
+    }
 }
 
 /// The state machine of [`Registers`]: a map from keys to numbers, and a timer.
@@ -132,8 +138,8 @@ impl StateMachine for Cells {
         }
         let Some(seed) = command.0.first_chunk::<8>() else { return Raw::from("not a command") };
         let seed = u64::from_le_bytes(*seed);
-        if is_timer_seed(seed) {
-            self.alarm = Alarm::new(at.time, (seed >> 24 & 0xfff) * MS, seed >> 36 & 0xf);
+        if let (_, CommandKind::Timer { delay, times }) = split_seed(seed) {
+            self.alarm = Alarm::new(at.time, delay, times);
         }
         let (key, act) = command_of(seed);
         let mut response = BytesMut::with_capacity(56);

@@ -8,7 +8,7 @@ use crate::{
     coverage::Coverage,
     erased::AnyWorkload,
     failure::Failure,
-    plan::Plan,
+    plan::SimPlan,
     reached::Reached,
     workload::Workload,
     world::{Tracer, Watch, World},
@@ -29,23 +29,21 @@ pub struct Report {
     pub reached: Reached,
 }
 
-/// Runs a plan on a workload.
-pub fn run<W: Workload>(plan: &Plan, workload: &W) -> Report {
-    run_watched(plan, workload, None, None).0
-}
+impl SimPlan {
+    /// Runs the plan on a workload.
+    pub fn run<W: Workload>(&self, workload: &W) -> Report {
+        run_with_coverage(self, workload).0
+    }
 
-/// Runs a plan on a workload and passes each trace line to `tracer`.
-pub fn run_with_trace<W: Workload>(
-    plan: &Plan,
-    workload: &W,
-    tracer: &mut dyn FnMut(&str),
-) -> Report {
-    run_watched(plan, workload, None, Some(tracer)).0
+    /// Runs the plan on a workload and passes each trace line to `tracer`.
+    pub fn run_with_trace(&self, workload: &impl Workload, tracer: &mut dyn FnMut(&str)) -> Report {
+        run_world(&mut World::new(self, workload, Some(tracer)))
+    }
 }
 
 /// Runs a plan on a workload with an optional observer, which is returned with the report.
 pub(crate) fn run_watched(
-    plan: &Plan,
+    plan: &SimPlan,
     workload: &dyn AnyWorkload,
     watch: Option<Watch>,
     tracer: Option<Tracer<'_>>,
@@ -55,7 +53,7 @@ pub(crate) fn run_watched(
     (run_world(&mut world), world.watch)
 }
 
-pub(crate) fn run_with_coverage(plan: &Plan, workload: &dyn AnyWorkload) -> (Report, Coverage) {
+pub(crate) fn run_with_coverage(plan: &SimPlan, workload: &dyn AnyWorkload) -> (Report, Coverage) {
     let mut world = World::new(plan, workload, None);
     (run_world(&mut world), world.coverage())
 }
@@ -79,7 +77,7 @@ fn run_world(world: &mut World<'_, '_>) -> Report {
 
 /// Extracts the message from a panic payload.
 pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
-    let words = panic.downcast_ref::<&str>().map(ToString::to_string);
-    let words = words.or_else(|| panic.downcast_ref::<String>().cloned());
-    words.unwrap_or_else(|| "panic without a message".to_owned())
+    let message = panic.downcast_ref::<&str>().map(ToString::to_string);
+    let message = message.or_else(|| panic.downcast_ref::<String>().cloned());
+    message.unwrap_or_else(|| "panic without a message".to_owned())
 }

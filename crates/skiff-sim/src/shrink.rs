@@ -2,17 +2,18 @@
 //! then nodes, then shortens the run and simplifies the settings.
 
 use crate::{
+    compat::Plan,
     failure::Failure,
-    plan::{Ailment, Knobs, Plan},
-    run::run,
+    plan::{Ailment, Knobs, SimPlan},
+    run::Report,
     workload::Workload,
 };
 
-/// The result of [`shrink`].
+/// The result of [`SimPlan::shrink`].
 #[derive(Clone, Debug)]
-pub struct Shrunk {
+pub struct Shrunk<P = Plan> {
     /// The smallest failing plan found.
-    pub plan: Plan,
+    pub plan: P,
     /// That plan's failure.
     pub failure: Failure,
     /// The number of events in that plan's run.
@@ -21,113 +22,102 @@ pub struct Shrunk {
     pub tried: u64,
 }
 
-/// Minimises a failing plan while the same checker keeps failing. Returns `None` if `plan` passes.
-///
-/// `go_on` receives the best result so far before each attempt, and stops the search by returning
-/// `false`.
-pub fn shrink<W: Workload>(
-    plan: &Plan,
-    workload: &W,
-    mut go_on: impl FnMut(&Shrunk) -> bool,
-) -> Option<Shrunk> {
-    let report = run(plan, workload);
-    let (failure, events) = (report.failure?, report.events);
-    let mut best = Shrunk { plan: plan.clone(), failure, events, tried: 1 };
-    let mut attempt = |best: &mut Shrunk, plan: Plan| -> Option<bool> {
-        if !go_on(best) {
-            return None;
+impl SimPlan {
+    /// Minimises the plan while the same checker keeps failing. Returns `None` if the plan passes.
+    ///
+    /// `proceed` receives the best result so far before each attempt, and stops the search by
+    /// returning `false`.
+    pub fn shrink<W: Workload>(
+        &self,
+        workload: &W,
+        mut proceed: impl FnMut(&Shrunk<Self>) -> bool,
+    ) -> Option<Shrunk<Self>> {
+        let Report { failure, events, .. } = self.run(workload);
+        let best = Shrunk { plan: self.clone(), failure: failure?, events, tried: 1 };
+        let mut search = Search { best, workload, proceed: &mut proceed };
+        loop {
+            let before = search.best.plan.clone();
+            if search.pass().is_none() || search.best.plan == before {
+                return Some(search.best);
+            }
         }
+    }
+}
+
+/// A running search. Its methods return `None` if the caller has stopped it.
+struct Search<'s, W> {
+    best: Shrunk<SimPlan>,
+    workload: &'s W,
+    proceed: &'s mut dyn FnMut(&Shrunk<SimPlan>) -> bool,
+}
+
+impl<W: Workload> Search<'_, W> {
+    /// Tries each kind of reduction once.
+    fn pass(&mut self) -> Option<()> {
+        let (at, nanos) = (self.best.failure.at, self.best.plan.nanos);
+        self.attempt(|plan| {
+            plan.actions.retain(|(from, _)| *from <= at);
+            plan.calls.retain(|call| call.at <= at);
+        })?;
+        self.remove_ranges(|plan| &mut plan.actions)?;
+        self.remove_ranges(|plan| &mut plan.calls)?;
+        while self.best.plan.nodes > 1 && self.attempt(|plan| plan.nodes -= 1)? {}
+        for nanos in [nanos / 4, nanos / 2, nanos / 4 * 3] {
+            self.attempt(|plan| plan.nanos = nanos)?;
+        }
+        let plain = Knobs::plain(self.best.plan.nodes);
+        self.attempt(|plan| plan.permanent_fault = Ailment::None)?;
+        self.attempt(|plan| {
+            plan.features.clear();
+            plan.knobs.latency_min = plain.latency_min;
+        })?;
+        for simplify in SIMPLIFICATIONS {
+            self.attempt(|plan| simplify(&mut plan.knobs, &plain))?;
+        }
+        let reset_timing = |plan: &mut SimPlan| {
+            (plan.stall_timeout, plan.commit_interval) = (None, 0);
+            plan.knobs.disk_max = plain.disk_max;
+            plan.knobs.machine_max = plain.machine_max;
+            plan.knobs.latency_max = plain.latency_max;
+        };
+        self.attempt(reset_timing).map(drop)
+    }
+
+    /// Tries to remove ranges of items, halving the range size from the whole list down to one item.
+    fn remove_ranges<T>(&mut self, list: fn(&mut SimPlan) -> &mut Vec<T>) -> Option<()> {
+        let mut size = list(&mut self.best.plan).len();
+        while size > 0 {
+            let mut from = 0;
+            while from < list(&mut self.best.plan).len() {
+                let to = list(&mut self.best.plan).len().min(from + size);
+                if !self.attempt(|plan| drop(list(plan).drain(from..to)))? {
+                    from += size;
+                }
+            }
+            size /= 2;
+        }
+        Some(())
+    }
+
+    /// Keeps a change to the best plan if the same checker still fails. Returns whether it did.
+    fn attempt(&mut self, change: impl FnOnce(&mut SimPlan)) -> Option<bool> {
+        let (mut plan, best) = (self.best.plan.clone(), &mut self.best);
+        change(&mut plan);
+        if plan == best.plan {
+            return Some(false);
+        }
+        (self.proceed)(best).then_some(())?;
         best.tried += 1;
-        let report = run(&plan, workload);
+        let report = plan.run(self.workload);
         let same = report.failure.filter(|failure| failure.judge == best.failure.judge);
         let Some(failure) = same else { return Some(false) };
         (best.plan, best.failure, best.events) = (plan, failure, report.events);
         Some(true)
-    };
-    loop {
-        let before = best.plan.clone();
-        let done = pass(&mut best, &mut attempt);
-        if done.is_none() || best.plan == before {
-            return Some(best);
-        }
     }
 }
 
-/// Tries each kind of reduction once. Returns `None` if the caller stopped the search.
-fn pass(
-    best: &mut Shrunk,
-    attempt: &mut impl FnMut(&mut Shrunk, Plan) -> Option<bool>,
-) -> Option<()> {
-    let at = best.failure.at;
-    let mut plan = best.plan.clone();
-    plan.faults.retain(|(from, _)| *from <= at);
-    plan.calls.retain(|call| call.at <= at);
-    attempt(best, plan)?;
-    remove_ranges(
-        best,
-        attempt,
-        |plan| plan.faults.len(),
-        |plan, range| drop(plan.faults.drain(range)),
-    )?;
-    remove_ranges(
-        best,
-        attempt,
-        |plan| plan.calls.len(),
-        |plan, range| drop(plan.calls.drain(range)),
-    )?;
-    while best.plan.nodes > 1 {
-        let mut plan = best.plan.clone();
-        plan.nodes -= 1;
-        if !attempt(best, plan)? {
-            break;
-        }
-    }
-    for nanos in [best.plan.nanos / 4, best.plan.nanos / 2, best.plan.nanos / 4 * 3] {
-        let plan = Plan { nanos, ..best.plan.clone() };
-        attempt(best, plan)?;
-    }
-    if best.plan.ailment != Ailment::None {
-        let plan = Plan { ailment: Ailment::None, ..best.plan.clone() };
-        attempt(best, plan)?;
-    }
-    for plainer in SIMPLIFICATIONS {
-        let mut plan = best.plan.clone();
-        let plain = Knobs::plain(plan.nodes);
-        plainer(&mut plan.knobs, &plain);
-        if plan != best.plan {
-            attempt(best, plan)?;
-        }
-    }
-    Some(())
-}
-
-/// Tries to remove ranges of items, halving the range size from the whole list down to one item.
-fn remove_ranges(
-    best: &mut Shrunk,
-    attempt: &mut impl FnMut(&mut Shrunk, Plan) -> Option<bool>,
-    len: fn(&Plan) -> usize,
-    leave_out: fn(&mut Plan, std::ops::Range<usize>),
-) -> Option<()> {
-    let mut size = len(&best.plan);
-    while size > 0 {
-        let mut from = 0;
-        while from < len(&best.plan) {
-            let mut plan = best.plan.clone();
-            leave_out(&mut plan, from..(from + size).min(len(&best.plan)));
-            if !attempt(best, plan)? {
-                from += size;
-            }
-        }
-        size /= 2;
-    }
-    Some(())
-}
-
-/// Resets one group of settings to its values in `Knobs::plain`.
-type Plainer = fn(&mut Knobs, &Knobs);
-
-const SIMPLIFICATIONS: [Plainer; 11] = [
-    |knobs, plain| knobs.latency_min = plain.latency_min,
+/// Each resets one group of settings to its values in `Knobs::plain`.
+const SIMPLIFICATIONS: [fn(&mut Knobs, &Knobs); 9] = [
     |knobs, plain| knobs.clocks.clone_from(&plain.clocks),
     |knobs, plain| (knobs.loss, knobs.duplicate) = (plain.loss, plain.duplicate),
     |knobs, plain| (knobs.late, knobs.late_max) = (plain.late, plain.late_max),
@@ -144,10 +134,5 @@ const SIMPLIFICATIONS: [Plainer; 11] = [
         knobs.apply_bytes = plain.apply_bytes;
         knobs.cache_bytes = plain.cache_bytes;
         knobs.uncommitted_bytes = plain.uncommitted_bytes;
-    },
-    |knobs, plain| {
-        knobs.disk_max = plain.disk_max;
-        knobs.machine_max = plain.machine_max;
-        knobs.latency_max = plain.latency_max;
     },
 ];

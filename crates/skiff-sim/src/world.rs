@@ -66,7 +66,7 @@ use crate::{
     erased::AnyWorkload,
     failure::Failure,
     hash,
-    plan::{NodeSettings, Plan},
+    plan::{NodeSettings, SimPlan},
     random::Streams,
     reached::Reached,
     workload::Operation,
@@ -76,7 +76,7 @@ use crate::{
 pub(crate) type Tracer<'t> = &'t mut dyn FnMut(&str);
 
 pub(crate) struct World<'w, 't> {
-    plan: &'w Plan,
+    plan: &'w SimPlan,
     /// The part of the policy that all nodes share.
     policy: Policy,
     settings: Vec<NodeSettings>,
@@ -128,7 +128,7 @@ type Step = Result<(), Failure>;
 
 impl<'w, 't> World<'w, 't> {
     pub(crate) fn new(
-        plan: &'w Plan,
+        plan: &'w SimPlan,
         workload: &'w dyn AnyWorkload,
         tracer: Option<Tracer<'t>>,
     ) -> Self {
@@ -136,7 +136,7 @@ impl<'w, 't> World<'w, 't> {
         let nodes: Vec<_> = clocks.take(plan.nodes).map(Node::new).collect();
         Self {
             plan,
-            policy: plan.policy(),
+            policy: plan.node_settings(0).policy,
             settings: (0..nodes.len()).map(|node| plan.node_settings(node)).collect(),
             clock_rates: plan.clock_rates(),
             leaped: 0,
@@ -213,7 +213,7 @@ impl<'w, 't> World<'w, 't> {
         for (client, session) in self.plan.sessions.iter().enumerate() {
             self.queue.push(session.at, 0, 0, Event::SessionTurn(client));
         }
-        for (number, (at, _)) in self.plan.faults.iter().enumerate() {
+        for (number, (at, _)) in self.plan.actions.iter().enumerate() {
             self.queue.push(*at, 0, 0, Event::Fault(number));
         }
         self.queue.push(self.plan.nanos, 0, 0, Event::Heal);

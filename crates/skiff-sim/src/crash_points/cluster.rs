@@ -5,9 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{case::PowerCut, outcome::Outcome};
 use crate::{
     failure::Failure,
-    plan::{
-        Ailment, Cut, Fault, Forming, Knobs, MS, Mode, Plan, PlannedCall, Point, Successor, Who,
-    },
+    plan::{ClientCall, Cut, Fault, Forming, Knobs, MS, Point, Request, SimPlan, Successor, Who},
     reached::Reached,
     registers::{Cells, Registers},
     run::run_watched,
@@ -27,7 +25,7 @@ const SCRIPT: &str = "script";
 /// A script for a cluster.
 #[derive(Debug)]
 pub(crate) struct ClusterScript {
-    plan: Plan,
+    plan: SimPlan,
     /// The time from which power cuts are injected.
     since: u64,
     /// The events that must occur in a run without a power cut.
@@ -114,39 +112,25 @@ impl ClusterScript {
             machine_max: 0,
             ..Knobs::plain(nodes)
         };
-        let (mode, faults, calls) = (Mode::Crash, Vec::new(), Vec::new());
-        let (seed, ailment, canary) = (1, Ailment::None, false);
-        let sessions = Vec::new();
-        let plan = Plan {
-            seed,
-            mode,
-            nodes,
-            nanos: until,
-            knobs,
-            faults,
-            calls,
-            sessions,
-            ailment,
-            canary,
-        };
+        let plan = SimPlan { knobs, ..SimPlan::new(1, nodes, until) };
         Self { plan, since, expects }
     }
 
     /// Schedules `count` commands, and a read after every third.
     pub(super) fn calls(mut self, from: u64, every: u64, count: u64) -> Self {
         for number in 0..count {
-            let (at, patience) = (from + number * every, 1_000 * MS);
+            let (at, timeout) = (from + number * every, 1_000 * MS);
             let seed = from + number;
-            self.plan.calls.push(PlannedCall { at, seed, read: false, patience });
+            self.plan.calls.push(ClientCall::new(at, seed, Request::Command, timeout));
             if number % 3 == 2 {
-                self.plan.calls.push(PlannedCall { at: at + MS, seed, read: true, patience });
+                self.plan.calls.push(ClientCall::new(at + MS, seed, Request::Read, timeout));
             }
         }
         self
     }
 
     pub(super) fn fault(mut self, at: u64, fault: Fault) -> Self {
-        self.plan.faults.push((at, fault));
+        self.plan.add(at, fault);
         self
     }
 

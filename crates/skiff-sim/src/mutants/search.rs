@@ -17,9 +17,8 @@ use crate::{
     campaign::Campaign,
     crash_points::{self, log::scenarios},
     failure::Failure,
-    plan::{Plan, SECOND},
+    plan::{SECOND, SimPlan},
     registers::Registers,
-    run::run,
 };
 
 /// The scripts that drive the log alone.
@@ -95,10 +94,10 @@ pub fn planted<T>(mutant: Mutant, work: impl FnOnce() -> T) -> T {
 impl Hunt {
     /// Generates the plan for `seed`.
     #[must_use]
-    pub fn plan(seed: u64) -> Plan {
+    pub fn sim_plan(seed: u64) -> SimPlan {
         let (mode, nodes) = (None, None);
         let nanos = 10 * SECOND;
-        Campaign { first: 0, count: None, mode, nodes, nanos, canary: false }.plan(seed)
+        Campaign { first: 0, count: None, mode, nodes, nanos, canary: false }.sim_plan(seed)
     }
 
     /// Searches for the mutant of `row`. `keep_going` is called after each seed and stops the
@@ -122,7 +121,7 @@ impl Hunt {
     fn in_clusters(&self, row: &Row, keep_going: &(impl Fn() -> bool + Sync)) -> Quarry {
         let mut result = Quarry { name: row.name, tried: 0, seen: None, sick: Vec::new() };
         let scenario = row.scenario();
-        let plan = |seed| scenario.map_or_else(|| Self::plan(seed), |it| it.plan(seed));
+        let plan = |seed| scenario.map_or_else(|| Self::sim_plan(seed), |it| it.sim_plan(seed));
         while result.tried < self.seeds_max {
             let first = result.tried;
             let search = || self.first_failing(first, &plan, keep_going);
@@ -134,7 +133,7 @@ impl Hunt {
                 }
             };
             result.tried = seed + 1;
-            if run(&plan(seed), &Registers).failure.is_none() {
+            if plan(seed).run(&Registers).failure.is_none() {
                 let (seed, place) = match scenario {
                     Some(scenario) => (None, format!("{}/{seed}", scenario.name())),
                     None => (Some(seed), format!("seed {seed}")),
@@ -151,7 +150,7 @@ impl Hunt {
     fn first_failing(
         &self,
         first: u64,
-        plan: &(impl Fn(u64) -> Plan + Sync),
+        plan: &(impl Fn(u64) -> SimPlan + Sync),
         keep_going: &(impl Fn() -> bool + Sync),
     ) -> Result<(u64, Failure), u64> {
         let next = AtomicU64::new(first);
@@ -163,7 +162,7 @@ impl Hunt {
                 if seed >= self.seeds_max {
                     return;
                 }
-                let Some(failure) = run(&plan(seed), &Registers).failure else { continue };
+                let Some(failure) = plan(seed).run(&Registers).failure else { continue };
                 stop.store(true, Ordering::Relaxed);
                 let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
                 // Threads finish their current seed before stopping, so the lowest failure wins.

@@ -14,7 +14,8 @@ pub enum Who {
     Follower(usize),
 }
 
-/// An injected fault or operator action. Times are in nanoseconds.
+/// A basic fault or operator action. Times are in nanoseconds. This type is exhaustive, so further
+/// faults are variants of [`Action`](super::Action).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fault {
     /// The node crashes and restarts later.
@@ -85,14 +86,14 @@ pub enum Fault {
     SlowDisk {
         /// The target node.
         who: Who,
-        /// The delay added to each operation. With zero, the node's state machine is stuck instead.
+        /// The delay added to each operation.
         each: u64,
         /// The duration.
         nanos: u64,
     },
     /// Every disk is slow at once.
     SlowDisks {
-        /// The delay added to each operation. With zero, all state machines are stuck instead.
+        /// The delay added to each operation.
         each: u64,
         /// The duration.
         nanos: u64,
@@ -104,8 +105,7 @@ pub enum Fault {
         asked: Who,
         /// The member to remove.
         who: Who,
-        /// How long that member keeps running after the request. With zero, it is demoted to a
-        /// learner instead of being removed.
+        /// How long that member keeps running after the request.
         stays: u64,
     },
     /// A node is added by its address. This promotes a learner, or admits a new node that
@@ -172,14 +172,15 @@ pub enum Fault {
         /// The number of reads that fail.
         count: u64,
     },
-    /// Synced data is corrupted while the node is down. The node restarts later.
+    /// Synced data is corrupted, usually while the node is down. The node restarts later.
     #[doc(alias = "corruption")]
     Damage {
         /// The target node.
         who: Who,
         /// The kind of corruption.
         damage: Damage,
-        /// Selects the location among all candidates.
+        /// The seed of the details: the location, whether the node keeps running, and whether a
+        /// wiped node is bootstrapped by mistake.
         place: u64,
         /// The downtime.
         down: u64,

@@ -1,21 +1,20 @@
 //! Optional protocol features, and the settings that each node draws for them.
 
+use serde::{Deserialize, Serialize};
 use skiff_replica::Policy;
 
-use super::{Knobs, MS, Plan, make::pick};
-use crate::random::stream;
+use super::{MS, SimPlan};
+use crate::random::{pick, stream};
 
-/// The last three digits of [`Knobs::latency_min`] hold the features, if they are odd.
-const DIGITS: u64 = 1_000;
 const MILLION: u64 = 1_000_000;
 
-/// An optional protocol feature. Enable it with [`Knobs::with`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// An optional protocol feature. Enable it in [`SimPlan::features`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Feature {
     /// Every node tracks its staleness, as real nodes do.
     Staleness,
-    /// Every node enables leases, with the tightest drift bound that [`Knobs::clocks`] allow. A
+    /// Every node enables leases, with the tightest drift bound that the clocks allow. A
     /// [`Leap`](super::Fault::Leap) breaks that bound.
     Leases,
     /// Like `Leases`, but only on nodes drawn from the seed.
@@ -26,36 +25,6 @@ pub enum Feature {
     Priorities,
 }
 
-impl Feature {
-    const fn bit(self) -> u64 {
-        2 << self as u32
-    }
-}
-
-impl Knobs {
-    /// Enables a feature. This changes `latency_min` by less than a microsecond.
-    #[must_use]
-    pub const fn with(mut self, feature: Feature) -> Self {
-        let bits = self.feature_bits() | feature.bit() | 1;
-        self.latency_min = self.latency_min / DIGITS * DIGITS + bits;
-        self
-    }
-
-    /// Whether a feature is enabled.
-    #[must_use]
-    pub const fn has(&self, feature: Feature) -> bool {
-        self.feature_bits() & feature.bit() != 0
-    }
-
-    pub(crate) const fn has_leases(&self) -> bool {
-        self.has(Feature::Leases) || self.has(Feature::SomeLeases)
-    }
-
-    const fn feature_bits(&self) -> u64 {
-        if self.latency_min % 2 == 1 { self.latency_min % DIGITS } else { 0 }
-    }
-}
-
 /// The settings that differ between nodes. They are the same in each of a node's runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeSettings {
@@ -64,17 +33,22 @@ pub(crate) struct NodeSettings {
     pub(crate) min_election_timeout: Option<u64>,
 }
 
-impl Plan {
+impl SimPlan {
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
     pub(crate) fn node_settings(&self, node: usize) -> NodeSettings {
-        let (knobs, random) = (&self.knobs, &mut stream(self.seed, 100 + node as u64));
+        let random = &mut stream(self.seed, 100 + node as u64);
         let (is_chosen, priority) = (random.bool(), random.u32(0..4));
         let timeout = pick(random, &[100 * MS, 150 * MS, 220 * MS]);
-        let has_leases = knobs.has(Feature::Leases) || is_chosen && knobs.has(Feature::SomeLeases);
-        let mut policy = self.policy();
-        policy.track_staleness = knobs.has(Feature::Staleness);
+        let has_leases = self.has(Feature::Leases) || is_chosen && self.has(Feature::SomeLeases);
+        let mut policy = Policy::default();
+        (policy.stall_timeout, policy.commit_interval) = (self.stall_timeout, self.commit_interval);
+        policy.track_staleness = self.has(Feature::Staleness);
         policy.lease_drift_ppm = has_leases.then(|| self.drift_bound(node));
-        policy.priority = if knobs.has(Feature::Priorities) { priority } else { 0 };
-        let min_election_timeout = knobs.has(Feature::UnevenTimeouts).then_some(timeout);
+        policy.priority = if self.has(Feature::Priorities) { priority } else { 0 };
+        let min_election_timeout = self.has(Feature::UnevenTimeouts).then_some(timeout);
         NodeSettings { policy, min_election_timeout }
     }
 

@@ -121,8 +121,7 @@ pub struct Knobs {
     /// Whether a removed node rejoins without a peer list and waits for an invitation.
     #[serde(default)]
     pub invited: bool,
-    /// The minimum message latency. If it is odd, its last digits select
-    /// [features](super::Feature).
+    /// The minimum message latency.
     pub latency_min: u64,
     /// The maximum latency of an ordinary message.
     pub latency_max: u64,
@@ -140,8 +139,7 @@ pub struct Knobs {
     pub disk_min: u64,
     /// The maximum duration of a disk operation.
     pub disk_max: u64,
-    /// The maximum time that the state machine takes to apply a batch. If it is odd, the nodes have
-    /// a stall timeout and a commit interval, which are drawn from the seed.
+    /// The maximum time that the state machine takes to apply a batch.
     pub machine_max: u64,
     /// The maximum time that a node stays busy after an event. It then handles all events that
     /// arrived meanwhile as one batch.

@@ -6,11 +6,10 @@
 use fastrand::Rng;
 
 use super::{
-    Ailment, ClockKnobs, Cut, Fault, Feature, Knobs, MS, Mode, Plan, PlannedCall, SECOND,
-    Successor, Who,
-    extensions::{DEMOTION, Request},
+    Action, Ailment, ClientCall, ClockKnobs, CommandKind, Cut, Fault, Feature, MS, Request, SECOND,
+    SimPlan, Successor, Who,
 };
-use crate::{random::stream, registers::timer_seed};
+use crate::random::stream;
 
 /// The faults begin at this time. Node 0 is the leader then.
 const START: u64 = 1_500 * MS;
@@ -57,11 +56,10 @@ impl Scenario {
 
     /// Generates the plan for `seed`.
     #[must_use]
-    pub fn plan(&self, seed: u64) -> Plan {
+    pub fn sim_plan(&self, seed: u64) -> SimPlan {
         let mut plan = (self.make)(Draft::new(seed)).plan;
-        plan.faults.sort_by_key(|(at, _)| *at);
         plan.calls.sort_by_key(|call| call.at);
-        plan
+        plan.with_convertible_durations()
     }
 }
 
@@ -85,12 +83,12 @@ fn restarted_voter(mut draft: Draft) -> Draft {
     let at = START + draft.random.u64(300 * MS..600 * MS);
     draft
         .with(Feature::Leases)
-        .cut(START, Cut::Pair { one: 0, other: 2 }, 2 * LONG)
-        .cut(at, Cut::Isolate(LEADER), LONG)
+        .partition(START, Cut::Pair { one: 0, other: 2 }, 2 * LONG)
+        .partition(at, Cut::Isolate(LEADER), LONG)
         .fault(at, Fault::Crash { who: Who::Node(1), power: false, down: MS })
 }
 
-/// Node 2 wins a pre-vote while node 1 hears no leader, but is slow to store its term. Node 1 has
+/// Node 2 wins a pre-vote while node 1 has no leader, but is slow to store its term. Node 1 has
 /// renewed its promise when it receives that term, in a reply that overtakes the vote request.
 fn raised_term(mut draft: Draft) -> Draft {
     let (nanos, each) =
@@ -98,7 +96,7 @@ fn raised_term(mut draft: Draft) -> Draft {
     (draft.plan.knobs.check_quorum, draft.plan.knobs.reorder) = (false, true);
     draft
         .with(Feature::Leases)
-        .cut(START - 100 * MS, Cut::Pair { one: 0, other: 2 }, 2 * LONG)
+        .partition(START - 100 * MS, Cut::Pair { one: 0, other: 2 }, 2 * LONG)
         .fault(START, Fault::Clog { from: 0, to: 1, nanos })
         .fault(START, Fault::SlowDisk { who: Who::Node(2), each, nanos })
 }
@@ -106,7 +104,7 @@ fn raised_term(mut draft: Draft) -> Draft {
 /// The leader sends `TimeoutNow`, and receives no message about the election.
 fn unseen_successor(draft: Draft) -> Draft {
     let transfer = Fault::Transfer { ask: LEADER, to: Successor::Node(Who::Node(1)) };
-    draft.with(Feature::Leases).fault(START, transfer).cut(START, Cut::Inbound(LEADER), LONG)
+    draft.with(Feature::Leases).fault(START, transfer).partition(START, Cut::Inbound(LEADER), LONG)
 }
 
 /// The replies to the last heartbeat arrive when another leader may have been elected.
@@ -116,7 +114,7 @@ fn late_replies(mut draft: Draft) -> Draft {
         .with(Feature::Leases)
         .fault(START, Fault::Clog { from: 1, to: 0, nanos })
         .fault(START, Fault::Clog { from: 2, to: 0, nanos })
-        .cut(START + 60 * MS, Cut::Outbound(LEADER), LONG)
+        .partition(START + 60 * MS, Cut::Outbound(LEADER), LONG)
 }
 
 /// The followers' promises end early by the leader's clock.
@@ -128,24 +126,25 @@ fn fast_followers(mut draft: Draft) -> Draft {
 /// The leader changes under commands and lease reads, while the state machines lag.
 fn busy_failover(mut draft: Draft) -> Draft {
     (draft.plan.knobs.machine_max, draft.plan.knobs.disk_max) = (10 * MS, 5 * MS);
-    draft.with(Feature::Leases).calls(Request::LeaseRead).cut(START, Cut::Isolate(LEADER), LONG)
+    draft.with(Feature::Leases).calls(Request::LeaseRead).partition(
+        START,
+        Cut::Isolate(LEADER),
+        LONG,
+    )
 }
 
 /// A follower serves bounded-staleness reads while the others commit without it.
 fn isolated_reader(draft: Draft) -> Draft {
     let isolate = Cut::Isolate(Who::Node(1));
-    draft.with(Feature::Staleness).calls(Request::StaleRead).cut(START, isolate, LONG)
+    draft.with(Feature::Staleness).calls(Request::StaleRead).partition(START, isolate, LONG)
 }
 
 /// Timers fire among other commands, and then in an idle cluster that restarts.
 fn timers(mut draft: Draft) -> Draft {
-    let seed = timer_seed(draft.random.u64(..), 100 * MS, 5);
-    draft.plan.calls.push(PlannedCall {
-        at: START - 100 * MS,
-        seed,
-        read: false,
-        patience: SECOND,
-    });
+    let seed = draft.random.u64(..) >> 40;
+    let mut call = ClientCall::new(START - 100 * MS, seed, Request::Command, SECOND);
+    call.kind = CommandKind::Timer { delay: 100 * MS, times: 5 };
+    draft.plan.calls.push(call);
     draft.calls(Request::IndexedCommand)
 }
 
@@ -153,22 +152,19 @@ fn timers(mut draft: Draft) -> Draft {
 fn interrupted_demotion(mut draft: Draft) -> Draft {
     draft.plan.nodes = 2;
     let at = START + draft.random.u64(0..5 * MS);
-    draft.fault(START, Fault::Remove { asked: LEADER, who: LEADER, stays: DEMOTION }).cut(
-        at,
-        Cut::Isolate(LEADER),
-        LONG,
-    )
+    draft.plan.add(START, Action::Demote { receiver: LEADER, target: LEADER });
+    draft.partition(at, Cut::Isolate(LEADER), LONG)
 }
 
 /// Without pre-vote, a follower that stops receiving messages campaigns in ever higher terms.
 fn deaf_candidate(mut draft: Draft) -> Draft {
-    (draft.plan.knobs.pre_vote, draft.plan.ailment) = (false, Ailment::Deaf(Who::Node(2)));
+    (draft.plan.knobs.pre_vote, draft.plan.permanent_fault) = (false, Ailment::Deaf(Who::Node(2)));
     draft
 }
 
 /// A plan under construction.
 struct Draft {
-    plan: Plan,
+    plan: SimPlan,
     random: Rng,
 }
 
@@ -176,32 +172,23 @@ impl Draft {
     /// Three idle nodes.
     fn new(seed: u64) -> Self {
         let transfer = Fault::Transfer { ask: Who::Leader, to: Successor::Node(LEADER) };
-        let plan = Plan {
-            seed,
-            mode: Mode::Crash,
-            nodes: 3,
-            nanos: 3 * SECOND,
-            knobs: Knobs { forward: true, ..Knobs::plain(3) },
-            faults: vec![(START - 300 * MS, transfer)],
-            calls: Vec::new(),
-            sessions: Vec::new(),
-            ailment: Ailment::None,
-            canary: false,
-        };
+        let mut plan = SimPlan::new(seed, 3, 3 * SECOND);
+        plan.knobs.forward = true;
+        plan.add(START - 300 * MS, transfer);
         Self { plan, random: stream(seed, 50) }
     }
 
     fn with(mut self, feature: Feature) -> Self {
-        self.plan.knobs = self.plan.knobs.with(feature);
+        self.plan.features.insert(feature);
         self
     }
 
     fn fault(mut self, at: u64, fault: Fault) -> Self {
-        self.plan.faults.push((at, fault));
+        self.plan.add(at, fault);
         self
     }
 
-    fn cut(self, at: u64, cut: Cut, nanos: u64) -> Self {
+    fn partition(self, at: u64, cut: Cut, nanos: u64) -> Self {
         self.fault(at, Fault::Cut { cut, reset: false, nanos })
     }
 
@@ -213,8 +200,8 @@ impl Draft {
     fn calls(mut self, request: Request) -> Self {
         for number in 0..300 {
             let (at, seed) = (START - 100 * MS + number * 3 * MS, self.random.u64(..));
-            let call = PlannedCall { at, seed, read: false, patience: SECOND };
-            self.plan.calls.push(if number % 2 == 0 { call } else { call.with(request) });
+            let request = if number % 2 == 0 { Request::Command } else { request };
+            self.plan.calls.push(ClientCall::new(at, seed, request, SECOND));
         }
         self
     }

@@ -119,7 +119,7 @@ impl World<'_, '_> {
     /// Whether the plan makes a state machine diverge. Its node then rejoins and must regain its
     /// membership, like a wiped node.
     pub(super) fn plans_divergence(&self) -> bool {
-        self.plan.faults.iter().any(|(_, fault)| matches!(fault, crate::plan::Fault::Slip { .. }))
+        self.plan.has_fault(|fault| matches!(fault, crate::plan::Fault::Slip { .. }))
     }
 
     /// Whether the plan changes the membership. If so, the nodes that must make progress after the
@@ -136,7 +136,13 @@ impl World<'_, '_> {
                     | Fault::Slip { .. }
             )
         };
-        self.is_wiped() || self.plan.faults.iter().any(|(_, fault)| is_change(fault))
+        self.is_wiped()
+            || self.plan.has_fault(is_change)
+            || self
+                .plan
+                .actions
+                .iter()
+                .any(|(_, it)| matches!(it, crate::plan::Action::Demote { .. }))
     }
 
     /// Whether a member of a healthy cluster has lost its data directory.

@@ -9,7 +9,7 @@ use skiff_replica::{
 use super::{Step, World, churn::CHANGE, orders::Order, queue::Event, sessions::InSession};
 use crate::{
     failure::{Failure, must},
-    plan::{MS, PlannedCall, Request, SECOND},
+    plan::{ClientCall, MS, Request, SECOND},
     random::mix,
     workload::Operation,
 };
@@ -118,7 +118,7 @@ impl World<'_, '_> {
     /// Sends a planned request to the presumed leader or to a random node.
     pub(super) fn call(&mut self, number: usize) -> Step {
         let call = self.plan.calls[number];
-        if call.is_ordered() && self.plan.knobs.forward {
+        if call.request == Request::OrderedCommand && self.plan.knobs.forward {
             // A pipelining client stays with one node for a while.
             let node = fastrand::Rng::with_seed(mix(self.plan.seed ^ (call.at / SECOND)))
                 .usize(0..self.nodes.len());
@@ -134,10 +134,12 @@ impl World<'_, '_> {
     pub(super) fn ask(
         &mut self,
         node: usize,
-        call: PlannedCall,
+        call: ClientCall,
         number: Option<usize>,
         tries: u32,
     ) -> Result<Option<usize>, Failure> {
+        let call =
+            ClientCall { seed: crate::registers::command_seed(call.seed, call.kind), ..call };
         let attempt = self.attempts.len();
         let consistency = self.consistency_of(call);
         let floor = self.floor_of(node, consistency);
@@ -149,20 +151,20 @@ impl World<'_, '_> {
         process.calls.push(attempt);
         self.judges.called(node);
         let token = Token(process.calls.len() as u64);
-        if call.is_ordered() {
+        if call.request == Request::OrderedCommand {
             let earlier = process.last_ordered.replace(attempt);
             self.coverage.ordered_pipelined +=
                 u64::from(earlier.is_some_and(|earlier| self.attempts[earlier].is_waiting()));
         }
-        let command = if call.read { Bytes::new() } else { self.workload.command(call.seed) };
+        let command = if call.is_read() { Bytes::new() } else { self.workload.command(call.seed) };
         self.attempts.push(Attempt {
             seed: call.seed,
-            read: call.read,
+            read: call.is_read(),
             call: number,
             tries,
             node,
             invoked: self.now,
-            deadline: self.now + call.patience,
+            deadline: self.now + call.timeout,
             floor,
             consistency,
             command: command.clone(),
@@ -174,9 +176,10 @@ impl World<'_, '_> {
             was_busy: false,
             is_unknown: false,
         });
-        let (deadline, is_ordered) = (now.after(call.patience), call.is_ordered());
-        let is_indexed = call.request() == Request::IndexedCommand;
-        let call = if call.read {
+        let (deadline, is_ordered) =
+            (now.after(call.timeout), call.request == Request::OrderedCommand);
+        let is_indexed = call.request == Request::IndexedCommand;
+        let call = if call.is_read() {
             Call::Read(consistency)
         } else {
             self.judges.asked(&command);
@@ -277,7 +280,7 @@ impl World<'_, '_> {
     }
 
     fn is_indexed(&self, attempt: &Attempt) -> bool {
-        attempt.call.is_some_and(|call| self.plan.calls[call].request() == Request::IndexedCommand)
+        attempt.call.is_some_and(|call| self.plan.calls[call].request == Request::IndexedCommand)
     }
 
     /// Gives an indexed command that completes locally the form of a forwarded one.
@@ -317,7 +320,7 @@ impl World<'_, '_> {
 
     /// A command has succeeded. If it is ordered, it must be in its place in the log.
     fn check_order(&mut self, token: Token, attempt: &Attempt) -> Step {
-        if attempt.call.is_some_and(|call| self.plan.calls[call].is_ordered())
+        if attempt.call.is_some_and(|call| self.plan.calls[call].request == Request::OrderedCommand)
             && let Some(index) = self.judges.only_index_of(&attempt.command)
             && let Some(process) = &mut self.nodes[attempt.node].process
         {

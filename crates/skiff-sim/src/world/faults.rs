@@ -3,7 +3,7 @@
 use skiff_wal::disk::{Disk, sim::SimDisk};
 
 use super::{Step, World, queue::Event};
-use crate::plan::{Cut, DEMOTION, Damage, Fault, Lie, Mode, Point, Who};
+use crate::plan::{Action, Cut, Damage, Fault, Lie, Mode, Point, Who};
 
 impl World<'_, '_> {
     /// Resolves a fault's target to a node.
@@ -31,9 +31,20 @@ impl World<'_, '_> {
         if self.calm {
             return Ok(());
         }
-        let (_, fault) = self.plan.faults[number];
         let now = self.now;
         let until = |nanos: u64| now.saturating_add(nanos);
+        let fault = match self.plan.actions[number].1 {
+            Action::Fault(fault) => fault,
+            Action::Demote { receiver, target } => {
+                return self.request_demotion(self.find(receiver), self.find(target));
+            }
+            Action::StallMachine { target, nanos } => {
+                let nodes =
+                    target.map_or(0..self.nodes.len(), |it| self.find(it)..self.find(it) + 1);
+                nodes.for_each(|node| self.stall_state_machine(node, until(nanos)));
+                return Ok(());
+            }
+        };
         match fault {
             Fault::Crash { who, power, down } => {
                 let node = self.find(who);
@@ -99,12 +110,6 @@ impl World<'_, '_> {
                 self.cuts.push((number, ways));
                 self.queue.push(at, 0, 0, Event::Mend(number));
             }
-            Fault::SlowDisk { who, each: 0, nanos } => {
-                self.stall_state_machine(self.find(who), until(nanos));
-            }
-            Fault::SlowDisks { each: 0, nanos } => {
-                (0..self.nodes.len()).for_each(|node| self.stall_state_machine(node, until(nanos)));
-            }
             Fault::SlowDisk { who, each, nanos } => {
                 let (node, until) = (self.find(who), until(nanos));
                 self.nodes[node].slow = (each, until);
@@ -112,9 +117,6 @@ impl World<'_, '_> {
             Fault::SlowDisks { each, nanos } => {
                 let until = until(nanos);
                 self.nodes.iter_mut().for_each(|node| node.slow = (each, until));
-            }
-            Fault::Remove { asked, who, stays: DEMOTION } => {
-                return self.request_demotion(self.find(asked), self.find(who));
             }
             Fault::Remove { asked, who, stays } => {
                 let (asked, node) = (self.find(asked), self.find(who));
@@ -248,7 +250,9 @@ impl World<'_, '_> {
     }
 
     fn cut(&mut self, number: usize) {
-        let (_, Fault::Cut { cut, reset, .. }) = self.plan.faults[number] else { return };
+        let (_, Action::Fault(Fault::Cut { cut, reset, .. })) = self.plan.actions[number] else {
+            return;
+        };
         let ways = self.ways(cut);
         self.reached.cuts += 1;
         self.trace(0, |_| format!("partition: {ways:?}"));
@@ -266,8 +270,8 @@ impl World<'_, '_> {
 
     /// Ends a planned fault.
     pub(super) fn mend(&mut self, number: usize, node: usize) {
-        match self.plan.faults[number].1 {
-            Fault::FullDisk { .. } => self.nodes[node].disk.limit(None),
+        match self.plan.actions[number].1 {
+            Action::Fault(Fault::FullDisk { .. }) => self.nodes[node].disk.limit(None),
             _ => {
                 let Some(at) = self.cuts.iter().position(|(one, _)| *one == number) else { return };
                 let (_, ways) = self.cuts.remove(at);

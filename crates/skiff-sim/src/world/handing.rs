@@ -4,7 +4,7 @@
 use super::{Step, World, clients::Progress, healing::TIMEOUT, queue::Event};
 use crate::{
     failure::Failure,
-    plan::{Ailment, MS, Mode, PlannedCall, SECOND, Successor, Who},
+    plan::{Ailment, ClientCall, MS, Mode, SECOND, Successor, Who},
 };
 
 /// Timeout of each stage: an election timeout, plus time to observe the result.
@@ -81,7 +81,7 @@ impl World<'_, '_> {
             return self.finish_healed();
         }
         let seed = crate::random::mix(self.plan.seed ^ self.now);
-        let call = PlannedCall { at: self.now, seed, read: false, patience: SECOND };
+        let call = ClientCall::new(self.now, seed, crate::plan::Request::Command, SECOND);
         let asked = self.ask(to, call, None, 0)?;
         self.request_shutdown(to, u64::MAX)?;
         let leaves = |attempt| Handing::Leaves { node: to, attempt, since: self.now };

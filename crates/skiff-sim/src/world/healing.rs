@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     checker::commit_delay::CommitDelay,
-    plan::{Ailment, Feature, MS, Mode, PlannedCall, SECOND},
+    plan::{Ailment, ClientCall, Feature, MS, Mode, SECOND},
 };
 
 /// The value of `max_election_timeout`.
@@ -218,7 +218,7 @@ impl World<'_, '_> {
         if self.is_outranked(leader) && !self.are_priorities_withdrawn() {
             self.await_placement()?;
         } else if !self.begin_timer_trial(leader)? {
-            let is_placed = self.plan.knobs.has(Feature::Priorities) && !self.is_outranked(leader);
+            let is_placed = self.plan.has(Feature::Priorities) && !self.is_outranked(leader);
             self.coverage.leaders_placed += u64::from(is_placed);
             self.settle(leader);
         }
@@ -342,7 +342,12 @@ impl World<'_, '_> {
             return Ok(attempt);
         }
         let seed = crate::random::mix(self.plan.seed ^ self.now);
-        let call = PlannedCall { at: self.now, seed, read, patience: self.probe_timeout() };
+        let call = ClientCall::new(
+            self.now,
+            seed,
+            if read { crate::plan::Request::Read } else { crate::plan::Request::Command },
+            self.probe_timeout(),
+        );
         self.ask(node, call, None, 0)
     }
 

@@ -6,7 +6,9 @@ use crate::checker::leases;
 impl World<'_, '_> {
     /// Checks every node, because one node's step can invalidate another's lease.
     pub(super) fn check_leases(&self) -> Step {
-        if !self.plan.knobs.has_leases() {
+        if !self.plan.has(crate::plan::Feature::Leases)
+            && !self.plan.has(crate::plan::Feature::SomeLeases)
+        {
             return Ok(());
         }
         for (node, state) in self.nodes.iter().enumerate() {

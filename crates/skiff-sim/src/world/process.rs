@@ -367,15 +367,12 @@ impl World<'_, '_> {
         }
         self.fail_pending_requests(&process.calls);
         drop(process);
-        let is_put_back = |(_, fault): &(u64, Fault)| {
-            matches!(fault, Fault::Damage { damage: Damage::RollBack, .. })
-        };
+        let is_put_back =
+            |fault: &Fault| matches!(fault, Fault::Damage { damage: Damage::RollBack, .. });
         let keeps = match self.plan.mode {
             Mode::Unlimited => self.random.disk.bool(),
             // Keep the oldest image, so that a rollback restores stale data.
-            Mode::Crash => {
-                self.nodes[node].image.is_none() && self.plan.faults.iter().any(is_put_back)
-            }
+            Mode::Crash => self.nodes[node].image.is_none() && self.plan.has_fault(is_put_back),
             Mode::Recoverable => false,
         };
         if keeps {

@@ -5,7 +5,7 @@ use skiff_replica::{Call, Consistency, Index, Instant, Refused, Token, core::Raf
 use super::{Step, World, clients::Answer, orders::Order};
 use crate::{
     failure::must,
-    plan::{Feature, MS, PlannedCall, Reading, Request, SECOND},
+    plan::{ClientCall, Feature, MS, Reading, Request, SECOND},
     random::mix,
 };
 
@@ -34,9 +34,9 @@ impl World<'_, '_> {
     }
 
     /// The consistency of a planned read. Its seed selects the bound.
-    pub(super) fn consistency_of(&self, call: PlannedCall) -> Consistency {
+    pub(super) fn consistency_of(&self, call: ClientCall) -> Consistency {
         let choice = |count: usize| usize::try_from(mix(call.seed) % count as u64).unwrap_or(0);
-        match call.request() {
+        match call.request {
             Request::LeaseRead => Consistency::Lease,
             Request::StaleRead => Consistency::BoundedStale(MAX_AGES[choice(MAX_AGES.len())]),
             // An old index, the newest, or one that is not committed yet.
@@ -44,7 +44,10 @@ impl World<'_, '_> {
                 let newest = self.judges.newest().index.0;
                 Consistency::AtLeast(Index([newest / 2, newest, newest, newest + 2][choice(4)]))
             }
-            Request::Command | Request::IndexedCommand | Request::Read => Consistency::Linearizable,
+            Request::Command
+            | Request::OrderedCommand
+            | Request::IndexedCommand
+            | Request::Read => Consistency::Linearizable,
         }
     }
 
@@ -115,7 +118,7 @@ impl World<'_, '_> {
 
     /// Under a steady leader, each node that tracks its staleness keeps confirming its state.
     pub(super) fn check_freshness(&self) -> Step {
-        if !self.plan.knobs.has(Feature::Staleness) {
+        if !self.plan.has(Feature::Staleness) {
             return Ok(());
         }
         self.healing.left.iter().try_for_each(|node| {

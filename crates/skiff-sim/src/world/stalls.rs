@@ -13,7 +13,7 @@ use super::{
 use crate::{
     checker::transfers::SLACK,
     failure::must,
-    plan::{PlannedCall, SECOND},
+    plan::{ClientCall, SECOND},
     random::mix,
 };
 
@@ -137,7 +137,7 @@ impl World<'_, '_> {
 
     fn send_command(&mut self, node: usize) -> Step {
         let seed = mix(self.plan.seed ^ self.now);
-        let call = PlannedCall { at: self.now, seed, read: false, patience: 4 * SECOND };
+        let call = ClientCall::new(self.now, seed, crate::plan::Request::Command, 4 * SECOND);
         self.ask(node, call, None, 0).map(drop)
     }
 

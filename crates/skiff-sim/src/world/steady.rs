@@ -4,7 +4,7 @@
 use skiff_replica::{Term, core::Raft};
 
 use super::{Step, World, healing::TIMEOUT, queue::Event};
-use crate::plan::{Ailment, MS, Mode, PlannedCall, SECOND};
+use crate::plan::{Ailment, ClientCall, MS, Mode, SECOND};
 
 /// How many election timeouts the leader must stay stable.
 const TIMEOUTS: u64 = 10;
@@ -39,7 +39,7 @@ impl World<'_, '_> {
     /// tolerate the fault.
     pub(super) fn ailment(&self) -> (Ailment, Option<usize>) {
         let knobs = &self.plan.knobs;
-        let (fair, who) = match self.plan.ailment {
+        let (fair, who) = match self.plan.permanent_fault {
             Ailment::None => (false, None),
             Ailment::Deaf(who) => (knobs.check_quorum && knobs.refuse_while_led, Some(who)),
             Ailment::Away(who) => (knobs.pre_vote && knobs.refuse_while_led, Some(who)),
@@ -50,7 +50,7 @@ impl World<'_, '_> {
         let formed = (0..self.nodes.len()).all(|node| self.is_member(node));
         let is_sound = self.plan.mode == Mode::Crash && self.watch.is_none() && !self.has_churn();
         if fair && formed && is_sound && self.nodes.len() > 2 {
-            (self.plan.ailment, who.map(|who| self.find(who)))
+            (self.plan.permanent_fault, who.map(|who| self.find(who)))
         } else {
             (Ailment::None, None)
         }
@@ -118,7 +118,12 @@ impl World<'_, '_> {
         for (number, node, read) in [(0, leader, false), (1, anybody, true), (2, passes_on, false)]
         {
             let seed = crate::random::mix(self.plan.seed ^ self.now ^ (number << 60));
-            let call = PlannedCall { at: self.now, seed, read, patience: SECOND };
+            let call = ClientCall::new(
+                self.now,
+                seed,
+                if read { crate::plan::Request::Read } else { crate::plan::Request::Command },
+                SECOND,
+            );
             let attempt = self.ask(node, call, None, 0)?;
             self.healing.asked.extend(attempt);
         }

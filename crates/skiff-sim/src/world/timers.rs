@@ -5,9 +5,9 @@ use skiff_replica::{LogTime, core::Raft};
 use super::{Step, World, clients::Progress, healing::TIMEOUT, millis};
 use crate::{
     failure::{Failure, must},
-    plan::{Ailment, MS, Mode, PlannedCall, SECOND},
+    plan::{Ailment, ClientCall, CommandKind, MS, Mode, SECOND},
     random::mix,
-    registers::{is_timer_seed, timer_seed},
+    registers::command_seed,
 };
 
 /// The delay of the trial's timer.
@@ -101,12 +101,15 @@ impl World<'_, '_> {
             && self.plan.knobs.noop;
         if !matches!(self.healing.timer_trial, TimerTrial::Pending)
             || !is_fair
-            || !self.plan.calls.iter().any(|call| is_timer_seed(call.seed))
+            || !self.plan.calls.iter().any(|call| matches!(call.kind, CommandKind::Timer { .. }))
         {
             return Ok(false);
         }
-        let seed = timer_seed(mix(self.plan.seed ^ self.now), DELAY, 1);
-        let call = PlannedCall { at: self.now, seed, read: false, patience: SECOND };
+        let seed = command_seed(
+            mix(self.plan.seed ^ self.now) >> 40,
+            CommandKind::Timer { delay: DELAY, times: 1 },
+        );
+        let call = ClientCall::new(self.now, seed, crate::plan::Request::Command, SECOND);
         let Some(attempt) = self.ask(leader, call, None, 0)? else { return Ok(false) };
         self.healing.timer_trial = TimerTrial::Setting { attempt };
         Ok(true)

@@ -1,0 +1,33 @@
+//! The actions of a plan. A new fault is a variant here.
+
+use serde::{Deserialize, Serialize};
+
+use super::faults::{Fault, Who};
+
+/// A fault or an operator's request. Times are in nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Action {
+    /// One of the basic faults and requests.
+    Fault(Fault),
+    /// A state machine completes no job for a while.
+    StallMachine {
+        /// The target node; `None` for all nodes.
+        target: Option<Who>,
+        /// The duration.
+        nanos: u64,
+    },
+    /// A voter is demoted to a learner.
+    Demote {
+        /// The node that receives the request.
+        receiver: Who,
+        /// The member to demote.
+        target: Who,
+    },
+}
+
+impl From<Fault> for Action {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
