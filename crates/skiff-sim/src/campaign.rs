@@ -16,8 +16,9 @@ use crate::{
     plan::{Limits, Mode, SimPlan},
     random::mix,
     reached::Reached,
-    run::{Report, run_with_coverage},
+    report::Report,
     workload::Workload,
+    world::World,
 };
 
 /// Every seed divisible by this is run twice to check determinism.
@@ -142,7 +143,7 @@ impl Campaign {
 
 /// Runs a plan. Reruns a sample of the passing seeds to check that they are deterministic.
 fn run_and_recheck<W: Workload>(plan: &SimPlan, workload: &W) -> (Report, Coverage) {
-    let (mut report, coverage) = run_with_coverage(plan, workload);
+    let (mut report, coverage) = World::new(plan, workload, None).run();
     if plan.seed.is_multiple_of(RERUN_INTERVAL) && report.failure.is_none() {
         let again = plan.run(workload);
         if again.hash != report.hash || again.reached != report.reached {

@@ -7,6 +7,7 @@ pub(crate) mod bounds;
 pub(crate) mod commit_delay;
 mod commit_rule;
 mod durable_before_told;
+pub(crate) mod durable_identity;
 mod election_safety;
 pub(crate) mod fates;
 mod leader_append_only;
@@ -21,8 +22,10 @@ pub(crate) mod no_storm;
 mod one_instance;
 mod one_vote;
 mod reads;
+pub(crate) mod reference;
 pub(crate) mod sessions;
-mod snapshots;
+pub(crate) mod snapshot_transfers;
+pub(crate) mod snapshots;
 pub(crate) mod stalls;
 mod state_machine_safety;
 pub(crate) mod submission_order;
@@ -75,9 +78,9 @@ struct Seen {
 }
 
 /// All checkers and their shared state.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Judges {
-    pub(crate) now: u64,
+    now: u64,
     pub(crate) ledgers: Vec<Ledger>,
     /// Nodes whose data was wiped or rolled back. Their earlier acknowledgements were valid.
     wiped: BTreeSet<NodeId>,
@@ -104,10 +107,20 @@ pub(crate) struct Judges {
     one_instance: OneInstance,
     no_storm: NoStorm,
     pub(crate) on_the_way: bounds::OnTheWay,
-    pub(crate) kept: bounds::Kept,
+    /// By node.
+    pub(crate) processes: Vec<ProcessCheckers>,
+    /// Present while nothing but the commit interval can delay a commit index.
+    pub(crate) commit_delay: Option<commit_delay::CommitDelay>,
     pub(crate) sessions: sessions::Sessions,
     pub(crate) log_times: LogTimes,
     pub(crate) timers: Timers,
+}
+
+/// The checkers whose state ends with a process.
+#[derive(Debug, Default)]
+pub(crate) struct ProcessCheckers {
+    pub(crate) stalls: stalls::Stalls,
+    pub(crate) transfers: snapshot_transfers::SnapshotTransfers,
 }
 
 /// State transitions of a node, for the coverage counters.
@@ -122,31 +135,14 @@ pub(crate) struct Changed {
 impl Judges {
     pub(crate) fn new(nodes: usize) -> Self {
         Self {
-            now: 0,
             ledgers: vec![Ledger::default(); nodes],
-            wiped: BTreeSet::new(),
-            put_back: BTreeSet::new(),
-            lenient: false,
             seen: vec![Seen::default(); nodes],
-            committed_in: BTreeMap::new(),
-            commit_times: Vec::new(),
-            elected: Term::ZERO,
-            election_safety: ElectionSafety::default(),
+            processes: (0..nodes).map(|_| ProcessCheckers::default()).collect(),
             leader_append_only: LeaderAppendOnly::new(nodes),
-            log_matching: LogMatching::default(),
             state_machine_safety: StateMachineSafety::new(nodes),
-            snapshots: Snapshots::default(),
-            members: Members::default(),
             monotonic: Monotonic::new(nodes),
-            one_vote: OneVote::default(),
-            answers: Answers::default(),
-            one_instance: OneInstance::default(),
             no_storm: NoStorm::new(nodes),
-            on_the_way: bounds::OnTheWay::default(),
-            kept: bounds::Kept::default(),
-            sessions: sessions::Sessions::default(),
-            log_times: LogTimes::default(),
-            timers: Timers::default(),
+            ..Self::default()
         }
     }
 
@@ -522,9 +518,21 @@ impl Judges {
         !self.lenient && self.snapshots.is_first(at.index)
     }
 
+    /// Checks a transfer reported as complete: `to`, or any node but `by`, has led after `term`.
+    pub(crate) fn transferred(&self, by: NodeId, to: Option<NodeId>, term: Term) -> Judged {
+        let found = must(self.election_safety.has_led_since(term, by, to), || {
+            format!(
+                "a transfer was reported as complete, but no successor of {by} has led since term \
+                 {term}"
+            )
+        });
+        self.if_disks_reliable("transfers", found)
+    }
+
     /// A process has exited. If it belonged to no cluster, no peer has seen its persisted term.
     pub(crate) fn ended(&mut self, node: usize, belonged: bool) {
         self.seen[node] = Seen::default();
+        self.processes[node] = ProcessCheckers::default();
         self.leader_append_only.ended(node);
         let term = if belonged { self.ledgers[node].hard.term } else { Term::ZERO };
         self.monotonic.ended(node, term);

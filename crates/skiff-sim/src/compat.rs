@@ -12,7 +12,7 @@ use crate::{
         Scenario, SimPlan,
     },
     registers::{command_seed, split_seed},
-    run::Report,
+    report::Report,
     shrink::Shrunk,
     workload::Workload,
 };

@@ -7,13 +7,11 @@
 //! the run continues under all checkers: no durable data may be lost, a second recovery must give
 //! the same result, and the cluster must make progress.
 
-pub(crate) mod case;
-mod choice;
+mod case;
 mod cluster;
 pub(crate) mod log;
 mod members;
 mod outcome;
-pub(crate) mod point;
 mod report;
 mod script;
 mod settings;
@@ -22,13 +20,12 @@ mod trial;
 mod workers;
 
 pub use self::{
-    case::{Case, PowerCut, UnknownCase},
-    choice::Choice,
-    point::Spot,
+    case::{Case, UnknownCase},
     report::{FailedCase, Progress, ScriptReport},
     settings::CrashPoints,
 };
 use self::{script::Script, workers::Workers};
+pub use crate::power_cut::{Choice, PowerCut, Spot};
 use crate::{failure::Failure, part::Part};
 
 impl CrashPoints {

@@ -19,7 +19,14 @@ pub struct Failure {
 /// The result of a check: `Err` describes the violation.
 pub(crate) type Verdict = Result<(), String>;
 
-/// Returns `Err` with the message from `words` unless `holds` is true.
-pub(crate) fn must(holds: bool, words: impl FnOnce() -> String) -> Verdict {
-    if holds { Ok(()) } else { Err(words()) }
+/// Returns `Err` with the message from `message` unless `holds` is true.
+pub(crate) fn must(holds: bool, message: impl FnOnce() -> String) -> Verdict {
+    if holds { Ok(()) } else { Err(message()) }
+}
+
+/// Extracts the message from a panic payload.
+pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
+    let message = panic.downcast_ref::<&str>().map(ToString::to_string);
+    let message = message.or_else(|| panic.downcast_ref::<String>().cloned());
+    message.unwrap_or_else(|| "panic without a message".to_owned())
 }

@@ -120,6 +120,11 @@ impl SimPlan {
         self.actions.insert(position, (at, action.into()));
     }
 
+    /// A node exists only if it has a clock.
+    pub(crate) fn node_count(&self) -> usize {
+        self.nodes.min(self.knobs.clocks.len())
+    }
+
     pub(crate) fn has_fault(&self, matches: impl Fn(&Fault) -> bool) -> bool {
         self.actions.iter().any(|(_, action)| matches!(action, Action::Fault(it) if matches(it)))
     }

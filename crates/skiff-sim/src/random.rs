@@ -2,11 +2,9 @@
 
 use fastrand::Rng;
 
-/// The streams of one run.
+/// The streams of one run. The network owns stream 1.
 #[derive(Clone, Debug)]
 pub(crate) struct Streams {
-    /// Message delays, losses and duplicates.
-    pub(crate) network: Rng,
     /// Disk latencies, and which unsynced operations survive a power cut.
     pub(crate) disk: Rng,
     /// Starts and restarts, state machine behaviour and identities.
@@ -20,7 +18,6 @@ pub(crate) struct Streams {
 impl Streams {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            network: stream(seed, 1),
             disk: stream(seed, 2),
             process: stream(seed, 3),
             client: stream(seed, 4),
@@ -40,6 +37,11 @@ pub(crate) const fn mix(number: u64) -> u64 {
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
+}
+
+/// Extends a random number to 128 bits.
+pub(crate) fn wide(low: u64) -> u128 {
+    u128::from(mix(low)) << 64 | u128::from(low)
 }
 
 /// Returns `true` with a probability of `millionths` per million.

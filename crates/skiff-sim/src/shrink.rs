@@ -5,7 +5,7 @@ use crate::{
     compat::Plan,
     failure::Failure,
     plan::{Ailment, Knobs, SimPlan},
-    run::Report,
+    report::Report,
     workload::Workload,
 };
 

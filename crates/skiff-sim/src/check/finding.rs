@@ -126,6 +126,10 @@ pub enum Cause {
 impl Cause {
     /// Infers the likely cause from two differing responses or snapshots.
     pub(super) fn of(first: &[u8], second: &[u8]) -> Self {
-        if crate::world::is_reordered(first, second) { Self::Order } else { Self::Outside }
+        if crate::checker::snapshots::is_reordered(first, second) {
+            Self::Order
+        } else {
+            Self::Outside
+        }
     }
 }

@@ -12,7 +12,7 @@ use skiff_replica::{
 };
 
 use super::finding::{Cause, Finding};
-use crate::{checker::timers, random::mix, world::is_same_content};
+use crate::{checker::snapshots::is_same_content, checker::timers, random::mix};
 
 /// The number of commands to apply.
 const COMMANDS: u64 = 300;
@@ -39,7 +39,7 @@ pub(super) fn check<M: Snapshots>(
             return Err(Finding::NotDeterministic { number, first, second, cause });
         }
         let third = from_snapshot.apply(number, &command)?;
-        if crate::world::is_reordered(&first, &third) {
+        if crate::checker::snapshots::is_reordered(&first, &third) {
             let cause = Cause::Order;
             let (first, second) = (preview(&first), preview(&third));
             return Err(Finding::NotDeterministic { number, first, second, cause });

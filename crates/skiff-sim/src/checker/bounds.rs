@@ -1,5 +1,5 @@
 //! Queues stay within their limits: one disk write at a time, a bounded apply queue, bounded
-//! uncommitted entries on a leader, and at most one window of entries or snapshot chunks in flight
+//! uncommitted entries on a leader, and at most one window of entries in flight
 //! to each peer. After a snapshot, the log is compacted down to its retention limit.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 use skiff_replica::{
     Apply, Index, Job, Term,
     core::{Append, AppendOutcome, AppendReply, Entry, NodeId, Payload, PeerState, Raft},
-    transport::{Got, SnapshotPiece},
 };
 
 use crate::failure::{Verdict, must};
@@ -115,34 +114,5 @@ impl OnTheWay {
         if matches!(reply.outcome, AppendOutcome::Matched(_)) {
             sent.appends.retain(|(last, _)| *last > reply.last);
         }
-    }
-}
-
-/// The acknowledged bytes of each snapshot transfer, keyed by sender, sender's run and transfer ID.
-#[derive(Debug, Default)]
-pub(crate) struct Kept(BTreeMap<(usize, u32, u64), u64>);
-
-impl Kept {
-    /// Checks that a snapshot chunk is sent only while the in-flight window is not full.
-    pub(crate) fn sends(
-        &self,
-        (node, run): (usize, u32),
-        piece: &SnapshotPiece,
-        most: u64,
-    ) -> Verdict {
-        let kept = self.0.get(&(node, run, piece.transfer)).copied().unwrap_or(0);
-        must(piece.offset < kept + most, || {
-            format!(
-                "a snapshot chunk at offset {} was sent with {kept} bytes acknowledged, the window \
-                 is {most}",
-                piece.offset
-            )
-        })
-    }
-
-    /// A sender receives a chunk acknowledgement.
-    pub(crate) fn hears(&mut self, (node, run): (usize, u32), got: &Got) {
-        let kept = self.0.entry((node, run, got.transfer)).or_default();
-        *kept = got.kept.max(*kept);
     }
 }

@@ -27,3 +27,19 @@ impl Snapshots {
         })
     }
 }
+
+/// Whether two captured states have the same content. A hash map may serialize in any order, as
+/// long as responses do not depend on it.
+pub(crate) fn is_same_content(first: &[u8], second: &[u8]) -> bool {
+    first == second || is_reordered(first, second)
+}
+
+/// Whether two byte strings are different permutations of the same bytes.
+pub(crate) fn is_reordered(first: &[u8], second: &[u8]) -> bool {
+    let count = |bytes: &[u8]| {
+        let mut counts = [0_usize; 256];
+        bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+        counts
+    };
+    first != second && first.len() == second.len() && count(first) == count(second)
+}

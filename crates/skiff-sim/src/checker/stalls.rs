@@ -13,7 +13,7 @@ pub(crate) struct Stalls {
     /// Since when entries have waited without any progress.
     waiting_since: Option<Instant>,
     /// Whether the last event reported a stall.
-    pub(crate) is_reported: bool,
+    is_reported: bool,
     /// Whether there has been progress since that event.
     must_resume: bool,
 }

@@ -2,11 +2,11 @@
 //! leader's whole log, all committed, and success is reported only once another node leads.
 
 use skiff_replica::{
-    Instant, Term,
+    Instant,
     core::{NodeId, Raft},
 };
 
-use super::{Judged, Judges};
+use super::ledger::Ledger;
 use crate::{
     failure::{Verdict, must},
     plan::MS,
@@ -25,32 +25,18 @@ pub(crate) fn look(transfer: Option<(NodeId, Instant)>, shown: Instant) -> Verdi
     }
 }
 
-impl Judges {
-    /// A leader sends `TimeoutNow` to `to`.
-    pub(crate) fn check_timeout_now(&self, raft: &Raft, to: NodeId) -> Judged {
-        let (last, committed) = (raft.last(), raft.committed());
-        // A node whose data directory has been wiped has no ledger to check.
-        let Some(ledger) = self.ledgers.iter().find(|ledger| ledger.node == to) else {
-            return Ok(());
-        };
-        let found = must(last.index == committed && ledger.holds(last), || {
-            format!(
-                "TimeoutNow was sent too early: the log of {to} ends at {}, the leader's log ends \
+/// A leader sends `TimeoutNow` to `to`.
+pub(crate) fn sends_timeout_now(ledgers: &[Ledger], raft: &Raft, to: NodeId) -> Verdict {
+    let (last, committed) = (raft.last(), raft.committed());
+    // A node whose data directory has been wiped has no ledger to check.
+    let Some(ledger) = ledgers.iter().find(|ledger| ledger.node == to) else {
+        return Ok(());
+    };
+    must(last.index == committed && ledger.holds(last), || {
+        format!(
+            "TimeoutNow was sent too early: the log of {to} ends at {}, the leader's log ends \
                  at {last}, and the commit index is {committed}",
-                ledger.last()
-            )
-        });
-        self.if_disks_reliable("transfers", found)
-    }
-
-    /// Checks a transfer reported as complete: `to`, or any node but `by`, has led after `term`.
-    pub(crate) fn transferred(&self, by: NodeId, to: Option<NodeId>, term: Term) -> Judged {
-        let found = must(self.election_safety.has_led_since(term, by, to), || {
-            format!(
-                "a transfer was reported as complete, but no successor of {by} has led since term \
-                 {term}"
-            )
-        });
-        self.if_disks_reliable("transfers", found)
-    }
+            ledger.last()
+        )
+    })
 }

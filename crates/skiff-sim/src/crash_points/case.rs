@@ -5,8 +5,7 @@ use std::{fmt, str::FromStr};
 
 use thiserror::Error;
 
-use super::{choice::Choice, point::Spot};
-use crate::plan::MS;
+use crate::{plan::MS, power_cut::PowerCut};
 
 /// One power cut in one script.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,17 +14,6 @@ pub struct Case {
     pub script: String,
     /// The power cut.
     pub cut: PowerCut,
-}
-
-/// One power cut.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PowerCut {
-    /// The crash point.
-    pub spot: Spot,
-    /// Which unsynced operations survive.
-    pub choice: Choice,
-    /// The node's downtime, in nanoseconds.
-    pub down: u64,
 }
 
 /// The error for an invalid case name.

@@ -2,15 +2,15 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{case::PowerCut, outcome::Outcome};
+use super::outcome::Outcome;
 use crate::{
     failure::Failure,
     plan::{ClientCall, Cut, Fault, Forming, Knobs, MS, Point, Request, SimPlan, Successor, Who},
+    power_cut::PowerCut,
     reached::Reached,
     registers::{Cells, Registers},
-    run::run_watched,
     workload::Workload,
-    world::{Tracer, Watch},
+    world::{Tracer, World},
 };
 
 /// The time by which the cluster has bootstrapped and elected a leader.
@@ -64,15 +64,12 @@ impl Workload for LongCommands {
 impl ClusterScript {
     /// Runs the script with an optional power cut.
     pub(crate) fn run(&self, cut: Option<&PowerCut>, tracer: Option<Tracer<'_>>) -> Outcome {
-        let watch = Watch::new(self.plan.nodes, self.since, cut.cloned());
-        let (report, watch) = run_watched(&self.plan, &LongCommands, Some(watch), tracer);
-        let watch = watch.unwrap_or_default();
+        let world = World::new(&self.plan, &LongCommands, tracer);
+        let (report, counted, struck) = world.run_crash_point(self.since, cut);
         let failure = report.failure.or_else(|| {
             match cut {
                 None => self.missing(&report.reached),
-                Some(_) if watch.struck.is_none() => {
-                    Some("the crash point was not reached".to_owned())
-                }
+                Some(_) if struck.is_none() => Some("the crash point was not reached".to_owned()),
                 Some(_) => None,
             }
             .map(|text| Failure {
@@ -81,7 +78,7 @@ impl ClusterScript {
                 at: report.simulated,
             })
         });
-        Outcome { failure, counted: watch.counted, struck: watch.struck }
+        Outcome { failure, counted, struck }
     }
 
     /// Selects the first seed with which the script reaches its expected events.

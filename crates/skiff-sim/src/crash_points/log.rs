@@ -21,11 +21,12 @@ use skiff_wal::{
 };
 
 use self::model::Model;
-use super::{case::PowerCut, outcome::Outcome, point::Spot};
+use super::outcome::Outcome;
 use crate::{
     failure::Failure,
-    run::panic_message,
-    world::{Counted, Struck, Tracer},
+    failure::panic_message,
+    power_cut::{Counted, PowerCut, Spot, Struck},
+    world::Tracer,
 };
 
 /// An operation on the log. The exact write depends on the log's current contents.

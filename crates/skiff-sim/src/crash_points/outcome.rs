@@ -2,7 +2,7 @@
 
 use crate::{
     failure::Failure,
-    world::{Counted, Struck},
+    power_cut::{Counted, Struck},
 };
 
 #[derive(Debug)]

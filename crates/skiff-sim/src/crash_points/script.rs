@@ -1,7 +1,7 @@
 //! The list of scripts.
 
-use super::{case::PowerCut, cluster::ClusterScript, log::LogScript, outcome::Outcome};
-use crate::{plan::MS, world::Tracer};
+use super::{cluster::ClusterScript, log::LogScript, outcome::Outcome};
+use crate::{plan::MS, power_cut::PowerCut, world::Tracer};
 
 type Build = fn() -> Kind;
 

@@ -5,15 +5,12 @@ use std::collections::BTreeSet;
 use skiff_wal::disk::{Disk, sim::SimDisk};
 
 use super::{
-    case::{Case, PowerCut},
-    choice::Choice,
-    outcome::Outcome,
-    point::Spot,
-    report::FailedCase,
-    script::Script,
-    settings::CrashPoints,
+    case::Case, outcome::Outcome, report::FailedCase, script::Script, settings::CrashPoints,
 };
-use crate::hash::Running;
+use crate::{
+    hash::Running,
+    power_cut::{Choice, PowerCut, Spot},
+};
 
 /// The results for one crash point.
 #[derive(Debug, Default)]

@@ -9,13 +9,15 @@ use std::{
 };
 
 use super::{
-    point::Spot,
     report::{FailedCase, Progress, ScriptReport},
     script::Script,
     settings::CrashPoints,
     trial::Trial,
 };
-use crate::{part::Part, world::Counted};
+use crate::{
+    part::Part,
+    power_cut::{Counted, Spot},
+};
 
 pub(super) struct Workers<'s> {
     settings: CrashPoints,

@@ -26,6 +26,15 @@ pub enum Action {
     },
 }
 
+impl Action {
+    /// Whether the action may change the membership, which the liveness check must then follow.
+    pub(crate) const fn changes_membership(&self) -> bool {
+        use Fault::{Invite, Move, Remove, Replace, Slip};
+        let Self::Fault(fault) = self else { return matches!(self, Self::Demote { .. }) };
+        matches!(fault, Remove { .. } | Invite { .. } | Replace { .. } | Move { .. } | Slip { .. })
+    }
+}
+
 impl From<Fault> for Action {
     fn from(fault: Fault) -> Self {
         Self::Fault(fault)

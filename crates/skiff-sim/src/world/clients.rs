@@ -1,447 +1,333 @@
-//! Clients: they send requests, await responses, and retry when it is safe.
+//! Clients and operators: they send requests, await responses, and retry when it is safe.
+
+mod attempts;
+mod backup;
+mod changes;
+mod commands;
+mod history;
+mod in_doubt;
+mod reads;
+mod responses;
+mod restore;
+mod session;
 
 use bytes::Bytes;
-use skiff_replica::{
-    Call, CommandError, Consistency, Index, Input, Outcome, Refused, Token, core::Payload,
-    transport::Ask,
-};
+use skiff_replica::{Call, CommandError, Input, MemberChange, Request, Token, core::CommitStatus};
 
-use super::{Step, World, churn::CHANGE, orders::Order, queue::Event, sessions::InSession};
+pub(crate) use self::attempts::State;
+use self::{
+    attempts::{Attempt, Attempts, Purpose, WorkloadCall},
+    backup::Backup,
+    changes::{Change, Changes},
+    commands::Commands,
+    history::History,
+    in_doubt::InDoubt,
+    session::{Next, Session},
+};
+use super::{
+    cluster::Cluster,
+    context::Step,
+    driver::Driver,
+    queue::{ClientEvent, ProcessEvent},
+};
 use crate::{
-    failure::{Failure, must},
-    plan::{ClientCall, MS, Request, SECOND},
-    random::mix,
-    workload::Operation,
+    plan::{self, ClientCall, SECOND, SimPlan, Successor},
+    random::{mix, pick},
+    registers::command_seed,
 };
 
-/// Retry limit for a request that was rejected without effect.
-const ATTEMPTS_MAX: u32 = 3;
-/// How late a response may be, to allow for reading the clock and finishing a job.
-const SLACK: u64 = 20 * MS;
+/// The timeout of a membership change, a snapshot request and a request for a backup's chunk.
+pub(crate) const ADMIN_TIMEOUT: u64 = 2 * SECOND;
 
-/// One attempt at a request.
-#[derive(Clone, Debug)]
-pub(crate) struct Attempt {
-    pub(crate) seed: u64,
-    pub(super) read: bool,
-    /// The call of the plan; `None` for a probe.
-    pub(super) call: Option<usize>,
-    pub(super) tries: u32,
-    pub(super) node: usize,
-    pub(super) invoked: u64,
-    pub(super) deadline: u64,
-    /// The index that a read must see; otherwise the commit index at the time of the request.
-    pub(crate) floor: Index,
-    /// The consistency of a read.
-    pub(super) consistency: Consistency,
-    pub(super) command: Bytes,
-    /// The client and command, for a request in a session.
-    pub(super) session: Option<InSession>,
-    /// The applied index at which the read was served.
-    pub(super) read_at: Option<Index>,
-    /// The admin request, if this is one.
-    pub(super) order: Option<Order>,
-    pub(crate) state: Progress,
-    /// When the response arrived.
-    pub(super) told: u64,
-    /// Rejected as busy: earlier requests may remain in flight for a while.
-    pub(super) was_busy: bool,
-    /// Whether the outcome is unknown.
-    pub(super) is_unknown: bool,
+/// The number of a request's attempt; `None` if the node is down.
+pub(crate) type Sent = Step<Option<usize>>;
+
+pub(crate) struct Clients {
+    attempts: Attempts,
+    /// By node.
+    commands: Vec<Commands>,
+    sessions: Vec<Session>,
+    backups: Vec<Backup>,
+    changes: Changes,
+    in_doubt: InDoubt,
+    history: History,
+    presumed_leader: usize,
 }
 
-impl Attempt {
-    /// Creates an attempt for a client with a session.
-    pub(super) const fn in_session(of: InSession, node: usize, now: u64, patience: u64) -> Self {
+impl Clients {
+    pub(crate) fn new(plan: &SimPlan) -> Self {
         Self {
-            seed: 0,
-            read: false,
-            call: None,
-            tries: 0,
-            node,
-            invoked: now,
-            deadline: now + patience,
-            floor: Index::ZERO,
-            consistency: Consistency::Linearizable,
-            command: Bytes::new(),
-            session: Some(of),
-            read_at: None,
-            order: None,
-            state: Progress::Waiting,
-            told: 0,
-            was_busy: false,
-            is_unknown: false,
+            attempts: Attempts::new(plan.node_count()),
+            commands: (0..plan.node_count()).map(|_| Commands::default()).collect(),
+            sessions: (0..plan.sessions.len()).map(Session::new).collect(),
+            backups: Vec::new(),
+            changes: Changes::default(),
+            in_doubt: InDoubt::default(),
+            history: History::default(),
+            presumed_leader: 0,
         }
     }
 
-    /// Abandons the attempt.
-    pub(super) const fn abandon_attempt(&mut self) {
-        self.state = Progress::Gone;
+    pub(crate) fn attempt(&self, number: usize) -> &Attempt {
+        &self.attempts.all()[number]
     }
 
-    pub(super) const fn node(&self) -> usize {
-        self.node
-    }
-
-    /// Whether the response is one that a healthy cluster may give.
-    pub(super) fn is_served(&self) -> bool {
-        self.state == Progress::Answered || self.was_busy
-    }
-
-    /// Whether the deadline has passed.
-    pub(super) const fn was_due(&self, now: u64) -> bool {
-        self.deadline <= now
-    }
-
-    pub(super) fn is_waiting(&self) -> bool {
-        self.state == Progress::Waiting
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
-    Waiting,
-    Answered,
-    Refused,
-    /// No response will arrive, for example because the node crashed.
-    Gone,
-}
-
-/// The response to a request.
-#[derive(Debug)]
-pub(super) enum Answer {
-    Response(Bytes),
-    Refused(Refused),
-}
-
-impl World<'_, '_> {
-    /// Sends a planned request to the presumed leader or to a random node.
-    pub(super) fn call(&mut self, number: usize) -> Step {
-        let call = self.plan.calls[number];
-        if call.request == Request::OrderedCommand && self.plan.knobs.forward {
-            // A pipelining client stays with one node for a while.
-            let node = fastrand::Rng::with_seed(mix(self.plan.seed ^ (call.at / SECOND)))
-                .usize(0..self.nodes.len());
-            return self.ask(node, call, Some(number), 0).map(drop);
-        }
-        let random = &mut self.random.client;
-        let anybody = random.usize(0..self.nodes.len());
-        let node = if random.u32(0..5) < 3 { self.believed_leader } else { anybody };
-        self.ask(node, call, Some(number), 0).map(drop)
-    }
-
-    /// Sends a request to a node, if it is running. Returns the attempt.
-    pub(super) fn ask(
+    pub(crate) fn handle(
         &mut self,
+        cluster: &mut Cluster<'_>,
+        node: usize,
+        event: ClientEvent,
+    ) -> Step {
+        let (node, number, tries) = match event {
+            ClientEvent::Call(number) => (self.choose_node(cluster, number), number, 0),
+            ClientEvent::Retry(number, tries) => (self.presumed_leader, number, tries),
+            ClientEvent::Session(client) => return self.step_session(cluster, client),
+            ClientEvent::QueryStatus(id) => return self.query_status(cluster, node, id).map(drop),
+            ClientEvent::Backup(number) => return self.continue_backup(cluster, number),
+        };
+        self.call(cluster, node, cluster.cx.plan.calls[number], Some((number, tries))).map(drop)
+    }
+
+    /// Sends a command or read of the workload once.
+    pub(crate) fn probe(
+        &mut self,
+        cluster: &mut Cluster<'_>,
         node: usize,
         call: ClientCall,
-        number: Option<usize>,
-        tries: u32,
-    ) -> Result<Option<usize>, Failure> {
-        let call =
-            ClientCall { seed: crate::registers::command_seed(call.seed, call.kind), ..call };
-        let attempt = self.attempts.len();
-        let consistency = self.consistency_of(call);
-        let floor = self.floor_of(node, consistency);
-        let now = self.nodes[node].clock.shows(self.now);
-        let Some(process) = &mut self.nodes[node].process else {
-            self.believed_leader = (node + 1) % self.nodes.len();
-            return Ok(None);
-        };
-        process.calls.push(attempt);
-        self.judges.called(node);
-        let token = Token(process.calls.len() as u64);
-        if call.request == Request::OrderedCommand {
-            let earlier = process.last_ordered.replace(attempt);
-            self.coverage.ordered_pipelined +=
-                u64::from(earlier.is_some_and(|earlier| self.attempts[earlier].is_waiting()));
-        }
-        let command = if call.is_read() { Bytes::new() } else { self.workload.command(call.seed) };
-        self.attempts.push(Attempt {
-            seed: call.seed,
-            read: call.is_read(),
-            call: number,
-            tries,
-            node,
-            invoked: self.now,
-            deadline: self.now + call.timeout,
-            floor,
-            consistency,
-            command: command.clone(),
-            session: None,
-            read_at: None,
-            order: None,
-            state: Progress::Waiting,
-            told: 0,
-            was_busy: false,
-            is_unknown: false,
-        });
-        let (deadline, is_ordered) =
-            (now.after(call.timeout), call.request == Request::OrderedCommand);
-        let is_indexed = call.request == Request::IndexedCommand;
-        let call = if call.is_read() {
-            Call::Read(consistency)
-        } else {
-            self.judges.asked(&command);
-            Call::Command(command)
-        };
-        self.trace(node, |world| match &call {
-            Call::Command(bytes) => {
-                let kind = if is_ordered { "ordered request" } else { "request" };
-                format!("receives {kind} {token}: {}", world.workload.describe(bytes))
-            }
-            call => format!("receives request {token}: {call:?}"),
-        });
-        let event = match call {
-            Call::Command(command) if is_ordered => Event::Submitted { token, command, deadline },
-            Call::Command(command) if is_indexed => {
-                Event::Requested { token, ask: Box::new(Ask::IndexedCommand(command)), deadline }
-            }
-            call => Event::Asked(Box::new(Input::Call { token, call, deadline })),
-        };
-        self.deliver(node, event)?;
-        Ok(Some(attempt))
+    ) -> Sent {
+        self.call(cluster, node, call, None)
     }
 
-    pub(super) fn attempt_of(&self, node: usize, token: Token) -> Option<&Attempt> {
-        let process = self.nodes[node].process.as_ref()?;
-        let place = usize::try_from(token.0.checked_sub(1)?).ok()?;
-        self.attempts.get(*process.calls.get(place)?)
+    /// Sends a request that is not part of the history.
+    pub(crate) fn request(&mut self, cluster: &mut Cluster<'_>, node: usize, call: Call) -> Sent {
+        self.send(cluster, node, call.into(), SECOND, Purpose::Other)
     }
 
-    pub(super) fn attempt_mut(&mut self, node: usize, token: Token) -> Option<&mut Attempt> {
-        let process = self.nodes[node].process.as_ref()?;
-        let place = usize::try_from(token.0.checked_sub(1)?).ok()?;
-        self.attempts.get_mut(*process.calls.get(place)?)
-    }
-
-    /// Handles the response to a local request.
-    pub(super) fn answered(&mut self, node: usize, token: Token, answer: Answer) -> Step {
-        let place = usize::try_from(token.0 - 1).unwrap_or(usize::MAX);
-        let process = self.nodes[node].process.as_ref();
-        let Some(number) = process.and_then(|process| process.calls.get(place)).copied() else {
-            return Err(self.failure("answers", format!("response to unknown request {token}")));
-        };
-        self.hash.number(number as u64);
-        if number == CHANGE {
-            self.change_answered(node, token, &answer);
-            return Ok(());
-        }
-        self.trace(node, |_| format!("responds to {token}: {answer:?}"));
-        let attempt = self.attempts[number].clone();
-        if attempt.state != Progress::Waiting {
-            // The replica may reject a request that its state machine answered at the same instant.
-            // For a session command, that answer may have been a rejection too.
-            let by_machine = attempt.state == Progress::Answered
-                || (attempt.state == Progress::Refused && attempt.session.is_some());
-            let crosses = by_machine && attempt.told == self.now;
-            if crosses && matches!(answer, Answer::Refused(_)) {
-                return Ok(());
-            }
-            return Err(self.failure("answers", format!("request {token} got a second response")));
-        }
-        if self.now > self.due(&attempt) {
-            let late = super::millis(self.now - attempt.deadline);
-            let text = format!("request {token} got its response {late} ms after its deadline");
-            return Err(self.failure("answers", text));
-        }
-        self.attempts[number].told = self.now;
-        if let Some(of) = attempt.session {
-            let is_response = matches!(answer, Answer::Response(_));
-            self.attempts[number].state =
-                if is_response { Progress::Answered } else { Progress::Refused };
-            return self.session_answered(of, node, answer);
-        }
-        if attempt.consistency == Consistency::Lease {
-            self.lease_read_answered(node, &answer)?;
-        }
-        if let Some(order) = attempt.order {
-            return self.ordered(number, order, answer);
-        }
-        match answer {
-            Answer::Response(response) => {
-                self.attempts[number].state = Progress::Answered;
-                let response = self.without_index(&attempt, response)?;
-                if !attempt.read {
-                    self.judges.answered(&attempt.command)?;
-                    self.reached.commands_answered += 1;
-                    self.check_order(token, &attempt)?;
-                }
-                self.remember(&attempt, Some(response));
-                self.believed_leader = node;
-                Ok(())
-            }
-            Answer::Refused(refused) => {
-                self.attempts[number].state = Progress::Refused;
-                self.attempts[number].was_busy = matches!(refused, Refused::Busy { .. });
-                self.refused(number, &attempt, refused)
-            }
-        }
-    }
-
-    fn is_indexed(&self, attempt: &Attempt) -> bool {
-        attempt.call.is_some_and(|call| self.plan.calls[call].request == Request::IndexedCommand)
-    }
-
-    /// Gives an indexed command that completes locally the form of a forwarded one.
-    pub(super) fn with_index(
-        &self,
+    pub(crate) fn transfer(
+        &mut self,
+        cluster: &mut Cluster<'_>,
         node: usize,
-        token: Token,
-        index: Index,
-        response: Bytes,
-    ) -> Bytes {
-        if self.attempt_of(node, token).is_some_and(|attempt| self.is_indexed(attempt)) {
-            [&index.0.to_le_bytes(), &response[..]].concat().into()
-        } else {
-            response
-        }
+        to: Successor,
+    ) -> Sent {
+        let (call, purpose) = changes::transfer(cluster, node, to);
+        self.send(cluster, node, call.into(), SECOND, purpose)
     }
 
-    /// Checks and removes the index that precedes the response to an indexed command.
-    fn without_index(&mut self, attempt: &Attempt, response: Bytes) -> Result<Bytes, Failure> {
-        if !self.is_indexed(attempt) {
-            return Ok(response);
-        }
-        let Some(index) = response.first_chunk().map(|it| Index(u64::from_le_bytes(*it))) else {
-            return Err(self.failure("answers", "a response lacks its index".to_owned()));
-        };
-        let is_there = self.reference.entry(index).is_some_and(
-            |entry| matches!(&entry.payload, Payload::Command(it) if *it == attempt.command),
-        );
-        let found =
-            must(is_there, || format!("a command returned index {index}, but is not there"));
-        self.judges.if_disks_reliable("answers", found)?;
-        self.coverage.indexed_commands += 1;
-        self.coverage.indexed_forwarded +=
-            u64::from(self.raft_of(attempt.node).is_some_and(|raft| !raft.is_leader()));
-        Ok(response.slice(size_of::<u64>()..))
+    pub(crate) fn snapshot(&mut self, cluster: &mut Cluster<'_>, node: usize) -> Sent {
+        let floor = cluster.nodes[node].applied().unwrap_or_default();
+        self.send(cluster, node, Call::Snapshot.into(), ADMIN_TIMEOUT, Purpose::Snapshot { floor })
     }
 
-    /// A command has succeeded. If it is ordered, it must be in its place in the log.
-    fn check_order(&mut self, token: Token, attempt: &Attempt) -> Step {
-        if attempt.call.is_some_and(|call| self.plan.calls[call].request == Request::OrderedCommand)
-            && let Some(index) = self.judges.only_index_of(&attempt.command)
-            && let Some(process) = &mut self.nodes[attempt.node].process
-        {
-            let follows = process.replica.raft().is_some_and(|raft| !raft.is_leader());
-            self.coverage.ordered_commands += 1;
-            self.coverage.ordered_forwarded += u64::from(follows);
-            let found = process.order.succeeded(token, index);
-            return self.judges.if_disks_reliable("submission_order", found);
-        }
-        Ok(())
+    pub(crate) fn back_up(&mut self, cluster: &mut Cluster<'_>, node: usize, chunk: u32) -> Step {
+        self.backups.push(Backup::new(cluster, self.backups.len(), node, chunk));
+        self.continue_backup(cluster, self.backups.len() - 1)
     }
 
-    /// The latest time for a response. A slow clock extends the timeout, and a paused process
-    /// cannot respond until it resumes.
-    fn due(&self, attempt: &Attempt) -> u64 {
-        let patience = (attempt.deadline - attempt.invoked) / 10;
-        (attempt.deadline + patience).max(self.nodes[attempt.node].resumed) + SLACK
+    pub(crate) fn change(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        node: usize,
+        change: MemberChange,
+    ) -> Step {
+        let replaces = matches!(change, MemberChange::Replace { .. });
+        let kind = if replaces { Change::Replace } else { Change::AddOrRemove };
+        self.send_change(cluster, node, (Call::Change(change).into(), kind))
     }
 
-    fn refused(&mut self, number: usize, attempt: &Attempt, refused: Refused) -> Step {
-        self.reached.busy += u64::from(matches!(refused, Refused::Busy { .. }));
-        self.reached.no_room += u64::from(matches!(refused, Refused::Full { .. }));
-        let error = CommandError::from(refused);
-        if error.outcome() != Outcome::NotApplied {
-            self.reached.unknown += 1;
-            self.attempts[number].is_unknown = true;
-            if error.outcome() == Outcome::AppliedResponseLost {
-                self.judges.response_lost(&attempt.command)?;
-            }
-            if let Some(position) = error.position().filter(|_| !attempt.read) {
-                self.schedule_status_query(position, attempt.command.clone());
-            }
-            self.remember(attempt, None);
+    pub(crate) fn demote(&mut self, cluster: &mut Cluster<'_>, node: usize, target: usize) -> Step {
+        let change = Change::demotion(cluster, target);
+        self.send_change(cluster, node, (Request::Demote(format!("n{target}")), change))
+    }
+
+    /// Requests a graceful shutdown, and a restart `down` after it.
+    pub(crate) fn shut_down(&mut self, cluster: &mut Cluster<'_>, node: usize, down: u64) -> Step {
+        if !cluster.nodes[node].begin_shutdown(&mut cluster.cx, down) {
             return Ok(());
         }
-        self.reached.refused += 1;
-        if !attempt.read {
-            self.judges.refused(&attempt.command)?;
-        }
-        let leader = error.leader().and_then(|leader| leader.name[1..].parse().ok());
-        self.believed_leader = leader.unwrap_or((attempt.node + 1) % self.nodes.len());
-        // Retry the same request at the presumed leader.
-        if let Some(number) = attempt.call
-            && attempt.tries < ATTEMPTS_MAX
-        {
-            let at = self.now + self.random.client.u64(0..50 * MS);
-            self.queue.push(at, 0, 0, Event::CallAgain(number, attempt.tries + 1));
+        Driver::new(cluster, self, node).deliver(ProcessEvent::Input(Box::new(Input::Leave)))
+    }
+
+    /// Checks that any of `nodes` knows the commit status of each in-doubt command. Call it once a
+    /// stable leader has long since committed an entry.
+    pub(crate) fn resolve_in_doubt(&mut self, cluster: &mut Cluster<'_>, nodes: &[usize]) -> Step {
+        for number in 0..self.in_doubt.settled(cluster.cx.now()) {
+            let node = pick(&mut cluster.cx.random.client, nodes);
+            let Some(attempt) = self.query_status(cluster, node, number)? else { continue };
+            let at = self.in_doubt.position(number).place();
+            let status = cluster.raft(node).map(|raft| raft.commit_status(at));
+            let has_response = self.attempt(attempt).state == State::Succeeded;
+            let is_known = has_response && status != Some(CommitStatus::Undecided);
+            cluster.cx.require("fates", is_known, || {
+                format!("n{node} does not know the commit status of the command at {at}")
+            })?;
         }
         Ok(())
     }
 
-    pub(super) fn retry_request(&mut self, number: usize, tries: u32) -> Step {
-        let (node, call) = (self.believed_leader, self.plan.calls[number]);
-        self.ask(node, call, Some(number), tries).map(drop)
-    }
-
-    /// Records the outcome in the history, as the client saw it.
-    fn remember(&mut self, attempt: &Attempt, answer: Option<Bytes>) {
-        let is_linearizable =
-            matches!(attempt.consistency, Consistency::Linearizable | Consistency::Lease);
-        if attempt.read && (answer.is_none() || !is_linearizable) {
-            return;
+    /// The final checks: no request is overdue, all responses were true, and the history is
+    /// linearizable. Demotions can be checked only if the cluster `has_recovered`.
+    pub(crate) fn finish(&mut self, cluster: &mut Cluster<'_>, has_recovered: bool) -> Step {
+        let pending = self.attempts.all().iter().filter(|it| it.state == State::Waiting);
+        for attempt in pending.cloned().collect::<Vec<_>>() {
+            let is_paused = cluster.nodes[attempt.node].inbox.is_paused();
+            cluster.cx.require("answers", is_paused || !attempt.is_overdue(cluster), || {
+                format!("a request to n{} got no response by its deadline", attempt.node)
+            })?;
+            self.record(&cluster.cx, &attempt, None, None);
         }
-        self.history.push(Operation {
-            seed: attempt.seed,
-            read: attempt.read,
-            invoked: attempt.invoked,
-            returned: answer.as_ref().map(|_| self.now),
-            answer,
-            place: attempt.read_at.map(|index| 2 * index.0 + 1),
-        });
-        self.remembered.push(attempt.command.clone());
+        let cx = &mut cluster.cx;
+        self.in_doubt.check(cx)?;
+        for session in &mut self.sessions {
+            session.finish_command(cx, &self.attempts, &mut self.history);
+        }
+        cx.reached.retries_answered += cx.checkers.sessions.retries_answered;
+        cx.reached.sessions_full += cx.checkers.sessions.full;
+        if has_recovered {
+            self.changes.check(cx)?;
+        }
+        self.history.check(cx)
     }
 
-    /// Fails the pending requests of a process that has ended.
-    pub(super) fn fail_pending_requests(&mut self, calls: &[usize]) {
-        for number in calls {
-            let Some(attempt) = self.attempts.get_mut(*number) else { continue };
-            if attempt.state == Progress::Waiting {
-                attempt.state = Progress::Gone;
-                attempt.is_unknown = !attempt.read;
-                let attempt = attempt.clone();
-                if let Some(of) = attempt.session {
-                    self.session_lost(of);
-                    continue;
-                }
-                if let Some(Order::Copy(number)) = attempt.order {
-                    self.copy_later(number);
-                    continue;
-                }
-                self.reached.unknown += u64::from(!attempt.read);
-                self.remember(&attempt, None);
+    /// The presumed leader or a random node.
+    fn choose_node(&self, cluster: &mut Cluster<'_>, call: usize) -> usize {
+        let (nodes, plan, random) = (cluster.all(), cluster.cx.plan, &mut cluster.cx.random.client);
+        let ClientCall { at, request, .. } = plan.calls[call];
+        if request == plan::Request::OrderedCommand && plan.knobs.forward {
+            // A pipelining client stays with one node for a while.
+            return fastrand::Rng::with_seed(mix(plan.seed ^ (at / SECOND))).usize(nodes);
+        }
+        let any = random.usize(nodes);
+        if random.u32(0..5) < 3 { self.presumed_leader } else { any }
+    }
+
+    /// After a failure at `node`, follows the error's leader hint or tries the next node.
+    fn redirect(&mut self, node: usize, error: Option<&CommandError>) {
+        let hint = error.and_then(|error| error.leader()?.name[1..].parse().ok());
+        self.presumed_leader = hint.unwrap_or((node + 1) % self.commands.len());
+    }
+
+    fn call(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        node: usize,
+        mut call: ClientCall,
+        retry: Option<(usize, u32)>,
+    ) -> Sent {
+        if !cluster.nodes[node].is_running() {
+            self.redirect(node, None);
+            return Ok(None);
+        }
+        let (cx, mut command) = (&mut cluster.cx, Bytes::new());
+        call.seed = command_seed(call.seed, call.kind);
+        if !call.is_read() {
+            command = cx.workload.command(call.seed);
+            cx.checkers.asked(&command);
+        }
+        let request = match call.request {
+            plan::Request::Command => Call::Command(command.clone()).into(),
+            plan::Request::IndexedCommand => Request::IndexedCommand(command.clone()),
+            plan::Request::OrderedCommand => {
+                let previous = self.commands[node].submit_ordered(self.attempts.all().len());
+                let is_pipelined = previous.is_some_and(|it| self.attempts.is_waiting(it));
+                cx.coverage.ordered_pipelined += u64::from(is_pipelined);
+                Request::OrderedCommand(command.clone())
+            }
+            _ => Call::Read(reads::consistency(call, cx.checkers.newest().index)).into(),
+        };
+        let purpose = Purpose::Workload(WorkloadCall { call, command, retry });
+        self.send(cluster, node, request, call.timeout, purpose)
+    }
+
+    fn step_session(&mut self, cluster: &mut Cluster<'_>, client: usize) -> Step {
+        for attempt in self.sessions[client].redundant_attempts(&cluster.cx) {
+            let (&Attempt { node, token, .. }, cx) = (self.attempt(attempt), &mut cluster.cx);
+            let cancels = self.attempts.is_waiting(attempt) && !cx.random.client.bool();
+            // A paused or busy node may still respond when it resumes.
+            if cancels && cluster.nodes[node].inbox.buffer(&mut cx.queue, node).is_none() {
+                cx.reached.session_cancels += 1;
+                self.attempts.abandon(attempt);
+                Driver::new(cluster, self, node).step(Input::Cancel { token })?;
             }
         }
-    }
-
-    /// At the end of the run, records the log index at which each command took effect.
-    pub(super) fn record_command_indexes(&mut self) {
-        for (operation, command) in self.history.iter_mut().zip(&self.remembered) {
-            if !operation.read {
-                operation.place = self.judges.index_of(command).map(|index| 2 * index.0);
+        let Next { request, also_to, delay } =
+            self.sessions[client].step(&mut cluster.cx, &self.attempts, &mut self.history);
+        for node in [self.presumed_leader].into_iter().chain(also_to) {
+            let Some((call, timeout)) = request.clone() else { break };
+            if cluster.nodes[node].is_running() {
+                let sent = self.sessions[client].sends(self.attempts.all().len());
+                self.send(cluster, node, call.into(), timeout, Purpose::Session(sent))?;
+            } else {
+                self.redirect(node, None);
             }
         }
+        if let Some(delay) = delay {
+            cluster.cx.queue.after(delay, 0, ClientEvent::Session(client));
+        }
+        Ok(())
     }
 
-    /// At the end of the run, checks that no pending request is overdue.
-    pub(super) fn check_pending_requests(&mut self) -> Step {
-        for number in 0..self.attempts.len() {
-            let attempt = self.attempts[number].clone();
-            if attempt.state != Progress::Waiting {
-                continue;
-            }
-            if self.due(&attempt) < self.now && self.nodes[attempt.node].paused.is_none() {
-                let text =
-                    format!("a request to n{} got no response by its deadline", attempt.node);
-                return Err(self.failure("answers", text));
-            }
-            if attempt.session.is_none() {
-                self.remember(&attempt, None);
+    /// Requests the next chunk. Backups stop when the fault phase ends.
+    fn continue_backup(&mut self, cluster: &mut Cluster<'_>, number: usize) -> Step {
+        if cluster.cx.is_fault_phase() {
+            let (node, call) = self.backups[number].next_request(cluster);
+            let purpose = Purpose::Backup(number);
+            if self.send(cluster, node, call.into(), ADMIN_TIMEOUT, purpose)?.is_none() {
+                self.backups[number].retry(&mut cluster.cx);
             }
         }
         Ok(())
+    }
+
+    fn query_status(&mut self, cluster: &mut Cluster<'_>, node: usize, number: usize) -> Sent {
+        let call = Call::Fate(self.in_doubt.position(number));
+        self.send(cluster, node, call.into(), SECOND, Purpose::CommitStatus(number))
+    }
+
+    fn send_change(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        node: usize,
+        (request, change): (Request, Change),
+    ) -> Step {
+        if !cluster.nodes[node].is_running() {
+            return Ok(());
+        }
+        let token = self.attempts.new_token(node, None);
+        self.changes.requested(node, token, change);
+        self.deliver(cluster, (node, token), request, ADMIN_TIMEOUT)
+    }
+
+    fn send(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        node: usize,
+        request: Request,
+        timeout: u64,
+        purpose: Purpose,
+    ) -> Sent {
+        if !cluster.nodes[node].is_running() {
+            return Ok(None);
+        }
+        let read = match request {
+            Request::Call(Call::Read(level)) => Some((level, reads::floor(cluster, node, level))),
+            _ => None,
+        };
+        let (number, now) = (self.attempts.all().len(), cluster.cx.now());
+        let token = self.attempts.open(node, (now, now + timeout), purpose, read);
+        self.deliver(cluster, (node, token), request, timeout).map(|()| Some(number))
+    }
+
+    fn deliver(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        (node, token): (usize, Token),
+        request: Request,
+        timeout: u64,
+    ) -> Step {
+        let (workload, cx) = (cluster.cx.workload, &mut cluster.cx);
+        cx.checkers.called(node);
+        cx.trace(node, || super::trace::request(workload, token, &request));
+        let (request, deadline) = (Box::new(request), cluster.nodes[node].now(cx).after(timeout));
+        Driver::new(cluster, self, node).deliver(ProcessEvent::Request { token, request, deadline })
     }
 }

@@ -17,14 +17,14 @@ impl Clock {
     }
 
     /// The clock's reading at simulated time `now`.
-    pub(crate) fn shows(self, now: u64) -> Instant {
+    pub(crate) fn read(self, now: u64) -> Instant {
         let passed = i128::from(now) * (MILLION + i128::from(self.drift)) / MILLION;
         Instant(self.offset.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX)))
     }
 
-    /// The earliest simulated time at which the clock reads at least `shown`.
-    pub(crate) fn when(self, shown: Instant) -> u64 {
-        let passed = i128::from(shown.0.saturating_sub(self.offset));
+    /// The earliest simulated time at which the clock reads at least `reading`.
+    pub(crate) fn when(self, reading: Instant) -> u64 {
+        let passed = i128::from(reading.0.saturating_sub(self.offset));
         let rate = MILLION + i128::from(self.drift);
         u64::try_from((passed * MILLION + rate - 1) / rate).unwrap_or(u64::MAX)
     }

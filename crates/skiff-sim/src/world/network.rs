@@ -1,129 +1,288 @@
-//! Connections between nodes, and network faults.
+//! Addresses, connections and message delivery, with delays, losses and partitions.
 
-use skiff_replica::LinkId;
+use bytes::BytesMut;
+use fastrand::Rng;
+use skiff_replica::{
+    LinkId,
+    transport::{Body, Envelope, wire},
+};
+
+use super::queue::{ProcessEvent, Queue};
+use crate::{
+    plan::{Knobs, MS, SimPlan},
+    random::{chance, stream},
+};
+
+pub(crate) struct Network<'w> {
+    /// The fault settings; `None` after the fault phase.
+    knobs: Option<&'w Knobs>,
+    random: Rng,
+    hosts: Vec<Host>,
+    /// Indexed by connection number; closed connections are `None`.
+    connections: Vec<Option<[End; 2]>>,
+    /// The routes that each partition blocks, by the number of the action that caused it, if any.
+    partitions: Vec<(Option<usize>, Vec<Pair>)>,
+    counters: Counters,
+}
+
+/// A sender and a receiver.
+pub(crate) type Pair = (usize, usize);
 
 /// One end of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct End {
     pub(crate) node: usize,
     pub(crate) link: LinkId,
 }
 
-/// The directed link from one node to another.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Way {
-    /// The number of partitions that block the link.
-    cuts: u32,
+/// Numbers of messages.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Counters {
+    pub(crate) lost: u64,
+    pub(crate) duplicated: u64,
+    pub(crate) reordered: u64,
+    pub(crate) bulk: u64,
+}
+
+#[derive(Clone, Default)]
+struct Host {
+    port: u32,
+    /// The route to each node.
+    routes: Vec<Route>,
+    /// The open links and their connection numbers.
+    links: Vec<(LinkId, usize)>,
+    /// The target node and port of each outbound link.
+    dialled: Vec<(LinkId, usize, u32)>,
+    accepted: u64,
+}
+
+/// The path from one node to another.
+#[derive(Clone, Copy, Default)]
+struct Route {
+    /// The number of partitions that block the route.
+    partitions: u32,
     /// No message arrives before this time.
-    pub(crate) clogged_until: u64,
+    clogged_until: u64,
     /// When the last envelope that may not be overtaken arrives.
-    pub(crate) last_arrival: u64,
+    last_arrival: u64,
     /// When the last bulk request arrives. These keep their order, but others may overtake them.
-    pub(crate) last_bulk_arrival: u64,
+    last_bulk_arrival: u64,
 }
 
-#[derive(Debug)]
-pub(crate) struct Network {
-    nodes: usize,
-    ways: Vec<Way>,
-    /// Indexed by connection number; closed connections are `None`.
-    connections: Vec<Option<[End; 2]>>,
-    /// Each node's links and their connection numbers.
-    ends: Vec<Vec<(LinkId, u32)>>,
-}
-
-impl Network {
-    pub(crate) fn new(nodes: usize) -> Self {
+impl<'w> Network<'w> {
+    pub(crate) fn new(plan: &'w SimPlan) -> Self {
+        let routes = vec![Route::default(); plan.node_count()];
         Self {
-            nodes,
-            ways: vec![Way::default(); nodes * nodes],
+            knobs: Some(&plan.knobs),
+            random: stream(plan.seed, 1),
+            hosts: vec![Host { port: 1, routes, ..Host::default() }; plan.node_count()],
             connections: Vec::new(),
-            ends: vec![Vec::new(); nodes],
+            partitions: Vec::new(),
+            counters: Counters::default(),
         }
     }
 
-    pub(crate) fn way(&mut self, from: usize, to: usize) -> &mut Way {
-        &mut self.ways[from * self.nodes + to]
+    pub(crate) const fn counters(&self) -> Counters {
+        self.counters
     }
 
-    pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
-        self.ways[from * self.nodes + to].cuts > 0
+    pub(crate) fn address(&self, node: usize) -> String {
+        format!("n{node}:{}", self.hosts[node].port)
     }
 
-    pub(crate) fn cut(&mut self, from: usize, to: usize) {
-        self.way(from, to).cuts += 1;
+    pub(crate) fn change_address(&mut self, node: usize) {
+        self.hosts[node].port += 1;
     }
 
-    pub(crate) fn mend(&mut self, from: usize, to: usize) {
-        let way = self.way(from, to);
-        way.cuts = way.cuts.saturating_sub(1);
+    /// Opens an outbound link, which dials until it is closed.
+    pub(crate) fn connect(&mut self, queue: &mut Queue, End { node, link }: End, address: &str) {
+        let parts = address.strip_prefix('n').and_then(|rest| rest.split_once(':'));
+        let target = parts.and_then(|(number, _)| number.parse().ok());
+        let target = target.filter(|target| *target < self.hosts.len()).unwrap_or(node);
+        let port = parts.and_then(|(_, port)| port.parse().ok()).unwrap_or(1);
+        self.hosts[node].dialled.push((link, target, port));
+        queue.after(self.random.u64(0..MS), node, ProcessEvent::Dial(link));
     }
 
-    /// Removes all partitions and clogs.
-    pub(crate) fn clear_partitions(&mut self) {
-        for way in &mut self.ways {
-            way.cuts = 0;
-            way.clogged_until = 0;
+    /// Attempts a connection. `accepts` returns whether a node's process can accept one.
+    pub(crate) fn dial(&mut self, queue: &mut Queue, from: End, accepts: impl Fn(usize) -> bool) {
+        let (Some((node, port)), None) = (self.target(from), self.peer(from)) else { return };
+        if self.are_separated(from.node, node) || port != self.hosts[node].port || !accepts(node) {
+            return self.redial(queue, from);
         }
+        self.hosts[node].accepted += 1;
+        let to = End { node, link: LinkId::Accepted(self.hosts[node].accepted) };
+        let (connection, mut delay) = (self.connections.len(), 0);
+        self.connections.push(Some([from, to]));
+        [from, to].iter().for_each(|end| self.hosts[end.node].links.push((end.link, connection)));
+        // The accepting side learns of a connection before anything is sent on it.
+        for End { node, link } in [to, from] {
+            delay += self.latency();
+            queue.after(delay, node, ProcessEvent::Connected { connection, link });
+        }
+    }
+
+    /// Schedules a reconnect, if the link is outbound.
+    pub(crate) fn redial(&mut self, queue: &mut Queue, end: End) {
+        if self.target(end).is_some() {
+            queue.after(self.random.u64(10 * MS..100 * MS), end.node, ProcessEvent::Dial(end.link));
+        }
+    }
+
+    pub(crate) fn close(&mut self, queue: &mut Queue, end: End) {
+        self.hosts[end.node].dialled.retain(|(link, ..)| *link != end.link);
+        if let Some((connection, peer)) = self.peer(end) {
+            self.remove(connection);
+            queue.after(self.latency(), peer.node, ProcessEvent::Disconnected(peer.link));
+        }
+    }
+
+    /// Closes all links of a process that has ended.
+    pub(crate) fn close_all(&mut self, queue: &mut Queue, node: usize) {
+        for (link, _) in self.hosts[node].links.clone() {
+            let Some((connection, peer)) = self.peer(End { node, link }) else { continue };
+            self.remove(connection);
+            let delay = self.random.u64(0..200 * MS);
+            queue.after(delay, peer.node, ProcessEvent::Disconnected(peer.link));
+        }
+        (self.hosts[node].dialled, self.hosts[node].accepted) = (Vec::new(), 0);
+    }
+
+    /// Resets the connections between two nodes.
+    pub(crate) fn reset(&mut self, queue: &mut Queue, (one, other): Pair) {
+        for (_, connection) in self.hosts[one].links.clone() {
+            if self.connections[connection].iter().flatten().any(|end| end.node == other) {
+                for end in self.remove(connection).into_iter().flatten() {
+                    queue.after(0, end.node, ProcessEvent::Disconnected(end.link));
+                }
+            }
+        }
+    }
+
+    /// The connection of a link, and its other end.
+    pub(crate) fn peer(&self, end: End) -> Option<(usize, End)> {
+        let (_, connection) = self.hosts[end.node].links.iter().find(|it| it.0 == end.link)?;
+        let [one, other] = self.connections[*connection]?;
+        Some((*connection, if one == end { other } else { one }))
+    }
+
+    pub(crate) fn is_open(&self, connection: usize) -> bool {
+        self.connections[connection].is_some()
+    }
+
+    /// Sends an envelope, and returns its destination unless the link is down. Only Raft messages
+    /// are reordered or duplicated.
+    pub(crate) fn send(
+        &mut self,
+        queue: &mut Queue,
+        from: End,
+        envelope: &Envelope,
+    ) -> Option<usize> {
+        let (connection, End { node: to, link }) = self.peer(from)?;
+        let (loss, duplicate, reorder) =
+            self.knobs.map_or((0, 0, false), |it| (it.loss, it.duplicate, it.reorder));
+        if self.is_blocked(from.node, to) || chance(&mut self.random, loss) {
+            self.counters.lost += 1;
+            return Some(to);
+        }
+        let is_raft = matches!(envelope.body, Body::Raft { .. });
+        let mut at = queue.now() + self.latency();
+        let route = &mut self.hosts[from.node].routes[to];
+        at = at.max(route.clogged_until);
+        if is_raft && reorder {
+            self.counters.reordered += u64::from(at < route.last_arrival);
+        } else {
+            at = at.max(route.last_arrival);
+        }
+        if matches!(envelope.body, Body::Request(_)) && envelope.is_bulk() {
+            self.counters.bulk += 1;
+            at = route.last_bulk_arrival.max(at + self.random.u64(0..10 * MS));
+            route.last_bulk_arrival = at;
+        } else {
+            route.last_arrival = route.last_arrival.max(at);
+        }
+        let mut bytes = BytesMut::with_capacity(128);
+        wire::encode(envelope, &mut bytes);
+        let bytes = bytes.freeze();
+        if is_raft && chance(&mut self.random, duplicate) {
+            self.counters.duplicated += 1;
+            let copy = ProcessEvent::Message { connection, link, bytes: bytes.clone() };
+            queue.at(at + self.latency(), to, copy);
+        }
+        queue.at(at, to, ProcessEvent::Message { connection, link, bytes });
+        Some(to)
+    }
+
+    /// Returns the sender of a message that arrives, unless the message was lost in flight.
+    pub(crate) fn receive(&mut self, connection: usize, to: End) -> Option<usize> {
+        let (_, from) = self.peer(to)?;
+        let is_lost = !self.is_open(connection) || self.is_blocked(from.node, to.node);
+        self.counters.lost += u64::from(is_lost);
+        (!is_lost).then_some(from.node)
     }
 
     /// The latest arrival time of any message sent so far.
     pub(crate) fn last_arrival(&self) -> u64 {
-        self.ways.iter().map(|way| way.last_arrival.max(way.last_bulk_arrival)).max().unwrap_or(0)
+        let routes = self.hosts.iter().flat_map(|host| &host.routes);
+        routes.map(|route| route.last_arrival.max(route.last_bulk_arrival)).max().unwrap_or(0)
     }
 
-    pub(crate) fn connect(&mut self, one: End, other: End) -> u32 {
-        let number = u32::try_from(self.connections.len()).unwrap_or(u32::MAX);
-        self.connections.push(Some([one, other]));
-        for end in [one, other] {
-            self.ends[end.node].push((end.link, number));
+    /// Holds back the messages on a route until the given time.
+    pub(crate) fn clog(&mut self, (from, to): Pair, until: u64) {
+        self.hosts[from].routes[to].clogged_until = until;
+    }
+
+    /// Blocks routes until `end_partition` is called with the same `action`.
+    pub(crate) fn partition(&mut self, action: Option<usize>, routes: Vec<Pair>) {
+        routes.iter().for_each(|(from, to)| self.hosts[*from].routes[*to].partitions += 1);
+        self.partitions.push((action, routes));
+    }
+
+    pub(crate) fn end_partition(&mut self, action: Option<usize>) {
+        for (from, to) in self.partitions.extract_if(.., |it| it.0 == action).flat_map(|it| it.1) {
+            self.hosts[from].routes[to].partitions -= 1;
         }
-        number
     }
 
-    /// The connection of a link, and its other end.
-    pub(crate) fn other(&self, node: usize, link: LinkId) -> Option<(u32, End)> {
-        let (_, number) = self.ends[node].iter().find(|(one, _)| *one == link)?;
-        let [one, other] = self.connections[*number as usize]?;
-        let is_one = one.node == node && one.link == link;
-        Some((*number, if is_one { other } else { one }))
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = &[Pair]> {
+        self.partitions.iter().map(|(_, routes)| &routes[..])
     }
 
-    pub(crate) fn stands(&self, connection: u32) -> bool {
-        self.connections[connection as usize].is_some()
+    /// Whether a partition blocks either direction between two nodes.
+    pub(crate) fn are_separated(&self, one: usize, other: usize) -> bool {
+        self.is_blocked(one, other) || self.is_blocked(other, one)
     }
 
-    /// Ends the connection of a link; returns its other end.
-    pub(crate) fn close(&mut self, node: usize, link: LinkId) -> Option<End> {
-        let (number, other) = self.other(node, link)?;
-        self.end(number);
-        Some(other)
+    /// Makes the network fast and reliable.
+    pub(crate) fn end_faults(&mut self) {
+        (self.knobs, self.partitions) = (None, Vec::new());
+        for route in self.hosts.iter_mut().flat_map(|host| &mut host.routes) {
+            (route.partitions, route.clogged_until) = (0, 0);
+        }
     }
 
-    /// Ends all connections of a node; returns their other ends.
-    pub(crate) fn drop_node(&mut self, node: usize) -> Vec<End> {
-        let links: Vec<LinkId> = self.ends[node].iter().map(|(link, _)| *link).collect();
-        links.into_iter().filter_map(|link| self.close(node, link)).collect()
+    fn is_blocked(&self, from: usize, to: usize) -> bool {
+        self.hosts[from].routes[to].partitions > 0
     }
 
-    /// Ends the connections between two nodes; returns all ends.
-    pub(crate) fn break_between(&mut self, one: usize, other: usize) -> Vec<End> {
-        let numbers: Vec<u32> = self.ends[one].iter().map(|(_, number)| *number).collect();
-        let mut ended = Vec::new();
-        for number in numbers {
-            if let Some(ends) = self.connections[number as usize]
-                && ends.iter().any(|end| end.node == other)
-            {
-                self.end(number);
-                ended.extend(ends);
+    fn target(&self, end: End) -> Option<(usize, u32)> {
+        let (_, node, port) = self.hosts[end.node].dialled.iter().find(|it| it.0 == end.link)?;
+        Some((*node, *port))
+    }
+
+    fn latency(&mut self) -> u64 {
+        match self.knobs {
+            None => self.random.u64(200_000..=MS),
+            Some(knobs) if chance(&mut self.random, knobs.late) => {
+                self.random.u64(0..=knobs.late_max)
             }
+            Some(knobs) => self.random.u64(knobs.latency_min..=knobs.latency_max),
         }
-        ended
     }
 
-    fn end(&mut self, number: u32) {
-        for end in self.connections[number as usize].take().into_iter().flatten() {
-            self.ends[end.node].retain(|(_, one)| *one != number);
-        }
+    fn remove(&mut self, connection: usize) -> Option<[End; 2]> {
+        let ends = self.connections[connection].take()?;
+        ends.iter().for_each(|end| self.hosts[end.node].links.retain(|it| it.1 != connection));
+        Some(ends)
     }
 }

@@ -1,322 +1,250 @@
-//! One node: its disk and clock, which survive restarts, and its process, which does not.
+//! One node: its disk and clock, which survive restarts, and its process, which does not. A node
+//! cannot see other nodes or the clients.
+//!
+//! `startup`, `jobs` and `exit` are the phases of a process. The other modules are its components.
 
-use std::collections::VecDeque;
+mod disk;
+mod exit;
+mod inbox;
+mod jobs;
+mod launcher;
+mod log;
+mod machine;
+mod process;
+mod recovery;
+mod snapshots;
+mod standalone;
+mod startup;
+mod triggers;
 
 use skiff_replica::{
-    Incoming, Index, Input, Job, LinkId, Opened, Position, Replica, Token,
-    core::{LoadError, LoadId},
-    storage::{Identity, LogReader, SnapshotStore, StoreError},
+    Event, Index, Instant, LogTime, Policy, Position, Replica, Standing,
+    core::{NodeId, Raft},
+    storage::SnapshotStore,
 };
-use skiff_wal::{Log, Lost, Options, Reader, disk::sim::SimDisk};
+use skiff_wal::disk::sim::SimDisk;
 
-use super::{
-    clock::Clock, corruption::TailEvidence, orders::Leave, placement::Demotion, queue::Event,
-    snapshots::SnapshotJob, supply::ReceivedOffer,
+use self::{disk::Disk, inbox::Inbox, machine::Machine, process::Process, triggers::Triggers};
+pub(crate) use self::{
+    exit::{Crash, FOREVER},
+    launcher::Launcher,
+    recovery::{Gaps, gaps},
+    standalone::{Fallible, Standalone},
+    triggers::Tripwire,
 };
+use super::{clock::Clock, context::Context};
 use crate::{
-    checker::{stalls::Stalls, submission_order::SubmissionOrder, timers::Timer},
-    erased::AnyApplier,
+    checker::durable_identity::DurableIdentity,
     kept::Store,
-    plan::Point,
+    plan::{Mode, NodeSettings, SimPlan},
 };
 
 pub(crate) struct Node {
-    pub(crate) disk: SimDisk,
     pub(crate) clock: Clock,
-    /// Incremented when a process ends, which invalidates the events queued for it.
-    pub(crate) run: u32,
-    /// How often a process was started.
+    pub(crate) disk: Disk,
+    pub(crate) inbox: Inbox,
+    pub(crate) triggers: Triggers,
+    /// Present in crash-point runs.
+    pub(crate) tripwire: Option<Tripwire>,
+    number: usize,
+    settings: NodeSettings,
+    process: Option<Process>,
+    /// The store of a durable state machine.
+    store: Store,
+    /// The state machine finishes no job before this time.
+    stalled_until: u64,
+    /// The pending graceful shutdown, if any.
+    shutdown: Option<exit::Shutdown>,
+    durable_identity: DurableIdentity,
+    history: History,
+}
+
+/// Facts about a node's past, which decide what the checkers may require of it.
+#[derive(Default)]
+pub(crate) struct History {
     pub(crate) starts: u64,
-    /// The snapshot offers that it has received in this turn.
-    pub(crate) offers: Vec<ReceivedOffer>,
-    /// Its messages to an outsider.
-    pub(crate) to_outsider: Vec<skiff_replica::transport::Envelope>,
-    /// The highest index that it has applied under this node ID, in any run.
-    pub(crate) applied: (skiff_replica::core::NodeId, Index),
-    /// Whether its next start follows a mistaken bootstrap, and whether that keeps its name.
-    pub(crate) bootstraps_again: Option<bool>,
-    /// Whether the node knows that it is a cluster member.
-    pub(crate) belongs: bool,
-    /// Whether `belongs` has ever been true.
-    pub(crate) has_belonged: bool,
     /// How often the data directory was wiped.
-    pub(crate) wiped: u32,
-    /// How often it came back at another address.
-    pub(crate) moves: u32,
-    pub(crate) process: Option<Process>,
-    /// The events buffered during the current pause, if any.
-    pub(crate) paused: Option<Vec<Event>>,
-    /// The node is busy until this time.
-    pub(crate) busy_until: u64,
-    /// The events buffered while the node is busy, if any.
-    pub(crate) turn: Option<Vec<Event>>,
-    /// When the last pause ended.
-    pub(crate) resumed: u64,
-    /// The run and transfer ID of its latest snapshot offer.
-    pub(crate) offered: (u32, u64),
+    pub(crate) wipes: u64,
+    /// Whether the node has ever known that it is a member.
+    pub(crate) has_been_member: bool,
+    /// Whether it had unrepairable data loss and is not yet a voter again.
+    pub(crate) is_rejoining: bool,
+    /// Whether it stays down for the rest of the run.
+    pub(crate) is_retired: bool,
     /// The index of the last snapshot that it received.
     pub(crate) installed: Index,
-    /// The extra latency of disk operations, and when it ends.
-    pub(crate) slow: (u64, u64),
-    /// Its state machine finishes no job before this time.
-    pub(crate) stuck_until: u64,
-    /// Armed power cuts: the crash point, the occurrences to skip, and the downtime.
-    pub(crate) armed: Vec<(Point, u32, u64)>,
-    /// Whether a disk failure was injected, which allows the process to stop.
-    pub(crate) may_stop: bool,
-    /// Whether synced data was corrupted, which may prevent a start.
-    pub(crate) is_damaged: bool,
-    /// Whether corruption occurred since the process last started.
-    pub(crate) is_hurt: bool,
-    pub(crate) tail: TailEvidence,
-    /// The reason why the node stays down permanently, if it does.
-    pub(crate) given_up: Option<String>,
-    /// The log ranges lost to corruption and not yet repaired; `None` if recovery rejects the
-    /// directory.
-    pub(crate) lost: Option<Vec<(Index, Index)>>,
-    /// The pending graceful shutdown, if any.
-    pub(crate) leaves: Option<Leave>,
-    /// Whether it had unrepairable data loss and is not yet a voter again.
-    pub(crate) returns: bool,
-    /// Whether it names no peers, and waits to be invited.
-    pub(crate) waits: bool,
-    /// The store of its durable state machine.
-    pub(crate) store: Store,
-    /// An earlier copy of the data directory, for rollbacks.
-    pub(crate) image: Option<SimDisk>,
-}
-
-pub(crate) struct Process {
-    pub(crate) replica: Replica,
-    log: Folder,
-    /// The options for creating a new log.
-    options: Options,
-    pub(crate) reader: Reader<SimDisk>,
-    pub(crate) snapshots: skiff_wal::Snapshots<SimDisk>,
-    pub(crate) applier: Box<dyn AnyApplier>,
-    /// The entry at which the state had diverged, if a snapshot replaced it after the core stopped.
-    pub(crate) wrong_at_exit: Option<Index>,
-    /// The attempts of local callers, by token.
-    pub(crate) calls: Vec<usize>,
-    /// The requests to replace a member.
-    pub(crate) replaces: Vec<Token>,
-    /// The requests to demote a member.
-    pub(crate) demotions: Vec<(Token, Demotion)>,
-    /// The timer that the replica was last given.
-    pub(crate) timer: Timer,
-    pub(crate) order: SubmissionOrder,
-    /// The attempt of the latest ordered command.
-    pub(crate) last_ordered: Option<usize>,
-    pub(crate) stalls: Stalls,
-    pub(crate) accepted: u64,
-    pub(crate) wake_at: Option<u64>,
-    pub(crate) disk_jobs: VecDeque<Job>,
-    pub(crate) machine_jobs: VecDeque<Job>,
-    pub(crate) snapshot_jobs: VecDeque<SnapshotJob>,
-    pub(crate) incoming: Incoming,
-    /// The bytes of the incoming snapshot stored so far.
-    pub(crate) arrived: Vec<u8>,
-    /// Snapshot chunks that are being read.
-    pub(crate) reads: Vec<(u64, Position, u64, usize)>,
-    /// Old entries that are being read.
-    pub(crate) loads: Vec<(LoadId, Index, Index, usize)>,
-    /// The target node and port of each outbound link.
-    pub(crate) dialled: Vec<(LinkId, usize, u32)>,
-}
-
-/// The log in a node's directory, or its remains after data loss.
-pub(crate) enum Folder {
-    Open(Box<Log<SimDisk>>),
-    Lost(Lost<SimDisk>),
+    /// The unrepaired gaps of its log; `None` if recovery rejects the directory.
+    pub(crate) gaps: Option<Gaps>,
+    /// Whether it was a member when it last emitted an event.
+    was_member: bool,
+    /// Whether it is given no peers, and waits to be invited.
+    awaits_invitation: bool,
+    /// The highest index that it has applied under this node ID, in any process.
+    applied: (NodeId, Index),
 }
 
 impl Node {
-    pub(crate) fn new(clock: Clock) -> Self {
+    pub(crate) fn new(plan: &SimPlan, number: usize) -> Self {
+        let clock = plan.knobs.clocks[number];
         Self {
-            disk: SimDisk::new(),
-            clock,
-            run: 1,
-            starts: 0,
-            offers: Vec::new(),
-            to_outsider: Vec::new(),
-            applied: Default::default(),
-            bootstraps_again: None,
-            belongs: false,
-            has_belonged: false,
-            wiped: 0,
-            moves: 0,
+            clock: Clock::new(clock.offset, clock.drift),
+            disk: Disk::default(),
+            inbox: Inbox::default(),
+            triggers: Triggers::default(),
+            tripwire: None,
+            number,
+            settings: plan.node_settings(number),
             process: None,
-            paused: None,
-            busy_until: 0,
-            turn: None,
-            resumed: 0,
-            offered: (0, 0),
-            installed: Index::ZERO,
-            slow: (0, 0),
-            stuck_until: 0,
-            armed: Vec::new(),
-            may_stop: false,
-            is_damaged: false,
-            is_hurt: false,
-            tail: TailEvidence::default(),
-            given_up: None,
-            lost: Some(Vec::new()),
-            leaves: None,
-            returns: false,
-            waits: false,
             store: Store::default(),
-            image: None,
+            stalled_until: 0,
+            shutdown: None,
+            durable_identity: DurableIdentity::default(),
+            history: History { gaps: Some(Vec::new()), ..History::default() },
         }
     }
 
-    /// Returns the crash point and the downtime, if a power cut is due at this point.
-    pub(crate) fn take_due_crash(
-        &mut self,
-        is_here: impl Fn(Point) -> bool,
-    ) -> Option<(Point, u64)> {
-        let at = self.armed.iter().position(|(point, ..)| is_here(*point))?;
-        let (point, after, down) = &mut self.armed[at];
-        if let Some(left) = after.checked_sub(1) {
-            *after = left;
-            return None;
-        }
-        let tripped = (*point, *down);
-        self.armed.remove(at);
-        Some(tripped)
-    }
-}
-
-impl Process {
-    pub(crate) fn new(
-        replica: Replica,
-        (log, options): (Folder, Options),
-        snapshots: skiff_wal::Snapshots<SimDisk>,
-        applier: Box<dyn AnyApplier>,
-    ) -> Self {
-        let reader = match &log {
-            Folder::Open(log) => log.reader(),
-            Folder::Lost(lost) => lost.reader(),
-        };
-        Self {
-            replica,
-            log,
-            options,
-            reader,
-            snapshots,
-            applier,
-            wrong_at_exit: None,
-            calls: Vec::new(),
-            replaces: Vec::new(),
-            demotions: Vec::new(),
-            timer: None,
-            order: SubmissionOrder::default(),
-            last_ordered: None,
-            stalls: Stalls::default(),
-            accepted: 0,
-            wake_at: None,
-            disk_jobs: VecDeque::new(),
-            machine_jobs: VecDeque::new(),
-            snapshot_jobs: VecDeque::new(),
-            incoming: Incoming::default(),
-            arrived: Vec::new(),
-            reads: Vec::new(),
-            loads: Vec::new(),
-            dialled: Vec::new(),
-        }
+    pub(crate) const fn history(&self) -> &History {
+        &self.history
     }
 
-    /// The target node of an outbound link.
-    pub(crate) fn target(&self, link: LinkId) -> Option<usize> {
-        self.dialled.iter().find(|(one, ..)| *one == link).map(|(_, target, _)| *target)
+    pub(crate) const fn policy(&self) -> &Policy {
+        &self.settings.policy
     }
 
-    /// The target port of an outbound link.
-    pub(crate) fn port(&self, link: LinkId) -> Option<u32> {
-        self.dialled.iter().find(|(one, ..)| *one == link).map(|(.., port)| *port)
+    /// The reading of the node's clock.
+    pub(crate) fn now(&self, cx: &Context<'_>) -> Instant {
+        self.clock.read(cx.now())
     }
 
-    /// Returns whether the synced position is now recorded.
-    pub(crate) fn record_synced(&self) -> bool {
-        matches!(&self.log, Folder::Open(log) if log.record_synced().is_ok())
+    pub(crate) const fn is_running(&self) -> bool {
+        self.process.is_some()
     }
 
-    /// Executes a disk job.
-    pub(crate) fn work_on_disk(&mut self, job: &Job) -> Option<Input> {
-        let words = |result: Result<(), StoreError>| result.map_err(|error| error.to_string());
-        if let Job::BeginAnew(identity) = job {
-            return Some(Input::BegunAnew {
-                result: self.begin_anew(identity).map_err(Into::into),
-            });
-        }
-        let log = match &mut self.log {
-            Folder::Open(log) => log,
-            Folder::Lost(lost) => {
-                let Job::Identify(identity) = job else { return None };
-                return Some(Input::Identified { result: words(lost.identify(identity)) });
-            }
-        };
-        match job {
-            Job::Write(write) => {
-                let appended = log.append(std::slice::from_ref(write));
-                Some(match appended.error {
-                    None => Input::Persisted { write: write.id },
-                    Some(error) => Input::WriteFailed {
-                        write: write.id,
-                        recoverable: error.is_recoverable(),
-                        reason: error.to_string(),
-                    },
-                })
-            }
-            Job::SaveSnapshot { meta, content } => {
-                Some(Input::SnapshotSaved { result: words(self.snapshots.save(meta, content)) })
-            }
-            Job::Identify(identity) => {
-                Some(Input::Identified { result: words(log.identify(identity)) })
-            }
-            Job::Mend { prev, entries } => {
-                let result = log.mend(*prev, entries).map_err(Into::into);
-                Some(Input::Mended { prev: Some(*prev), result })
-            }
-            Job::EndWith { entry } => {
-                let result = log.end_with(entry).map_err(Into::into);
-                Some(Input::Mended { prev: None, result })
-            }
-            Job::Reload => {
-                let result = log.reload().map_err(Into::into);
-                Some(Input::Reloaded { result })
-            }
-            _ => None,
+    /// Whether the node is running and not paused.
+    pub(crate) const fn is_responsive(&self) -> bool {
+        self.is_running() && !self.inbox.is_paused()
+    }
+
+    pub(crate) fn replica(&self) -> Option<&Replica> {
+        Some(&self.process.as_ref()?.replica)
+    }
+
+    pub(crate) fn raft(&self) -> Option<&Raft> {
+        self.replica()?.raft()
+    }
+
+    pub(crate) fn machine(&self) -> Option<&Machine> {
+        Some(&self.process.as_ref()?.machine)
+    }
+
+    /// When the state machine's timer is due, if it is set.
+    pub(crate) fn timer(&self) -> Option<LogTime> {
+        self.machine()?.timer()
+    }
+
+    pub(crate) fn id(&self) -> Option<NodeId> {
+        Some(self.replica()?.identity().node)
+    }
+
+    /// Whether the node is running, and its identity records this membership status.
+    pub(crate) fn is(&self, standing: Standing) -> bool {
+        self.replica().is_some_and(|replica| replica.identity().standing == standing)
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.raft().is_some_and(Raft::is_leader)
+    }
+
+    pub(crate) fn applied(&self) -> Option<Index> {
+        Some(self.machine()?.applier().applied())
+    }
+
+    /// The highest index that the node has applied under its current ID, in any process.
+    pub(crate) fn highest_applied(&self) -> Index {
+        let (id, index) = self.history.applied;
+        if self.id() == Some(id) { index } else { Index::ZERO }
+    }
+
+    /// The positions of the stored snapshots, oldest first.
+    pub(crate) fn snapshots(&self) -> Option<Vec<Position>> {
+        Some(self.process.as_ref()?.log.snapshots().positions().unwrap_or_default())
+    }
+
+    /// The position of a durable state machine's last checkpoint.
+    pub(crate) fn checkpoint(&self) -> Option<Position> {
+        self.store.mark()
+    }
+
+    pub(crate) fn launcher<'w>(&self, cx: &Context<'w>) -> Launcher<'w> {
+        let (&Context { plan, workload, .. }, History { starts, wipes, .. }) = (cx, &self.history);
+        let (node, settings, now) = (self.number, self.settings, self.now(cx));
+        let (address, starts, wipes) = (cx.network.address(node), *starts, *wipes);
+        Launcher { plan, workload, settings, node, address, now, starts, wipes }
+    }
+
+    pub(crate) fn record_applied(&mut self) {
+        if let (Some(id), Some(applied)) = (self.id(), self.applied()) {
+            self.history.applied = (id, self.highest_applied().max(applied));
         }
     }
 
-    /// Quarantines the directory's files. The state machine is stored separately and is unaffected.
-    fn begin_anew(&mut self, identity: &Identity) -> Result<(Vec<String>, Opened), StoreError> {
-        let lost = match &self.log {
-            Folder::Open(log) => log.given_up(),
-            Folder::Lost(lost) => lost.clone(),
-        };
-        let opened = lost.begin_anew(identity, self.options)?;
-        self.reader = opened.log.reader();
-        (self.log, self.snapshots) = (Folder::Open(Box::new(opened.log)), opened.snapshots);
-        Ok((opened.recovered.remarks, self.applier.opened_at()))
-    }
-
-    /// Executes the next log job, or else the next snapshot job, until it completes or the disk
-    /// halts.
-    pub(crate) fn work_on_next(&mut self) {
-        if let Some(job) = self.disk_jobs.front().cloned() {
-            let _done = self.work_on_disk(&job);
-        } else if let Some(job) = self.snapshot_jobs.front().cloned() {
-            let _done = self.work_on_snapshot(&job);
+    /// Updates the history after the replica has emitted an event.
+    pub(crate) fn record_event(&mut self, cx: &mut Context<'_>, event: &Event) {
+        self.history.was_member = self.is(Standing::Member);
+        self.history.has_been_member |= self.history.was_member;
+        match *event {
+            Event::SnapshotInstalled { position } => self.history.installed = position.index,
+            Event::MemberPromoted { node, .. }
+                if self.history.is_rejoining && self.id() == Some(node) =>
+            {
+                (self.history.is_rejoining, self.history.gaps) = (false, Some(Vec::new()));
+                cx.reached.back_after_loss += 1;
+            }
+            _ => {}
         }
     }
 
-    pub(crate) fn load(&self, load: LoadId, (from, to): (Index, Index), bytes_max: usize) -> Input {
-        let result = self.reader.read(from, to, bytes_max).map_err(|error| match error {
-            StoreError::Compacted { .. } => LoadError::Compacted,
-            StoreError::Missing { .. } => LoadError::Truncated,
-            _ => LoadError::Failed,
-        });
-        Input::Loaded { load, result }
+    /// Records the gaps that a corruption causes. Returns the previous ones.
+    pub(crate) const fn replace_gaps(&mut self, gaps: Option<Gaps>) -> Option<Gaps> {
+        std::mem::replace(&mut self.history.gaps, gaps)
+    }
+
+    /// The state machine finishes no job until the given time.
+    pub(crate) fn stall_machine(&mut self, cx: &mut Context<'_>, until: u64) {
+        cx.trace(self.number, || "state machine is stuck".to_owned());
+        self.stalled_until = until;
+    }
+
+    /// Erases the data directory and the state machine's store.
+    pub(crate) fn wipe(&mut self, cx: &mut Context<'_>) {
+        self.disk.replace(SimDisk::new());
+        self.store.wipe();
+        self.history.wipes += 1;
+        self.durable_identity = DurableIdentity::default();
+        cx.checkers.wiped(self.number);
+    }
+
+    /// Reverts the data directory to an earlier state.
+    pub(crate) fn roll_back(&mut self, cx: &mut Context<'_>) {
+        self.disk.roll_back();
+        self.durable_identity = DurableIdentity::default();
+        match cx.plan.mode {
+            // The other nodes have the newer data, so nothing is lost.
+            Mode::Crash => cx.checkers.put_back(self.number),
+            _ => cx.checkers.lenient = true,
+        }
+    }
+
+    /// Cancels pending I/O errors, slowdowns and power cuts.
+    pub(crate) fn end_faults(&mut self) {
+        self.disk.files().forget_faults();
+        self.disk.slow_down(0, 0);
+        self.triggers = Triggers::default();
+    }
+
+    /// Records that the cluster can no longer rely on this node's data.
+    fn record_data_loss(&mut self, cx: &mut Context<'_>) {
+        (self.history.is_rejoining, self.history.gaps) = (true, None);
+        cx.activity.identities_lost += 1;
     }
 }

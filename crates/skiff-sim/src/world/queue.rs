@@ -1,109 +1,146 @@
-//! The event queue, ordered by time.
+//! Simulated time, and the queue of future events.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use bytes::Bytes;
-use skiff_replica::{Input, Instant, LinkId, Token, core::LoadId, transport::Ask};
+use skiff_replica::{Input, Instant, LinkId, Request, Token, core::LoadId};
 
-/// An event for the world or for one node.
-#[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// A node's deadline may have passed.
-    Wake,
-    /// A node is given a peer's address.
-    Join(usize),
-    /// A node's peer list is complete.
-    CloseList,
-    /// A node bootstraps a single-node cluster.
-    Bootstrap,
-    /// A node attempts an outbound connection.
-    Dial(LinkId),
-    /// A connection has come up.
-    Up { connection: u32, link: LinkId },
-    /// A connection has closed.
-    Down { link: LinkId },
-    /// An envelope arrives.
-    Arrive { connection: u32, link: LinkId, bytes: Bytes },
-    /// The first queued disk job completes.
-    DiskDone,
-    /// The first queued state machine job completes.
-    MachineDone,
-    /// The first queued snapshot job completes.
-    SnapshotDone,
-    /// A snapshot chunk was read: the transfer ID and the offset.
-    PieceRead(u64, u64),
-    /// Old entries were read.
-    Loaded(LoadId),
-    /// A node checks the free space for its log.
-    LookForRoom,
-    /// The log's background thread records the synced position.
-    RecordSynced,
-    /// A node is no longer busy and handles its buffered events.
-    Turn,
-    /// A node resumes after a pause.
-    Resume,
     /// A node starts.
     Start,
-    /// A removed node restarts.
-    Comeback,
-    /// A client sends a planned request.
-    Call(usize),
-    /// A client retries a planned request, with the number of tries so far.
-    CallAgain(usize, u32),
-    /// A client with a session has its turn.
-    SessionTurn(usize),
-    /// A call reached the node during a pause.
-    Asked(Box<Input>),
-    /// An ordered command reaches the node.
-    Submitted { token: Token, command: Bytes, deadline: Instant },
-    /// A request for `Replica::ask` reaches the node.
-    Requested { token: Token, ask: Box<Ask>, deadline: Instant },
-    /// A client queries the commit status of a command with an unknown outcome.
-    AskAfterwards(usize),
-    /// A backup client requests the next chunk.
-    CopyOn(usize),
-    /// A fault of the plan begins.
-    Fault(usize),
-    /// A planned partition or full-disk fault ends.
-    Mend(usize),
+    /// A node resumes after a pause.
+    Resume,
+    /// A busy process handles its buffered events.
+    Turn,
+    /// The log's background thread records the synced position.
+    RecordSynced,
+    Process(ProcessEvent),
+    Client(ClientEvent),
+    /// The plan's action with this number begins.
+    Action(usize),
+    /// That action's duration has passed.
+    ActionEnds(usize),
     /// The fault phase ends, and the liveness check begins.
     Heal,
-    /// The liveness check runs.
+    /// The liveness check takes its next step.
     Probe,
 }
 
-/// An event with its time, target node and run.
-#[derive(Clone, Debug)]
+/// An event that waits while its process is paused or busy.
+pub(crate) enum ProcessEvent {
+    /// The replica's deadline may have passed.
+    Wake,
+    Input(Box<Input>),
+    Request {
+        token: Token,
+        request: Box<Request>,
+        deadline: Instant,
+    },
+    /// The node is given this peer's address.
+    Join(usize),
+    /// The node attempts an outbound connection.
+    Dial(LinkId),
+    Connected {
+        connection: usize,
+        link: LinkId,
+    },
+    Disconnected(LinkId),
+    Message {
+        connection: usize,
+        link: LinkId,
+        bytes: Bytes,
+    },
+    LogJobDone,
+    MachineJobDone,
+    SnapshotJobDone,
+    /// A snapshot chunk was read: the transfer ID and the offset.
+    ChunkRead(u64, u64),
+    /// Old entries were read.
+    Loaded(LoadId),
+    PollFreeSpace,
+}
+
+pub(crate) enum ClientEvent {
+    /// A client sends the planned request with this number.
+    Call(usize),
+    /// A client retries that request, with the number of tries so far.
+    Retry(usize, u32),
+    /// The session client with this number takes its next step.
+    Session(usize),
+    /// A client queries the commit status of the in-doubt command with this number.
+    QueryStatus(usize),
+    /// The backup with this number requests its next chunk.
+    Backup(usize),
+}
+
+impl From<ProcessEvent> for Event {
+    fn from(event: ProcessEvent) -> Self {
+        Self::Process(event)
+    }
+}
+
+impl From<ClientEvent> for Event {
+    fn from(event: ClientEvent) -> Self {
+        Self::Client(event)
+    }
+}
+
 pub(crate) struct Item {
     pub(crate) at: u64,
     pub(crate) node: usize,
-    /// The event is dropped if the node is in another run. Zero matches any run.
-    pub(crate) run: u32,
+    /// The node's [incarnation](Queue::incarnation) when the event was scheduled.
+    pub(crate) incarnation: u32,
     pub(crate) event: Event,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Queue {
+    now: u64,
     /// The time, sequence number and slot of each item. Items are large, so they do not move.
     heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
     slots: Vec<Option<Item>>,
     free: Vec<usize>,
     sequence: u64,
+    incarnations: Vec<u32>,
 }
 
 impl Queue {
-    pub(crate) fn push(&mut self, at: u64, node: usize, run: u32, event: Event) {
+    pub(crate) fn new(nodes: usize) -> Self {
+        Self { incarnations: vec![0; nodes], ..Self::default() }
+    }
+
+    pub(crate) const fn now(&self) -> u64 {
+        self.now
+    }
+
+    /// How many of the node's processes have ended. Events for an ended process are dropped.
+    pub(crate) fn incarnation(&self, node: usize) -> u32 {
+        self.incarnations[node]
+    }
+
+    pub(crate) fn process_ended(&mut self, node: usize) {
+        self.incarnations[node] += 1;
+    }
+
+    pub(crate) fn at(&mut self, at: u64, node: usize, event: impl Into<Event>) {
         self.sequence += 1;
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() - 1
         });
-        self.slots[slot] = Some(Item { at, node, run, event });
+        let incarnation = self.incarnation(node);
+        self.slots[slot] = Some(Item { at, node, incarnation, event: event.into() });
         self.heap.push(Reverse((at, self.sequence, slot)));
     }
 
+    pub(crate) fn after(&mut self, delay: u64, node: usize, event: impl Into<Event>) {
+        self.at(self.now.saturating_add(delay), node, event);
+    }
+
+    /// Takes the next event, and advances the time to it.
     pub(crate) fn pop(&mut self) -> Option<Item> {
-        let Reverse((_, _, slot)) = self.heap.pop()?;
+        let Reverse((at, _, slot)) = self.heap.pop()?;
+        self.now = self.now.max(at);
         self.free.push(slot);
         self.slots[slot].take()
     }

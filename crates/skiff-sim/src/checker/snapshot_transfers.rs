@@ -1,0 +1,113 @@
+//! A member that needs a snapshot accepts it, receives its chunks in order and within the send
+//! window, and can continue with the log after it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use skiff_replica::{
+    Index, Instant, Piece, Replica,
+    core::{NodeId, PeerState},
+    storage::measure,
+    transport::{Got, Offer, SnapshotPiece},
+};
+
+use crate::{
+    failure::{Verdict, must},
+    plan::SECOND,
+};
+
+/// The log is retained for a member that responded within this time. Leaders allow a second more.
+const CONTACT_TIMEOUT: u64 = 5 * SECOND;
+
+/// The transfers of one process.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotTransfers {
+    /// The ID of the last transfer that the process offered.
+    offered: Option<u64>,
+    /// The acknowledged bytes of each outgoing transfer.
+    acknowledged: BTreeMap<u64, u64>,
+    /// The offers received in this turn: the sender, the ID, and whether it must be accepted.
+    offers: Vec<(NodeId, u64, bool)>,
+    /// The bytes of the incoming snapshot stored so far.
+    stored: Vec<u8>,
+}
+
+impl SnapshotTransfers {
+    /// Returns whether the offer resumes the previous transfer.
+    pub(crate) fn sends_offer(&mut self, offer: &Offer) -> bool {
+        self.offered.replace(offer.transfer) == Some(offer.transfer)
+    }
+
+    pub(crate) fn sends_chunk(&self, chunk: &SnapshotPiece, window: u64) -> Verdict {
+        let (offset, bytes) = (chunk.offset, self.acknowledged.get(&chunk.transfer).unwrap_or(&0));
+        must(offset < bytes + window, || {
+            format!(
+                "a snapshot chunk at offset {offset} was sent with {bytes} bytes acknowledged, the \
+                 window is {window}"
+            )
+        })
+    }
+
+    pub(crate) fn receives_acknowledgement(&mut self, reply: &Got) {
+        let bytes = self.acknowledged.entry(reply.transfer).or_default();
+        *bytes = reply.kept.max(*bytes);
+    }
+
+    /// An offer must be accepted if it comes from the node's leader and has entries that it lacks.
+    pub(crate) fn receives_offer(&mut self, replica: &Replica, from: NodeId, offer: &Offer) {
+        // During a transfer, this may be an older offer that was overtaken.
+        let is_receiving = replica.status().receiving.is_some_and(|other| other.node == from);
+        let is_needed = replica.raft().is_some_and(|raft| {
+            let lacks = offer.position.index > raft.committed().max(raft.snapshot().index);
+            lacks && raft.leader() == Some(from) && offer.position.term <= raft.term()
+        });
+        self.offers.push((from, offer.transfer, is_needed && !is_receiving));
+    }
+
+    /// Each refusal must answer an offer that the node was allowed to refuse. The same offer can
+    /// arrive twice in one turn, before and after the node learns of its leader.
+    pub(crate) fn refuses(&mut self, node: usize, to: NodeId, transfer: u64) -> Verdict {
+        let optional = self.offers.extract_if(.., |it| *it == (to, transfer, false)).next();
+        must(optional.is_some() || !self.offers.contains(&(to, transfer, true)), || {
+            format!("n{node} rejected a snapshot that it needs from its leader")
+        })
+    }
+
+    pub(crate) fn end_turn(&mut self) {
+        self.offers.clear();
+    }
+
+    /// Checks that stored chunks belong to one snapshot and are in order, without gaps or duplicates.
+    /// The node would detect a mismatch only at the last chunk, wasting the transfer.
+    pub(crate) fn stores(&mut self, node: usize, chunk: &Piece) -> Verdict {
+        if chunk.offset == 0 {
+            self.stored.clear();
+        }
+        self.stored.extend_from_slice(&chunk.bytes);
+        if !chunk.is_last() {
+            return Ok(());
+        }
+        let (mut content, info) = (Bytes::from(std::mem::take(&mut self.stored)), &chunk.info);
+        let measured = measure(|_| Ok::<_, String>(std::mem::take(&mut content)))?;
+        must(measured == (info.size, info.checksum), || {
+            format!("the chunks that n{node} received do not match snapshot {}", info.meta.position)
+        })
+    }
+}
+
+/// Checks that compacting to `base` keeps the entries that follow each snapshot in flight.
+pub(crate) fn compacted(node: usize, replica: &Replica, now: Instant, base: Index) -> Verdict {
+    let status = replica.status();
+    status.sending.iter().try_for_each(|sending| {
+        let (to, at) = (sending.node, sending.position);
+        let peer = status.core.as_ref().and_then(|core| core.peers.get(&to));
+        // A member that is already past the snapshot cannot use it, and gets another.
+        let is_waiting = peer.is_some_and(|peer| {
+            let responds = peer.heard.is_some_and(|time| now.since(time) < CONTACT_TIMEOUT);
+            peer.state == PeerState::NeedsSnapshot && responds && at.index >= peer.matched
+        });
+        must(!is_waiting || base <= at.index, || {
+            format!("n{node} compacted its log to {base} while sending {to} the snapshot at {at}")
+        })
+    })
+}

@@ -1,0 +1,64 @@
+//! Checks that a successful command is in the log, in its order and at the index that it returned.
+
+use bytes::{Buf, Bytes};
+use skiff_replica::{Index, core::Payload};
+
+use super::attempts::{Attempt, WorkloadCall};
+use crate::{
+    checker::submission_order::SubmissionOrder,
+    failure::must,
+    plan::Request,
+    world::{cluster::Cluster, context::Step},
+};
+
+/// The commands that were sent to one process.
+#[derive(Default)]
+pub(super) struct Commands {
+    order: SubmissionOrder,
+    last_ordered: Option<usize>,
+}
+
+impl Commands {
+    /// Records the attempt of an ordered command. Returns the previous one.
+    pub(super) const fn submit_ordered(&mut self, attempt: usize) -> Option<usize> {
+        self.last_ordered.replace(attempt)
+    }
+
+    /// Returns the state machine's response. `index` is known if the command completed locally; a
+    /// forwarded indexed command returns it before the response.
+    pub(super) fn succeeded(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        (attempt, WorkloadCall { call, command, .. }): (&Attempt, &WorkloadCall),
+        mut index: Option<Index>,
+        mut response: Bytes,
+    ) -> Step<Bytes> {
+        let follows = cluster.raft(attempt.node).is_some_and(|raft| !raft.is_leader());
+        let cx = &mut cluster.cx;
+        if call.request == Request::IndexedCommand {
+            let returned = index.or_else(|| response.try_get_u64_le().ok().map(Index));
+            index = Some(cx.check("answers", returned.ok_or("a response lacks its index"))?);
+            cx.coverage.indexed_commands += 1;
+            cx.coverage.indexed_forwarded += u64::from(follows);
+        }
+        if let Some(index) = index {
+            let payload = cx.reference.entry(index).map(|entry| &entry.payload);
+            let verdict =
+                must(matches!(payload, Some(Payload::Command(it)) if it == command), || {
+                    format!("a command returned index {index}, but is not there")
+                });
+            cx.checkers.if_disks_reliable("answers", verdict)?;
+        }
+        cx.checkers.answered(command)?;
+        cx.reached.commands_answered += 1;
+        if call.request == Request::OrderedCommand
+            && let Some(index) = cx.checkers.only_index_of(command)
+        {
+            cx.coverage.ordered_commands += 1;
+            cx.coverage.ordered_forwarded += u64::from(follows);
+            let verdict = self.order.succeeded(attempt.token, index);
+            cx.checkers.if_disks_reliable("submission_order", verdict)?;
+        }
+        Ok(response)
+    }
+}

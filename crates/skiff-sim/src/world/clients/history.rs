@@ -1,0 +1,53 @@
+//! The operations as the clients saw them, for the linearizability check.
+
+use bytes::Bytes;
+use skiff_replica::{Index, SessionId};
+
+use crate::{
+    workload::Operation,
+    world::context::{Context, Step},
+};
+
+/// Identifies the point in the log at which an operation took effect.
+pub(super) enum Effect {
+    Command(Bytes),
+    SessionCommand(SessionId, u64),
+    /// A read that was served at this applied index.
+    Read(Option<Index>),
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    operations: Vec<Operation>,
+    effects: Vec<Effect>,
+}
+
+impl History {
+    /// Records an operation that has a response now, or an unknown outcome.
+    pub(super) fn record(
+        &mut self,
+        seed: u64,
+        (invoked, now): (u64, u64),
+        effect: Effect,
+        answer: Option<Bytes>,
+    ) {
+        let (read, returned) = (matches!(effect, Effect::Read(_)), answer.as_ref().map(|_| now));
+        self.operations.push(Operation { seed, read, invoked, returned, answer, place: None });
+        self.effects.push(effect);
+    }
+
+    pub(super) fn check(&mut self, cx: &Context<'_>) -> Step {
+        if cx.checkers.lenient {
+            return Ok(());
+        }
+        for (operation, effect) in self.operations.iter_mut().zip(&self.effects) {
+            let index = match effect {
+                Effect::Command(command) => cx.checkers.index_of(command),
+                Effect::SessionCommand(id, number) => cx.checkers.sessions.index_of(*id, *number),
+                Effect::Read(index) => *index,
+            };
+            operation.place = index.map(|index| 2 * index.0 + u64::from(operation.read));
+        }
+        cx.check("linearizable", cx.workload.judge(&self.operations))
+    }
+}

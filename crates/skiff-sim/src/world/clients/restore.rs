@@ -1,0 +1,79 @@
+//! Restores a backup as a new single-node cluster, which must hold its state and serve a command.
+
+use skiff_replica::{
+    Call, Index, Input, InstanceId, Instant, Job, Sessions, Token,
+    core::{NodeId, Raft},
+    storage::{Opening, SnapshotSource},
+};
+use skiff_wal::{
+    Log, LogId, Options,
+    backup::{Backup, Restore, restore},
+    disk::sim::SimDisk,
+};
+
+use crate::{
+    checker::snapshots::is_same_content,
+    failure::must,
+    plan::SECOND,
+    world::{
+        context::Context,
+        node::{Fallible, Launcher, Standalone},
+    },
+};
+
+/// The maximum number of wake-ups before the restored node must serve.
+const WAKEUPS_MAX: u32 = 50;
+const TOKEN: Token = Token(1);
+
+pub(super) fn check(
+    cx: &Context<'_>,
+    launcher: &Launcher<'_>,
+    backup: &Backup<SimDisk>,
+    content: &[u8],
+) -> Fallible {
+    let mut node = start(launcher, backup, cx.seed(0xbac).into())?;
+    let (mut command, mut input) = (Some(cx.workload.command(cx.seed(0))), None);
+    let index = backup.info().meta.position.index;
+    node.now = Instant(SECOND);
+    for _ in 0..WAKEUPS_MAX {
+        for job in node.run(input.take())? {
+            match job {
+                Job::Apply(apply) if apply.tokens.iter().any(|it| it.1 == TOKEN) => return Ok(()),
+                Job::Refuse { .. } | Job::Stop(_) => Err(format!("the node emitted {job:?}"))?,
+                _ => {}
+            }
+        }
+        let applied = node.machine().applier().applied();
+        let is_ready = node.replica().raft().is_some_and(Raft::is_leader) && applied >= index;
+        if let Some(call) = command.take_if(|_| is_ready).map(Call::Command) {
+            // The genesis snapshot has no session table.
+            let sessions = (index == Index(1)).then(|| Sessions::default().head());
+            let expected = [&sessions.unwrap_or_default()[..], content].concat();
+            let state = node.machine().snapshot(applied)?;
+            must(is_same_content(&state, &expected), || {
+                format!("the state ({} bytes) differs from it ({})", state.len(), expected.len())
+            })?;
+            input = Some(Input::Call { token: TOKEN, call, deadline: node.now.after(SECOND) });
+        } else {
+            let deadline = node.replica().deadline().ok_or("the node has no work and no timer")?;
+            (node.now, input) = (node.now.max(deadline), Some(Input::Timeout));
+        }
+    }
+    Err(format!("the node does not serve: {:?}", node.replica().status()).into())
+}
+
+fn start(launcher: &Launcher<'_>, backup: &Backup<SimDisk>, seed: u128) -> Fallible<Standalone> {
+    let (disk, options) =
+        (SimDisk::new(), Options { fresh_log: LogId(seed), ..launcher.options() });
+    let (cluster, name) = ("sim".to_owned(), "restored".to_owned());
+    let (node, instance) = (NodeId(seed << 2 | 1), InstanceId(seed << 1 | 1));
+    let new = Restore { cluster, name, address: String::new(), node, instance, options };
+    let identity = restore(disk.clone(), backup, &new)?;
+    let opening = Opening { cluster: new.cluster, name: Some(new.name), ..Opening::default() };
+    let opened = Log::open(disk, &opening, options)?;
+    must(
+        (opened.identity.node, opened.identity.instance) == (identity.node, Some(instance)),
+        || format!("the data directory has the wrong identity: {:?}", opened.identity),
+    )?;
+    Standalone::new(launcher, opened)
+}

@@ -1,0 +1,207 @@
+//! A client with a session. It retries commands with unknown outcomes, sometimes at two nodes at
+//! once. It also pauses, abandons commands, and lets its session expire.
+
+use bytes::Bytes;
+use skiff_replica::{Call, CommandError, Outcome, Refused, SessionAsk, SessionId};
+
+use super::{
+    attempts::{Attempts, SessionAttempt},
+    history::{Effect, History},
+};
+use crate::{
+    plan::{MS, PlannedSession, SessionCall},
+    world::context::{Context, ELECTION_TIMEOUT, Step},
+};
+
+/// Polling interval of a waiting client.
+const POLL_INTERVAL: u64 = 20 * MS;
+/// The maximum number of tries before a command is abandoned.
+const TRIES_MAX: u32 = 40;
+
+#[derive(Default)]
+pub(super) struct Session {
+    client: usize,
+    id: Option<SessionId>,
+    /// The sequence number of the latest command in this session.
+    number: u64,
+    /// The expiry time of a single-command session.
+    until: u64,
+    /// The number of planned commands that the client has finished.
+    finished: usize,
+    /// The current command, once it has been sent.
+    current: Option<Command>,
+    /// The attempts of the latest try.
+    attempts: Vec<usize>,
+}
+
+#[derive(Default)]
+struct Command {
+    invoked: u64,
+    tries: u32,
+    may_be_executed: bool,
+    response: Option<Bytes>,
+    /// Whether a response is no longer possible.
+    is_hopeless: bool,
+}
+
+/// A client's next step.
+#[derive(Default)]
+pub(super) struct Next {
+    /// A request for the presumed leader, and its timeout.
+    pub(super) request: Option<(Call, u64)>,
+    /// Another node that receives the same request.
+    pub(super) also_to: Option<usize>,
+    /// The time until the following step, if there is one.
+    pub(super) delay: Option<u64>,
+}
+
+impl Session {
+    pub(super) fn new(client: usize) -> Self {
+        Self { client, ..Self::default() }
+    }
+
+    /// The attempts that the client may cancel, because one of them has succeeded.
+    pub(super) fn redundant_attempts(&self, cx: &Context<'_>) -> Vec<usize> {
+        let has_response = self.current.as_ref().is_some_and(|it| it.response.is_some());
+        if has_response && self.due_call(cx).is_some() { self.attempts.clone() } else { Vec::new() }
+    }
+
+    pub(super) fn step(
+        &mut self,
+        cx: &mut Context<'_>,
+        all: &Attempts,
+        history: &mut History,
+    ) -> Next {
+        let wait = |delay| Next { delay: Some(delay), ..Next::default() };
+        let Some(call) = self.due_call(cx) else {
+            self.finish_command(cx, all, history);
+            let ended = self.id.take().filter(|_| cx.random.client.bool());
+            cx.reached.sessions_ended += u64::from(ended.is_some());
+            let request = ended.map(|id| Call::Session(SessionAsk::End { session: id.0 }));
+            return Next { request: request.zip(Some(500 * MS)), ..Next::default() };
+        };
+        if self.is_waiting(all) {
+            return wait(POLL_INTERVAL);
+        }
+        self.attempts.clear();
+        let PlannedSession { timeout, single, .. } = cx.plan.sessions[self.client];
+        let send =
+            |request| Next { request: Some((request, call.patience)), ..wait(POLL_INTERVAL) };
+        let Some(SessionId(id)) = self.id else {
+            let begin = Call::Session(SessionAsk::Begin { timeout_ms: timeout / MS });
+            return send(if single { Call::Time } else { begin });
+        };
+        let current = self.current.get_or_insert_with(|| {
+            self.number += 1;
+            Command { invoked: cx.now(), may_be_executed: call.twice, ..Command::default() }
+        });
+        let tries_max = if call.gives_up { 1 } else { TRIES_MAX };
+        if current.response.is_some() || current.is_hopeless || current.tries >= tries_max {
+            self.finish_command(cx, all, history);
+            self.finished += 1;
+            self.id = self.id.filter(|_| !single);
+            return wait(call.gap);
+        }
+        current.tries += 1;
+        cx.reached.session_retries += u64::from(current.tries > 1);
+        let command = cx.workload.command(call.seed);
+        let request = match single {
+            true => SessionAsk::Single { key: id, until: self.until, command },
+            false => SessionAsk::Command { session: id, number: self.number, command },
+        };
+        let also_to = call.twice.then(|| cx.random.client.usize(0..cx.plan.node_count()));
+        Next { also_to, ..send(Call::Session(request)) }
+    }
+
+    /// Records that the attempt with this number is about to be sent.
+    pub(super) fn sends(&mut self, attempt: usize) -> SessionAttempt {
+        self.attempts.push(attempt);
+        SessionAttempt { client: self.client, command: self.id.map(|id| (id, self.number)) }
+    }
+
+    pub(super) fn succeeded(
+        &mut self,
+        cx: &mut Context<'_>,
+        sent: SessionAttempt,
+        response: Bytes,
+    ) -> Step {
+        let PlannedSession { timeout, single, .. } = cx.plan.sessions[self.client];
+        let value = response.as_ref().try_into().map(u64::from_le_bytes).unwrap_or_default();
+        if let Some((id, number)) = sent.command {
+            cx.checkers.session_responded(id, number, &response)?;
+            if let Some(current) = self.unanswered(sent) {
+                current.response = Some(response);
+                cx.reached.session_commands += 1;
+            }
+        } else if self.id.is_none() && single {
+            (self.id, self.number) = (Some(SessionId::drawn(cx.random.client.u64(1..))), 0);
+            self.until = value + timeout;
+            cx.checkers.sessions.time_received(value, ELECTION_TIMEOUT);
+        } else if self.id.is_none() {
+            (self.id, self.number) = (Some(SessionId(value)), 0);
+            cx.reached.sessions_begun += 1;
+        }
+        Ok(())
+    }
+
+    pub(super) fn refused(
+        &mut self,
+        cx: &mut Context<'_>,
+        all: &Attempts,
+        history: &mut History,
+        (sent, refused): (SessionAttempt, Refused),
+    ) -> Step {
+        let Some((current, (id, number))) = self.unanswered(sent).zip(sent.command) else {
+            return Ok(());
+        };
+        let is_expired = refused == Refused::SessionExpired;
+        current.is_hopeless |= matches!(refused, Refused::Acknowledged | Refused::ResponseLost);
+        current.may_be_executed |= CommandError::from(refused).outcome() != Outcome::NotApplied;
+        if is_expired {
+            if !current.may_be_executed && current.tries == 1 {
+                cx.checkers.session_refused(id, number)?;
+            }
+            self.finish_command(cx, all, history);
+            self.id = None;
+            cx.reached.sessions_expired += 1;
+        }
+        Ok(())
+    }
+
+    /// The process ended without responding.
+    pub(super) fn lost(&mut self, sent: SessionAttempt) {
+        self.unanswered(sent).into_iter().for_each(|current| current.may_be_executed = true);
+    }
+
+    /// Moves the current command to the history, unless it certainly has no effect.
+    pub(super) fn finish_command(
+        &mut self,
+        cx: &Context<'_>,
+        all: &Attempts,
+        history: &mut History,
+    ) {
+        let call = cx.plan.sessions[self.client].calls.get(self.finished);
+        if let (Some(current), Some(id), Some(call)) = (self.current.take(), self.id, call)
+            && (current.response.is_some() || current.may_be_executed || self.is_waiting(all))
+        {
+            let effect = Effect::SessionCommand(id, self.number);
+            history.record(call.seed, (current.invoked, cx.now()), effect, current.response);
+        }
+    }
+
+    /// The planned command to run now. Clients stop when the fault phase ends.
+    fn due_call(&self, cx: &Context<'_>) -> Option<SessionCall> {
+        let call = cx.plan.sessions[self.client].calls.get(self.finished);
+        call.copied().filter(|_| cx.now() <= cx.plan.nanos)
+    }
+
+    fn is_waiting(&self, all: &Attempts) -> bool {
+        self.attempts.iter().any(|attempt| all.is_waiting(*attempt))
+    }
+
+    /// The current command, if the attempt belongs to it and it has no response yet.
+    fn unanswered(&mut self, sent: SessionAttempt) -> Option<&mut Command> {
+        let is_current = sent.command? == (self.id?, self.number);
+        self.current.as_mut().filter(|current| is_current && current.response.is_none())
+    }
+}

@@ -1,0 +1,193 @@
+//! Does the work of the real driver: turns events into a replica's inputs, and routes its jobs.
+
+mod events;
+mod messages;
+
+use bytes::Bytes;
+use skiff_replica::{Input, Job, LinkId, Replica, transport::Signal};
+
+use super::{
+    cluster::Cluster,
+    context::{Reply, Step},
+    network::End,
+    queue::ProcessEvent,
+};
+use crate::checker::transfers::SLACK;
+
+/// The connection between a member and an outsider, at both ends. It bypasses the network.
+pub(crate) const OUTSIDER_LINK: LinkId = LinkId::Accepted(u64::MAX);
+
+/// The nodes' local clients.
+pub(crate) trait Callers {
+    fn receive(&mut self, cluster: &mut Cluster<'_>, node: usize, reply: Reply) -> Step;
+
+    /// Receives all waiting replies.
+    fn collect(&mut self, cluster: &mut Cluster<'_>) -> Step {
+        while let Some((node, reply)) = cluster.cx.replies.pop_front() {
+            self.receive(cluster, node, reply)?;
+        }
+        Ok(())
+    }
+}
+
+/// Drives one node.
+pub(crate) struct Driver<'d, 'w, C> {
+    cluster: &'d mut Cluster<'w>,
+    callers: &'d mut C,
+    node: usize,
+}
+
+impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
+    pub(crate) const fn new(cluster: &'d mut Cluster<'w>, callers: &'d mut C, node: usize) -> Self {
+        Self { cluster, callers, node }
+    }
+
+    /// Passes an event to the process, now or when it is no longer paused or busy.
+    pub(crate) fn deliver(&mut self, event: ProcessEvent) -> Step {
+        let (node, cx) = self.cluster.node(self.node);
+        if let Some(buffer) = node.inbox.buffer(&mut cx.queue, self.node) {
+            buffer.push(event);
+            return Ok(());
+        }
+        self.handle(event)?;
+        self.run_jobs()
+    }
+
+    /// Steps the replica now, even if the process is busy.
+    pub(crate) fn step(&mut self, input: Input) -> Step {
+        self.cluster.nodes[self.node].step(&self.cluster.cx, input);
+        self.run_jobs()
+    }
+
+    /// Handles the events that arrived while the process was busy.
+    pub(crate) fn turn(&mut self) -> Step {
+        let Some(events) = self.cluster.nodes[self.node].inbox.take_turn() else { return Ok(()) };
+        self.cluster.cx.reached.turns += u64::from(events.len() > 1);
+        self.handle_batch(events)
+    }
+
+    /// Ends a pause, if there is one.
+    pub(crate) fn resume(&mut self) -> Step {
+        let (node, cx) = self.cluster.node(self.node);
+        node.inbox.resume(cx.now()).map_or(Ok(()), |events| self.handle_batch(events))
+    }
+
+    /// Runs all of the replica's jobs, checks its state, and schedules its next wake-up.
+    pub(crate) fn run_jobs(&mut self) -> Step {
+        for count in 1.. {
+            self.callers.collect(self.cluster)?;
+            let task = self.cluster.nodes[self.node].replica_mut().map(Replica::next_task);
+            let Some(task) = task else { return Ok(()) };
+            let Some(task) = task else { break };
+            self.cluster.cx.checkers.job(count)?;
+            self.run_job(task.job)?;
+            self.callers.collect(self.cluster)?;
+            self.cluster.nodes[self.node].pass_job(&mut self.cluster.cx);
+        }
+        self.cluster.observe(self.node)?;
+        let (node, cx) = self.cluster.node(self.node);
+        cx.checkers.processes[self.node].transfers.end_turn();
+        // A stall is reported by a job, so it can be checked only now.
+        if let (Some(timeout), Some(_)) = (cx.plan.stall_timeout, node.raft())
+            && cx.now() > node.inbox.resumed_at() + SLACK
+        {
+            let stalls = &cx.checkers.processes[self.node].stalls;
+            cx.check("stalls", stalls.look(node.now(cx), timeout))?;
+        }
+        node.schedule_wakeup(cx);
+        if cx.is_fault_phase() && cx.plan.knobs.turn_max > 0 {
+            node.inbox.set_busy(cx.now() + cx.random.process.u64(0..cx.plan.knobs.turn_max));
+        }
+        Ok(())
+    }
+
+    /// Handles all events before it runs any job. A timeout comes last, so that it preempts none.
+    fn handle_batch(&mut self, mut events: Vec<ProcessEvent>) -> Step {
+        let wakeup = events.extract_if(.., |event| matches!(event, ProcessEvent::Wake)).last();
+        for event in events.into_iter().chain(wakeup) {
+            if self.cluster.nodes[self.node].is_running() {
+                self.handle(event)?;
+                self.callers.collect(self.cluster)?;
+            }
+        }
+        self.run_jobs()
+    }
+
+    fn handle(&mut self, event: ProcessEvent) -> Step {
+        let (Cluster { cx, nodes, .. }, number) = (&mut *self.cluster, self.node);
+        let (node, end) = (&mut nodes[number], |link| End { node: number, link });
+        match event {
+            ProcessEvent::Wake => node.wake(cx),
+            ProcessEvent::Input(input) => node.step(cx, *input),
+            ProcessEvent::Request { token, request, deadline } => {
+                if let (now, Some(replica)) = (node.now(cx), node.replica_mut()) {
+                    replica.request(now, token, *request, deadline);
+                }
+            }
+            ProcessEvent::Join(peer) => {
+                node.step(cx, Input::Join { address: cx.network.address(peer) })
+            }
+            ProcessEvent::Dial(link) => {
+                cx.network.dial(&mut cx.queue, end(link), |peer| nodes[peer].is_responsive())
+            }
+            ProcessEvent::Connected { connection, link } => {
+                if cx.network.is_open(connection) {
+                    node.step(cx, Input::Signal { link, signal: Signal::Up });
+                }
+            }
+            ProcessEvent::Disconnected(link) => {
+                let signal = Signal::Down("the connection broke".to_owned());
+                node.step(cx, Input::Signal { link, signal });
+                cx.network.redial(&mut cx.queue, end(link));
+            }
+            ProcessEvent::Message { connection, link, bytes } => {
+                if let Some(from) = cx.network.receive(connection, end(link)) {
+                    messages::receive(cx, node, (from, end(link)), bytes)?;
+                }
+            }
+            ProcessEvent::LogJobDone => node.finish_log_job(cx)?,
+            ProcessEvent::MachineJobDone => node.finish_machine_job(cx)?,
+            ProcessEvent::SnapshotJobDone => {
+                let are_intact = !nodes.iter().any(|node| node.disk.is_corrupt());
+                nodes[number].finish_snapshot_job(cx, are_intact)?;
+            }
+            ProcessEvent::ChunkRead(id, offset) => node.finish_chunk_read(cx, id, offset),
+            ProcessEvent::Loaded(load) => node.finish_load(cx, load)?,
+            ProcessEvent::PollFreeSpace => node.poll_free_space(cx),
+        }
+        Ok(())
+    }
+
+    fn run_job(&mut self, job: Job) -> Step {
+        let (cluster, number) = (&mut *self.cluster, self.node);
+        if let Job::BeginAnew(_) = job {
+            cluster.check_quarantine(number)?;
+        }
+        let ((node, cx), end) = (cluster.node(number), |link| End { node: number, link });
+        let mut reply = |reply| cx.replies.push_back((number, reply));
+        match job {
+            Job::Connect { link, address } => {
+                cx.network.connect(&mut cx.queue, end(link), &address)
+            }
+            Job::Close { link } => cx.network.close(&mut cx.queue, end(link)),
+            Job::Send { link: OUTSIDER_LINK, envelope } => cluster.to_outsider.push(envelope),
+            Job::Send { link, envelope } => messages::send(cx, node, end(link), &envelope)?,
+            Job::ReadReady { token, index } => reply(Reply::ReadReady(token, index)),
+            Job::Refuse { token, reason } => reply(Reply::Response(token, Err(reason))),
+            Job::Respond { token, response } => {
+                reply(Reply::Response(token, Ok(response)));
+                cx.reached.commands_forwarded += 1;
+            }
+            Job::Describe { token } => {
+                node.step(cx, Input::Responded { token, result: Ok(Bytes::from_static(b"{}")) });
+            }
+            Job::Event(event) => events::handle(cluster, number, &event)?,
+            Job::Stop(result) => {
+                let leader = cluster.leader();
+                cluster.nodes[number].stop(&mut cluster.cx, result.as_ref().err(), leader)?;
+            }
+            job => node.enqueue(cx, job)?,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! Passes each message through the checkers, between a replica and the network.
+
+use bytes::Bytes;
+use skiff_replica::{
+    Input,
+    core::{AppendOutcome, Message, NodeId, Raft},
+    transport::{Body, Envelope, Progress, Signal, wire},
+};
+
+use crate::{
+    checker::transfers,
+    plan::{Mode, Point},
+    world::{
+        context::{Context, Step},
+        network::End,
+        node::Node,
+        trace,
+    },
+};
+
+pub(super) fn send(cx: &mut Context<'_>, node: &mut Node, from: End, envelope: &Envelope) -> Step {
+    cx.activity.messages += 1;
+    let transfers = &mut cx.checkers.processes[from.node].transfers;
+    match &envelope.body {
+        Body::Raft { term, message } => {
+            cx.checkers.sends(from.node, envelope.to, *term, message)?;
+            if let Some(raft) = node.raft() {
+                check_leader_message(cx, raft, (from.node, envelope.to), message)?;
+            }
+        }
+        Body::Offer(it) => cx.reached.snapshots_resumed += u64::from(transfers.sends_offer(it)),
+        Body::Piece(chunk) => {
+            let verdict = transfers.sends_chunk(chunk, cx.plan.knobs.snapshots().window_bytes);
+            cx.check("bounds", verdict)?;
+        }
+        Body::Got(reply) if reply.progress == Progress::Refused => {
+            let verdict = transfers.refuses(from.node, envelope.to, reply.transfer);
+            cx.check("snapshots", verdict)?;
+        }
+        _ => {}
+    }
+    if let Some(to) = cx.network.send(&mut cx.queue, from, envelope) {
+        cx.trace(from.node, || format!("-> n{to}  {}", trace::body(&envelope.body)));
+        node.pass(cx, Point::AfterSend);
+    }
+    Ok(())
+}
+
+pub(super) fn receive(
+    cx: &mut Context<'_>,
+    node: &mut Node,
+    (from, to): (usize, End),
+    bytes: Bytes,
+) -> Step {
+    cx.hash.bytes(&bytes);
+    let envelope = wire::decode(bytes).map_err(|it| format!("cannot decode an envelope: {it}"));
+    let (envelope, Some(replica)) = (cx.check("wire", envelope)?, node.replica()) else {
+        return Ok(());
+    };
+    cx.trace(to.node, || format!("<- n{from}  {}", trace::body(&envelope.body)));
+    let transfers = &mut cx.checkers.processes[to.node].transfers;
+    match &envelope.body {
+        Body::Got(reply) => transfers.receives_acknowledgement(reply),
+        Body::Offer(offer) => transfers.receives_offer(replica, envelope.from, offer),
+        Body::Raft { message: Message::Vote { last, .. }, .. } => {
+            let is_behind = node.raft().is_some_and(|raft| !last.is_as_up_to_date_as(raft.last()));
+            cx.reached.votes_lost_by_log += u64::from(is_behind);
+        }
+        Body::Raft { message: Message::PreVoteReply { granted: false, .. }, .. } => {
+            cx.reached.pre_votes_lost += 1;
+        }
+        Body::Raft { message: Message::AppendReply(reply), term } => {
+            let is_mismatch = matches!(reply.outcome, AppendOutcome::Mismatch { .. });
+            cx.reached.mismatches += u64::from(is_mismatch);
+            cx.checkers.on_the_way.hears((to.node, envelope.from), *term, reply);
+        }
+        _ => {}
+    }
+    let is_transferring = |node: &Node| node.raft().and_then(Raft::transferring).is_some();
+    let may_transfer =
+        matches!(envelope.body, Body::Progress { is_reply: true, .. }) && !is_transferring(node);
+    node.step(cx, Input::Signal { link: to.link, signal: Signal::Received(envelope) });
+    cx.coverage.stall_transfers += u64::from(may_transfer && is_transferring(node));
+    Ok(())
+}
+
+fn check_leader_message(
+    cx: &mut Context<'_>,
+    raft: &Raft,
+    (from, to): (usize, NodeId),
+    message: &Message,
+) -> Step {
+    let (now, plan, checkers) = (cx.now(), cx.plan, &mut cx.checkers);
+    match message {
+        // In other modes, corruption may have destroyed acknowledged entries.
+        Message::TimeoutNow if plan.mode == Mode::Crash => {
+            let verdict = transfers::sends_timeout_now(&checkers.ledgers, raft, to);
+            checkers.if_disks_reliable("transfers", verdict)?;
+        }
+        Message::Append(append) => {
+            let window = plan.knobs.window_bytes;
+            let verdict = checkers.on_the_way.sends((from, to), raft, append, window);
+            checkers.named("bounds", verdict)?;
+            if let Some(checker) = &mut checkers.commit_delay {
+                let delay = checker.sends((to, append.commit), now, plan.commit_interval);
+                cx.coverage.commits_delayed += u64::from(cx.check("commit_delay", delay)? > 0);
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}

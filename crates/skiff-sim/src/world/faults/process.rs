@@ -1,0 +1,69 @@
+//! Faults of a process, its clock and its state machine.
+
+use crate::{
+    plan::{Action, Fault, Point},
+    world::{
+        clients::Clients,
+        cluster::Cluster,
+        context::Step,
+        driver::Driver,
+        node::Crash,
+        queue::{Event, ProcessEvent},
+    },
+};
+
+pub(super) fn inject(
+    cluster: &mut Cluster<'_>,
+    clients: &mut Clients,
+    action: Action,
+) -> Step<bool> {
+    match action {
+        Action::Fault(Fault::Crash { who, power, down }) => {
+            let (node, cx) = cluster.target(who);
+            node.crash(cx, if power { Crash::PowerCut } else { Crash::Kill }, down);
+        }
+        Action::Fault(Fault::CrashAt {
+            who, point: point @ Point::InRecovery(_), down, ..
+        }) => {
+            let (node, cx) = cluster.target(who);
+            node.triggers.arm(point, 0, down);
+            // Force a restart, so that there is a recovery to interrupt.
+            node.crash(cx, Crash::PowerCut, down);
+        }
+        Action::Fault(Fault::CrashAt { who, point, after, down }) => {
+            cluster.target(who).0.triggers.arm(point, after, down);
+        }
+        Action::Fault(Fault::Pause { who, nanos }) => {
+            let (number, (node, cx)) = (cluster.find(who), cluster.target(who));
+            if node.is_responsive() {
+                node.inbox.pause();
+                cx.reached.pauses += 1;
+                cx.trace(number, || "is paused".to_owned());
+                cx.queue.after(nanos, number, Event::Resume);
+            }
+        }
+        Action::Fault(Fault::Leap { who, nanos }) => {
+            let node = cluster.find(who);
+            cluster.jump_clock(node, nanos);
+            cluster.cx.reached.leaps += 1;
+            cluster.cx.trace(node, || format!("clock jumps forward by {nanos} ns"));
+            Driver::new(cluster, clients, node).deliver(ProcessEvent::Wake)?;
+        }
+        Action::Fault(Fault::Slip { who }) => {
+            let (number, (node, cx)) = (cluster.find(who), cluster.target(who));
+            if node.machine().is_some_and(|machine| machine.applier().slip()) {
+                cx.reached.slips += 1;
+                cx.trace(number, || "state machine diverges".to_owned());
+            }
+        }
+        Action::StallMachine { target, nanos } => {
+            let until = cluster.cx.now().saturating_add(nanos).min(cluster.cx.plan.nanos);
+            let target = target.map(|target| cluster.find(target));
+            for node in cluster.all().filter(|node| target.is_none_or(|target| target == *node)) {
+                cluster.nodes[node].stall_machine(&mut cluster.cx, until);
+            }
+        }
+        _ => return Ok(false),
+    }
+    Ok(true)
+}

@@ -1,0 +1,188 @@
+//! After the fault phase, a healthy majority must recover, stay stable, and pass the trials.
+
+mod conditions;
+mod progress;
+mod stability;
+mod stall_trial;
+mod successors;
+mod timer_trial;
+mod transfer_trial;
+
+pub(crate) use self::progress::REPLACE_TIMEOUT;
+use self::{
+    conditions::{Conditions, PROBE_INTERVAL, Subject},
+    progress::Progress,
+    stability::{Stability, Status},
+    stall_trial::StallTrial,
+    timer_trial::TimerTrial,
+    transfer_trial::TransferTrial,
+};
+use super::{
+    clients::Clients,
+    cluster::Cluster,
+    context::{Context, Step},
+    queue::Event,
+};
+use crate::{
+    checker::{commit_delay::CommitDelay, snapshots::is_same_content},
+    plan::{Ailment, Feature},
+    random::pick,
+};
+
+pub(crate) struct Liveness {
+    conditions: Conditions,
+    stages: Stages,
+    /// The lost identities that the deadline already allows for.
+    identities_lost: u64,
+}
+
+/// The stages of the check, in their order. Each of the last three exists once it has begun.
+struct Stages {
+    progress: Progress,
+    timer_trial: TimerTrial,
+    stability: Option<Stability>,
+    stall_trial: Option<StallTrial>,
+    transfer_trial: Option<TransferTrial>,
+}
+
+impl Liveness {
+    /// Ends the fault phase.
+    pub(crate) fn begin(cluster: &mut Cluster<'_>, clients: &mut Clients) -> Step<Self> {
+        let conditions = Conditions::establish(cluster, clients)?;
+        let (progress, timer_trial) = (Progress::new(cluster, &conditions), TimerTrial::Pending);
+        let (stability, stall_trial, transfer_trial) = (None, None, None);
+        let stages = Stages { progress, timer_trial, stability, stall_trial, transfer_trial };
+        cluster.cx.queue.after(PROBE_INTERVAL, 0, Event::Probe);
+        Ok(Self { conditions, stages, identities_lost: cluster.cx.activity.identities_lost })
+    }
+
+    /// Gives a node that has just lost its identity the time to replace its former membership.
+    pub(crate) fn allow_for_rejoins(&mut self, cx: &mut Context<'_>) {
+        if self.identities_lost < cx.activity.identities_lost {
+            self.identities_lost = cx.activity.identities_lost;
+            self.stages.restart(cx, REPLACE_TIMEOUT);
+        }
+    }
+
+    /// Takes the next step. Returns whether the run is over.
+    pub(crate) fn probe(&mut self, cluster: &mut Cluster<'_>, clients: &mut Clients) -> Step<bool> {
+        let Self { conditions, stages, .. } = self;
+        let delay = if let Some(survivors) = conditions.survivors(cluster) {
+            if survivors != conditions.healthy {
+                conditions.healthy = survivors;
+                stages.restart(&mut cluster.cx, 0);
+            }
+            let delay = stages.advance(&mut Subject { cluster, clients, conditions })?;
+            cluster.cx.reached.healed += u64::from(delay.is_none());
+            delay
+        } else {
+            // Only safety is checked.
+            let is_hopeless = stages.progress.is_hopeless(cluster.cx.now());
+            cluster.cx.reached.unrecoverable += u64::from(is_hopeless);
+            (!is_hopeless).then_some(PROBE_INTERVAL)
+        };
+        let Some(delay) = delay else { return Ok(true) };
+        cluster.cx.queue.after(delay, 0, Event::Probe);
+        Ok(false)
+    }
+
+    /// Runs the final checks on the nodes if the cluster has recovered. Returns whether it has.
+    pub(crate) fn finish(&self, cluster: &Cluster<'_>) -> Step<bool> {
+        if self.stages.stability.is_some() {
+            check_equal_states(cluster, &self.conditions.healthy)?;
+            successors::check(cluster, &self.conditions.healthy)?;
+        }
+        Ok(self.stages.stability.is_some())
+    }
+}
+
+impl Stages {
+    /// Returns to the first stage, with its timeout extended by `extension`.
+    fn restart(&mut self, cx: &mut Context<'_>, extension: u64) {
+        self.progress.restart(cx.now() + extension);
+        (self.stability, self.stall_trial, cx.checkers.commit_delay) = (None, None, None);
+    }
+
+    /// Returns the time until the next step, or `None` once all stages have passed.
+    fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<Option<u64>> {
+        match (&mut self.stability, &mut self.stall_trial, &mut self.transfer_trial) {
+            (None, ..) => self.recover(subject)?,
+            (Some(stability), None, None) => match stability.check(subject)? {
+                Status::Running => {}
+                Status::Outranked => self.restart(&mut subject.cluster.cx, 0),
+                Status::Passed { leader } => return self.begin_next_trial(subject, leader),
+            },
+            (_, Some(trial), None) => {
+                return match (trial.advance(subject)?, subject.cluster.leader()) {
+                    (None, Some(leader)) => self.begin_next_trial(subject, leader),
+                    (delay, _) => Ok(delay),
+                };
+            }
+            (.., Some(trial)) => return Ok((!trial.advance(subject)?).then_some(PROBE_INTERVAL)),
+        }
+        Ok(Some(PROBE_INTERVAL))
+    }
+
+    fn recover(&mut self, subject: &mut Subject<'_, '_>) -> Step {
+        if self.timer_trial.is_running() {
+            self.timer_trial.advance(subject)?;
+            if !self.timer_trial.is_running() {
+                self.restart(&mut subject.cluster.cx, 0);
+            }
+            return Ok(());
+        }
+        let Some(leader) = self.progress.check(subject)? else { return Ok(()) };
+        self.timer_trial.begin(subject, leader)?;
+        if self.timer_trial.is_running() {
+            return Ok(());
+        }
+        let Subject { cluster, conditions, .. } = subject;
+        let (is_placed, cx) = (!conditions.is_outranked(cluster, leader), &mut cluster.cx);
+        cx.coverage.leaders_placed += u64::from(is_placed && cx.plan.has(Feature::Priorities));
+        if let Ailment::Away(_) = conditions.fault {
+            cx.network.end_partition(None);
+        }
+        if cx.plan.commit_interval > 0 && conditions.is_fault_free(cx) {
+            cx.checkers.commit_delay = Some(CommitDelay::default());
+        }
+        self.stability = Some(Stability::new(cluster, leader));
+        Ok(())
+    }
+
+    fn begin_next_trial(
+        &mut self,
+        subject: &mut Subject<'_, '_>,
+        leader: usize,
+    ) -> Step<Option<u64>> {
+        let Subject { cluster, conditions, .. } = subject;
+        let successors: Vec<_> = conditions.successors(cluster, leader).collect();
+        let is_fair = conditions.is_fault_free(&cluster.cx) && !cluster.is_crash_point_run();
+        if successors.is_empty() || !is_fair {
+            return Ok(None);
+        }
+        if cluster.cx.plan.stall_timeout.is_some() && self.stall_trial.is_none() {
+            self.stall_trial = Some(StallTrial::new(cluster, leader));
+            cluster.cx.checkers.commit_delay = None;
+            return Ok(Some(stall_trial::SETTLE));
+        }
+        let successor = pick(&mut cluster.cx.random.client, &successors);
+        self.transfer_trial = TransferTrial::begin(subject, leader, successor)?;
+        Ok(Some(PROBE_INTERVAL))
+    }
+}
+
+/// The nodes that have applied the most entries must have the same state and sessions.
+fn check_equal_states(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize]) -> Step {
+    let highest = healthy.iter().filter_map(|node| nodes[*node].applied()).max();
+    let mut first = None;
+    for node in healthy.iter().filter(|node| nodes[**node].applied() == highest) {
+        let Some(applier) = nodes[*node].machine().map(|it| it.applier()) else { continue };
+        let state = cx.check("equal_states", applier.capture())?;
+        let state = [&applier.sessions().head()[..], &state].concat();
+        let (other, expected) = first.get_or_insert_with(|| (node, state.clone()));
+        cx.require("equal_states", is_same_content(expected, &state), || {
+            format!("the states of n{other} and n{node} differ after the same entries")
+        })?;
+    }
+    Ok(())
+}

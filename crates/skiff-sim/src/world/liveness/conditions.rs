@@ -1,0 +1,198 @@
+//! The conditions after the fault phase: which nodes are healthy, and which fault persists.
+
+use skiff_replica::Standing;
+
+use crate::{
+    plan::{Ailment, ClientCall, Cut, MS, Mode, Request, SECOND, Who},
+    random::pick,
+    world::{
+        clients::{Clients, Sent},
+        cluster::Cluster,
+        context::{Context, ELECTION_TIMEOUT, Step},
+        driver::Driver,
+        faults::blocked_routes,
+        node::{Crash, FOREVER, Node},
+        queue::Event,
+    },
+};
+
+/// The interval between the steps of the liveness check.
+pub(super) const PROBE_INTERVAL: u64 = 10 * MS;
+/// With slow disks, a write must have this size to batch several entries.
+const BATCH_BYTES: usize = 2_000;
+/// The maximum number of sequential disk writes that a command needs.
+const WRITES_PER_COMMAND: u64 = 6;
+
+pub(super) struct Conditions {
+    /// The nodes that must make progress.
+    pub(super) healthy: Vec<usize>,
+    /// The permanent fault, and the node that it affects.
+    pub(super) fault: Ailment,
+    pub(super) faulty: Option<usize>,
+}
+
+impl Conditions {
+    /// Ends the fault phase, restarts the healthy nodes, and injects the permanent fault.
+    pub(super) fn establish(cluster: &mut Cluster<'_>, clients: &mut Clients) -> Step<Self> {
+        cluster.cx.end_fault_phase();
+        cluster.nodes.iter_mut().for_each(Node::end_faults);
+        let conditions = Self::choose(cluster);
+        for number in cluster.all() {
+            Driver::new(cluster, clients, number).resume()?;
+            let (node, cx) = cluster.node(number);
+            // A node that is shutting down would exit shortly and restart too late.
+            if node.is_shutting_down() {
+                node.crash(cx, Crash::Kill, FOREVER);
+            }
+            if !conditions.healthy.contains(&number) && conditions.faulty != Some(number) {
+                node.retire(cx);
+            }
+            cx.queue.after(0, number, Event::Start);
+            node.expedite_disk(cx);
+        }
+        conditions.inject(cluster);
+        Ok(conditions)
+    }
+
+    /// Whether no fault persists, and no disk was corrupted.
+    pub(super) fn is_fault_free(&self, cx: &Context<'_>) -> bool {
+        self.fault == Ailment::None && cx.plan.mode == Mode::Crash
+    }
+
+    /// How long a command may take.
+    pub(super) const fn request_timeout(&self) -> u64 {
+        match self.fault {
+            Ailment::SlowDisks(delay) => SECOND + WRITES_PER_COMMAND * delay,
+            _ => SECOND,
+        }
+    }
+
+    /// Whether every log write takes over a third of `max_election_timeout`. A node withdraws its
+    /// priority after two such writes.
+    pub(super) const fn are_disks_unfit(&self) -> bool {
+        matches!(self.fault, Ailment::SlowDisks(delay) if delay > ELECTION_TIMEOUT / 3)
+    }
+
+    /// The healthy voters in the leader's membership, except the leader.
+    pub(super) fn successors(
+        &self,
+        cluster: &Cluster<'_>,
+        leader: usize,
+    ) -> impl Iterator<Item = usize> {
+        let voters = cluster.raft(leader).map(|raft| &raft.membership().voters);
+        self.healthy.iter().copied().filter(move |node| {
+            let id = cluster.cx.checkers.ledgers[*node].node;
+            *node != leader && voters.is_some_and(|voters| voters.contains(&id))
+        })
+    }
+
+    /// Whether a healthy voter has a higher priority than the leader.
+    pub(super) fn is_outranked(&self, cluster: &Cluster<'_>, leader: usize) -> bool {
+        let priority = |node: usize| cluster.nodes[node].policy().priority;
+        self.successors(cluster, leader).any(|node| priority(node) > priority(leader))
+    }
+
+    /// The nodes that must make progress, or `None` if corruption has left no intact majority.
+    pub(super) fn survivors(&self, cluster: &Cluster<'_>) -> Option<Vec<usize>> {
+        let (mode, nodes) = (cluster.cx.plan.mode, &cluster.nodes);
+        // With a recoverable majority, every node that can start can bootstrap, repair or rejoin.
+        let all_start = nodes.iter().all(|node| !node.history().is_retired);
+        if mode == Mode::Crash || (mode == Mode::Recoverable && all_start) {
+            return Some(self.healthy.clone());
+        }
+        let is_intact = |node: &Node| {
+            if mode == Mode::Recoverable {
+                return !node.history().is_retired;
+            }
+            // No peer may have the entries for a repair, and a rejoining node does not vote yet.
+            let is_repairing = node.replica().is_some_and(|replica| replica.is_repairing());
+            node.is(Standing::Member) && !is_repairing && !node.history().is_rejoining
+        };
+        let intact: Vec<usize> = cluster.all().filter(|node| is_intact(&nodes[*node])).collect();
+        let is_wiped = nodes.iter().any(|node| node.history().wipes > 0);
+        let is_reliable = !cluster.cx.checkers.lenient && !is_wiped;
+        (is_reliable && intact.len() * 2 > nodes.len()).then_some(intact)
+    }
+
+    /// A minority may stay down, counting the node with the permanent fault. That fault applies only
+    /// if the cluster's settings and size require it to be tolerated.
+    fn choose(cluster: &mut Cluster<'_>) -> Self {
+        let (plan, count) = (cluster.cx.plan, cluster.nodes.len());
+        let mut chosen =
+            Self { healthy: cluster.all().collect(), fault: Ailment::None, faulty: None };
+        let is_static = plan.mode == Mode::Crash && !cluster.has_churn() && cluster.is_complete();
+        if !is_static || cluster.is_crash_point_run() {
+            return chosen;
+        }
+        let knobs = &plan.knobs;
+        let (is_tolerated, target) = match plan.permanent_fault {
+            Ailment::None => (false, None),
+            Ailment::Deaf(target) => (knobs.check_quorum && knobs.refuse_while_led, Some(target)),
+            Ailment::Away(target) => (knobs.pre_vote && knobs.refuse_while_led, Some(target)),
+            Ailment::Stuck(target) => (true, Some(target)),
+            // Without batching, catching up could take arbitrarily long.
+            Ailment::SlowDisks(_) => {
+                (knobs.write_bytes.min(knobs.append_bytes) >= BATCH_BYTES, None)
+            }
+        };
+        if is_tolerated && count > 2 {
+            chosen.fault = plan.permanent_fault;
+            chosen.faulty = target.map(|target| cluster.find(target));
+            chosen.healthy.retain(|node| Some(*node) != chosen.faulty);
+        }
+        let random = &mut cluster.cx.random.process;
+        if random.bool() {
+            for _ in 0..random.usize(0..=(count - 1) / 2 - usize::from(chosen.faulty.is_some())) {
+                chosen.healthy.remove(random.usize(0..chosen.healthy.len()));
+            }
+        }
+        chosen
+    }
+
+    fn inject(&self, cluster: &mut Cluster<'_>) {
+        let node = self.faulty.unwrap_or(0);
+        cluster.cx.trace(node, || format!("permanent fault: {:?}", self.fault));
+        let mut partition = |cut| cluster.cx.network.partition(None, blocked_routes(cluster, cut));
+        match self.fault {
+            Ailment::None => {}
+            Ailment::Deaf(_) => {
+                partition(Cut::Inbound(Who::Node(node)));
+                cluster.cx.reached.deaf += 1;
+            }
+            Ailment::Away(_) => {
+                partition(Cut::Isolate(Who::Node(node)));
+                cluster.cx.reached.away += 1;
+            }
+            Ailment::Stuck(_) => {
+                cluster.nodes[node].disk.slow_down(3600 * SECOND, u64::MAX);
+                cluster.cx.reached.stuck += 1;
+            }
+            Ailment::SlowDisks(delay) => {
+                cluster.nodes.iter_mut().for_each(|node| node.disk.slow_down(delay, u64::MAX));
+                cluster.cx.reached.slow_clusters += 1;
+            }
+        }
+    }
+}
+
+/// The cluster under test, as each part of the liveness check receives it.
+pub(super) struct Subject<'s, 'w> {
+    pub(super) cluster: &'s mut Cluster<'w>,
+    pub(super) clients: &'s mut Clients,
+    pub(super) conditions: &'s mut Conditions,
+}
+
+impl Subject<'_, '_> {
+    pub(super) const fn now(&self) -> u64 {
+        self.cluster.cx.now()
+    }
+
+    pub(super) fn send(&mut self, node: usize, request: Request, timeout: u64) -> Sent {
+        let call = ClientCall::new(self.now(), self.cluster.cx.seed(0), request, timeout);
+        self.clients.probe(self.cluster, node, call)
+    }
+
+    pub(super) fn any_healthy(&mut self) -> usize {
+        pick(&mut self.cluster.cx.random.client, &self.conditions.healthy)
+    }
+}

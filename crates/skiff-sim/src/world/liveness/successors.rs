@@ -1,0 +1,146 @@
+//! Checks a member's reaction to other nodes at a member's address: only a proven successor stops
+//! it, also after a restart, and a connection to the wrong node is closed.
+//!
+//! The checks run at the end of a run, on copies of a member's directory.
+
+use skiff_replica::{
+    Call, Consistency, Event, FEATURE_LEVEL, Input, InstanceId, Job, Lineage, LinkId, Token,
+    core::NodeId,
+    storage::Successor,
+    transport::{Body, Envelope, Hello, Signal, Standing},
+};
+
+use crate::{
+    failure::must,
+    plan::SECOND,
+    random::{mix, wide},
+    world::{
+        cluster::Cluster,
+        context::{Context, Step},
+        node::{Fallible, Node, Standalone},
+    },
+};
+
+/// One seed in this many runs the checks.
+const SEED_INTERVAL: u64 = 4;
+
+/// A member that was restarted on a copy of its directory, and whose jobs complete at once.
+struct Probe {
+    process: Standalone,
+    /// The connections that it has dialled and not closed.
+    dials: Vec<(LinkId, String)>,
+    recorded: Option<Successor>,
+    refusals: usize,
+}
+
+pub(super) fn check(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize]) -> Step {
+    let node = healthy.iter().copied().find(|node| nodes[*node].raft().is_some());
+    let node = node.filter(|_| cx.plan.seed.is_multiple_of(SEED_INTERVAL));
+    node.map_or(Ok(()), |node| cx.check("claims", check_member(cx, &nodes[node], node)))
+}
+
+fn check_member(cx: &Context<'_>, original: &Node, node: usize) -> Fallible {
+    // A copy with corrupt files does not serve by itself.
+    let Ok(mut probe) = Probe::start(cx, original, None) else { return Ok(()) };
+    let Some((link, member)) = probe.absent_member() else { return Ok(()) };
+    let ours = Lineage::of(InstanceId(member.instance.unwrap_or_default()));
+    let random = |salt: u64| wide(mix(cx.plan.seed ^ salt));
+    let successor = match cx.plan.seed / SEED_INTERVAL % 2 {
+        0 => ours.recovered(random(1)),
+        _ => ours.restored(random(1)),
+    };
+    let unrelated = Lineage::of(InstanceId(random(2))).recovered(random(3));
+    let proof = Hello { instance: Some(successor.0), ..member.clone() };
+    let (name, address) = ("other".to_owned(), "elsewhere".to_owned());
+    let instance = Some(ours.restored(random(4)).0);
+    for (link, hello, claim) in [
+        (LinkId::Accepted(1), proof.clone(), "a successor that dialled the member"),
+        (link, Hello { address: address.clone(), ..proof.clone() }, "a successor elsewhere"),
+        (link, Hello { instance: Some(unrelated.0), ..member.clone() }, "an unrelated node"),
+        (link, Hello { instance, name: name.clone(), ..member.clone() }, "a restored copy"),
+    ] {
+        probe.send_hello(link, hello)?;
+        must(probe.takes_part(), || format!("{claim} stopped n{node}"))?;
+    }
+    probe.send_hello(link, proof.clone())?;
+    must(probe.refuses_all()?, || format!("n{node} serves after it met its successor"))?;
+
+    let mut recorded = probe.recorded;
+    let mut probe = Probe::start(cx, original, recorded)?;
+    must(probe.refuses_all()?, || format!("superseded n{node} serves after a restart"))?;
+
+    recorded.iter_mut().for_each(|successor| successor.is_overridden = true);
+    let mut probe = Probe::start(cx, original, recorded)?;
+    probe.send_hello(link, proof)?;
+    must(probe.takes_part(), || format!("n{node} ignores the operator's override"))?;
+
+    probe.send_hello(link, Hello { name, address, ..member })?;
+    let is_closed = probe.dials.iter().all(|(open, _)| *open != link);
+    Ok(must(is_closed, || format!("n{node} keeps a connection to the wrong node"))?)
+}
+
+impl Probe {
+    fn start(cx: &Context<'_>, node: &Node, successor: Option<Successor>) -> Fallible<Self> {
+        let mut launcher = node.launcher(cx);
+        launcher.settings.policy.successor = successor;
+        let process = Standalone::new(&launcher, launcher.open(&node.disk.files().fork())?)?;
+        let mut probe = Self { process, dials: Vec::new(), recorded: None, refusals: 0 };
+        probe.run([]).map(|()| probe)
+    }
+
+    fn takes_part(&self) -> bool {
+        let is_ready =
+            self.process.replica().health().conflicts.iter().all(|one| !one.fails_readiness);
+        self.process.replica().raft().is_some() && is_ready
+    }
+
+    /// The connection to another member's address, and a hello with its name and address.
+    fn absent_member(&self) -> Option<(LinkId, Hello)> {
+        let (raft, identity) = (self.process.replica().raft()?, self.process.replica().identity());
+        let (link, address) = self.dials.first()?.clone();
+        let mut at_address =
+            raft.membership().nodes.iter().filter(|(_, one)| one.address == address);
+        let (_, member) = at_address.next().filter(|_| at_address.next().is_none())?;
+        let hello = Hello {
+            cluster: identity.cluster.clone(),
+            instance: identity.instance.map(|instance| instance.0),
+            name: member.name.clone(),
+            address,
+            standing: Standing::Member,
+            feature_level: FEATURE_LEVEL,
+            ..Hello::default()
+        };
+        Some((link, hello))
+    }
+
+    fn send_hello(&mut self, link: LinkId, hello: Hello) -> Fallible {
+        let (from, body) = (NodeId(u128::MAX), Body::Hello(Box::new(hello)));
+        let envelope = Envelope { group: 0, from, to: NodeId(0), boot: 1, body };
+        let signals = [Signal::Up, Signal::Received(envelope)];
+        self.run(signals.map(|signal| Input::Signal { link, signal }))
+    }
+
+    /// Whether the node has left its cluster, and refuses a command and reads at once.
+    fn refuses_all(&mut self) -> Fallible<bool> {
+        let reads = [Consistency::Linearizable, Consistency::Local].map(Call::Read);
+        let calls = reads.into_iter().chain([Call::Command(bytes::Bytes::new())]);
+        let (calls, deadline) = ((1..).map(Token).zip(calls), self.process.now.after(SECOND));
+        self.run(calls.map(|(token, call)| Input::Call { token, call, deadline }))?;
+        Ok(self.refusals == 3 && self.process.replica().raft().is_none())
+    }
+
+    fn run(&mut self, inputs: impl IntoIterator<Item = Input>) -> Fallible {
+        for job in self.process.run(inputs)? {
+            match job {
+                Job::Connect { link, address } => self.dials.push((link, address)),
+                Job::Close { link } => self.dials.retain(|(open, _)| *open != link),
+                Job::Refuse { .. } => self.refusals += 1,
+                Job::Event(Event::Superseded { instance, .. }) => {
+                    self.recorded = Some(Successor::new(instance));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

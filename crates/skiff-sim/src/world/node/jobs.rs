@@ -1,0 +1,296 @@
+//! Steps a running node's replica, and executes its storage and state machine jobs.
+
+use skiff_replica::{
+    Input, Job, Replica,
+    core::{LoadError, LoadId, Write},
+    storage::{LogReader, Room},
+};
+
+use super::{
+    Node,
+    exit::Crash,
+    process::Process,
+    recovery,
+    snapshots::{ChunkRead, SnapshotJob},
+};
+use crate::{
+    checker::{bounds, durable_identity::DurableIdentity},
+    plan::{MS, Point, SECOND},
+    world::{
+        context::{Context, Step},
+        queue::{Event, ProcessEvent},
+        trace,
+    },
+};
+
+/// The interval at which the log's background thread records the synced position.
+pub(super) const RECORD_INTERVAL: u64 = 250 * MS;
+
+impl Node {
+    pub(crate) fn replica_mut(&mut self) -> Option<&mut Replica> {
+        Some(&mut self.process.as_mut()?.replica)
+    }
+
+    pub(crate) fn step(&mut self, cx: &Context<'_>, input: Input) {
+        if let Some(process) = &mut self.process {
+            process.replica.step(self.clock.read(cx.now()), input);
+        }
+    }
+
+    /// Schedules a wake-up at the replica's deadline.
+    pub(crate) fn schedule_wakeup(&mut self, cx: &mut Context<'_>) {
+        let Some(process) = &mut self.process else { return };
+        let Some(deadline) = process.replica.deadline() else { return };
+        let at = self.clock.when(deadline).max(cx.now());
+        if process.wake_at.is_none_or(|scheduled| at < scheduled) {
+            process.wake_at = Some(at);
+            cx.queue.at(at, self.number, ProcessEvent::Wake);
+        }
+    }
+
+    /// Handles a wake-up, which may be spurious.
+    pub(crate) fn wake(&mut self, cx: &mut Context<'_>) {
+        let now = self.now(cx);
+        cx.activity.wakeups += 1;
+        let Some(process) = &mut self.process else { return };
+        process.wake_at = process.wake_at.filter(|at| *at > cx.now());
+        if process.replica.deadline().is_some_and(|at| at <= now) {
+            process.replica.step(now, Input::Timeout);
+        }
+    }
+
+    /// Queues a job for the log, the snapshot store or the state machine.
+    pub(crate) fn enqueue(&mut self, cx: &mut Context<'_>, job: Job) -> Step {
+        let (node, disk) = (self.number, &self.disk);
+        let Some(Process { replica, log, snapshots, machine, .. }) = &mut self.process else {
+            return Ok(());
+        };
+        match job {
+            Job::Write(ref write) => {
+                check_write(cx, node, replica, write)?;
+                log.enqueue(cx, disk, job)?;
+                self.pass(cx, Point::BeforeWrite);
+            }
+            Job::EndWith { ref entry } => {
+                cx.checkers.ledgers[node].ends_with(entry);
+                log.enqueue(cx, disk, job)?;
+            }
+            Job::BeginAnew(_)
+            | Job::SaveSnapshot { .. }
+            | Job::Identify(_)
+            | Job::Mend { .. }
+            | Job::Reload
+            | Job::Load { .. } => log.enqueue(cx, disk, job)?,
+            Job::KeepPiece(chunk) => snapshots.enqueue(cx, disk, SnapshotJob::StoreChunk(chunk)),
+            Job::ForgetPieces => snapshots.enqueue(cx, disk, SnapshotJob::DiscardChunks),
+            Job::ReadPiece { transfer, position, offset, bytes_max } => {
+                snapshots.begin_read(cx, disk, ChunkRead { transfer, position, offset, bytes_max });
+            }
+            Job::Apply(ref apply) => {
+                if let Some(raft) = replica.raft() {
+                    apply.entries.iter().try_for_each(|it| cx.checkers.applies(node, it, raft))?;
+                }
+                let now = self.clock.read(cx.now());
+                cx.checkers.processes[node].stalls.given(now);
+                machine.enqueue(cx, job)?;
+            }
+            job => machine.enqueue(cx, job)?,
+        }
+        Ok(())
+    }
+
+    /// Schedules the disk jobs in flight to complete soon, however slow the disk was.
+    pub(crate) fn expedite_disk(&self, cx: &mut Context<'_>) {
+        let Some(process) = &self.process else { return };
+        for event in process.log.completions().chain(process.snapshots.completions()) {
+            cx.queue.after(MS, self.number, event);
+        }
+    }
+
+    pub(crate) fn finish_log_job(&mut self, cx: &mut Context<'_>) -> Step {
+        let crash = self.triggers.pass(|point| matches!(point, Point::InWrite(_)));
+        let job = self.process.as_mut().and_then(|process| process.log.take_write());
+        if let Some((Point::InWrite(operations), down)) = crash {
+            cx.reached.crashes_in_write += 1;
+            let job = job.inspect(|_| self.halt_disk(Some(operations)));
+            if let (Some(job), Some(process)) = (job, &mut self.process) {
+                process.run_log_job(&job);
+                process.log.drop_writes();
+            }
+            self.crash(cx, Crash::PowerCut, down);
+            return Ok(());
+        }
+        self.halt_disk(None);
+        let (Some(job), Some(process)) = (job, &mut self.process) else { return Ok(()) };
+        if let (true, Job::Write(write)) = (cx.plan.canary, &job) {
+            // Report the write as durable without performing it.
+            self.step(cx, Input::Persisted { write: write.id });
+            return Ok(());
+        }
+        // Earlier processes may have left unsynced writes.
+        let inherited = self.disk.files().unsynced_count().writes;
+        let Some(result) = process.run_log_job(&job) else { return Ok(()) };
+        let unsynced = self.disk.files().unsynced_count().writes.saturating_sub(inherited);
+        if self.poll_tripwire(cx).is_some() {
+            return Ok(());
+        }
+        self.record_log_result(cx, &job, &result, unsynced)?;
+        self.process.iter().for_each(|process| process.log.schedule_next_write(cx, &self.disk));
+        self.pass(cx, Point::AfterWrite);
+        let is_full = matches!(result, Input::WriteFailed { recoverable: true, .. });
+        self.step(cx, result);
+        if is_full && cx.plan.knobs.reserve_bytes.is_some() {
+            self.report_free_space(cx);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish_load(&mut self, cx: &mut Context<'_>, load: LoadId) -> Step {
+        let Some(process) = &mut self.process else { return Ok(()) };
+        let job = process.log.take_load(load);
+        let Some(input) = job.and_then(|job| process.run_log_job(&job)) else { return Ok(()) };
+        if let Input::Loaded { result, .. } = &input {
+            result.iter().flatten().try_for_each(|it| cx.checkers.read_back(self.number, it))?;
+            cx.reached.failed_loads += u64::from(matches!(result, Err(LoadError::Failed)));
+        }
+        self.step(cx, input);
+        Ok(())
+    }
+
+    /// `is_source_intact` is `false` if a peer may send a corrupt snapshot.
+    pub(crate) fn finish_snapshot_job(
+        &mut self,
+        cx: &mut Context<'_>,
+        is_source_intact: bool,
+    ) -> Step {
+        self.halt_disk(None);
+        let (node, Some(process)) = (self.number, &mut self.process) else { return Ok(()) };
+        let Some(job) = process.snapshots.take_write() else { return Ok(()) };
+        let result = process.run_snapshot_job(&job);
+        if let SnapshotJob::StoreChunk(chunk) = &job {
+            let verdict = cx.checkers.processes[node].transfers.stores(node, chunk);
+            if is_source_intact {
+                cx.checkers.if_disks_reliable("snapshots", verdict)?;
+            }
+        }
+        let (None, Some(process)) = (self.poll_tripwire(cx), &self.process) else { return Ok(()) };
+        process.snapshots.schedule_next_write(cx, &self.disk);
+        let Some(result) = result else { return Ok(()) };
+        if let Some(position) = job.made_durable(&result) {
+            self.durable_identity.snapshot_saved(position.index);
+            cx.checkers.ledgers[node].keeps(position);
+        }
+        let before = self.raft().map(|raft| raft.snapshot().index).unwrap_or_default();
+        self.step(cx, result);
+        // Durable state machines are exempt from the retention limit: they may need more entries.
+        match (self.raft(), cx.plan.knobs.snapshots, cx.plan.knobs.marks) {
+            (Some(raft), Some(knobs), None) if raft.snapshot().index > before => {
+                cx.check("bounds", bounds::kept(raft, knobs.keep_entries))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn finish_chunk_read(&mut self, cx: &Context<'_>, transfer: u64, offset: u64) {
+        if let Some(Process { snapshots, log, .. }) = &mut self.process
+            && let Some(input) = snapshots.finish_read(log.snapshots(), (transfer, offset))
+        {
+            self.step(cx, input);
+        }
+    }
+
+    pub(crate) fn finish_machine_job(&mut self, cx: &mut Context<'_>) -> Step {
+        if cx.now() < self.stalled_until {
+            cx.queue.at(self.stalled_until, self.number, ProcessEvent::MachineJobDone);
+            return Ok(());
+        }
+        let (now, Some(process)) = (self.now(cx), &mut self.process) else { return Ok(()) };
+        let (machine, mut host) = process.split(now, &self.disk);
+        machine.finish_job(cx, &mut host)
+    }
+
+    /// Stands in for the log's background thread. It runs while the node is busy, but not while the
+    /// node is paused or its disk stalls.
+    pub(crate) fn record_synced(&mut self, cx: &mut Context<'_>) {
+        cx.queue.after(RECORD_INTERVAL, self.number, Event::RecordSynced);
+        if self.inbox.is_paused() || self.disk.extra_latency(cx.now()) > RECORD_INTERVAL {
+            return;
+        }
+        self.halt_disk(None);
+        if self.process.as_ref().is_some_and(|process| process.log.record_synced()) {
+            self.disk.synced_position_recorded();
+        }
+        self.poll_tripwire(cx);
+    }
+
+    /// Reports free space now and once a second from now on.
+    pub(crate) fn poll_free_space(&mut self, cx: &mut Context<'_>) {
+        self.report_free_space(cx);
+        cx.queue.after(SECOND, self.number, ProcessEvent::PollFreeSpace);
+    }
+
+    /// The disk is modelled as large and filled by other programs.
+    fn report_free_space(&mut self, cx: &Context<'_>) {
+        let Some(process) = &self.process else { return };
+        let room = process.log.reader().room().map(|room| Room { total: u64::MAX, ..room });
+        self.step(cx, Input::Room { room });
+    }
+
+    fn record_log_result(
+        &mut self,
+        cx: &mut Context<'_>,
+        job: &Job,
+        result: &Input,
+        unsynced: usize,
+    ) -> Step {
+        let (node, Some(process)) = (self.number, &self.process) else { return Ok(()) };
+        match (job, result) {
+            (Job::Write(write), Input::Persisted { .. }) => {
+                self.disk.batch_appended();
+                cx.checkers.written(node, write, unsynced)?;
+            }
+            (_, Input::Mended { prev: None, result: Ok(()) }) => self.disk.batch_appended(),
+            (Job::Identify(identity), Input::Identified { result: Ok(()) }) => {
+                self.durable_identity.identity_saved(identity)
+            }
+            (Job::SaveSnapshot { meta, .. }, Input::SnapshotSaved { result: Ok(()) }) => {
+                self.durable_identity.snapshot_saved(meta.position.index)
+            }
+            (Job::BeginAnew(identity), Input::BegunAnew { result: Ok(_) }) => {
+                cx.checkers.wiped(node);
+                cx.checkers.ledgers[node].node = identity.node;
+                self.disk.set_corrupt(false);
+                self.durable_identity = DurableIdentity::default();
+                cx.reached.begun_after_loss += 1;
+            }
+            (_, Input::Reloaded { result: Ok(log) }) => {
+                cx.checkers.recovered(node, cx.checkers.ledgers[node].node, log)?;
+                recovery::read_back(cx, node, &self.disk, (process.log.reader(), log), u64::MAX)?;
+                // Repairing entries does not repair other corruption in the directory.
+                self.history.gaps.iter_mut().for_each(|gaps| *gaps = recovery::gaps(log));
+                cx.reached.mends += u64::from(log.holes.is_empty());
+            }
+            (_, Input::WriteFailed { recoverable: true, .. }) => {
+                cx.reached.full_disks += 1;
+                cx.checkers.write_refused(node);
+            }
+            (_, Input::WriteFailed { reason, .. }) => {
+                cx.trace(node, || format!("a write failed: {reason}"))
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn check_write(cx: &mut Context<'_>, node: usize, replica: &Replica, write: &Write) -> Step {
+    cx.checkers.writes(node, write)?;
+    if let Some(raft) = replica.raft() {
+        let limit = cx.plan.knobs.uncommitted_bytes;
+        cx.check("bounds", bounds::uncommitted(raft, &write.entries, limit))?;
+    }
+    let truncates = write.truncate_from.is_some_and(|it| it <= cx.checkers.ledgers[node].last());
+    cx.reached.truncations += u64::from(truncates && write.begin_after.is_none());
+    cx.trace(node, || trace::write(write));
+    Ok(())
+}

@@ -1,0 +1,77 @@
+//! Derives a node's identities and settings from the plan, and opens its log and its replica.
+
+use skiff_replica::{
+    Instant, Replica, Start,
+    core::NodeId,
+    storage::{OnLostData, Opening, StoreError},
+};
+use skiff_wal::{Log, LogId, Opened, Options, disk::sim::SimDisk};
+
+use crate::{
+    erased::AnyWorkload,
+    plan::{NodeSettings, SimPlan},
+    random::{mix, wide},
+};
+
+/// The inputs of one start of a node.
+pub(crate) struct Launcher<'w> {
+    pub(crate) plan: &'w SimPlan,
+    pub(crate) workload: &'w dyn AnyWorkload,
+    pub(crate) settings: NodeSettings,
+    pub(crate) node: usize,
+    pub(crate) address: String,
+    pub(crate) now: Instant,
+    pub(crate) starts: u64,
+    pub(crate) wipes: u64,
+}
+
+impl Launcher<'_> {
+    pub(crate) fn options(&self) -> Options {
+        Options { segment_size: self.plan.knobs.segment_bytes, fresh_log: LogId(self.random_id(2)) }
+    }
+
+    pub(crate) fn opening(&self) -> Opening {
+        Opening {
+            cluster: "sim".to_owned(),
+            name: Some(format!("n{}", self.node)),
+            fresh_name: String::new(),
+            fresh_node: NodeId(self.random_id(1)),
+            on_lost_data: OnLostData::Mend,
+            // A removed node rejoins as a new node when it restarts.
+            rejoin: true,
+        }
+    }
+
+    pub(crate) fn open(&self, files: &SimDisk) -> Result<Opened<SimDisk>, StoreError> {
+        Log::open(files.clone(), &self.opening(), self.options())
+    }
+
+    pub(super) fn replica(&self, start: Start) -> Result<Replica, String> {
+        let seed = mix(self.plan.seed ^ mix((self.node as u64) << 32 ^ self.starts));
+        let NodeSettings { policy, min_election_timeout } = self.settings;
+        let knobs = &self.plan.knobs;
+        let mut config = knobs.config(seed);
+        config.min_election_timeout = min_election_timeout.unwrap_or(config.min_election_timeout);
+        let mut settings = self.workload.settings(config, mix(seed ^ 7), wide(seed));
+        settings.address.clone_from(&self.address);
+        settings.named = true;
+        settings.has_peers = self.plan.node_count() > 1;
+        // A learner may not replace a voter, so a node that lost its data returns as a voter.
+        settings.learner = knobs.learner == Some(self.node) && self.wipes == 0;
+        settings.forward = knobs.forward;
+        settings.sessions_max = knobs.sessions_max;
+        settings.sessions_bytes = knobs.sessions_bytes;
+        settings.snapshots = knobs.snapshots();
+        settings.marks = knobs.marks();
+        settings.compare_every = knobs.compare_every;
+        settings.genesis_bytes = knobs.genesis_bytes.unwrap_or(settings.genesis_bytes);
+        settings.reserve_bytes = knobs.reserve_bytes.unwrap_or_default();
+        let start = start.or_lost(OnLostData::Mend);
+        Replica::with_policy(self.now, settings, policy, start).map_err(|error| error.to_string())
+    }
+
+    fn random_id(&self, salt: u64) -> u128 {
+        let start = (self.node as u64) << 8 ^ self.wipes << 16 ^ self.starts << 24;
+        wide(mix(self.plan.seed ^ start ^ salt << 40)).rotate_left(64)
+    }
+}

@@ -1,0 +1,263 @@
+//! A process's state machine and its job queue. Every result passes through the checkers.
+
+use std::collections::VecDeque;
+
+use skiff_replica::{
+    Apply, Index, Input, Instant, Job, LogTime, MachineError, Position, Refused, Replica, Token,
+    core::{Entry, NodeId, Payload},
+    is_remote,
+    storage::SnapshotStore,
+};
+
+use super::{
+    disk::Disk,
+    snapshots::{SnapshotIo, SnapshotJob},
+};
+use crate::{
+    checker::{bounds, timers::Timer},
+    erased::AnyApplier,
+    world::{
+        context::{Context, Reply, Response, Step},
+        queue::ProcessEvent,
+    },
+};
+
+/// Token flag for entries that no client awaits, so that every response can be checked.
+const UNAWAITED: u64 = 1 << 62;
+
+pub(crate) struct Machine {
+    node: usize,
+    applier: Box<dyn AnyApplier>,
+    jobs: VecDeque<Job>,
+    /// The timer that the replica was last given.
+    timer: Timer,
+    /// The entry at which the state had diverged, if a snapshot replaced it after the core stopped.
+    diverged_at_exit: Option<Index>,
+}
+
+/// The parts of its node that a state machine job uses.
+pub(super) struct Host<'h> {
+    pub(super) now: Instant,
+    pub(super) replica: &'h mut Replica,
+    pub(super) disk: &'h Disk,
+    pub(super) store: &'h dyn SnapshotStore,
+    pub(super) snapshots: &'h mut SnapshotIo,
+}
+
+impl Machine {
+    pub(super) fn new(node: usize, applier: Box<dyn AnyApplier>) -> Self {
+        Self { node, applier, jobs: VecDeque::new(), timer: None, diverged_at_exit: None }
+    }
+
+    pub(crate) fn applier(&self) -> &dyn AnyApplier {
+        &*self.applier
+    }
+
+    pub(super) fn timer(&self) -> Option<LogTime> {
+        self.timer.as_ref().map(|(due, _)| *due)
+    }
+
+    pub(crate) fn diverged_at(&self) -> Option<Index> {
+        self.diverged_at_exit.or_else(|| self.applier.wrong_since())
+    }
+
+    /// Serializes the state after `index`, including sessions.
+    pub(crate) fn snapshot(&self, index: Index) -> Result<Vec<u8>, MachineError> {
+        let mut content = Vec::new();
+        self.applier.view(index)?(&mut content)?;
+        Ok(content)
+    }
+
+    /// Gives unchecked access, for a process outside the cluster.
+    pub(super) fn applier_mut(&mut self) -> &mut dyn AnyApplier {
+        &mut *self.applier
+    }
+
+    pub(super) fn enqueue(&mut self, cx: &mut Context<'_>, job: Job) -> Step {
+        self.schedule(cx, self.jobs.is_empty());
+        self.jobs.push_back(job);
+        cx.check("bounds", bounds::check_apply_queue(self.jobs.iter(), cx.plan.knobs.apply_bytes))
+    }
+
+    pub(super) fn take_job(&mut self) -> Option<Job> {
+        self.jobs.pop_front()
+    }
+
+    /// Completes the first queued job, and schedules the next.
+    pub(super) fn finish_job(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>) -> Step {
+        let Some(job) = self.take_job() else { return Ok(()) };
+        self.execute(cx, host, job)?;
+        self.schedule(cx, !self.jobs.is_empty());
+        Ok(())
+    }
+
+    pub(super) fn execute(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, job: Job) -> Step {
+        let text = |error: MachineError| error.to_string();
+        let input = match job {
+            Job::Apply(apply) => Input::Applied { index: self.apply(cx, host, apply)? },
+            Job::Capture => Input::Captured { result: self.applier.capture().map_err(text) },
+            Job::Restore { content, mark } => {
+                cx.checkers.restored(self.node, mark.position.index);
+                Input::Restored { result: self.applier.restore(&content, *mark).map_err(text) }
+            }
+            Job::RestoreSnapshot { position, node } => self.restore(cx, host, position, node)?,
+            Job::TakeSnapshot { meta } => {
+                let content = cx.check("snapshots", self.snapshot(meta.position.index))?;
+                check_state(cx, meta.position, &content)?;
+                cx.checkers.snapshot_members(meta.position.index, &meta.membership)?;
+                cx.checkers.snapshot_time(meta.position, meta.time)?;
+                host.snapshots.enqueue(cx, host.disk, SnapshotJob::Write { meta, content });
+                return Ok(());
+            }
+            Job::Checkpoint { mark } => {
+                let position = mark.position;
+                cx.check("marks", self.applier.checkpoint(*mark))?;
+                cx.reached.checkpoints += 1;
+                Input::Checkpointed { position, result: Ok(()) }
+            }
+            Job::Digest { index } => {
+                cx.reached.digests += 1;
+                Input::Digested { index, result: self.applier.digest(index).map_err(text) }
+            }
+            Job::CloseMachine { index, reason } => {
+                self.applier.close(index, reason);
+                return Ok(());
+            }
+            Job::Query { token, .. } => {
+                let result = Err(Refused::Unsupported { what: "a remote query".to_owned() });
+                Input::Responded { token, result }
+            }
+            job => unreachable!("not a state machine job: {job:?}"),
+        };
+        if let Input::Applied { .. } | Input::Restored { result: Ok(()) } = input {
+            self.report_timer(cx, host.replica, true)?;
+            let has_entries = self.jobs.iter().any(|job| matches!(job, Job::Apply(_)));
+            cx.checkers.processes[self.node].stalls.progressed(host.now, has_entries);
+        } else if let Input::Restored { .. } = input {
+            self.report_timer(cx, host.replica, false)?;
+        }
+        host.replica.step(host.now, input);
+        Ok(())
+    }
+
+    /// Gives the replica the timer, as the real driver does after the state machine was opened,
+    /// applied a batch or was restored. `is_valid` is `false` after a failed restore.
+    pub(super) fn report_timer(
+        &mut self,
+        cx: &mut Context<'_>,
+        replica: &mut Replica,
+        is_valid: bool,
+    ) -> Step {
+        let timer = cx.check("timers", self.applier.timer())?;
+        if is_valid {
+            let verdict = cx.checkers.timers.reported(self.applier.applied(), &timer);
+            cx.checkers.if_disks_reliable("timers", verdict)?;
+        }
+        if timer != self.timer {
+            self.timer.clone_from(&timer);
+            replica.set_timer(Ok(timer));
+        }
+        Ok(())
+    }
+
+    /// Draws a job's duration, and schedules its completion if the job starts now.
+    fn schedule(&self, cx: &mut Context<'_>, starts: bool) {
+        let longest = if cx.is_fault_phase() { cx.plan.knobs.machine_max } else { 100_000 };
+        let duration = cx.random.process.u64(0..=longest);
+        if starts {
+            cx.queue.after(duration, self.node, ProcessEvent::MachineJobDone);
+        }
+    }
+
+    /// Applies entries, checks every response, and responds to waiting clients.
+    fn apply(&mut self, cx: &mut Context<'_>, host: &mut Host<'_>, apply: Apply) -> Step<Index> {
+        let (node, before) = (self.node, self.applier.applied());
+        // Entries that the state machine has already stored are not reapplied.
+        let is_new = |entry: &&Entry| entry.index > before;
+        let mut waiting = apply.tokens.iter().copied().peekable();
+        // Request every response for checking. Session entries produce one even without a token.
+        let tokens = apply.entries.iter().filter(is_new).filter_map(|entry| {
+            let fallback = match entry.payload {
+                Payload::Command(_) => Some((entry.index, Token(UNAWAITED | entry.index.0))),
+                Payload::Session(_) => None,
+                _ => return None,
+            };
+            waiting.next_if(|(index, _)| *index == entry.index).or(fallback)
+        });
+        let apply = Apply { tokens: tokens.collect(), entries: apply.entries };
+        let mut responses = Vec::new();
+        let index = cx.check("state_machine", self.applier.apply(&apply, &mut responses))?;
+        let answers = self.applier.take_answers();
+        if !self.applier.sessions().is_empty() || !answers.is_empty() {
+            cx.checkers.session_tables(index, self.applier.sessions())?;
+        }
+        cx.reference.record(host.replica.identity().instance.unwrap_or_default(), &apply.entries);
+        let (mut responses, mut answers) = (responses.into_iter(), answers.into_iter());
+        for entry in apply.entries.iter().filter(is_new) {
+            let (token, result): (_, Response) = match &entry.payload {
+                Payload::Command(_) => {
+                    let Some((token, response)) = responses.next() else { break };
+                    let response = cx.check("state_machine", response)?;
+                    cx.checkers.applied(node, entry, Some(&response))?;
+                    (token, Ok(response))
+                }
+                Payload::Session(bytes) => {
+                    let Some(answer) = answers.next() else { break };
+                    cx.checkers.session_applied(node, entry, bytes, &answer)?;
+                    (answer.token.unwrap_or(Token(UNAWAITED)), answer.result)
+                }
+                _ => {
+                    cx.checkers.applied(node, entry, None)?;
+                    continue;
+                }
+            };
+            if is_remote(token) {
+                host.replica.step(host.now, Input::Responded { token, result });
+            } else if token.0 & UNAWAITED == 0 {
+                cx.replies.push_back((node, Reply::Applied(token, entry.index, result)));
+            }
+        }
+        Ok(index)
+    }
+
+    fn restore(
+        &mut self,
+        cx: &mut Context<'_>,
+        host: &Host<'_>,
+        at: Position,
+        id: NodeId,
+    ) -> Step<Input> {
+        let is_running = host.replica.raft().is_some();
+        if !is_running {
+            self.diverged_at_exit = self.diverged_at();
+        }
+        if let Err(error) = self.applier.restore_snapshot(host.store, at, id) {
+            // A slow state machine may find only newer snapshots. It restores the newest next.
+            let newest = host.store.positions().unwrap_or_default().pop();
+            let is_old = newest.is_some_and(|newest| newest.index > at.index);
+            cx.require("snapshots", is_old || host.disk.is_faulty(), || error.to_string())?;
+            return Ok(Input::Restored { result: Err(error.to_string()) });
+        }
+        let state = cx.check("snapshots", self.snapshot(at.index))?;
+        if at.index.0 > 1 {
+            check_state(cx, at, &state)?;
+        }
+        if is_running {
+            cx.checkers.installed(self.node, at.index)?;
+        } else {
+            cx.checkers.restored(self.node, at.index);
+        }
+        Ok(Input::Restored { result: Ok(()) })
+    }
+}
+
+/// Compares the first state at a position with the reference, and all others with the first.
+fn check_state(cx: &mut Context<'_>, at: Position, state: &[u8]) -> Step {
+    if !cx.workload.is_canonical() {
+        return Ok(());
+    }
+    if cx.checkers.is_first_state(at) {
+        cx.compare_with_reference(at, state, false)?;
+    }
+    cx.checkers.state(at, state)
+}

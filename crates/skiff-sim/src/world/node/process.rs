@@ -1,0 +1,78 @@
+//! The parts of a node that a crash destroys.
+
+use skiff_replica::{
+    Input, Instant, Job, Replica, Start,
+    storage::{Identity, Recovered},
+};
+use skiff_wal::{Lost, Opened, Snapshots, disk::sim::SimDisk};
+
+use super::{
+    disk::Disk,
+    launcher::Launcher,
+    log::{Directory, LogIo},
+    machine::{Host, Machine},
+    snapshots::{SnapshotIo, SnapshotJob},
+};
+use crate::kept::Store;
+
+pub(super) struct Process {
+    pub(super) replica: Replica,
+    pub(super) log: LogIo,
+    pub(super) snapshots: SnapshotIo,
+    pub(super) machine: Machine,
+    /// The time of the earliest scheduled wake-up.
+    pub(super) wake_at: Option<u64>,
+}
+
+/// The contents of a data directory at startup.
+pub(super) struct Contents(Identity, Recovered, Snapshots<SimDisk>, Directory);
+
+impl From<Opened<SimDisk>> for Contents {
+    fn from(Opened { identity, recovered, snapshots, log, .. }: Opened<SimDisk>) -> Self {
+        Self(identity, recovered, snapshots, Directory::Open(Box::new(log)))
+    }
+}
+
+impl From<Lost<SimDisk>> for Contents {
+    fn from(lost: Lost<SimDisk>) -> Self {
+        Self(lost.identity().clone(), lost.recovered(), lost.snapshots(), Directory::Lost(lost))
+    }
+}
+
+impl Process {
+    /// The state machine uses `store` if the plan makes it durable.
+    pub(super) fn new(
+        launcher: &Launcher<'_>,
+        files: Contents,
+        store: &Store,
+    ) -> Result<Self, String> {
+        let Contents(identity, recovered, snapshots, directory) = files;
+        let store = launcher.plan.knobs.marks.map(|_| store.clone());
+        let applier = launcher.workload.open(store).map_err(|error| error.to_string())?;
+        let start = Start::of(identity, recovered, &snapshots, applier.opened_at());
+        Ok(Self {
+            replica: launcher.replica(start.map_err(|error| error.to_string())?)?,
+            log: LogIo::new(launcher.node, directory, snapshots, launcher.options()),
+            snapshots: SnapshotIo::new(launcher.node),
+            machine: Machine::new(launcher.node, applier),
+            wake_at: None,
+        })
+    }
+
+    pub(super) fn run_log_job(&mut self, job: &Job) -> Option<Input> {
+        self.log.execute(job, || self.machine.applier().opened_at())
+    }
+
+    pub(super) fn run_snapshot_job(&mut self, job: &SnapshotJob) -> Option<Input> {
+        self.snapshots.execute(self.log.snapshots(), job)
+    }
+
+    pub(super) fn split<'h>(
+        &'h mut self,
+        now: Instant,
+        disk: &'h Disk,
+    ) -> (&'h mut Machine, Host<'h>) {
+        let Self { replica, log, snapshots, machine, .. } = self;
+        (machine, Host { now, replica, disk, store: log.snapshots(), snapshots })
+    }
+}

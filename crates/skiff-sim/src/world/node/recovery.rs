@@ -1,0 +1,148 @@
+//! Checks that recovery finds all durable data, and is idempotent.
+
+use std::collections::BTreeMap;
+
+use skiff_replica::{
+    Index,
+    storage::{LogReader, Recovered, SnapshotStore},
+};
+use skiff_wal::{
+    Opened,
+    disk::{
+        Disk as _,
+        sim::{Fate, PAGE, SimDisk},
+    },
+};
+
+use super::{disk::Disk, launcher::Launcher};
+use crate::{
+    checker::ledger::Left,
+    failure::{Verdict, must},
+    world::context::{Context, Step},
+};
+
+/// The marker batch written when a log is opened fills one page.
+const OPEN_MARKER_BYTES: usize = PAGE;
+/// How many of the newest entries are read back after recovery. The others are read when applied.
+const READ_BACK: u64 = 16;
+
+/// The first and last index of each range of a log that was lost to corruption.
+pub(crate) type Gaps = Vec<(Index, Index)>;
+
+pub(crate) fn gaps(log: &Recovered) -> Gaps {
+    log.holes.iter().map(|gap| (gap.first, gap.last.index)).collect()
+}
+
+/// Compares a recovered directory with the model of the node's durable state.
+pub(super) fn check(
+    cx: &mut Context<'_>,
+    node: usize,
+    disk: &Disk,
+    opened: &Opened<SimDisk>,
+) -> Step {
+    let (log, reached) = (&opened.recovered, &mut cx.reached);
+    match cx.checkers.recovered(node, opened.identity.node, log)? {
+        Left::Nothing => {}
+        Left::Lost => reached.writes_lost += 1,
+        Left::Part => reached.writes_in_part += 1,
+        Left::Whole => reached.writes_kept += 1,
+    }
+    let files = disk.files().list().unwrap_or_default();
+    let newest = opened.snapshots.positions().unwrap_or_default().pop();
+    let is_ahead = newest.is_some_and(|at| log.term_at(at.index) != Some(at.term));
+    reached.recoveries += u64::from(opened.identity.boot > 1);
+    reached.segments += files.iter().filter(|name| name.starts_with("log-")).count() as u64;
+    reached.torn_tails += u64::from(log.remarks.iter().any(|remark| remark.contains("torn")));
+    reached.holes += log.holes.len() as u64;
+    reached.begun_anew += u64::from(is_ahead && log.base.index.0 > 0);
+    if cx.checkers.lenient {
+        // The snapshot may have survived although earlier log writes were lost.
+        newest.into_iter().for_each(|at| cx.checkers.ledgers[node].keeps(at));
+    } else if !disk.is_corrupt() {
+        let durable = cx.checkers.ledgers[node].kept();
+        cx.require("recovery", newest.unwrap_or_default().index >= durable, || {
+            format!("a snapshot at {durable} was durable, but the newest is {newest:?}")
+        })?;
+    }
+    read_back(cx, node, disk, (&opened.log.reader(), log), READ_BACK)
+}
+
+/// Checks that the newest `count` entries are read as they were written.
+pub(super) fn read_back(
+    cx: &Context<'_>,
+    node: usize,
+    disk: &Disk,
+    (reader, log): (&impl LogReader, &Recovered),
+    count: u64,
+) -> Step {
+    let last = log.last.index;
+    let lowest = log.holes.last().map_or(log.base, |gap| gap.last).index.0;
+    let mut from = Index(last.0.saturating_sub(count).max(lowest)).next();
+    while from <= last {
+        let entries = match reader.read(from, last.next(), usize::MAX) {
+            Err(_) if disk.is_corrupt() => break,
+            result => cx.check("recovery", result.map_err(|error| format!("{from}: {error}")))?,
+        };
+        cx.require("recovery", !entries.is_empty(), || {
+            format!("reading the log at {from} returned no entries")
+        })?;
+        for entry in &entries {
+            cx.checkers.read_back(node, entry)?;
+            from = entry.index.next();
+        }
+    }
+    Ok(())
+}
+
+/// Checks on a copy that a second recovery gives the same result and leaves the files unchanged.
+pub(super) fn check_idempotence(launcher: &Launcher<'_>, disk: &Disk, cuts_power: bool) -> Verdict {
+    let files = disk.files().fork();
+    let recover = || launcher.open(&files).map(|opened| (opened.recovered, opened.identity.boot));
+    let Ok((first, boot)) = recover() else { return Ok(()) };
+    let before = contents(&files);
+    if cuts_power {
+        files.crash(|_| Fate::Drop);
+    } else {
+        files.kill();
+    }
+    let (mut second, next_boot) =
+        recover().map_err(|error| format!("the second recovery failed: {error}"))?;
+    second.remarks.clone_from(&first.remarks);
+    // A different batch may now be the evidence of the corruption.
+    for (gap, before) in second.holes.iter_mut().zip(&first.holes) {
+        gap.reason.clone_from(&before.reason);
+    }
+    must(second == first && next_boot == boot + 1, || {
+        format!("the first recovery found {first:?}, the second {second:?}")
+    })?;
+    let changed = changed(&before, &contents(&files));
+    changed.map_or(Ok(()), |name| Err(format!("the second recovery changed {name}")))
+}
+
+/// The files of a directory and their contents, except the one with the boot counter.
+fn contents(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
+    let files = disk.list().unwrap_or_default().into_iter().filter(|name| name != "IDENTITY");
+    files.filter_map(|name| disk.content(&name).map(|content| (name, content))).collect()
+}
+
+/// The first file that changed, ignoring the marker that each start appends to the log.
+fn changed<'f>(
+    before: &'f BTreeMap<String, Vec<u8>>,
+    after: &BTreeMap<String, Vec<u8>>,
+) -> Option<&'f str> {
+    let mut allowance = OPEN_MARKER_BYTES;
+    let mut is_same = |name: &String, old: &Vec<u8>| {
+        let Some(new) = after.get(name).filter(|new| new.len() == old.len()) else { return false };
+        if new == old {
+            return true;
+        }
+        let differ = |at: &usize| old[*at] != new[*at];
+        let mut offsets = (0..old.len()).filter(differ);
+        let Some(first) = offsets.next() else { return true };
+        let length = offsets.next_back().unwrap_or(first) + 1 - first;
+        let is_marker = name.starts_with("log-") && length <= allowance;
+        allowance = 0;
+        is_marker
+    };
+    before.iter().find(|(name, old)| !is_same(name, old)).map(|(name, _)| &**name)
+}

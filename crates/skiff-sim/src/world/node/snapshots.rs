@@ -1,0 +1,126 @@
+//! A process's snapshot writes, which run in order beside the log's, and its chunk reads.
+
+use std::collections::VecDeque;
+
+use skiff_replica::{
+    Incoming, Input, NotKept, Piece, Position, read_piece,
+    storage::{SnapshotMeta, SnapshotStore},
+};
+
+use super::disk::Disk;
+use crate::world::{context::Context, queue::ProcessEvent};
+
+/// The size of each write to a snapshot file.
+const WRITE_BYTES: usize = 700;
+
+pub(super) enum SnapshotJob {
+    StoreChunk(Piece),
+    DiscardChunks,
+    Write { meta: Box<SnapshotMeta>, content: Vec<u8> },
+}
+
+pub(super) struct ChunkRead {
+    pub(super) transfer: u64,
+    pub(super) position: Position,
+    pub(super) offset: u64,
+    pub(super) bytes_max: usize,
+}
+
+#[derive(Default)]
+pub(super) struct SnapshotIo {
+    node: usize,
+    incoming: Incoming,
+    writes: VecDeque<SnapshotJob>,
+    reads: Vec<ChunkRead>,
+}
+
+impl SnapshotIo {
+    pub(super) fn new(node: usize) -> Self {
+        Self { node, ..Self::default() }
+    }
+
+    pub(super) fn enqueue(&mut self, cx: &mut Context<'_>, disk: &Disk, job: SnapshotJob) {
+        let latency = disk.read_latency(cx);
+        if self.writes.is_empty() {
+            cx.queue.after(latency, self.node, ProcessEvent::SnapshotJobDone);
+        }
+        self.writes.push_back(job);
+    }
+
+    pub(super) fn take_write(&mut self) -> Option<SnapshotJob> {
+        self.writes.pop_front()
+    }
+
+    pub(super) fn schedule_next_write(&self, cx: &mut Context<'_>, disk: &Disk) {
+        if !self.writes.is_empty() {
+            let latency = disk.read_latency(cx);
+            cx.queue.after(latency, self.node, ProcessEvent::SnapshotJobDone);
+        }
+    }
+
+    pub(super) fn drop_writes(&mut self) {
+        self.writes.clear();
+    }
+
+    pub(super) fn begin_read(&mut self, cx: &mut Context<'_>, disk: &Disk, read: ChunkRead) {
+        let latency = disk.read_latency(cx);
+        cx.queue.after(latency, self.node, ProcessEvent::ChunkRead(read.transfer, read.offset));
+        self.reads.push(read);
+    }
+
+    pub(super) fn finish_read(
+        &mut self,
+        store: &dyn SnapshotStore,
+        id: (u64, u64),
+    ) -> Option<Input> {
+        let ChunkRead { transfer, position, offset, bytes_max } =
+            self.reads.extract_if(.., |read| (read.transfer, read.offset) == id).next()?;
+        let result = read_piece(store, position, offset, bytes_max).map_err(|it| it.to_string());
+        Some(Input::PieceRead { transfer, offset, result })
+    }
+
+    /// The completion events of the jobs in flight.
+    pub(super) fn completions(&self) -> impl Iterator<Item = ProcessEvent> {
+        let reads = self.reads.iter().map(|it| ProcessEvent::ChunkRead(it.transfer, it.offset));
+        self.writes.front().map(|_| ProcessEvent::SnapshotJobDone).into_iter().chain(reads)
+    }
+
+    /// Executes a job at once.
+    pub(super) fn execute(
+        &mut self,
+        store: &dyn SnapshotStore,
+        job: &SnapshotJob,
+    ) -> Option<Input> {
+        match job {
+            SnapshotJob::StoreChunk(chunk) => {
+                let (reception, upto) = (chunk.reception, chunk.offset + chunk.bytes.len() as u64);
+                Some(Input::PieceKept { reception, upto, result: self.incoming.keep(store, chunk) })
+            }
+            SnapshotJob::DiscardChunks => {
+                self.incoming.forget();
+                None
+            }
+            SnapshotJob::Write { meta, content } => {
+                let written = store.create(meta).and_then(|mut sink| {
+                    content.chunks(WRITE_BYTES).try_for_each(|chunk| sink.write(chunk))?;
+                    sink.finish(None)
+                });
+                let result = written.map(Box::new).map_err(NotKept::from);
+                Some(Input::SnapshotTaken { position: meta.position, result })
+            }
+        }
+    }
+}
+
+impl SnapshotJob {
+    /// The position of the snapshot that this job made durable, if any.
+    pub(super) fn made_durable(&self, result: &Input) -> Option<Position> {
+        match (self, result) {
+            (Self::StoreChunk(chunk), Input::PieceKept { result: Ok(()), .. }) => {
+                chunk.is_last().then_some(chunk.info.meta.position)
+            }
+            (_, Input::SnapshotTaken { position, result: Ok(_) }) => Some(*position),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! A process outside the cluster and its checkers, whose jobs complete at once.
+
+use std::error::Error;
+
+use skiff_replica::{Input, Instant, Job, Replica, Task};
+use skiff_wal::{Opened, disk::sim::SimDisk};
+
+use super::{launcher::Launcher, machine::Machine, process::Process, snapshots::SnapshotJob};
+use crate::kept::Store;
+
+pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
+
+pub(crate) struct Standalone {
+    process: Process,
+    pub(crate) now: Instant,
+}
+
+impl Standalone {
+    pub(crate) fn new(launcher: &Launcher<'_>, opened: Opened<SimDisk>) -> Fallible<Self> {
+        let process = Process::new(launcher, opened.into(), &Store::default())?;
+        Ok(Self { process, now: launcher.now })
+    }
+
+    pub(crate) const fn replica(&self) -> &Replica {
+        &self.process.replica
+    }
+
+    pub(crate) const fn machine(&self) -> &Machine {
+        &self.process.machine
+    }
+
+    /// Steps the replica, and runs its storage and state machine jobs. Returns all of its jobs.
+    pub(crate) fn run(&mut self, inputs: impl IntoIterator<Item = Input>) -> Fallible<Vec<Job>> {
+        inputs.into_iter().for_each(|input| self.process.replica.step(self.now, input));
+        let mut jobs = Vec::new();
+        while let Some(Task { job, .. }) = self.process.replica.next_task() {
+            if let Some(result) = self.execute(job.clone())? {
+                self.process.replica.step(self.now, result);
+            }
+            jobs.push(job);
+        }
+        Ok(jobs)
+    }
+
+    fn execute(&mut self, job: Job) -> Fallible<Option<Input>> {
+        let process = &mut self.process;
+        let applier = process.machine.applier_mut();
+        Ok(Some(match job {
+            Job::Apply(apply) => Input::Applied { index: applier.apply(&apply, &mut Vec::new())? },
+            Job::Capture => Input::Captured { result: Ok(applier.capture()?) },
+            Job::Restore { content, mark } => {
+                applier.restore(&content, *mark)?;
+                Input::Restored { result: Ok(()) }
+            }
+            Job::RestoreSnapshot { position, node } => {
+                applier.restore_snapshot(process.log.snapshots(), position, node)?;
+                Input::Restored { result: Ok(()) }
+            }
+            Job::Checkpoint { mark } => {
+                let position = mark.position;
+                applier.checkpoint(*mark)?;
+                Input::Checkpointed { position, result: Ok(()) }
+            }
+            Job::TakeSnapshot { meta } => {
+                let content = process.machine.snapshot(meta.position.index)?;
+                return Ok(process.run_snapshot_job(&SnapshotJob::Write { meta, content }));
+            }
+            job => return Ok(process.run_log_job(&job)),
+        }))
+    }
+}

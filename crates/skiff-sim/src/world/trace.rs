@@ -1,0 +1,83 @@
+//! Formats times, writes, requests and messages for traces.
+
+use skiff_replica::{
+    Call, Request, Token,
+    core::{AppendOutcome, Message, Write},
+    transport::Body,
+};
+
+use crate::erased::AnyWorkload;
+
+/// Receives each line of a run's trace.
+pub(crate) type Tracer<'t> = &'t mut dyn FnMut(&str);
+
+#[expect(clippy::cast_precision_loss, reason = "only for display")]
+pub(super) fn millis(nanos: u64) -> f64 {
+    nanos as f64 / 1e6
+}
+
+pub(super) fn write(write: &Write) -> String {
+    let mut text = format!("writes {}", write.id);
+    if let Some(base) = write.begin_after {
+        text += &format!(", reset to base {base}");
+    }
+    if let Some(from) = write.truncate_from {
+        text += &format!(", truncate from {from}");
+    }
+    if let (Some(first), Some(last)) = (write.entries.first(), write.entries.last()) {
+        text += &format!(", {} to {}", first.position(), last.position());
+    }
+    let (term, vote) = (write.hard_state.term, write.hard_state.vote);
+    let vote = vote.map_or_else(|| "none".to_owned(), |id| id.to_string());
+    text + &format!(", term {term}, vote {vote}")
+}
+
+pub(super) fn request(workload: &dyn AnyWorkload, token: Token, request: &Request) -> String {
+    let text = match request {
+        Request::Call(Call::Command(it)) | Request::IndexedCommand(it) => workload.describe(it),
+        Request::OrderedCommand(command) => format!("ordered {}", workload.describe(command)),
+        Request::Call(call) => format!("{call:?}"),
+        other => format!("{other:?}"),
+    };
+    format!("receives request {token}: {text}")
+}
+
+pub(super) fn body(body: &Body) -> String {
+    match body {
+        Body::Raft { term, message } => format!("t{term} {}", self::message(message)),
+        Body::Hello(hello) => format!("Hello {:?} boot nonce {:x}", hello.standing, hello.nonce),
+        Body::Genesis(genesis) => format!("Genesis {:x}", genesis.instance >> 96),
+        Body::Request(request) => format!("Request {}", request.id),
+        Body::Fetch(fetch) => format!("Fetch {}: {} to {}", fetch.id, fetch.from, fetch.last),
+        Body::Fetched(fetched) => {
+            let (id, found, count) = (fetched.id, fetched.found, fetched.entries.len());
+            format!("Fetched {id}: {found:?}, {count} entries after {}", fetched.prev)
+        }
+        Body::Answer(answer) => format!("Answer {}, ok: {}", answer.id, answer.result.is_ok()),
+        Body::Progress { applied, is_reply } => format!("Progress {applied}, reply: {is_reply}"),
+        Body::Profile(profile) => format!("{profile:?}"),
+        _ => "other message".to_owned(),
+    }
+}
+
+fn message(message: &Message) -> String {
+    match message {
+        Message::Append(append) => {
+            let last = append.entries.last().map_or(append.prev, |entry| entry.position());
+            let (prev, commit, round) = (append.prev, append.commit, append.round);
+            format!(
+                "Append after {prev} to {last}, commit {commit}, round {round}, #{}",
+                append.seq
+            )
+        }
+        Message::AppendReply(reply) => match reply.outcome {
+            AppendOutcome::Matched(matched) => {
+                format!("AppendReply matched {matched}, last {}, #{}", reply.last, reply.seq)
+            }
+            AppendOutcome::Mismatch { prev, hint } => {
+                format!("AppendReply mismatch at {prev}, hint {hint}, #{}", reply.seq)
+            }
+        },
+        other => format!("{other:?}"),
+    }
+}
