@@ -33,7 +33,7 @@ use crate::{
     platform,
     snapshot::{
         content::Content,
-        header::{self, Head},
+        header::{self, Header},
     },
 };
 
@@ -54,7 +54,7 @@ pub struct BackupWriter<D: Disk = FileDisk> {
     content: Content<D::File>,
     /// The name of the temporary file.
     unfinished: String,
-    is_placed: bool,
+    is_published: bool,
     /// Shows other processes that the temporary file is in use.
     lock: Option<File>,
 }
@@ -121,7 +121,7 @@ impl<D: Disk> BackupWriter<D> {
             disk,
             content: Content::new(file, head),
             unfinished,
-            is_placed: false,
+            is_published: false,
             lock: None,
         })
     }
@@ -178,7 +178,7 @@ impl<D: Disk> BackupWriter<D> {
 
 impl<D: Disk> Drop for BackupWriter<D> {
     fn drop(&mut self) {
-        if !self.is_placed {
+        if !self.is_published {
             let _ = self.disk.remove(&self.unfinished);
         }
     }
@@ -212,7 +212,7 @@ impl<D: Disk> CompleteBackup<D> {
             }
             failed(disk, "replace", name, error)
         })?;
-        self.writer.is_placed = true;
+        self.writer.is_published = true;
         Ok(())
     }
 }
@@ -222,7 +222,7 @@ impl<D: Disk> CompleteBackup<D> {
 pub struct Backup<D: Disk = FileDisk> {
     path: PathBuf,
     file: D::File,
-    head: Head,
+    head: Header,
     end: u64,
 }
 
@@ -249,7 +249,7 @@ impl<D: Disk> Backup<D> {
         let unreadable = |error| StoreError::io("read", &path, error);
         let file = disk.open(name).map_err(unreadable)?;
         let end = file.size().map_err(unreadable)?;
-        let head = Head::read(&file, end, &path).map_err(|bad| bad.into_error(&path))?;
+        let head = Header::read(&file, end, &path).map_err(|bad| bad.into_error(&path))?;
         Ok(Self { path, file, head, end })
     }
 
@@ -274,7 +274,7 @@ impl<D: Disk> SnapshotSource for Backup<D> {
     }
 
     fn verify(&self) -> Result<(), StoreError> {
-        let Head { info, length, .. } = &self.head;
+        let Header { info, length, .. } = &self.head;
         let actual = self.end.saturating_sub(*length);
         let corrupt = |offset: u64, reason: String| {
             let (path, index) = (self.path.clone(), Some(info.meta.position.index));

@@ -15,7 +15,7 @@ use crate::{
 
 /// A segment or repair file found in the directory.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct LogFile {
     pub(crate) name: String,
     /// The file's length in bytes.
     pub(crate) size: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Found {
     pub(crate) alignment: Alignment,
 }
 
-impl Found {
+impl LogFile {
     /// Returns the offset limit for batches. The file's length may differ from its original size.
     pub(crate) fn end(&self) -> u64 {
         let limit = |header: SegmentHeader| match self.alignment {
@@ -37,7 +37,7 @@ impl Found {
 }
 
 /// Returns the expected location of a segment's first batch.
-pub(crate) fn first_batch(segments: &BTreeMap<u64, Found>, segment: u64) -> Place {
+pub(crate) fn first_batch(segments: &BTreeMap<u64, LogFile>, segment: u64) -> Place {
     let alignment = segments.get(&segment).map_or(Alignment::Page, |found| found.alignment);
     Place { segment, offset: alignment.first_batch() }
 }
@@ -46,14 +46,14 @@ pub(crate) fn first_batch(segments: &BTreeMap<u64, Found>, segment: u64) -> Plac
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     /// The segments, by number.
-    pub(crate) segments: BTreeMap<u64, Found>,
+    pub(crate) segments: BTreeMap<u64, LogFile>,
     /// The repair files, by number.
-    pub(crate) mends: BTreeMap<u64, Found>,
+    pub(crate) repairs: BTreeMap<u64, LogFile>,
     /// Temporary files left by interrupted writes.
     pub(crate) unfinished: Vec<String>,
     pub(crate) snapshots: Vec<snapshot::Name>,
     /// Files that do not belong to Skiff.
-    pub(crate) strangers: Vec<String>,
+    pub(crate) foreign: Vec<String>,
     has_synced_file: bool,
 }
 
@@ -70,13 +70,13 @@ impl Files {
                     .segments
                     .extend(stat_segment(disk, name, number)?.map(|segment| (number, segment)));
             } else if let Some(number) = segment::repair_number(&name) {
-                found.mends.extend(stat_segment(disk, name, number)?.map(|file| (number, file)));
+                found.repairs.extend(stat_segment(disk, name, number)?.map(|file| (number, file)));
             } else if let Some(name) = snapshot::Name::parse(&name) {
                 found.snapshots.push(name);
             } else if is_unfinished(&name) {
                 found.unfinished.push(name);
             } else if !holds_node_data(&name) && name != LOCK && !name.starts_with(QUARANTINE) {
-                found.strangers.push(name);
+                found.foreign.push(name);
             }
         }
         Ok(found)
@@ -89,7 +89,7 @@ impl Files {
 
     /// Fails if any file has a newer format.
     pub(crate) fn check_format<D: Disk>(&self, disk: &D) -> Result<(), StoreError> {
-        for segment in self.segments.values().chain(self.mends.values()) {
+        for segment in self.segments.values().chain(self.repairs.values()) {
             if let Err(BadHeader::Newer(found)) = segment.header {
                 let path = disk.path(&segment.name);
                 return Err(StoreError::NewerFormat { path, found, known: FORMAT });
@@ -131,7 +131,11 @@ fn is_unfinished(name: &str) -> bool {
 }
 
 /// Reads a file's size and header; `None` if a running node removed the file after the listing.
-fn stat_segment<D: Disk>(disk: &D, name: String, number: u64) -> Result<Option<Found>, StoreError> {
+fn stat_segment<D: Disk>(
+    disk: &D,
+    name: String,
+    number: u64,
+) -> Result<Option<LogFile>, StoreError> {
     let failed = |error| StoreError::io("read", disk.path(&name), error);
     let file = match disk.open(&name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -141,9 +145,9 @@ fn stat_segment<D: Disk>(disk: &D, name: String, number: u64) -> Result<Option<F
     let mut start = [0; 64];
     let header = match disk::read_at(&file, &mut start, 0) {
         Ok(read) => SegmentHeader::decode(&start[..read]),
-        Err(_) => Err(BadHeader::Damaged("the segment header cannot be read")),
+        Err(_) => Err(BadHeader::Corrupt("the segment header cannot be read")),
     };
     let own = header.ok().filter(|(header, _)| header.number == number);
     let alignment = own.map_or(Alignment::Sector, |(_, alignment)| alignment);
-    Ok(Some(Found { name, size, header: header.map(|(header, _)| header), alignment }))
+    Ok(Some(LogFile { name, size, header: header.map(|(header, _)| header), alignment }))
 }

@@ -9,12 +9,12 @@ use std::{io, path::PathBuf};
 
 use skiff_storage::{Identity, InstanceId, Recovered, SnapshotMeta, StoreError};
 
-pub(crate) use self::read_only::Glass;
+pub(crate) use self::read_only::ReadOnlyDisk;
 pub use self::survey::{Part, Survey, Torn};
 use crate::{
     batch::{BatchHeader, HEADER},
     disk::{Disk, files::FileDisk},
-    files::{self, Files, Found},
+    files::{self, Files, LogFile},
     identity::{self, IdentityFile},
     location::{LogId, Place},
     record::Record,
@@ -29,12 +29,12 @@ use crate::{
 /// A read-only view of a data directory.
 #[derive(Debug)]
 pub struct Inspection<D: Disk = FileDisk> {
-    disk: Glass<D>,
+    disk: ReadOnlyDisk<D>,
     identity: Result<Option<IdentityFile>, StoreError>,
     watermark: Option<Watermark>,
     files: Files,
     /// The error from a file that cannot be opened, which also prevents opening the log.
-    shut: Option<StoreError>,
+    open_error: Option<StoreError>,
 }
 
 /// The state that opening the log would recover.
@@ -111,7 +111,7 @@ impl<D: Disk> Inspection<D> {
     ///
     /// If the directory cannot be listed. Corrupt files are not an error here.
     pub fn of(disk: D) -> Result<Self, StoreError> {
-        let disk = Glass::new(disk);
+        let disk = ReadOnlyDisk::new(disk);
         // Read before the log, which a running node may extend in the meantime.
         let identity = identity::read_with_format(&disk);
         let stored = identity.as_ref().ok().and_then(Option::as_ref);
@@ -121,12 +121,12 @@ impl<D: Disk> Inspection<D> {
         let copy = tail_copy::read(&disk).unwrap_or_default();
         let copy = copy.filter(|copy| stored.is_none_or(|(stored, _)| stored.log == copy.log));
         let disk = disk.with_copy(copy);
-        let (files, shut) = match Files::find(&disk) {
+        let (files, open_error) = match Files::find(&disk) {
             Ok(files) => (files, None),
             Err(error) => (Files::find(&disk.lenient())?, Some(error)),
         };
         let identity = identity.map(|found| found.map(|(stored, _)| stored));
-        Ok(Self { disk, identity, watermark, files, shut })
+        Ok(Self { disk, identity, watermark, files, open_error })
     }
 
     /// The instance that has superseded the directory's, unless an operator has overridden it.
@@ -151,11 +151,11 @@ impl<D: Disk> Inspection<D> {
     /// Returns the log's segment files, oldest first.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentFile> {
-        let segment = |found: &Found| SegmentFile {
+        let segment = |found: &LogFile| SegmentFile {
             path: self.disk.path(&found.name),
             size: found.size,
             header: found.header.map_err(|bad| match bad {
-                BadHeader::Damaged(reason) => reason.to_owned(),
+                BadHeader::Corrupt(reason) => reason.to_owned(),
                 BadHeader::Newer(format) => {
                     format!("its format {format} needs a newer skiff")
                 }
@@ -196,7 +196,7 @@ impl<D: Disk> Inspection<D> {
     #[doc(alias = "foreign_files")]
     #[must_use]
     pub fn strangers(&self) -> &[String] {
-        &self.files.strangers
+        &self.files.foreign
     }
 
     /// Returns the state that opening the log would recover, treating any gap as an error.
@@ -226,9 +226,9 @@ impl<D: Disk> Inspection<D> {
     /// As [`examine`](Self::examine).
     pub fn check(&self) -> Result<Examined, StoreError> {
         let Some(recovery) = self.recover(false)? else { return Ok(Examined::default()) };
-        let is_repair = |number: &&u64| self.files.mends.contains_key(number);
+        let is_repair = |number: &&u64| self.files.repairs.contains_key(number);
         let mended = recovery.segments.keys().filter(is_repair).count();
-        let left_over = self.files.mends.len() - mended;
+        let left_over = self.files.repairs.len() - mended;
         Ok(Examined { recovered: recovery.recovered, mended, left_over })
     }
 
@@ -252,7 +252,7 @@ impl<D: Disk> Inspection<D> {
     }
 
     fn replay(&self) -> Result<Option<(&IdentityFile, Recovery)>, StoreError> {
-        if let Some(error) = &self.shut {
+        if let Some(error) = &self.open_error {
             return Err(error.clone());
         }
         self.files.check_format(&self.disk)?;

@@ -13,7 +13,7 @@ use crate::{
     files::Files,
     group_commit::Group,
     identity::{self, IdentityFile},
-    inspect::Glass,
+    inspect::ReadOnlyDisk,
     location::{Alignment, Place},
     log::{Log, Options},
     quarantine,
@@ -65,7 +65,7 @@ impl<D: Disk> Log<D> {
         }
         let log = found.as_ref().ok().and_then(Option::as_ref).map(|(stored, _)| stored.log);
         let copy = tail_copy::read(&disk)?.filter(|copy| Some(copy.log) == log);
-        let view = Glass::new(disk.clone()).with_copy(copy);
+        let view = ReadOnlyDisk::new(disk.clone()).with_copy(copy);
         let files = Files::find(&view)?;
         // Checked even if IDENTITY is corrupt: a newer version's files must not be quarantined.
         files.check_format(&view)?;
@@ -97,7 +97,7 @@ impl<D: Disk> Log<D> {
             }
             _ => create(setup, opening.fresh(), &files),
         }?;
-        for name in &files.strangers {
+        for name in &files.foreign {
             let remark = format!("{name} is not a Skiff file and is ignored");
             opened.recovered.remarks.push(remark);
         }
@@ -187,7 +187,7 @@ fn reopen<D: Disk>(
     opening: &Opening,
     stored: &IdentityFile,
     format: u32,
-    view: &Glass<D>,
+    view: &ReadOnlyDisk<D>,
     files: &Files,
 ) -> Result<Opened<D>, StoreError> {
     let disk = setup.directory.disk().clone();

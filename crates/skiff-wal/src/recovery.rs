@@ -17,7 +17,7 @@ use skiff_storage::{Recovered, Standing, StoreError};
 use crate::{
     batch::BatchHeader,
     disk::Disk,
-    files::{self, Files, Found},
+    files::{self, Files, LogFile},
     identity::IdentityFile,
     location::{LogId, Place},
     read_buffer::ReadBuffer,
@@ -81,7 +81,7 @@ pub(crate) fn recover<D: Disk>(
     files: &Files,
 ) -> Result<Recovery, StoreError> {
     let log_files =
-        LogFiles { disk, log: stored.log, segments: &files.segments, repairs: &files.mends };
+        LogFiles { disk, log: stored.log, segments: &files.segments, repairs: &files.repairs };
     let first = log_files.first_segment()?;
     let repairs =
         RepairFiles::load(disk, stored.log, files).map_err(|error| log_files.unreadable(error))?;
@@ -160,7 +160,7 @@ pub(crate) fn first_segment<D: Disk>(
     log: LogId,
     files: &Files,
 ) -> Result<u64, StoreError> {
-    LogFiles { disk, log, segments: &files.segments, repairs: &files.mends }.first_segment()
+    LogFiles { disk, log, segments: &files.segments, repairs: &files.repairs }.first_segment()
 }
 
 /// Checks that a snapshot covers the base of a member's log.
@@ -182,8 +182,8 @@ pub(crate) fn check_snapshot<D: Disk>(
 struct LogFiles<'a, D: Disk> {
     disk: &'a D,
     log: LogId,
-    segments: &'a BTreeMap<u64, Found>,
-    repairs: &'a BTreeMap<u64, Found>,
+    segments: &'a BTreeMap<u64, LogFile>,
+    repairs: &'a BTreeMap<u64, LogFile>,
 }
 
 impl<D: Disk> LogFiles<'_, D> {
@@ -207,7 +207,7 @@ impl<D: Disk> LogFiles<'_, D> {
 
     /// Returns the newest intact batch of a segment. A torn batch is skipped, since it may belong
     /// to a log reset that never completed.
-    fn newest_batch(&self, number: u64, found: &Found) -> io::Result<Option<BatchHeader>> {
+    fn newest_batch(&self, number: u64, found: &LogFile) -> io::Result<Option<BatchHeader>> {
         let mut headers = Vec::new();
         let start = files::first_batch(self.segments, number);
         walk::headers(self.disk, found, self.log, start, |place, header, _| {

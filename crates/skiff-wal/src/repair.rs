@@ -46,9 +46,9 @@ pub(crate) struct RepairFiles {
 impl RepairFiles {
     pub(crate) fn load<D: Disk>(disk: &D, log: LogId, files: &Files) -> io::Result<Self> {
         let mut repairs = Self::default();
-        for number in files.mends.keys() {
+        for number in files.repairs.keys() {
             let place = Place { segment: *number, offset: FIRST_BATCH };
-            let mut walk = Walk::from(disk, &files.mends, log, place);
+            let mut walk = Walk::from(disk, &files.repairs, log, place);
             // Skips the file header: the batch header identifies its own log and location.
             walk.resume(place);
             // Retries once: a transient bad read must not discard what may be the last copy.

@@ -45,7 +45,7 @@ pub struct SegmentHeader {
 /// Why a segment's header cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadHeader {
-    Damaged(&'static str),
+    Corrupt(&'static str),
     Newer(u32),
 }
 
@@ -67,14 +67,14 @@ impl SegmentHeader {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, Alignment), BadHeader> {
         let bytes =
-            bytes.get(..HEADER).ok_or(BadHeader::Damaged("the segment header is truncated"))?;
+            bytes.get(..HEADER).ok_or(BadHeader::Corrupt("the segment header is truncated"))?;
         let (magic, mut rest) = bytes.split_at(MAGIC.len());
         if magic != MAGIC {
-            return Err(BadHeader::Damaged("the segment's magic number is wrong"));
+            return Err(BadHeader::Corrupt("the segment's magic number is wrong"));
         }
         let (checksum, format) = (rest.get_u32_le(), rest.get_u32_le());
         if checksum != crc32c(&bytes[CHECKED_FROM..]) {
-            return Err(BadHeader::Damaged("the checksum of the segment's header is wrong"));
+            return Err(BadHeader::Corrupt("the checksum of the segment's header is wrong"));
         }
         if format > FORMAT {
             return Err(BadHeader::Newer(format));

@@ -16,7 +16,7 @@ use skiff_storage::{
 
 use self::{
     content::Content,
-    header::{Head, HeaderError},
+    header::{Header, HeaderError},
 };
 use crate::{
     directory::Directory,
@@ -249,11 +249,11 @@ impl<D: Disk> Source<D> {
         let failed = |error| StoreError::io("read", &path, error);
         let file = disk.open(&name.file()).map_err(failed)?;
         let end = file.size().map_err(failed)?;
-        let head = Head::read(&file, end, &path).map_err(|bad| match bad {
+        let head = Header::read(&file, end, &path).map_err(|bad| match bad {
             HeaderError::Corrupt(offset, reason) => corrupt(disk, name, offset, reason),
             HeaderError::Failed(error) => error,
         })?;
-        let Head { info, length, .. } = head;
+        let Header { info, length, .. } = head;
         if Name::of(info.meta.position) != name {
             return Err(corrupt(disk, name, header::FIXED as u64, "its name and header differ"));
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io};
 use crate::{
     batch::{self, BatchHeader, HEADER, MAGIC},
     disk::Disk,
-    files::{self, Found},
+    files::{self, LogFile},
     location::{Alignment, LogId, Place, SECTOR, ZERO_PAGE, whole_pages},
     read_buffer::ReadBuffer,
     record::Record,
@@ -91,7 +91,7 @@ pub(crate) enum Step<'a> {
 }
 
 pub(crate) struct Walk<'a, D: Disk> {
-    segments: &'a BTreeMap<u64, Found>,
+    segments: &'a BTreeMap<u64, LogFile>,
     log: LogId,
     place: Place,
     /// The expected link. If `None`, any valid batch at `place` is accepted.
@@ -105,7 +105,7 @@ impl<'a, D: Disk> Walk<'a, D> {
     /// Starts at the batch at `place`, without checking its link.
     pub(crate) fn from(
         disk: &D,
-        segments: &'a BTreeMap<u64, Found>,
+        segments: &'a BTreeMap<u64, LogFile>,
         log: LogId,
         place: Place,
     ) -> Self {
@@ -228,12 +228,12 @@ impl<'a, D: Disk> Walk<'a, D> {
     }
 }
 
-fn bad_segment(found: &Found, log: LogId, number: u64) -> Option<&'static str> {
+fn bad_segment(found: &LogFile, log: LogId, number: u64) -> Option<&'static str> {
     match found.header {
         Ok(header) if header.log != log => Some("the segment belongs to another log"),
         Ok(header) if header.number != number => Some("the segment header has the wrong number"),
         Ok(_) => None,
-        Err(BadHeader::Damaged(reason)) => Some(reason),
+        Err(BadHeader::Corrupt(reason)) => Some(reason),
         Err(BadHeader::Newer(_)) => Some("a newer version wrote the segment"),
     }
 }
@@ -255,7 +255,7 @@ pub(crate) struct PastEnd {
 /// segment and in all later segments.
 pub(crate) fn scan_past_end<D: Disk>(
     disk: &D,
-    segments: &BTreeMap<u64, Found>,
+    segments: &BTreeMap<u64, LogFile>,
     log: LogId,
     end: &End,
     above: u64,
@@ -291,7 +291,7 @@ pub(crate) fn scan_past_end<D: Disk>(
 /// begins there and whether the page is all zeros. Returns the first read error that was skipped.
 pub(crate) fn headers<D: Disk>(
     disk: &D,
-    found: &Found,
+    found: &LogFile,
     log: LogId,
     from: Place,
     mut visit: impl FnMut(Place, Option<BatchHeader>, bool),

@@ -11,7 +11,7 @@ use crc32c::crc32c_append;
 use skiff_storage::{SnapshotInfo, StoreError};
 
 use super::CHUNK;
-use crate::snapshot::header::{FIXED, Head, HeaderError};
+use crate::snapshot::header::{FIXED, Header, HeaderError};
 
 /// The header's length is read before its checksum can be verified, so it needs a limit.
 const HEADER_BYTES_MAX: usize = 64 << 20;
@@ -21,7 +21,7 @@ const HEADER_BYTES_MAX: usize = 64 << 20;
 pub struct BackupReader<R> {
     from: R,
     path: PathBuf,
-    head: Head,
+    head: Header,
     size: u64,
     checksum: u32,
 }
@@ -48,7 +48,7 @@ impl<R: Read> BackupReader<R> {
             }
             read_up_to(&mut from, length, path).map_err(HeaderError::Failed)
         };
-        let head = Head::read_with(read, path).map_err(|bad| bad.into_error(path))?;
+        let head = Header::read_with(read, path).map_err(|bad| bad.into_error(path))?;
         Ok(Self { from, path: path.to_owned(), head, size: 0, checksum: 0 })
     }
 

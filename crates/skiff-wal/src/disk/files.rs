@@ -25,17 +25,17 @@ const SYNC_PAUSE_MAX: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct FileDisk {
     path: PathBuf,
-    locked: Arc<Mutex<Option<Arc<Folder>>>>,
+    locked: Arc<Mutex<Option<Arc<OpenDir>>>>,
 }
 
 /// An open directory.
 #[derive(Debug)]
-struct Folder {
+struct OpenDir {
     directory: Directory,
     /// Absolute, since the process may change its working directory.
     path: PathBuf,
     /// `false` once a directory sync has failed, since durability is then unknown.
-    is_sound: Mutex<bool>,
+    is_healthy: Mutex<bool>,
 }
 
 impl FileDisk {
@@ -44,16 +44,16 @@ impl FileDisk {
         Self { path: path.into(), locked: Arc::default() }
     }
 
-    fn locked(&self) -> MutexGuard<'_, Option<Arc<Folder>>> {
+    fn locked(&self) -> MutexGuard<'_, Option<Arc<OpenDir>>> {
         self.locked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn dir(&self) -> io::Result<Arc<Folder>> {
-        self.pinned().map_or_else(|| Folder::open(&self.path).map(Arc::new), Ok)
+    fn dir(&self) -> io::Result<Arc<OpenDir>> {
+        self.pinned().map_or_else(|| OpenDir::open(&self.path).map(Arc::new), Ok)
     }
 
     /// The locked directory. Without one, files are addressed by path.
-    fn pinned(&self) -> Option<Arc<Folder>> {
+    fn pinned(&self) -> Option<Arc<OpenDir>> {
         self.locked().clone()
     }
 
@@ -65,21 +65,21 @@ impl FileDisk {
     }
 }
 
-impl Folder {
+impl OpenDir {
     fn open(path: &Path) -> io::Result<Self> {
         let directory = Directory::open(path)?;
-        Ok(Self { directory, path: path::absolute(path)?, is_sound: Mutex::new(true) })
+        Ok(Self { directory, path: path::absolute(path)?, is_healthy: Mutex::new(true) })
     }
 
     /// Syncs the directory. The OS reports a failure only once and durability stays unknown, so all
     /// later syncs fail too, on any thread.
     fn sync(&self) -> io::Result<()> {
-        let mut is_sound = self.is_sound.lock().unwrap_or_else(PoisonError::into_inner);
-        if !*is_sound {
+        let mut is_healthy = self.is_healthy.lock().unwrap_or_else(PoisonError::into_inner);
+        if !*is_healthy {
             return Err(io::Error::other("an earlier sync of the directory failed"));
         }
         self.directory.sync().map_err(|error| {
-            *is_sound = false;
+            *is_healthy = false;
             // Hide the error kind: the failure is permanent whatever its cause.
             io::Error::other(error)
         })
@@ -96,7 +96,7 @@ impl Disk for FileDisk {
 
     fn lock(&self) -> Result<FileLock, LockError> {
         create_dir(&self.path)?;
-        let dir = Arc::new(Folder::open(&self.path)?);
+        let dir = Arc::new(OpenDir::open(&self.path)?);
         *self.locked() = Some(Arc::clone(&dir));
         let Some(lock) = dir.directory.try_lock(LOCK)? else {
             return Err(LockError::Held(holder(&dir.directory)));

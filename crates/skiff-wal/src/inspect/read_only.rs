@@ -10,7 +10,7 @@ use crate::{
 
 /// Forwards reads to a disk and rejects all other operations.
 #[derive(Clone, Debug)]
-pub(crate) struct Glass<D> {
+pub(crate) struct ReadOnlyDisk<D> {
     disk: D,
     /// Whether a file that cannot be opened appears as an unreadable file, so that the other files
     /// can still be inspected.
@@ -18,7 +18,7 @@ pub(crate) struct Glass<D> {
     copy: Option<Arc<TailCopy>>,
 }
 
-impl<D: Disk> Glass<D> {
+impl<D: Disk> ReadOnlyDisk<D> {
     /// Creates a strict view: failing to open a file is an error, as when opening the log.
     pub(crate) const fn new(disk: D) -> Self {
         Self { disk, is_lenient: false, copy: None }
@@ -49,7 +49,7 @@ pub(crate) enum ReadOnlyFile<F> {
     Unreadable(io::ErrorKind, String),
 }
 
-impl<D: Disk> Disk for Glass<D> {
+impl<D: Disk> Disk for ReadOnlyDisk<D> {
     type File = ReadOnlyFile<D::File>;
     type Lock = Infallible;
 
@@ -141,7 +141,7 @@ mod tests {
         let disk = SimDisk::new();
         disk.create("a").unwrap().write_at(b"old", 0).unwrap();
         let before = disk.counts();
-        let view = Glass::new(disk.clone()).lenient();
+        let view = ReadOnlyDisk::new(disk.clone()).lenient();
         let file = view.open("a").unwrap();
         assert!(file.write_at(b"new", 0).is_err() && file.sync().is_err());
         assert!(view.create("a").is_err() && view.remove("a").is_err());

@@ -8,7 +8,7 @@ use std::{fmt, path::PathBuf, sync::Arc};
 use skiff_core::{Entry, Index, Position, Term};
 use skiff_storage::{Hole, LogReader, Recovered, StoreError};
 
-use super::{read_only::Glass, salvage::Salvaged};
+use super::{read_only::ReadOnlyDisk, salvage::Salvaged};
 use crate::{
     disk::Disk,
     files::Files,
@@ -27,9 +27,9 @@ const CHUNK: usize = 1 << 20;
 
 /// The readable contents of a possibly corrupt log.
 pub struct Survey<D: Disk> {
-    disk: Glass<D>,
+    disk: ReadOnlyDisk<D>,
     log: LogId,
-    reader: Reader<Glass<D>>,
+    reader: Reader<ReadOnlyDisk<D>>,
     recovered: Recovered,
     salvaged: Salvaged,
     /// Entries salvaged from an incomplete batch at the end of the log.
@@ -91,7 +91,7 @@ impl<D: Disk> fmt::Debug for Survey<D> {
 impl<D: Disk> Survey<D> {
     /// Scans the log from `start`. `failure` is the error from opening the log, if any.
     pub(super) fn scan(
-        disk: &Glass<D>,
+        disk: &ReadOnlyDisk<D>,
         files: &Files,
         start: Option<(LogId, Place)>,
         failure: Option<&StoreError>,
@@ -107,7 +107,7 @@ impl<D: Disk> Survey<D> {
         let torn = end.and_then(|end| scan.torn(&end));
         let salvaged = scan.salvaged;
         let Replay { recovered, extents, .. } = scan.replay;
-        let all = files.segments.iter().chain(&files.mends);
+        let all = files.segments.iter().chain(&files.repairs);
         let segments = all.map(|(number, found)| (*number, found.size)).collect();
         let span = Tail::of(&recovered).span();
         let shared =
@@ -271,7 +271,7 @@ impl Merger<'_> {
 
 /// The state of a scan in progress.
 struct Scan<'a, D: Disk> {
-    disk: &'a Glass<D>,
+    disk: &'a ReadOnlyDisk<D>,
     log: LogId,
     files: &'a Files,
     replay: Replay<'a>,

@@ -19,7 +19,7 @@ const CHECKED_FROM: usize = 12;
 
 /// A decoded header.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct Header {
     pub(crate) info: SnapshotInfo,
     /// The cluster name, which only backups contain.
     pub(crate) cluster: Option<String>,
@@ -46,7 +46,7 @@ impl HeaderError {
     }
 }
 
-impl Head {
+impl Header {
     /// Reads and verifies the header of a file that is `end` bytes long.
     pub(crate) fn read(file: &impl DiskFile, end: u64, path: &Path) -> Result<Self, HeaderError> {
         let failed = |error| HeaderError::Failed(StoreError::io("read", path, error));

@@ -14,7 +14,7 @@ pub struct SimFile {
     disk: SimDisk,
     pub(super) file: u64,
     name: Arc<str>,
-    life: u64,
+    generation: u64,
     /// Keeps the file alive while it is open, even if it is removed or replaced.
     _handle: Arc<()>,
 }
@@ -22,12 +22,12 @@ pub struct SimFile {
 impl SimFile {
     pub(super) fn open(disk: &SimDisk, state: &mut State, name: Arc<str>, file: u64) -> Self {
         let handle = Arc::clone(&state.files.entry(file).or_default().handles);
-        Self { disk: disk.clone(), file, name, life: state.life, _handle: handle }
+        Self { disk: disk.clone(), file, name, generation: state.generation, _handle: handle }
     }
 
     fn state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.state();
-        if state.life == self.life {
+        if state.generation == self.generation {
             Ok(state)
         } else {
             Err(io::Error::other("the file was opened before the crash"))

@@ -56,7 +56,7 @@ pub(super) struct State {
     /// Whether the directory was removed and has not been recreated.
     pub(super) is_removed: bool,
     /// The process generation. A crash increments it, which invalidates all open files.
-    pub(super) life: u64,
+    pub(super) generation: u64,
     pub(super) faults: Faults,
     pub(super) counts: Counts,
 }
@@ -268,7 +268,7 @@ impl State {
     }
 
     pub(super) fn end_process(&mut self) {
-        self.life += 1;
+        self.generation += 1;
         self.holder = None;
         self.faults = Faults::default();
     }
