@@ -10,7 +10,7 @@ use skiff_replica::{
 };
 
 use crate::{
-    kept::{Kept, Store},
+    machine::{SimMachine, Store},
     workload::{Operation, Workload},
 };
 
@@ -21,14 +21,14 @@ pub(crate) trait AnyWorkload {
     fn settings(&self, core: Config, nonce: u64, instance_seed: u128) -> Settings;
     fn command(&self, seed: u64) -> Bytes;
     fn read(&self, seed: u64, applier: &dyn AnyApplier) -> Bytes;
-    fn judge(&self, history: &[Operation]) -> Result<(), String>;
+    fn check_history(&self, history: &[Operation]) -> Result<(), String>;
     fn is_canonical(&self) -> bool;
     fn describe(&self, bytes: &Bytes) -> String;
 }
 
 impl<W: Workload> AnyWorkload for W {
     fn open(&self, store: Option<Store>) -> Result<Box<dyn AnyApplier>, MachineError> {
-        Ok(Box::new(Applier::new(Kept::open(self.machine(), store)?)))
+        Ok(Box::new(Applier::new(SimMachine::open(self.machine(), store)?)))
     }
 
     fn settings(&self, core: Config, nonce: u64, instance_seed: u128) -> Settings {
@@ -40,12 +40,12 @@ impl<W: Workload> AnyWorkload for W {
     }
 
     fn read(&self, seed: u64, applier: &dyn AnyApplier) -> Bytes {
-        let applier = (applier as &dyn Any).downcast_ref::<Applier<Kept<W::Machine>>>();
+        let applier = (applier as &dyn Any).downcast_ref::<Applier<SimMachine<W::Machine>>>();
         let applier = applier.expect("one workload opens all state machines of a run");
         Workload::read(self, seed, applier.machine().machine())
     }
 
-    fn judge(&self, history: &[Operation]) -> Result<(), String> {
+    fn check_history(&self, history: &[Operation]) -> Result<(), String> {
         Workload::judge(self, history)
     }
 
@@ -61,16 +61,16 @@ impl<W: Workload> AnyWorkload for W {
 /// Encoded responses, with the requests that they answer.
 type Responses = Vec<(Token, Result<Bytes, Malformed>)>;
 
-/// The methods of [`Applier`] and [`Kept`], for any state machine.
+/// The methods of [`Applier`] and [`SimMachine`], for any state machine.
 pub(crate) trait AnyApplier: ErasedApplier {
     fn apply(&mut self, apply: &Apply, responses: &mut Responses) -> Result<Index, ApplyError>;
     fn opened_at(&self) -> Opened;
-    fn slip(&self) -> bool;
-    fn is_wrong(&self) -> bool;
-    fn wrong_since(&self) -> Option<Index>;
+    fn diverge(&self) -> bool;
+    fn is_diverging(&self) -> bool;
+    fn diverged_at(&self) -> Option<Index>;
 }
 
-impl<M: Snapshots> AnyApplier for Applier<Kept<M>> {
+impl<M: Snapshots> AnyApplier for Applier<SimMachine<M>> {
     fn apply(&mut self, apply: &Apply, responses: &mut Responses) -> Result<Index, ApplyError> {
         let mut typed = Vec::new();
         let index = self.apply(apply, &mut typed)?;
@@ -82,15 +82,15 @@ impl<M: Snapshots> AnyApplier for Applier<Kept<M>> {
         self.machine().opened_at()
     }
 
-    fn slip(&self) -> bool {
-        self.machine().slip()
+    fn diverge(&self) -> bool {
+        self.machine().diverge()
     }
 
-    fn is_wrong(&self) -> bool {
-        self.machine().is_wrong()
+    fn is_diverging(&self) -> bool {
+        self.machine().is_diverging()
     }
 
-    fn wrong_since(&self) -> Option<Index> {
-        self.machine().wrong_since()
+    fn diverged_at(&self) -> Option<Index> {
+        self.machine().diverged_at()
     }
 }

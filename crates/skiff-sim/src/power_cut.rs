@@ -22,14 +22,14 @@ pub struct PowerCut {
 
 /// The ranges of a node's jobs and disk operations that are candidate crash points.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counted {
+pub(crate) struct CrashRanges {
     pub(crate) jobs: Range<u64>,
     pub(crate) operations: Range<u64>,
 }
 
 /// The state captured at the power cut.
 #[derive(Debug)]
-pub(crate) struct Struck {
+pub(crate) struct DiskAtCut {
     /// The disk just before the power cut, including unsynced operations.
     pub(crate) disk: SimDisk,
     /// The number of operations in the interrupted disk job, if none of them ran.

@@ -3,11 +3,11 @@
 use serde::Serialize;
 
 macro_rules! reached {
-    ($($name:ident: $words:literal,)*) => {
+    ($($name:ident: $label:literal,)*) => {
         /// How often each notable state was reached. A zero reveals a blind spot of the generator.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
         pub struct Reached {
-            $(#[doc = $words] pub $name: u64,)*
+            $(#[doc = $label] pub $name: u64,)*
         }
 
         impl Reached {
@@ -19,7 +19,7 @@ macro_rules! reached {
             /// Returns the field name, label and count of each state.
             #[must_use]
             pub fn rows(&self) -> Vec<(&'static str, &'static str, u64)> {
-                vec![$((stringify!($name), $words, self.$name),)*]
+                vec![$((stringify!($name), $label, self.$name),)*]
             }
         }
     };

@@ -53,18 +53,18 @@ pub struct Cells {
     /// The number of commands applied. A lost or duplicated command changes it permanently.
     count: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    alarm: Option<Alarm>,
+    alarm: Option<Timer>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Alarm {
+struct Timer {
     due: u64,
     delay: u64,
     /// The number of firings left.
     times: u64,
 }
 
-impl Alarm {
+impl Timer {
     fn new(now: LogTime, delay: u64, times: u64) -> Option<Self> {
         (times > 0).then_some(Self { due: now.0 + delay, delay, times })
     }
@@ -88,7 +88,7 @@ pub struct Registers;
 fn command_of(seed: u64) -> (u64, Act) {
     let random = &mut stream(seed, 20);
     let key = random.u64(0..KEYS);
-    let act = match random.u32(0..10) {
+    let op = match random.u32(0..10) {
         0..4 => Act::Write(random.u64(1 << 8..1 << 40)),
         // Write small values occasionally, so that a compare-and-set can match.
         4 | 5 => Act::Write(random.u64(0..4)),
@@ -96,7 +96,7 @@ fn command_of(seed: u64) -> (u64, Act) {
         8 => Act::Cas { expected: Some(random.u64(0..4)), new: random.u64(1 << 8..1 << 40) },
         _ => Act::Cas { expected: None, new: random.u64(1 << 8..1 << 40) },
     };
-    (key, act)
+    (key, op)
 }
 
 /// Derives a read's key from its seed.
@@ -105,9 +105,9 @@ fn read_of(seed: u64) -> u64 {
 }
 
 impl Cells {
-    fn act(&mut self, key: u64, act: Act) -> Told {
+    fn op(&mut self, key: u64, op: Act) -> Told {
         let before = self.cells.get(&key).copied();
-        let (after, told) = match act {
+        let (after, output) = match op {
             Act::Read => return Told::Value(before),
             Act::Write(value) => (value, Told::Written),
             Act::Cas { expected, new } if expected == before => (new, Told::Swapped(true)),
@@ -118,7 +118,7 @@ impl Cells {
             }
         };
         self.cells.insert(key, after);
-        told
+        output
     }
 }
 
@@ -132,18 +132,18 @@ impl StateMachine for Cells {
         if is_fire(&command.0) {
             // A command that was in flight may have moved the timer.
             if let Some(alarm) = self.alarm.filter(|alarm| alarm.command().0 == command.0) {
-                self.alarm = Alarm::new(at.time, alarm.delay, alarm.times - 1);
+                self.alarm = Timer::new(at.time, alarm.delay, alarm.times - 1);
             }
             return Raw::from("fired");
         }
         let Some(seed) = command.0.first_chunk::<8>() else { return Raw::from("not a command") };
         let seed = u64::from_le_bytes(*seed);
         if let (_, CommandKind::Timer { delay, times }) = split_seed(seed) {
-            self.alarm = Alarm::new(at.time, delay, times);
+            self.alarm = Timer::new(at.time, delay, times);
         }
-        let (key, act) = command_of(seed);
+        let (key, op) = command_of(seed);
         let mut response = BytesMut::with_capacity(56);
-        put(&mut response, self.act(key, act));
+        put(&mut response, self.op(key, op));
         for number in [self.count, at.index.0, at.term.0, at.time.0, at.random] {
             response.put_u64_le(number);
         }
@@ -165,8 +165,8 @@ impl StateMachine for Cells {
     }
 }
 
-fn put(out: &mut BytesMut, told: Told) {
-    let (kind, number) = match told {
+fn put(out: &mut BytesMut, output: Told) {
+    let (kind, number) = match output {
         Told::Value(None) => (0, 0),
         Told::Value(Some(value)) => (1, value),
         Told::Written => (2, 0),
@@ -177,7 +177,7 @@ fn put(out: &mut BytesMut, told: Told) {
     out.put_u64_le(number);
 }
 
-fn told(answer: &Bytes) -> Option<Told> {
+fn decode(answer: &Bytes) -> Option<Told> {
     let mut from = &answer[..];
     let kind = from.try_get_u8().ok()?;
     let number = from.try_get_u64_le().ok()?;
@@ -200,9 +200,9 @@ fn observed(operation: &Operation) -> Result<Observed<(u64, Act), Told>, String>
     };
     let returned = match (&operation.answer, operation.returned) {
         (Some(answer), Some(at)) => {
-            let told = told(answer)
+            let output = decode(answer)
                 .ok_or_else(|| format!("{op:?} returned an invalid response: {answer:?}"))?;
-            Some((at, told))
+            Some((at, output))
         }
         _ => None,
     };

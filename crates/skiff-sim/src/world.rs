@@ -33,7 +33,7 @@ use crate::{
     erased::AnyWorkload,
     failure::panic_message,
     plan::{MS, SimPlan},
-    power_cut::{Counted, PowerCut, Struck},
+    power_cut::{CrashRanges, DiskAtCut, PowerCut},
     report::Report,
 };
 
@@ -67,7 +67,7 @@ impl<'w> World<'w> {
             (cx.reached, cx.coverage, cx.network.counters());
         (reached.messages_lost, reached.messages_doubled) = (messages.lost, messages.duplicated);
         (reached.messages_overtaken, coverage.bulk_requests) = (messages.reordered, messages.bulk);
-        coverage.relaxed_seeds = u64::from(cx.checkers.lenient);
+        coverage.relaxed_seeds = u64::from(cx.checkers.is_relaxed);
         coverage.strict_seeds = 1 - coverage.relaxed_seeds;
         coverage.timers_fired = cx.checkers.timers.fired;
         let (events, simulated, hash) = (self.events, cx.now(), cx.hash.value());
@@ -79,14 +79,14 @@ impl<'w> World<'w> {
         mut self,
         since: u64,
         cut: Option<&PowerCut>,
-    ) -> (Report, Vec<Counted>, Option<Struck>) {
+    ) -> (Report, Vec<CrashRanges>, Option<DiskAtCut>) {
         for (number, node) in self.cluster.nodes.iter_mut().enumerate() {
             node.tripwire = Some(Tripwire::new(number, since, cut));
         }
         let (report, _) = self.run();
         let tripwires = self.cluster.nodes.into_iter().filter_map(|node| node.tripwire);
-        let (counted, struck): (_, Vec<_>) = tripwires.map(Tripwire::into_result).unzip();
-        (report, counted, struck.into_iter().flatten().next())
+        let (ranges, at_cut): (_, Vec<_>) = tripwires.map(Tripwire::into_result).unzip();
+        (report, ranges, at_cut.into_iter().flatten().next())
     }
 
     fn run_events(&mut self) -> Step {

@@ -13,13 +13,13 @@ pub(crate) fn covers(floor: Index, index: Index) -> Verdict {
 }
 
 /// Compares the returned `state` with `applied`, the result of applying all entries up to `at`.
-pub(crate) fn holds(at: Position, state: &[u8], applied: &[u8]) -> Verdict {
+pub(crate) fn matches_reference(at: Position, state: &[u8], applied: &[u8]) -> Verdict {
     must(state == applied, || {
-        let place = state.iter().zip(applied).take_while(|(one, other)| one == other).count();
-        let (has, wants) = (state.len(), applied.len());
+        let offset = state.iter().zip(applied).take_while(|(one, other)| one == other).count();
+        let (actual, expected) = (state.len(), applied.len());
         format!(
-            "the state after {at} ({has} bytes) differs from the reference state ({wants} bytes) \
-             at byte {place}"
+            "the state after {at} ({actual} bytes) differs from the reference state ({expected} bytes) \
+             at byte {offset}"
         )
     })
 }

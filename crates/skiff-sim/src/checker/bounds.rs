@@ -23,16 +23,16 @@ pub(crate) fn check_disk_queue(jobs: usize) -> Verdict {
 
 /// Checks a leader's write. The leader may accept an entry only if the uncommitted bytes, including
 /// that entry, stay within the limit, or if no other entry is uncommitted.
-pub(crate) fn uncommitted(raft: &Raft, entries: &[Entry], most: usize) -> Verdict {
+pub(crate) fn uncommitted(raft: &Raft, entries: &[Entry], limit: usize) -> Verdict {
     // Membership changes are exempt: they are rare, and the leader creates them itself.
-    let is_taken = |entry: &&Entry| !matches!(entry.payload, Payload::Membership(_));
+    let is_proposed = |entry: &&Entry| !matches!(entry.payload, Payload::Membership(_));
     let is_own = |entry: &&Entry| {
-        entry.term == raft.term() && entry.index > raft.committed() && is_taken(entry)
+        entry.term == raft.term() && entry.index > raft.committed() && is_proposed(entry)
     };
     let sizes: Vec<usize> = entries.iter().filter(is_own).map(Entry::size).collect();
     let all: usize = sizes.iter().sum();
-    must(!raft.is_leader() || sizes.len() < 2 || all <= most, || {
-        format!("{all} bytes are uncommitted, the limit is {most}")
+    must(!raft.is_leader() || sizes.len() < 2 || all <= limit, || {
+        format!("{all} bytes are uncommitted, the limit is {limit}")
     })
 }
 
@@ -44,27 +44,27 @@ pub(crate) fn check_apply_queue<'j>(
     let bytes = |apply: &Apply| apply.entries.iter().map(Entry::size).sum::<usize>();
     let all: usize =
         jobs.map(|job| if let Job::Apply(apply) = job { bytes(apply) } else { 0 }).sum();
-    let most = apply_bytes.saturating_add(BATCH_BYTES);
-    must(all <= most, || {
-        format!("{all} bytes are queued for the state machine, the limit is {most}")
+    let limit = apply_bytes.saturating_add(BATCH_BYTES);
+    must(all <= limit, || {
+        format!("{all} bytes are queued for the state machine, the limit is {limit}")
     })
 }
 
-/// Checks log retention after a new snapshot. At most `most` entries that are both applied and in
+/// Checks log retention after a new snapshot. At most `limit` entries that are both applied and in
 /// the snapshot may remain; a leader may retain more for peers that are catching up. The byte limit
 /// is not checked: the core tracks sizes in steps larger than simulated entries can fill.
-pub(crate) fn kept(raft: &Raft, most: u64) -> Verdict {
+pub(crate) fn check_retention(raft: &Raft, limit: u64) -> Verdict {
     let status = raft.status();
     let done = status.applied.min(status.snapshot.index);
-    let kept = done.0.saturating_sub(status.base.index.0);
-    must(raft.is_leader() || kept <= most, || {
-        format!("the log retains {kept} entries up to index {done}, the limit is {most}")
+    let retained = done.0.saturating_sub(status.base.index.0);
+    must(raft.is_leader() || retained <= limit, || {
+        format!("the log retains {retained} entries up to index {done}, the limit is {limit}")
     })
 }
 
 /// The unacknowledged Appends from each leader to each peer.
 #[derive(Debug, Default)]
-pub(crate) struct OnTheWay(BTreeMap<(usize, NodeId), Sent>);
+pub(crate) struct AppendsInFlight(BTreeMap<(usize, NodeId), Sent>);
 
 #[derive(Debug, Default)]
 struct Sent {
@@ -73,20 +73,20 @@ struct Sent {
     appends: VecDeque<(Index, usize)>,
 }
 
-impl OnTheWay {
+impl AppendsInFlight {
     /// Checks that a leader sends entries only while the peer's in-flight window is not full.
     pub(crate) fn sends(
         &mut self,
         (node, to): (usize, NodeId),
         raft: &Raft,
         append: &Append,
-        most: usize,
+        limit: usize,
     ) -> Verdict {
         let Some(last) = append.entries.last() else { return Ok(()) };
         let sent = self.0.entry((node, to)).or_default();
-        let goes_on = sent.appends.back().is_some_and(|(last, _)| *last == append.prev.index);
+        let continues = sent.appends.back().is_some_and(|(last, _)| *last == append.prev.index);
         let state = raft.status().peers.get(&to).map(|peer| peer.state);
-        if sent.term != raft.term() || !goes_on || state != Some(PeerState::Replicate) {
+        if sent.term != raft.term() || !continues || state != Some(PeerState::Replicate) {
             // Earlier Appends count as lost.
             *sent = Sent { term: raft.term(), ..Sent::default() };
         }
@@ -94,20 +94,25 @@ impl OnTheWay {
         sent.appends.retain(|(last, _)| *last > raft.base().index);
         let before: usize = sent.appends.iter().map(|(_, bytes)| bytes).sum();
         sent.appends.push_back((last.index, append.entries.iter().map(Entry::size).sum()));
-        must(before < most || sent.appends.len() == 1, || {
+        must(before < limit || sent.appends.len() == 1, || {
             format!(
-                "more entries were sent to {to} with {before} bytes in flight, the limit is {most}"
+                "more entries were sent to {to} with {before} bytes in flight, the limit is {limit}"
             )
         })
     }
 
     /// Resets the in-flight count for a peer that has received a snapshot.
-    pub(crate) fn reset_in_flight(&mut self, way: (usize, NodeId)) {
-        self.0.remove(&way);
+    pub(crate) fn reset_in_flight(&mut self, route: (usize, NodeId)) {
+        self.0.remove(&route);
     }
 
     /// A leader receives an Append reply. A match frees the acknowledged part of the window.
-    pub(crate) fn hears(&mut self, (node, from): (usize, NodeId), term: Term, reply: &AppendReply) {
+    pub(crate) fn receives(
+        &mut self,
+        (node, from): (usize, NodeId),
+        term: Term,
+        reply: &AppendReply,
+    ) {
         let Some(sent) = self.0.get_mut(&(node, from)).filter(|sent| sent.term == term) else {
             return;
         };

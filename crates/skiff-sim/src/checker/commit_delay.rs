@@ -21,7 +21,7 @@ pub(crate) struct CommitDelay {
 }
 
 impl CommitDelay {
-    pub(crate) fn look(&mut self, leader: &Raft, now: u64) {
+    pub(crate) fn observe(&mut self, leader: &Raft, now: u64) {
         self.committed_at.entry(leader.committed()).or_insert(now);
         let peers = leader.status().peers;
         self.sent.retain(|id, _| peers.get(id).is_some_and(|it| it.state == PeerState::Replicate));

@@ -15,7 +15,7 @@ impl LeaderAppendOnly {
         Self { leading: vec![None; nodes] }
     }
 
-    pub(crate) fn look(&mut self, node: usize, raft: &Raft) -> Verdict {
+    pub(crate) fn observe(&mut self, node: usize, raft: &Raft) -> Verdict {
         let now = raft.is_leader().then(|| (raft.term(), raft.last()));
         let before = std::mem::replace(&mut self.leading[node], now);
         match (before, now) {

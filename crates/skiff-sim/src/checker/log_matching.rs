@@ -6,12 +6,12 @@ use skiff_replica::{
     core::{Entry, Position},
 };
 
-use super::ledger::entry_hash;
+use super::durable_log::entry_hash;
 use crate::failure::{Verdict, must};
 
 /// An observed entry.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct Observed {
     term: Term,
     hash: u64,
     /// The term of its predecessor.
@@ -22,25 +22,28 @@ struct Seen {
 #[derive(Debug, Default)]
 pub(crate) struct LogMatching {
     /// For each index, the observed entry of each term.
-    seen: Vec<Vec<Seen>>,
+    observed: Vec<Vec<Observed>>,
 }
 
 impl LogMatching {
     /// These entries follow `prev` in some log.
-    pub(crate) fn look(&mut self, prev: Position, entries: &[Entry]) -> Verdict {
+    pub(crate) fn observe(&mut self, prev: Position, entries: &[Entry]) -> Verdict {
         let mut before = prev.term;
-        let mut latest = self.at(prev.index, prev.term).map_or(LogTime::ZERO, |seen| seen.time);
+        let mut latest =
+            self.at(prev.index, prev.term).map_or(LogTime::ZERO, |observed| observed.time);
         for entry in entries {
             let (at, hash, time) = (entry.position(), entry_hash(entry), entry.time);
             must(time >= latest, || {
                 format!("log time decreased from {latest:?} to {time:?} at entry {at}")
             })?;
-            let place = usize::try_from(entry.index.0).unwrap_or(usize::MAX);
-            if self.seen.len() <= place {
-                self.seen.resize_with(place + 1, Vec::new);
+            let offset = usize::try_from(entry.index.0).unwrap_or(usize::MAX);
+            if self.observed.len() <= offset {
+                self.observed.resize_with(offset + 1, Vec::new);
             }
             match self.at(entry.index, entry.term) {
-                None => self.seen[place].push(Seen { term: entry.term, hash, before, time }),
+                None => {
+                    self.observed[offset].push(Observed { term: entry.term, hash, before, time })
+                }
                 Some(known) => {
                     must(known.hash == hash, || format!("two different entries exist at {at}"))?;
                     must(known.before == before, || {
@@ -59,21 +62,21 @@ impl LogMatching {
 
     /// Checks that a node whose log ends at `last` resumes from that entry's log time. Any other
     /// time would make sessions expire too early or too late.
-    pub(crate) fn goes_on(&self, last: Position, time: LogTime) -> Verdict {
-        let known = self.at(last.index, last.term).map(|seen| seen.time);
+    pub(crate) fn check_log_time(&self, last: Position, time: LogTime) -> Verdict {
+        let known = self.at(last.index, last.term).map(|observed| observed.time);
         must(known.is_none_or(|known| known == time), || {
             format!("entry {last} has log time {known:?}, but {time:?} was reported")
         })
     }
 
     /// The entry with this index and term.
-    fn at(&self, index: Index, term: Term) -> Option<Seen> {
-        let here = self.seen.get(usize::try_from(index.0).ok()?)?;
-        here.iter().find(|seen| seen.term == term).copied()
+    fn at(&self, index: Index, term: Term) -> Option<Observed> {
+        let here = self.observed.get(usize::try_from(index.0).ok()?)?;
+        here.iter().find(|observed| observed.term == term).copied()
     }
 
     /// The hash of the entry with this index and term.
     pub(crate) fn hash_of(&self, index: Index, term: Term) -> Option<u64> {
-        self.at(index, term).map(|seen| seen.hash)
+        self.at(index, term).map(|observed| observed.hash)
     }
 }

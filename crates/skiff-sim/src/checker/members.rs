@@ -8,7 +8,7 @@ use skiff_replica::{
     core::{Membership, NodeId},
 };
 
-use super::ledger::Ledger;
+use super::durable_log::DurableLog;
 use crate::failure::{Verdict, must};
 
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl Members {
 
 /// Checks a membership entry that a leader writes: each new voter must hold every entry that the
 /// leader had when it was elected.
-pub(crate) fn promotes(ledgers: &[Ledger], members: &Membership, elected: Index) -> Verdict {
+pub(crate) fn promotes(logs: &[DurableLog], members: &Membership, elected: Index) -> Verdict {
     let replaced = || members.wishes.values().flatten();
     must(replaced().count() == replaced().collect::<BTreeSet<_>>().len(), || {
         format!("a voter has two pending replacements: {:?}", members.wishes)
@@ -57,7 +57,7 @@ pub(crate) fn promotes(ledgers: &[Ledger], members: &Membership, elected: Index)
         return Ok(());
     }
     for id in members.voters.difference(&members.outgoing) {
-        let held = ledgers.iter().find(|ledger| ledger.node == *id).map(Ledger::reach);
+        let held = logs.iter().find(|log| log.node == *id).map(DurableLog::durable_index);
         must(held.is_none_or(|held| held >= elected), || {
             format!(
                 "{id} was promoted with its log at {held:?}, but the leader's log ended at \

@@ -6,7 +6,7 @@ use skiff_replica::{Index, Term, core::Raft};
 use crate::failure::{Verdict, must};
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
+struct Observed {
     term: Term,
     committed: Index,
     applied: Index,
@@ -14,30 +14,32 @@ struct Seen {
 
 #[derive(Debug, Default)]
 pub(crate) struct Monotonic {
-    seen: Vec<Seen>,
+    observed: Vec<Observed>,
 }
 
 impl Monotonic {
     pub(crate) fn new(nodes: usize) -> Self {
-        Self { seen: vec![Seen::default(); nodes] }
+        Self { observed: vec![Observed::default(); nodes] }
     }
 
-    pub(crate) fn look(&mut self, node: usize, raft: &Raft) -> Verdict {
-        let seen = &mut self.seen[node];
+    pub(crate) fn observe(&mut self, node: usize, raft: &Raft) -> Verdict {
+        let observed = &mut self.observed[node];
         let (term, committed) = (raft.term(), raft.committed());
-        must(term >= seen.term, || format!("the term decreased from {} to {term}", seen.term))?;
-        must(committed >= seen.committed, || {
-            format!("the commit index decreased from {} to {committed}", seen.committed)
+        must(term >= observed.term, || {
+            format!("the term decreased from {} to {term}", observed.term)
         })?;
-        (seen.term, seen.committed) = (term, committed);
+        must(committed >= observed.committed, || {
+            format!("the commit index decreased from {} to {committed}", observed.committed)
+        })?;
+        (observed.term, observed.committed) = (term, committed);
         Ok(())
     }
 
     /// An entry is passed to a state machine.
     pub(crate) fn applies(&mut self, node: usize, index: Index, raft: &Raft) -> Verdict {
-        let seen = &mut self.seen[node];
-        must(index > seen.applied, || {
-            format!("entry {index} was applied after entry {}", seen.applied)
+        let observed = &mut self.observed[node];
+        must(index > observed.applied, || {
+            format!("entry {index} was applied after entry {}", observed.applied)
         })?;
         must(index <= raft.committed(), || {
             format!("entry {index} was applied, but the commit index is {}", raft.committed())
@@ -48,12 +50,12 @@ impl Monotonic {
                 raft.durable()
             )
         })?;
-        seen.applied = index;
+        observed.applied = index;
         Ok(())
     }
 
     /// A process has exited. Its commit and applied indexes are lost, but its durable term remains.
     pub(crate) fn ended(&mut self, node: usize, durable_term: Term) {
-        self.seen[node] = Seen { term: durable_term, ..Seen::default() };
+        self.observed[node] = Observed { term: durable_term, ..Observed::default() };
     }
 }

@@ -48,26 +48,26 @@ impl NoStorm {
     }
 
     /// A node receives a request.
-    pub(crate) fn asked(&mut self, node: usize) {
+    pub(crate) fn request_received(&mut self, node: usize) {
         self.sends[node].2 += SENDS_PER_CALL;
     }
 
     /// Entries have become durable on one of the nodes.
     pub(crate) fn record_durable(&mut self, entries: usize) {
         let more = u32::try_from(entries * SENDS_PER_ENTRY).unwrap_or(SENDS_MAX);
-        for (_, _, most) in &mut self.sends {
-            *most = most.saturating_add(more);
+        for (_, _, limit) in &mut self.sends {
+            *limit = limit.saturating_add(more);
         }
     }
 
     /// A node sends a message.
     pub(crate) fn sends(&mut self, node: usize, now: u64) -> Verdict {
-        let (window, count, most) = &mut self.sends[node];
+        let (window, count, limit) = &mut self.sends[node];
         if now / WINDOW == *window {
             *count += 1;
         } else {
-            (*window, *count, *most) = (now / WINDOW, 1, SENDS_MAX);
+            (*window, *count, *limit) = (now / WINDOW, 1, SENDS_MAX);
         }
-        must(count < most, || format!("a node sent {count} messages within {} ms", WINDOW / MS))
+        must(count < limit, || format!("a node sent {count} messages within {} ms", WINDOW / MS))
     }
 }

@@ -1,6 +1,6 @@
 //! Each session command is executed once, never after a higher-numbered one, and never in an
 //! expired session. Sessions expire on time, responses match the execution, and all nodes have the
-//! same tables (EVIDENCE: each (session, number) is executed once).
+//! same tables.
 //!
 //! The checker is an independent model that tracks the entries in log order, with their outcomes.
 
@@ -51,19 +51,20 @@ impl Sessions {
     pub(crate) fn applied(
         &mut self,
         entry: &Entry,
-        held: &SessionEntry,
+        operation: &SessionEntry,
         answer: &Answer,
     ) -> Verdict {
         if entry.index <= self.newest {
             return Ok(());
         }
         self.newest = entry.index;
-        if let SessionEntry::Begin { limits, .. } | SessionEntry::Single { limits, .. } = held {
+        if let SessionEntry::Begin { limits, .. } | SessionEntry::Single { limits, .. } = operation
+        {
             self.loses_responses |= limits.bytes < RESPONSE_BYTES_BOUND;
         }
-        match held {
+        match operation {
             SessionEntry::Begin { timeout, limits } => {
-                self.begun(entry, *timeout, limits.sessions, answer)
+                self.opened(entry, *timeout, limits.sessions, answer)
             }
             SessionEntry::Command { session, number, .. } => {
                 self.command(entry, *session, *number, answer)
@@ -74,8 +75,8 @@ impl Sessions {
                 Ok(())
             }
             SessionEntry::Single { session, until, limits, .. } => {
-                let left = until.0.checked_sub(entry.time.0);
-                if let (Some(timeout), false) = (left, self.alive.contains_key(session)) {
+                let remaining = until.0.checked_sub(entry.time.0);
+                if let (Some(timeout), false) = (remaining, self.alive.contains_key(session)) {
                     self.alive.retain(|_, one| one.is_live_at(entry.time));
                     if self.alive.len() as u64 >= limits.sessions {
                         self.full += 1;
@@ -92,7 +93,7 @@ impl Sessions {
                     }
                     self.alive.insert(*session, Alive { timeout, used: entry.time, number: 0 });
                 }
-                if left.is_none() {
+                if remaining.is_none() {
                     self.alive.remove(session);
                 }
                 self.command(entry, *session, 1, answer)
@@ -100,14 +101,16 @@ impl Sessions {
         }
     }
 
-    fn begun(&mut self, entry: &Entry, timeout: u64, most: u64, answer: &Answer) -> Verdict {
+    fn opened(&mut self, entry: &Entry, timeout: u64, limit: u64, answer: &Answer) -> Verdict {
         self.alive.retain(|_, one| one.is_live_at(entry.time));
-        let room = (self.alive.len() as u64) < most;
-        must(answer.result.is_ok() == room, || {
-            let are = self.alive.len();
-            format!("with {are} live sessions and a limit of {most}, a new session got {answer:?}")
+        let has_capacity = (self.alive.len() as u64) < limit;
+        must(answer.result.is_ok() == has_capacity, || {
+            let count = self.alive.len();
+            format!(
+                "with {count} live sessions and a limit of {limit}, a new session got {answer:?}"
+            )
         })?;
-        if room {
+        if has_capacity {
             let id = SessionId(entry.index.0);
             self.alive.insert(id, Alive { timeout, used: entry.time, number: 0 });
         } else {
@@ -158,15 +161,15 @@ impl Sessions {
     }
 
     /// A client receives a log time. Later leaders may resume from up to `slack` before it.
-    pub(crate) fn time_received(&mut self, told: u64, slack: u64) {
-        self.known = (self.term, self.known.1.max(LogTime(told.saturating_sub(slack))));
+    pub(crate) fn time_received(&mut self, time: u64, slack: u64) {
+        self.known = (self.term, self.known.1.max(LogTime(time.saturating_sub(slack))));
     }
 
     /// Checks a new leader of `term` whose last entry has log time `last`.
     pub(crate) fn elected(&mut self, term: Term, last: LogTime) -> Verdict {
         self.term = self.term.max(term);
-        let (told_in, known) = self.known;
-        must(last >= known || term <= told_in, || {
+        let (reported_in, known) = self.known;
+        must(last >= known || term <= reported_in, || {
             format!(
                 "a new leader resumed from log time {}, but a client was already given {}",
                 last.0, known.0
@@ -175,7 +178,7 @@ impl Sessions {
     }
 
     /// Checks the response that a client receives for its command.
-    pub(crate) fn told(&self, id: SessionId, number: u64, response: &[u8]) -> Verdict {
+    pub(crate) fn responded(&self, id: SessionId, number: u64, response: &[u8]) -> Verdict {
         let executed = self.executed.get(&(id, number));
         must(executed.is_some_and(|(_, was)| *was == Some(hash::of(response))), || {
             format!("the client got a response that command {number} of {id:?} never produced")

@@ -20,7 +20,7 @@ pub(crate) struct Stalls {
 
 impl Stalls {
     /// The state machine is given entries.
-    pub(crate) fn given(&mut self, now: Instant) {
+    pub(crate) fn enqueued(&mut self, now: Instant) {
         self.waiting_since.get_or_insert(now);
     }
 
@@ -45,7 +45,7 @@ impl Stalls {
     }
 
     /// The node has handled all its inputs and timers.
-    pub(crate) fn look(&self, now: Instant, timeout: u64) -> Verdict {
+    pub(crate) fn observe(&self, now: Instant, timeout: u64) -> Verdict {
         must(!self.must_resume, || "progress after a stall was not reported".to_owned())?;
         let waited = self.waiting_since.map_or(0, |since| now.since(since));
         must(self.is_reported || waited <= timeout + SLACK, || {

@@ -34,25 +34,25 @@ impl StateMachineSafety {
 
     /// Whether this entry is known to be committed.
     pub(crate) fn is_committed(&self, at: Position) -> bool {
-        let place = usize::try_from(at.index.0).unwrap_or(usize::MAX);
-        let decided = self.decided.get(place).and_then(Option::as_ref);
+        let offset = usize::try_from(at.index.0).unwrap_or(usize::MAX);
+        let decided = self.decided.get(offset).and_then(Option::as_ref);
         decided.is_some_and(|decided| decided.term == at.term)
     }
 
     /// Whether no node has applied this entry so far.
     pub(crate) fn is_first(&self, index: Index) -> bool {
-        let place = usize::try_from(index.0).unwrap_or(usize::MAX);
-        let decided = self.decided.get(place).and_then(Option::as_ref);
+        let offset = usize::try_from(index.0).unwrap_or(usize::MAX);
+        let decided = self.decided.get(offset).and_then(Option::as_ref);
         decided.is_some_and(|decided| decided.response.is_none())
     }
 
     /// A node considers this entry committed. Returns `true` if it is the first to do so.
     pub(crate) fn committed(&mut self, at: Position, entry: u64) -> Result<bool, String> {
-        let place = usize::try_from(at.index.0).unwrap_or(usize::MAX);
-        if self.decided.len() <= place {
-            self.decided.resize(place + 1, None);
+        let offset = usize::try_from(at.index.0).unwrap_or(usize::MAX);
+        if self.decided.len() <= offset {
+            self.decided.resize(offset + 1, None);
         }
-        match &self.decided[place] {
+        match &self.decided[offset] {
             Some(decided) => {
                 must(decided.term == at.term && decided.entry == entry, || {
                     format!(
@@ -63,7 +63,7 @@ impl StateMachineSafety {
                 Ok(false)
             }
             None => {
-                self.decided[place] = Some(Decided { term: at.term, entry, response: None });
+                self.decided[offset] = Some(Decided { term: at.term, entry, response: None });
                 if at.index > self.newest.index {
                     self.newest = at;
                 }
@@ -100,8 +100,8 @@ impl StateMachineSafety {
             format!("entry {} was applied when entry {next} was next", at.index)
         })?;
         *next = next.next();
-        let place = usize::try_from(at.index.0).unwrap_or(usize::MAX);
-        let Some(Some(decided)) = self.decided.get_mut(place) else {
+        let offset = usize::try_from(at.index.0).unwrap_or(usize::MAX);
+        let Some(Some(decided)) = self.decided.get_mut(offset) else {
             return Err(format!("{at} was applied before it was committed"));
         };
         must(decided.term == at.term && decided.entry == entry, || {

@@ -18,15 +18,15 @@ pub(crate) type Timer = Option<(LogTime, Bytes)>;
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     /// By applied index: the fingerprint of the first timer that was seen there.
-    seen: Vec<Option<u64>>,
+    observed: Vec<Option<u64>>,
     /// By the hash of the command.
-    wanted: BTreeMap<u64, Wanted>,
+    scheduled: BTreeMap<u64, Scheduled>,
     /// The number of timer commands committed.
     pub(crate) fired: u64,
 }
 
 #[derive(Debug)]
-struct Wanted {
+struct Scheduled {
     /// The earliest time for which the command was set.
     due: LogTime,
     /// The highest applied index at which it was set.
@@ -38,16 +38,17 @@ impl Timers {
     /// A state machine that has applied `index` has this timer.
     pub(crate) fn reported(&mut self, index: Index, timer: &Timer) -> Verdict {
         if let Some((due, command)) = timer {
-            let new = Wanted { due: *due, set_at: index, fired_at: Index::ZERO };
-            let wanted = self.wanted.entry(hash::of(command)).or_insert(new);
-            (wanted.due, wanted.set_at) = (wanted.due.min(*due), wanted.set_at.max(index));
+            let new = Scheduled { due: *due, set_at: index, fired_at: Index::ZERO };
+            let scheduled = self.scheduled.entry(hash::of(command)).or_insert(new);
+            (scheduled.due, scheduled.set_at) =
+                (scheduled.due.min(*due), scheduled.set_at.max(index));
         }
-        let place = usize::try_from(index.0).unwrap_or(usize::MAX);
-        if self.seen.len() <= place {
-            self.seen.resize(place + 1, None);
+        let offset = usize::try_from(index.0).unwrap_or(usize::MAX);
+        if self.observed.len() <= offset {
+            self.observed.resize(offset + 1, None);
         }
         let fingerprint = fingerprint(timer);
-        must(*self.seen[place].get_or_insert(fingerprint) == fingerprint, || {
+        must(*self.observed[offset].get_or_insert(fingerprint) == fingerprint, || {
             format!(
                 "two state machines have different timers after entry {index}: derive `timer` \
                  from the replicated state alone"
@@ -58,15 +59,15 @@ impl Timers {
     /// The command with this hash is committed. Returns `None` if it was never a timer's, and an
     /// error if no timer accounts for it. A client may have sent an equal command.
     pub(crate) fn committed(&mut self, command: u64, entry: &Entry) -> Option<Verdict> {
-        let (wanted, index) = (self.wanted.get_mut(&command)?, entry.index);
-        if entry.time < wanted.due {
-            let early = wanted.due.0 - entry.time.0;
+        let (scheduled, index) = (self.scheduled.get_mut(&command)?, entry.index);
+        if entry.time < scheduled.due {
+            let early = scheduled.due.0 - entry.time.0;
             return Some(Err(format!("a timer fired {early} ns early, at index {index}")));
-        } else if wanted.set_at < wanted.fired_at {
-            let first = wanted.fired_at;
+        } else if scheduled.set_at < scheduled.fired_at {
+            let first = scheduled.fired_at;
             return Some(Err(format!("a timer fired at index {first}, and again at {index}")));
         }
-        wanted.fired_at = index;
+        scheduled.fired_at = index;
         self.fired += 1;
         Some(Ok(()))
     }

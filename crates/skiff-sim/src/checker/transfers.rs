@@ -6,7 +6,7 @@ use skiff_replica::{
     core::{NodeId, Raft},
 };
 
-use super::ledger::Ledger;
+use super::durable_log::DurableLog;
 use crate::{
     failure::{Verdict, must},
     plan::MS,
@@ -15,10 +15,10 @@ use crate::{
 /// How late a deadline may be noticed, allowing for clock reads and running jobs.
 pub(crate) const SLACK: u64 = 20 * MS;
 
-/// Checks that a pending transfer is not past its deadline. `shown` is the node's clock reading.
-pub(crate) fn look(transfer: Option<(NodeId, Instant)>, shown: Instant) -> Verdict {
+/// Checks that a pending transfer is not past its deadline. `now` is the node's clock reading.
+pub(crate) fn observe(transfer: Option<(NodeId, Instant)>, now: Instant) -> Verdict {
     match transfer {
-        Some((to, until)) => must(shown.since(until) <= SLACK, || {
+        Some((to, until)) => must(now.since(until) <= SLACK, || {
             format!("proposals are blocked by a transfer to {to} that is past its deadline")
         }),
         None => Ok(()),
@@ -26,17 +26,17 @@ pub(crate) fn look(transfer: Option<(NodeId, Instant)>, shown: Instant) -> Verdi
 }
 
 /// A leader sends `TimeoutNow` to `to`.
-pub(crate) fn sends_timeout_now(ledgers: &[Ledger], raft: &Raft, to: NodeId) -> Verdict {
+pub(crate) fn sends_timeout_now(logs: &[DurableLog], raft: &Raft, to: NodeId) -> Verdict {
     let (last, committed) = (raft.last(), raft.committed());
-    // A node whose data directory has been wiped has no ledger to check.
-    let Some(ledger) = ledgers.iter().find(|ledger| ledger.node == to) else {
+    // A node whose data directory has been wiped has no log to check.
+    let Some(log) = logs.iter().find(|log| log.node == to) else {
         return Ok(());
     };
-    must(last.index == committed && ledger.holds(last), || {
+    must(last.index == committed && log.holds(last), || {
         format!(
             "TimeoutNow was sent too early: the log of {to} ends at {}, the leader's log ends \
                  at {last}, and the commit index is {committed}",
-            ledger.last()
+            log.last()
         )
     })
 }

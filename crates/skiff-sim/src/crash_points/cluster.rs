@@ -65,11 +65,11 @@ impl ClusterScript {
     /// Runs the script with an optional power cut.
     pub(crate) fn run(&self, cut: Option<&PowerCut>, tracer: Option<Tracer<'_>>) -> Outcome {
         let world = World::new(&self.plan, &LongCommands, tracer);
-        let (report, counted, struck) = world.run_crash_point(self.since, cut);
+        let (report, ranges, at_cut) = world.run_crash_point(self.since, cut);
         let failure = report.failure.or_else(|| {
             match cut {
                 None => self.missing(&report.reached),
-                Some(_) if struck.is_none() => Some("the crash point was not reached".to_owned()),
+                Some(_) if at_cut.is_none() => Some("the crash point was not reached".to_owned()),
                 Some(_) => None,
             }
             .map(|text| Failure {
@@ -78,7 +78,7 @@ impl ClusterScript {
                 at: report.simulated,
             })
         });
-        Outcome { failure, counted, struck }
+        Outcome { failure, ranges, at_cut }
     }
 
     /// Selects the first seed with which the script reaches its expected events.

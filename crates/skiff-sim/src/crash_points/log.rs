@@ -25,7 +25,7 @@ use super::outcome::Outcome;
 use crate::{
     failure::Failure,
     failure::panic_message,
-    power_cut::{Counted, PowerCut, Spot, Struck},
+    power_cut::{CrashRanges, DiskAtCut, PowerCut, Spot},
     world::Tracer,
 };
 
@@ -108,8 +108,8 @@ impl LogScript {
             possible: vec![Model::default()],
             boot: 0,
             recycled: BTreeSet::new(),
-            counted: Counted::default(),
-            struck: None,
+            ranges: CrashRanges::default(),
+            at_cut: None,
         };
         // A panic counts as a failure. Unwinding is safe because `run` is only read afterwards.
         let result = catch_unwind(AssertUnwindSafe(|| run.perform_all()));
@@ -118,11 +118,7 @@ impl LogScript {
             result = Err(format!("only {} segments were recycled", run.recycled.len()));
         }
         let failure = |text| Failure { judge: "log".to_owned(), text, at: 0 };
-        Outcome {
-            failure: result.err().map(failure),
-            counted: vec![run.counted],
-            struck: run.struck,
-        }
+        Outcome { failure: result.err().map(failure), ranges: vec![run.ranges], at_cut: run.at_cut }
     }
 }
 
@@ -140,8 +136,8 @@ struct Run<'a, 't> {
     boot: u64,
     /// The numbers of the recycled segments.
     recycled: BTreeSet<u64>,
-    counted: Counted,
-    struck: Option<Struck>,
+    ranges: CrashRanges,
+    at_cut: Option<DiskAtCut>,
 }
 
 impl Run<'_, '_> {
@@ -151,7 +147,7 @@ impl Run<'_, '_> {
             self.perform(Some(*action))?;
         }
         self.perform(Some(Action::Close))?;
-        if self.cut.is_some() && self.struck.is_none() {
+        if self.cut.is_some() && self.at_cut.is_none() {
             return Err("the crash point was not reached".to_owned());
         }
         Ok(())
@@ -167,11 +163,11 @@ impl Run<'_, '_> {
             Some(action) => self.execute(action),
             None => self.open(),
         };
-        self.counted.jobs.end += 1;
-        self.counted.operations.end = self.operations();
+        self.ranges.jobs.end += 1;
+        self.ranges.operations.end = self.operations();
         let is_due = match self.pending_point() {
             Some(Spot::AfterOperation { operation, .. }) => operation == self.operations(),
-            Some(Spot::AfterJob { job, .. }) => job == self.counted.jobs.end,
+            Some(Spot::AfterJob { job, .. }) => job == self.ranges.jobs.end,
             None => false,
         };
         if is_due {
@@ -185,7 +181,7 @@ impl Run<'_, '_> {
     }
 
     fn pending_point(&self) -> Option<Spot> {
-        self.cut.filter(|_| self.struck.is_none()).map(|cut| cut.spot)
+        self.cut.filter(|_| self.at_cut.is_none()).map(|cut| cut.spot)
     }
 
     fn operations(&self) -> u64 {
@@ -271,7 +267,7 @@ impl Run<'_, '_> {
     /// Cuts the power. The recovered state must be valid, and must survive a second power cut.
     fn cut_power(&mut self) -> Result<(), String> {
         let Some(cut) = self.cut else { return Ok(()) };
-        self.struck = Some(Struck { disk: self.disk.fork(), operations: 0 });
+        self.at_cut = Some(DiskAtCut { disk: self.disk.fork(), operations: 0 });
         cut.choice.cut(&self.disk);
         self.opened = None;
         self.trace(|| format!("the power fails; outcome of unsynced operations: {}", cut.choice));

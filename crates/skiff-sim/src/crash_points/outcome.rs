@@ -2,7 +2,7 @@
 
 use crate::{
     failure::Failure,
-    power_cut::{Counted, Struck},
+    power_cut::{CrashRanges, DiskAtCut},
 };
 
 #[derive(Debug)]
@@ -10,7 +10,7 @@ pub(crate) struct Outcome {
     /// The failure, if any.
     pub(crate) failure: Option<Failure>,
     /// The jobs and disk operations of each node.
-    pub(crate) counted: Vec<Counted>,
+    pub(crate) ranges: Vec<CrashRanges>,
     /// The power cut, if there was one.
-    pub(crate) struck: Option<Struck>,
+    pub(crate) at_cut: Option<DiskAtCut>,
 }

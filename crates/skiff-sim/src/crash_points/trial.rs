@@ -46,17 +46,17 @@ impl Trial {
     ) -> u64 {
         self.choices += 1;
         let first = self.run_case(script, PowerCut { spot, choice: Choice::nothing(), down });
-        let Some(struck) = first.struck else { return 0 };
-        let mut seen = BTreeSet::from([surviving_hash(&Choice::nothing(), &struck.disk)]);
-        let all = Choice::all(&struck.disk.unsynced());
+        let Some(at_cut) = first.at_cut else { return 0 };
+        let mut seen = BTreeSet::from([surviving_hash(&Choice::nothing(), &at_cut.disk)]);
+        let all = Choice::all(&at_cut.disk.unsynced());
         let step = all.len().div_ceil(settings.choices_max).max(1);
         for choice in all.into_iter().step_by(step) {
             self.choices += 1;
-            if seen.insert(surviving_hash(&choice, &struck.disk)) {
+            if seen.insert(surviving_hash(&choice, &at_cut.disk)) {
                 self.run_case(script, PowerCut { spot, choice, down });
             }
         }
-        struck.operations
+        at_cut.operations
     }
 
     fn run_case(&mut self, script: &Script, cut: PowerCut) -> Outcome {

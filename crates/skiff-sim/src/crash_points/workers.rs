@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     part::Part,
-    power_cut::{Counted, Spot},
+    power_cut::{CrashRanges, Spot},
 };
 
 pub(super) struct Workers<'s> {
@@ -33,7 +33,7 @@ impl<'s> Workers<'s> {
         let (mut points, mut reports) = (Vec::new(), Vec::new());
         for (number, script) in scripts.iter().enumerate() {
             let outcome = script.run(None, None);
-            let crash_points = crash_points(&outcome.counted);
+            let crash_points = crash_points(&outcome.ranges);
             let mut report = ScriptReport::new(script.name);
             let is_after_job = |point: &&Spot| matches!(point, Spot::AfterJob { .. });
             report.positions = crash_points.iter().filter(is_after_job).count() as u64;
@@ -144,12 +144,12 @@ impl Progress {
 }
 
 /// Lists every crash point in the nodes' jobs and disk operations.
-fn crash_points(counted: &[Counted]) -> Vec<Spot> {
+fn crash_points(ranges: &[CrashRanges]) -> Vec<Spot> {
     let mut crash_points = Vec::new();
-    for (node, counted) in counted.iter().enumerate() {
-        let jobs = counted.jobs.start + 1..=counted.jobs.end;
+    for (node, ranges) in ranges.iter().enumerate() {
+        let jobs = ranges.jobs.start + 1..=ranges.jobs.end;
         crash_points.extend(jobs.map(|job| Spot::AfterJob { node, job, operations: 0 }));
-        let operations = counted.operations.start..=counted.operations.end;
+        let operations = ranges.operations.start..=ranges.operations.end;
         crash_points.extend(operations.map(|operation| Spot::AfterOperation { node, operation }));
     }
     crash_points

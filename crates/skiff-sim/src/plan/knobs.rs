@@ -213,7 +213,7 @@ impl Knobs {
     }
 
     /// The checkpoint settings of a node's state machine.
-    pub(crate) fn marks(&self) -> MarkSettings {
+    pub(crate) fn checkpoints(&self) -> MarkSettings {
         let Some(MarkKnobs { entries, bytes, idle }) = self.marks else {
             return MarkSettings {
                 kept: false,

@@ -221,7 +221,7 @@ impl Clients {
         call.seed = command_seed(call.seed, call.kind);
         if !call.is_read() {
             command = cx.workload.command(call.seed);
-            cx.checkers.asked(&command);
+            cx.checkers.submitted(&command);
         }
         let request = match call.request {
             plan::Request::Command => Call::Command(command.clone()).into(),
@@ -232,7 +232,7 @@ impl Clients {
                 cx.coverage.ordered_pipelined += u64::from(is_pipelined);
                 Request::OrderedCommand(command.clone())
             }
-            _ => Call::Read(reads::consistency(call, cx.checkers.newest().index)).into(),
+            _ => Call::Read(reads::consistency(call, cx.checkers.last_committed().index)).into(),
         };
         let purpose = Purpose::Workload(WorkloadCall { call, command, retry });
         self.send(cluster, node, request, call.timeout, purpose)
@@ -325,7 +325,7 @@ impl Clients {
         timeout: u64,
     ) -> Step {
         let (workload, cx) = (cluster.cx.workload, &mut cluster.cx);
-        cx.checkers.called(node);
+        cx.checkers.request_received(node);
         cx.trace(node, || super::trace::request(workload, token, &request));
         let (request, deadline) = (Box::new(request), cluster.nodes[node].now(cx).after(timeout));
         Driver::new(cluster, self, node).deliver(ProcessEvent::Request { token, request, deadline })

@@ -102,7 +102,7 @@ impl<'w> Cluster<'w> {
     pub(crate) fn has_intact_entry(&self, node: usize, at: Position) -> bool {
         let Some(gaps) = &self.nodes[node].history().gaps else { return false };
         let is_in_gap = gaps.iter().any(|(first, last)| (*first..=*last).contains(&at.index));
-        self.cx.checkers.ledgers[node].holds(at) && !is_in_gap
+        self.cx.checkers.logs[node].holds(at) && !is_in_gap
     }
 
     pub(crate) fn jump_clock(&mut self, node: usize, nanos: u64) {
@@ -129,17 +129,17 @@ impl<'w> Cluster<'w> {
         let (Some(replica), Some(raft)) = (node.replica(), node.raft()) else { return Ok(()) };
         let now = cx.now();
         if raft.transferring().is_some() && now > node.inbox.resumed_at() + transfers::SLACK {
-            cx.check("transfers", transfers::look(raft.transferring(), node.now(cx)))?;
+            cx.check("transfers", transfers::observe(raft.transferring(), node.now(cx)))?;
         }
         node.check_shutdown_deadline(cx)?;
         if raft.is_leader() {
-            cx.checkers.commit_delay.iter_mut().for_each(|checker| checker.look(raft, now));
+            cx.checkers.commit_delay.iter_mut().for_each(|checker| checker.observe(raft, now));
             if raft.last().term == raft.term() {
                 cx.checkers.log_times.leads(raft.last(), || self.fastest_clock.read(now).0);
             }
         }
         let instance = replica.identity().instance.unwrap_or_default();
-        let changed = cx.checkers.look(number, instance, raft)?;
+        let changed = cx.checkers.observe(number, instance, raft)?;
         cx.reached.commits += changed.newly_committed;
         if changed.elected {
             let is_partitioned = cx.network.partitions().any(|routes| !routes.is_empty());
@@ -159,28 +159,29 @@ impl<'w> Cluster<'w> {
 
     /// Checks that a node about to quarantine its files does not hold the only copy of any data.
     pub(crate) fn check_quarantine(&self, node: usize) -> Step {
-        let (checkers, ledgers) = (&self.cx.checkers, &self.cx.checkers.ledgers);
+        let (checkers, logs) = (&self.cx.checkers, &self.cx.checkers.logs);
         let newest = self.rafts().max_by_key(|raft| raft.committed_membership().0);
         let newest = newest.ok_or("a node quarantined its files while no other member was running");
         let members = &self.cx.check("set_aside", newest)?.committed_membership().1;
-        let (at, others) = (checkers.newest(), || self.all().filter(|other| *other != node));
+        let (at, others) =
+            (checkers.last_committed(), || self.all().filter(|other| *other != node));
         let is_intact = |other: usize, at| {
             // A running node has its log, even if a restart would reject the rest of its directory.
             let state = &self.nodes[other];
             let has_log = state.history().gaps.is_none() && state.is_running();
-            self.has_intact_entry(other, at) || (has_log && ledgers[other].holds(at))
+            self.has_intact_entry(other, at) || (has_log && logs[other].holds(at))
         };
         // Corruption of the last batch before a crash looks like an unfinished write.
         let may_forget =
             |it: usize| self.cx.plan.mode == Mode::Unlimited && self.nodes[it].disk.is_corrupt();
         let holds =
-            |id| others().any(|it| ledgers[it].node == id && (is_intact(it, at) || may_forget(it)));
+            |id| others().any(|it| logs[it].node == id && (is_intact(it, at) || may_forget(it)));
         // An entry that this node never had was committed without it. Disks of that quorum may have
         // been corrupted since, which no node can know. An intact copy must still exist, of that
         // entry and of every committed entry that this node holds.
-        let stored = |id| ledgers.iter().any(|ledger| ledger.node == id && ledger.holds(at));
+        let stored = |id| logs.iter().any(|log| log.node == id && log.holds(at));
         let has_copy = |at| others().any(|other| is_intact(other, at));
-        let is_superseded = !ledgers[node].holds(at)
+        let is_superseded = !logs[node].holds(at)
             && members.has_quorum(stored)
             && checkers.committed_at(node).chain([at]).all(has_copy);
         let verdict = must(is_superseded || members.has_quorum(holds), || {
@@ -196,7 +197,7 @@ impl<'w> Cluster<'w> {
             if let Some(raft) = node.raft()
                 && let Some(lease) = raft.lease().filter(|lease| node.now(&self.cx) < lease.until)
             {
-                let (elected, committed) = (checkers.elected, checkers.newest().index);
+                let (elected, committed) = (checkers.elected, checkers.last_committed().index);
                 let verdict = leases::held((number, raft.term()), lease, elected, committed);
                 checkers.if_disks_reliable("leases", verdict)?;
             }

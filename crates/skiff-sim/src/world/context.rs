@@ -11,7 +11,7 @@ use super::{
     trace::{Tracer, millis},
 };
 use crate::{
-    checker::{Judges, reference::Reference},
+    checker::{Checkers, reference::Reference},
     coverage::Coverage,
     erased::AnyWorkload,
     failure::{Failure, must},
@@ -46,7 +46,7 @@ pub(crate) struct Context<'w> {
     pub(crate) queue: Queue,
     pub(crate) network: Network<'w>,
     pub(crate) random: Streams,
-    pub(crate) checkers: Judges,
+    pub(crate) checkers: Checkers,
     pub(crate) reference: Reference,
     pub(crate) reached: Reached,
     pub(crate) coverage: Coverage,
@@ -79,7 +79,7 @@ impl<'w> Context<'w> {
             queue: Queue::new(plan.node_count()),
             network: Network::new(plan),
             random: Streams::new(plan.seed),
-            checkers: Judges::new(plan.node_count()),
+            checkers: Checkers::new(plan.node_count()),
             reference: Reference::default(),
             reached: Reached::default(),
             coverage: Coverage::default(),
@@ -141,6 +141,6 @@ impl<'w> Context<'w> {
     ) -> Step {
         let expected = self.reference.state_at(at.index, may_replay, self.workload);
         let expected = self.check("state_machine", expected)?;
-        expected.map_or(Ok(()), |expected| self.checkers.holds(at, state, &expected))
+        expected.map_or(Ok(()), |expected| self.checkers.matches_reference(at, state, &expected))
     }
 }

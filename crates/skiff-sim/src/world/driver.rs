@@ -92,7 +92,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             && cx.now() > node.inbox.resumed_at() + SLACK
         {
             let stalls = &cx.checkers.processes[self.node].stalls;
-            cx.check("stalls", stalls.look(node.now(cx), timeout))?;
+            cx.check("stalls", stalls.observe(node.now(cx), timeout))?;
         }
         node.schedule_wakeup(cx);
         if cx.is_fault_phase() && cx.plan.knobs.turn_max > 0 {

@@ -35,7 +35,7 @@ pub(crate) use self::{
 use super::{clock::Clock, context::Context};
 use crate::{
     checker::durable_identity::DurableIdentity,
-    kept::Store,
+    machine::Store,
     plan::{Mode, NodeSettings, SimPlan},
 };
 
@@ -172,7 +172,7 @@ impl Node {
 
     /// The position of a durable state machine's last checkpoint.
     pub(crate) fn checkpoint(&self) -> Option<Position> {
-        self.store.mark()
+        self.store.checkpoint()
     }
 
     pub(crate) fn launcher<'w>(&self, cx: &Context<'w>) -> Launcher<'w> {
@@ -230,8 +230,8 @@ impl Node {
         self.durable_identity = DurableIdentity::default();
         match cx.plan.mode {
             // The other nodes have the newer data, so nothing is lost.
-            Mode::Crash => cx.checkers.put_back(self.number),
-            _ => cx.checkers.lenient = true,
+            Mode::Crash => cx.checkers.rolled_back(self.number),
+            _ => cx.checkers.is_relaxed = true,
         }
     }
 

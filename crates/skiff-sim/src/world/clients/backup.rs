@@ -49,7 +49,7 @@ pub(super) struct Backup {
 
 impl Backup {
     pub(super) fn new(cluster: &Cluster<'_>, number: usize, node: usize, chunk_bytes: u32) -> Self {
-        let floor = cluster.cx.checkers.newest().index;
+        let floor = cluster.cx.checkers.last_committed().index;
         let served = (cluster.nodes[node].now(&cluster.cx), cluster.cx.queue.incarnation(node));
         Self { number, node, floor, chunk_bytes, served, ..Self::default() }
     }
@@ -104,7 +104,7 @@ impl Backup {
             && node.now(cx).since(self.served.0) <= PINNED
             && cx.queue.incarnation(self.node) == self.served.1;
         // A node that cannot read its snapshot returns the same error.
-        cx.require(CHECKER, !is_pinned || node.disk.is_faulty() || cx.checkers.lenient, || {
+        cx.require(CHECKER, !is_pinned || node.disk.is_faulty() || cx.checkers.is_relaxed, || {
             format!("n{} deleted a snapshot while a backup was reading it", self.node)
         })
     }
@@ -117,7 +117,7 @@ impl Backup {
         };
         let offer = cx.check(CHECKER, offer)?;
         let Offer { position, time, membership, terms, machine_version, codec, .. } = offer;
-        cx.checkers.covers(self.floor, position.index)?;
+        cx.checkers.snapshot_covers(self.floor, position.index)?;
         let instance = node.replica().and_then(|it| it.identity().instance).unwrap_or_default();
         let meta =
             SnapshotMeta { instance, position, time, membership, terms, machine_version, codec };
@@ -134,7 +134,7 @@ impl Backup {
             backup::Backup::of(disk, "backup")
         });
         // Corruption only needs to be detected.
-        if cx.checkers.lenient || (file.is_err() && node.disk.is_corrupt()) {
+        if cx.checkers.is_relaxed || (file.is_err() && node.disk.is_corrupt()) {
             cx.reached.snapshots_denied += u64::from(file.is_err());
             return Ok(());
         }
@@ -164,7 +164,7 @@ pub(super) fn check_snapshot(
     let taken = cx.check(CHECKER, TakenSnapshot::decode(&response))?;
     cx.reached.snapshots_asked += u64::from(!taken.was_there);
     cx.reached.snapshots_known += u64::from(taken.was_there);
-    cx.checkers.covers(floor, taken.index)?;
+    cx.checkers.snapshot_covers(floor, taken.index)?;
     if node.disk.is_faulty() {
         return Ok(());
     }

@@ -45,7 +45,7 @@ pub(super) struct Demotion {
 impl Change {
     pub(super) fn demotion(cluster: &Cluster<'_>, node: usize) -> Self {
         let (checkers, leader) = (&cluster.cx.checkers, cluster.leader());
-        let (id, committed) = (checkers.ledgers[node].node, checkers.newest().index);
+        let (id, committed) = (checkers.logs[node].node, checkers.last_committed().index);
         let members = leader.and_then(|leader| cluster.raft(leader)).map(Raft::membership);
         let voters = members.filter(|it| it.is_voter(id)).map_or(0, |it| it.voters.len());
         let (between, was_leader) = ((committed, committed), leader == Some(node));
@@ -78,8 +78,8 @@ impl Changes {
             Change::AddOrRemove => cx.reached.changes_done += 1,
             Change::Replace => cx.reached.replaced += 1,
             Change::Demote(mut demotion) => {
-                demotion.between.1 = cx.checkers.newest().index.max(committed);
-                demotion.ids[1] = cx.checkers.ledgers[demotion.node].node;
+                demotion.between.1 = cx.checkers.last_committed().index.max(committed);
+                demotion.ids[1] = cx.checkers.logs[demotion.node].node;
                 cx.coverage.demotions += u64::from(demotion.voters > 0);
                 cx.coverage.leader_demotions += u64::from(demotion.was_leader);
                 cx.coverage.demotions_of_two += u64::from(demotion.voters == 2);
@@ -106,11 +106,11 @@ pub(super) fn transfer(cluster: &mut Cluster<'_>, node: usize, to: Successor) ->
         return (Call::Transfer(unknown_name), Purpose::Transfer { to: None, term });
     };
     let (target, (state, cx)) = (cluster.find(target), cluster.target(target));
-    let ledgers = &cx.checkers.ledgers;
+    let logs = &cx.checkers.logs;
     let is_unreachable = !state.is_responsive() || cx.network.are_separated(node, target);
-    cx.reached.transfers_to_lagging += u64::from(ledgers[target].last() < ledgers[node].last());
+    cx.reached.transfers_to_lagging += u64::from(logs[target].last() < logs[node].last());
     cx.reached.transfers_to_cut_off += u64::from(target != node && is_unreachable);
-    let to = Some(ledgers[target].node);
+    let to = Some(logs[target].node);
     (Call::Transfer(Some(format!("n{target}"))), Purpose::Transfer { to, term })
 }
 
@@ -121,7 +121,7 @@ pub(super) fn check_transfer(
     response: Response,
 ) -> Step {
     use TransferFailure::{Behind, NotTaken};
-    let by = cx.checkers.ledgers[node].node;
+    let by = cx.checkers.logs[node].node;
     match response.map_err(TransferError::from) {
         Ok(_) if to != Some(by) => cx.checkers.transferred(by, to, term)?,
         Ok(_) | Err(TransferError::NotTransferred { why: Behind | NotTaken }) => {}

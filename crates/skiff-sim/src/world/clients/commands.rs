@@ -49,7 +49,7 @@ impl Commands {
                 });
             cx.checkers.if_disks_reliable("answers", verdict)?;
         }
-        cx.checkers.answered(command)?;
+        cx.checkers.succeeded(command)?;
         cx.reached.commands_answered += 1;
         if call.request == Request::OrderedCommand
             && let Some(index) = cx.checkers.only_index_of(command)

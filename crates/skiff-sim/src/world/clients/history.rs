@@ -37,7 +37,7 @@ impl History {
     }
 
     pub(super) fn check(&mut self, cx: &Context<'_>) -> Step {
-        if cx.checkers.lenient {
+        if cx.checkers.is_relaxed {
             return Ok(());
         }
         for (operation, effect) in self.operations.iter_mut().zip(&self.effects) {
@@ -48,6 +48,6 @@ impl History {
             };
             operation.place = index.map(|index| 2 * index.0 + u64::from(operation.read));
         }
-        cx.check("linearizable", cx.workload.judge(&self.operations))
+        cx.check("linearizable", cx.workload.check_history(&self.operations))
     }
 }

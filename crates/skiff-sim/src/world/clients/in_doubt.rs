@@ -71,7 +71,7 @@ impl InDoubt {
             // status is checked at the end of the run.
             return Ok(());
         }
-        cx.checkers.fate(status, self.position(number).place())
+        cx.checkers.status_reported(status, self.position(number).place())
     }
 
     /// At the end of the run, checks that every reported commit status was correct.

@@ -51,7 +51,7 @@ pub(super) fn floor(cluster: &Cluster<'_>, node: usize, consistency: Consistency
             let oldest = Instant(node.now(cx).0.saturating_sub(ms.saturating_mul(MS)));
             cx.checkers.committed_before(node.clock.when(oldest))
         }
-        _ => cx.checkers.newest().index,
+        _ => cx.checkers.last_committed().index,
     }
 }
 

@@ -20,7 +20,7 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
     let (now, Some(replica)) = (nodes[node].now(cx), nodes[node].replica()) else { return Ok(()) };
     match event {
         Event::SnapshotSent { node: to, .. } => {
-            cx.checkers.on_the_way.reset_in_flight((node, *to));
+            cx.checkers.in_flight.reset_in_flight((node, *to));
             Ok(())
         }
         Event::LogCompacted { base } => {

@@ -72,7 +72,7 @@ pub(super) fn receive(
         Body::Raft { message: Message::AppendReply(reply), term } => {
             let is_mismatch = matches!(reply.outcome, AppendOutcome::Mismatch { .. });
             cx.reached.mismatches += u64::from(is_mismatch);
-            cx.checkers.on_the_way.hears((to.node, envelope.from), *term, reply);
+            cx.checkers.in_flight.receives((to.node, envelope.from), *term, reply);
         }
         _ => {}
     }
@@ -94,12 +94,12 @@ fn check_leader_message(
     match message {
         // In other modes, corruption may have destroyed acknowledged entries.
         Message::TimeoutNow if plan.mode == Mode::Crash => {
-            let verdict = transfers::sends_timeout_now(&checkers.ledgers, raft, to);
+            let verdict = transfers::sends_timeout_now(&checkers.logs, raft, to);
             checkers.if_disks_reliable("transfers", verdict)?;
         }
         Message::Append(append) => {
             let window = plan.knobs.window_bytes;
-            let verdict = checkers.on_the_way.sends((from, to), raft, append, window);
+            let verdict = checkers.in_flight.sends((from, to), raft, append, window);
             checkers.named("bounds", verdict)?;
             if let Some(checker) = &mut checkers.commit_delay {
                 let delay = checker.sends((to, append.commit), now, plan.commit_interval);

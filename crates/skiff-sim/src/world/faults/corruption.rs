@@ -101,7 +101,7 @@ fn is_recoverable(cluster: &Cluster<'_>) -> bool {
     let is_repairable = |node: &usize| {
         let Some(gaps) = &cluster.nodes[*node].history().gaps else { return false };
         gaps.iter().flat_map(|(first, last)| first.0..=last.0).map(Index).all(|index| {
-            let Some((term, _)) = cluster.cx.checkers.ledgers[*node].at(index) else {
+            let Some((term, _)) = cluster.cx.checkers.logs[*node].at(index) else {
                 return false;
             };
             let at = Position { term, index };

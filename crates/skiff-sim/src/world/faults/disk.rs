@@ -48,7 +48,7 @@ pub(super) fn inject(
             let (number, (node, cx)) = (cluster.find(who), cluster.target(who));
             if kind == Damage::Wipe && cx.plan.mode == Mode::Crash {
                 // The cluster must survive, so all other nodes must be members already.
-                let are_members = cx.checkers.ledgers.iter().all(|it| it.last() > Index::ZERO);
+                let are_members = cx.checkers.logs.iter().all(|it| it.last() > Index::ZERO);
                 if !node.is_running() || !are_members {
                     return true;
                 }
@@ -85,7 +85,7 @@ fn corrupt(
             nodes[node].wipe(cx);
             outsiders.wiped(node, seed);
             // Once every node has been wiped, a second cluster may bootstrap.
-            cx.checkers.lenient |= nodes.iter().all(|node| node.history().wipes > 0);
+            cx.checkers.is_relaxed |= nodes.iter().all(|node| node.history().wipes > 0);
         }
         Damage::RollBack => nodes[node].roll_back(cx),
         Damage::FlipBit | Damage::ZeroSector | Damage::LoseFile => {
@@ -108,7 +108,7 @@ fn start_lying(cluster: &mut Cluster<'_>, number: usize, lie: Lie, seed: u64) {
     let count = names.len().max(1) as u64;
     let Some(name) = usize::try_from(seed % count).ok().and_then(|n| names.get(n)) else { return };
     cx.trace(number, || format!("disk starts to lie: {lie:?}, {name}"));
-    cx.checkers.lenient = true;
+    cx.checkers.is_relaxed = true;
     cx.reached.lies += 1;
     node.disk.set_corrupt(true);
     match lie {

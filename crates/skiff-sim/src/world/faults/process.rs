@@ -51,7 +51,7 @@ pub(super) fn inject(
         }
         Action::Fault(Fault::Slip { who }) => {
             let (number, (node, cx)) = (cluster.find(who), cluster.target(who));
-            if node.machine().is_some_and(|machine| machine.applier().slip()) {
+            if node.machine().is_some_and(|machine| machine.applier().diverge()) {
                 cx.reached.slips += 1;
                 cx.trace(number, || "state machine diverges".to_owned());
             }

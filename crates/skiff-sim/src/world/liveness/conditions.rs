@@ -81,7 +81,7 @@ impl Conditions {
     ) -> impl Iterator<Item = usize> {
         let voters = cluster.raft(leader).map(|raft| &raft.membership().voters);
         self.healthy.iter().copied().filter(move |node| {
-            let id = cluster.cx.checkers.ledgers[*node].node;
+            let id = cluster.cx.checkers.logs[*node].node;
             *node != leader && voters.is_some_and(|voters| voters.contains(&id))
         })
     }
@@ -110,7 +110,7 @@ impl Conditions {
         };
         let intact: Vec<usize> = cluster.all().filter(|node| is_intact(&nodes[*node])).collect();
         let is_wiped = nodes.iter().any(|node| node.history().wipes > 0);
-        let is_reliable = !cluster.cx.checkers.lenient && !is_wiped;
+        let is_reliable = !cluster.cx.checkers.is_relaxed && !is_wiped;
         (is_reliable && intact.len() * 2 > nodes.len()).then_some(intact)
     }
 

@@ -143,7 +143,7 @@ impl Progress {
         let Subject { cluster, clients, conditions } = subject;
         // A removed node takes part in no comparison, so it cannot detect a divergence.
         let compared = cluster.nodes.iter().filter(|node| !node.is(Standing::Removed));
-        if compared.filter_map(|node| node.machine()).any(|it| it.applier().is_wrong()) {
+        if compared.filter_map(|node| node.machine()).any(|it| it.applier().is_diverging()) {
             if self.comparison.is_none_or(|it| clients.attempt(it).state != State::Waiting) {
                 self.comparison = clients.request(cluster, leader, Call::Compare)?;
             }

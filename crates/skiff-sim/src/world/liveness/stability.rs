@@ -116,7 +116,7 @@ impl Stability {
         let earlier = self.overdue.filter(|(_, fired)| *fired == checkers.timers.fired);
         self.overdue = is_due.then_some(earlier.unwrap_or((now, checkers.timers.fired)));
         let late = self.overdue.map_or(0, |(since, _)| now - since);
-        let is_timely = late <= subject.conditions.request_timeout() || checkers.lenient;
+        let is_timely = late <= subject.conditions.request_timeout() || checkers.is_relaxed;
         cluster.require("timers", is_timely, || format!("a timer is {} ms overdue", millis(late)))
     }
 

@@ -217,7 +217,7 @@ impl Node {
             ReplicaError::Core(Fatal::Broken(_)) => false,
             // A snapshot that cannot be read now is read at the next start.
             ReplicaError::MachineState { .. } => self.disk.is_faulty(),
-            _ if cx.checkers.lenient => true,
+            _ if cx.checkers.is_relaxed => true,
             ReplicaError::Store { .. } | ReplicaError::Unreadable { .. } => self.disk.is_faulty(),
             ReplicaError::Differs { agreed, index } => {
                 let diverged = self.machine().and_then(Machine::diverged_at);

@@ -72,7 +72,7 @@ impl Node {
                 self.pass(cx, Point::BeforeWrite);
             }
             Job::EndWith { ref entry } => {
-                cx.checkers.ledgers[node].ends_with(entry);
+                cx.checkers.logs[node].ends_with(entry);
                 log.enqueue(cx, disk, job)?;
             }
             Job::BeginAnew(_)
@@ -91,7 +91,7 @@ impl Node {
                     apply.entries.iter().try_for_each(|it| cx.checkers.applies(node, it, raft))?;
                 }
                 let now = self.clock.read(cx.now());
-                cx.checkers.processes[node].stalls.given(now);
+                cx.checkers.processes[node].stalls.enqueued(now);
                 machine.enqueue(cx, job)?;
             }
             job => machine.enqueue(cx, job)?,
@@ -178,14 +178,14 @@ impl Node {
         let Some(result) = result else { return Ok(()) };
         if let Some(position) = job.made_durable(&result) {
             self.durable_identity.snapshot_saved(position.index);
-            cx.checkers.ledgers[node].keeps(position);
+            cx.checkers.logs[node].snapshot_saved(position);
         }
         let before = self.raft().map(|raft| raft.snapshot().index).unwrap_or_default();
         self.step(cx, result);
         // Durable state machines are exempt from the retention limit: they may need more entries.
         match (self.raft(), cx.plan.knobs.snapshots, cx.plan.knobs.marks) {
             (Some(raft), Some(knobs), None) if raft.snapshot().index > before => {
-                cx.check("bounds", bounds::kept(raft, knobs.keep_entries))
+                cx.check("bounds", bounds::check_retention(raft, knobs.keep_entries))
             }
             _ => Ok(()),
         }
@@ -258,13 +258,13 @@ impl Node {
             }
             (Job::BeginAnew(identity), Input::BegunAnew { result: Ok(_) }) => {
                 cx.checkers.wiped(node);
-                cx.checkers.ledgers[node].node = identity.node;
+                cx.checkers.logs[node].node = identity.node;
                 self.disk.set_corrupt(false);
                 self.durable_identity = DurableIdentity::default();
                 cx.reached.begun_after_loss += 1;
             }
             (_, Input::Reloaded { result: Ok(log) }) => {
-                cx.checkers.recovered(node, cx.checkers.ledgers[node].node, log)?;
+                cx.checkers.recovered(node, cx.checkers.logs[node].node, log)?;
                 recovery::read_back(cx, node, &self.disk, (process.log.reader(), log), u64::MAX)?;
                 // Repairing entries does not repair other corruption in the directory.
                 self.history.gaps.iter_mut().for_each(|gaps| *gaps = recovery::gaps(log));
@@ -289,7 +289,7 @@ fn check_write(cx: &mut Context<'_>, node: usize, replica: &Replica, write: &Wri
         let limit = cx.plan.knobs.uncommitted_bytes;
         cx.check("bounds", bounds::uncommitted(raft, &write.entries, limit))?;
     }
-    let truncates = write.truncate_from.is_some_and(|it| it <= cx.checkers.ledgers[node].last());
+    let truncates = write.truncate_from.is_some_and(|it| it <= cx.checkers.logs[node].last());
     cx.reached.truncations += u64::from(truncates && write.begin_after.is_none());
     cx.trace(node, || trace::write(write));
     Ok(())

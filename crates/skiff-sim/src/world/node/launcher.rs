@@ -62,7 +62,7 @@ impl Launcher<'_> {
         settings.sessions_max = knobs.sessions_max;
         settings.sessions_bytes = knobs.sessions_bytes;
         settings.snapshots = knobs.snapshots();
-        settings.marks = knobs.marks();
+        settings.marks = knobs.checkpoints();
         settings.compare_every = knobs.compare_every;
         settings.genesis_bytes = knobs.genesis_bytes.unwrap_or(settings.genesis_bytes);
         settings.reserve_bytes = knobs.reserve_bytes.unwrap_or_default();

@@ -58,7 +58,7 @@ impl Machine {
     }
 
     pub(crate) fn diverged_at(&self) -> Option<Index> {
-        self.diverged_at_exit.or_else(|| self.applier.wrong_since())
+        self.diverged_at_exit.or_else(|| self.applier.diverged_at())
     }
 
     /// Serializes the state after `index`, including sessions.

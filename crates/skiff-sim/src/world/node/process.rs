@@ -13,7 +13,7 @@ use super::{
     machine::{Host, Machine},
     snapshots::{SnapshotIo, SnapshotJob},
 };
-use crate::kept::Store;
+use crate::machine::Store;
 
 pub(super) struct Process {
     pub(super) replica: Replica,

@@ -16,7 +16,7 @@ use skiff_wal::{
 
 use super::{disk::Disk, launcher::Launcher};
 use crate::{
-    checker::ledger::Left,
+    checker::durable_log::Survival,
     failure::{Verdict, must},
     world::context::{Context, Step},
 };
@@ -42,10 +42,10 @@ pub(super) fn check(
 ) -> Step {
     let (log, reached) = (&opened.recovered, &mut cx.reached);
     match cx.checkers.recovered(node, opened.identity.node, log)? {
-        Left::Nothing => {}
-        Left::Lost => reached.writes_lost += 1,
-        Left::Part => reached.writes_in_part += 1,
-        Left::Whole => reached.writes_kept += 1,
+        Survival::NoWrite => {}
+        Survival::Lost => reached.writes_lost += 1,
+        Survival::Part => reached.writes_in_part += 1,
+        Survival::Whole => reached.writes_kept += 1,
     }
     let files = disk.files().list().unwrap_or_default();
     let newest = opened.snapshots.positions().unwrap_or_default().pop();
@@ -55,11 +55,11 @@ pub(super) fn check(
     reached.torn_tails += u64::from(log.remarks.iter().any(|remark| remark.contains("torn")));
     reached.holes += log.holes.len() as u64;
     reached.begun_anew += u64::from(is_ahead && log.base.index.0 > 0);
-    if cx.checkers.lenient {
+    if cx.checkers.is_relaxed {
         // The snapshot may have survived although earlier log writes were lost.
-        newest.into_iter().for_each(|at| cx.checkers.ledgers[node].keeps(at));
+        newest.into_iter().for_each(|at| cx.checkers.logs[node].snapshot_saved(at));
     } else if !disk.is_corrupt() {
-        let durable = cx.checkers.ledgers[node].kept();
+        let durable = cx.checkers.logs[node].snapshot_index();
         cx.require("recovery", newest.unwrap_or_default().index >= durable, || {
             format!("a snapshot at {durable} was durable, but the newest is {newest:?}")
         })?;

@@ -6,7 +6,7 @@ use skiff_replica::{Input, Instant, Job, Replica, Task};
 use skiff_wal::{Opened, disk::sim::SimDisk};
 
 use super::{launcher::Launcher, machine::Machine, process::Process, snapshots::SnapshotJob};
-use crate::kept::Store;
+use crate::machine::Store;
 
 pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 

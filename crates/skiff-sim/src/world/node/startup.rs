@@ -82,7 +82,7 @@ impl Node {
     ) -> Step {
         let (node, is_rejoining) = (self.number, self.history.is_rejoining);
         let (identity, log) = (&opened.identity, &opened.recovered);
-        let before = cx.checkers.ledgers[node].node;
+        let before = cx.checkers.logs[node].node;
         if before != NodeId::default() && before != identity.node && (has_churn || is_rejoining) {
             // A node that was removed or lost its data rejoins with a new identity.
             cx.reached.rejoins += u64::from(!is_rejoining);

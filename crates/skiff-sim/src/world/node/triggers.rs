@@ -4,7 +4,7 @@ use skiff_wal::disk::sim::SimDisk;
 
 use crate::{
     plan::Point,
-    power_cut::{Counted, PowerCut, Spot, Struck},
+    power_cut::{CrashRanges, DiskAtCut, PowerCut, Spot},
     world::context::Context,
 };
 
@@ -39,8 +39,8 @@ pub(crate) struct Tripwire {
     cut: Option<PowerCut>,
     /// Once the chosen job has been emitted, the value of [`Struck::operations`].
     interrupted: Option<u64>,
-    counted: Counted,
-    struck: Option<Struck>,
+    ranges: CrashRanges,
+    at_cut: Option<DiskAtCut>,
 }
 
 impl Tripwire {
@@ -52,8 +52,8 @@ impl Tripwire {
         Self { since, cut: cut.filter(is_own).cloned(), ..Self::default() }
     }
 
-    pub(crate) fn into_result(self) -> (Counted, Option<Struck>) {
-        (self.counted, self.struck)
+    pub(crate) fn into_result(self) -> (CrashRanges, Option<DiskAtCut>) {
+        (self.ranges, self.at_cut)
     }
 
     /// The number of disk operations until the power cut, if it is defined by one.
@@ -64,7 +64,7 @@ impl Tripwire {
 
     /// Counts a job. If the power cut follows it, returns how many operations the disk completes.
     pub(super) fn count_job(&mut self, now: u64) -> Option<u64> {
-        let jobs = &mut self.counted.jobs;
+        let jobs = &mut self.ranges.jobs;
         jobs.end += 1;
         jobs.start = if now < self.since { jobs.end } else { jobs.start };
         let Spot::AfterJob { job, operations, .. } = self.cut.as_ref()?.spot else { return None };
@@ -79,7 +79,7 @@ impl Tripwire {
     /// Counts the disk's operations. Returns the downtime if the power cut is due.
     pub(super) fn poll(&mut self, cx: &Context<'_>, files: &SimDisk) -> Option<u64> {
         if cx.is_fault_phase() {
-            let range = &mut self.counted.operations;
+            let range = &mut self.ranges.operations;
             range.end = files.counts().changes;
             range.start = if cx.now() < self.since { range.end } else { range.start };
         }
@@ -91,7 +91,7 @@ impl Tripwire {
     pub(super) fn cut_power(&mut self, cx: &Context<'_>, files: &SimDisk) -> Option<PowerCut> {
         self.poll(cx, files)?;
         let operations = self.interrupted.unwrap_or(0);
-        self.struck = Some(Struck { disk: files.fork(), operations });
+        self.at_cut = Some(DiskAtCut { disk: files.fork(), operations });
         self.cut.take().inspect(|cut| cut.choice.cut(files))
     }
 }

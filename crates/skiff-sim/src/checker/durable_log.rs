@@ -14,12 +14,12 @@ use crate::{
 
 /// The durable log of one data directory.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct DurableLog {
     pub(crate) node: NodeId,
     pub(crate) hard: HardState,
     base: Position,
     /// The position of the newest durable snapshot.
-    kept: Position,
+    snapshot: Position,
     /// Term and hash of each entry after `base`.
     entries: Vec<(Term, u64)>,
     /// The write that was issued and is not yet known to be durable.
@@ -30,9 +30,9 @@ pub(crate) struct Ledger {
 
 /// How much of an in-flight write survived the exit of its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Left {
+pub(crate) enum Survival {
     /// No write was in flight.
-    Nothing,
+    NoWrite,
     Lost,
     Part,
     Whole,
@@ -52,36 +52,36 @@ pub(crate) fn entry_hash(entry: &Entry) -> u64 {
     hash.value()
 }
 
-impl Ledger {
+impl DurableLog {
     pub(crate) fn last(&self) -> Index {
         Index(self.base.index.0 + self.entries.len() as u64)
     }
 
     /// The highest index that is durable, in the log or in a snapshot.
-    pub(crate) fn reach(&self) -> Index {
-        self.last().max(self.kept.index)
+    pub(crate) fn durable_index(&self) -> Index {
+        self.last().max(self.snapshot.index)
     }
 
     /// A snapshot has become durable.
-    pub(crate) fn keeps(&mut self, snapshot: Position) {
-        if snapshot.index > self.kept.index {
-            self.kept = snapshot;
+    pub(crate) fn snapshot_saved(&mut self, snapshot: Position) {
+        if snapshot.index > self.snapshot.index {
+            self.snapshot = snapshot;
         }
     }
 
     /// The last index of the newest durable snapshot.
-    pub(crate) const fn kept(&self) -> Index {
-        self.kept.index
+    pub(crate) const fn snapshot_index(&self) -> Index {
+        self.snapshot.index
     }
 
     /// The term that survives any crash, taken from the hard state or the snapshot.
     pub(crate) fn term(&self) -> Term {
-        self.hard.term.max(self.kept.term)
+        self.hard.term.max(self.snapshot.term)
     }
 
     pub(crate) fn at(&self, index: Index) -> Option<(Term, u64)> {
-        let place = index.0.checked_sub(self.base.index.0 + 1)?;
-        self.entries.get(usize::try_from(place).ok()?).copied()
+        let offset = index.0.checked_sub(self.base.index.0 + 1)?;
+        self.entries.get(usize::try_from(offset).ok()?).copied()
     }
 
     /// The term of the entry at `index`, which may be the log's base.
@@ -96,19 +96,19 @@ impl Ledger {
     pub(crate) fn holds(&self, position: Position) -> bool {
         // Entries up to the base are covered by a snapshot.
         self.base == position
-            || position.index <= self.kept.index.max(self.base.index.prev())
+            || position.index <= self.snapshot.index.max(self.base.index.prev())
             || self.at(position.index).is_some_and(|(term, _)| term == position.term)
     }
 
     /// A write has become durable.
     pub(crate) fn written(&mut self, write: &Write) {
         (self.in_flight, self.superseded) = (None, None);
-        self.take(write, write.entries.len());
+        self.apply(write, write.entries.len());
         self.hard = write.hard_state;
     }
 
     /// Applies `write` to the model, with only its first `entries` entries.
-    fn take(&mut self, write: &Write, entries: usize) {
+    fn apply(&mut self, write: &Write, entries: usize) {
         if let Some(base) = write.begin_after {
             self.base = base;
             self.entries.clear();
@@ -117,19 +117,19 @@ impl Ledger {
             self.compact(base);
         }
         if let Some(from) = write.truncate_from {
-            self.cut(from.prev());
+            self.truncate(from.prev());
         }
         self.entries.extend(write.entries[..entries].iter().map(|e| (e.term, entry_hash(e))));
     }
 
     fn compact(&mut self, base: Position) {
-        let given_up = base.index.0.saturating_sub(self.base.index.0);
-        let given_up = usize::try_from(given_up).unwrap_or(usize::MAX).min(self.entries.len());
-        self.entries.drain(..given_up);
+        let removed = base.index.0.saturating_sub(self.base.index.0);
+        let removed = usize::try_from(removed).unwrap_or(usize::MAX).min(self.entries.len());
+        self.entries.drain(..removed);
         self.base = base;
     }
 
-    fn cut(&mut self, last: Index) {
+    fn truncate(&mut self, last: Index) {
         let keep = last.0.saturating_sub(self.base.index.0);
         self.entries.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
     }
@@ -143,42 +143,45 @@ impl Ledger {
     /// Entries in and before gaps are checked once the gaps are repaired.
     pub(crate) fn recovered(
         &mut self,
-        found: &Recovered,
+        recovered: &Recovered,
         is_committed: impl Fn(Position) -> bool,
-    ) -> Result<Left, String> {
+    ) -> Result<Survival, String> {
         if let Some(entry) = &self.superseded
-            && self.equals(found).is_err()
+            && self.equals(recovered).is_err()
         {
-            self.supersede(&entry.clone(), found, is_committed);
+            self.supersede(&entry.clone(), recovered, is_committed);
         }
         let Some(write) = self.in_flight.take() else {
-            self.equals(found)?;
-            must(found.hard_state == self.hard, || {
-                format!("{:?} was durable, but recovery found {:?}", self.hard, found.hard_state)
+            self.equals(recovered)?;
+            must(recovered.hard_state == self.hard, || {
+                format!(
+                    "{:?} was durable, but recovery found {:?}",
+                    self.hard, recovered.hard_state
+                )
             })?;
-            return Ok(Left::Nothing);
+            return Ok(Survival::NoWrite);
         };
         // A split write may have persisted entries of a later term, but not yet its vote.
-        let raised = HardState { term: found.last.term, vote: None };
-        let of_a_part = found.last.term > self.hard.term && found.hard_state == raised;
-        let either = found.hard_state == self.hard || found.hard_state == write.hard_state;
-        must(either || of_a_part, || {
-            let (old, new, found) = (self.hard, write.hard_state, found.hard_state);
+        let raised = HardState { term: recovered.last.term, vote: None };
+        let is_partial = recovered.last.term > self.hard.term && recovered.hard_state == raised;
+        let either = recovered.hard_state == self.hard || recovered.hard_state == write.hard_state;
+        must(either || is_partial, || {
+            let (old, new, recovered) = (self.hard, write.hard_state, recovered.hard_state);
             format!(
-                "{old:?} was durable and {new:?} was being written, but recovery found {found:?}"
+                "{old:?} was durable and {new:?} was being written, but recovery found {recovered:?}"
             )
         })?;
-        let untouched = self.clone().equals(found);
-        let left = if untouched.is_ok() && found.hard_state == self.hard {
-            Left::Lost
+        let untouched = self.clone().equals(recovered);
+        let survival = if untouched.is_ok() && recovered.hard_state == self.hard {
+            Survival::Lost
         } else {
-            self.find_part(&write, found).ok_or_else(|| match untouched {
-                Err(words) => words,
+            self.match_prefix(&write, recovered).ok_or_else(|| match untouched {
+                Err(text) => text,
                 Ok(()) => "recovery found a vote without the entries of the same write".to_owned(),
             })?
         };
-        self.hard = found.hard_state;
-        Ok(left)
+        self.hard = recovered.hard_state;
+        Ok(survival)
     }
 
     /// Ends the log with `entry`. Earlier entries that recovery found replaced by committed ones
@@ -186,18 +189,18 @@ impl Ledger {
     fn supersede(
         &mut self,
         entry: &Entry,
-        found: &Recovered,
+        recovered: &Recovered,
         is_committed: impl Fn(Position) -> bool,
     ) {
         if entry.term > self.hard.term {
             self.hard = HardState { term: entry.term, vote: None };
         }
-        self.cut(entry.index.prev());
+        self.truncate(entry.index.prev());
         self.entries.push((entry.term, entry_hash(entry)));
         let base = self.base.index.0;
         for (index, ours) in (base + 1..).zip(&mut self.entries) {
             let index = Index(index);
-            match found.term_at(index) {
+            match recovered.term_at(index) {
                 Some(term) if term != ours.0 && is_committed(Position { term, index }) => {
                     *ours = (term, UNKNOWN);
                 }
@@ -207,12 +210,16 @@ impl Ledger {
     }
 
     /// Accepts the recovered state as durable, because the disk may have lied or been rolled back.
-    pub(crate) fn adopt(&mut self, found: &Recovered) {
-        *self =
-            Self { node: self.node, hard: found.hard_state, base: found.base, ..Self::default() };
-        let mut runs = found.terms.iter().peekable();
-        let mut term = found.base.term;
-        for index in found.base.index.0 + 1..=found.last.index.0 {
+    pub(crate) fn adopt(&mut self, recovered: &Recovered) {
+        *self = Self {
+            node: self.node,
+            hard: recovered.hard_state,
+            base: recovered.base,
+            ..Self::default()
+        };
+        let mut runs = recovered.terms.iter().peekable();
+        let mut term = recovered.base.term;
+        for index in recovered.base.index.0 + 1..=recovered.last.index.0 {
             if let Some((_, next)) = runs.next_if(|(first, _)| first.0 == index) {
                 term = *next;
             }
@@ -221,34 +228,38 @@ impl Ledger {
     }
 
     /// Applies the prefix of `write` that matches the recovered log. Returns `None` if none does.
-    fn find_part(&mut self, write: &Write, found: &Recovered) -> Option<Left> {
+    fn match_prefix(&mut self, write: &Write, recovered: &Recovered) -> Option<Survival> {
         let whole = write.entries.len();
         for entries in (0..=whole).rev() {
             let mut with = self.clone();
-            with.take(write, entries);
-            if with.equals(found).is_ok() {
+            with.apply(write, entries);
+            if with.equals(recovered).is_ok() {
                 *self = with;
-                let is_whole = entries == whole && found.hard_state == write.hard_state;
-                return Some(if is_whole { Left::Whole } else { Left::Part });
+                let is_whole = entries == whole && recovered.hard_state == write.hard_state;
+                return Some(if is_whole { Survival::Whole } else { Survival::Part });
             }
         }
         None
     }
 
     /// Checks that the recovered log matches the model.
-    fn equals(&self, found: &Recovered) -> Verdict {
-        must(found.base == self.base, || {
-            format!("the log base was {} before recovery and {} after", self.base, found.base)
+    fn equals(&self, recovered: &Recovered) -> Verdict {
+        must(recovered.base == self.base, || {
+            format!("the log base was {} before recovery and {} after", self.base, recovered.base)
         })?;
-        must(found.last.index == self.last(), || {
-            format!("the log ended at {} before recovery and at {} after", self.last(), found.last)
+        must(recovered.last.index == self.last(), || {
+            format!(
+                "the log ended at {} before recovery and at {} after",
+                self.last(),
+                recovered.last
+            )
         })?;
         // Entries before a gap may have been overwritten by records within the gap.
-        let known_from = found.holes.last().map_or(Index::ZERO, |hole| hole.last.index);
-        let mut runs = found.terms.iter().peekable();
+        let known_from = recovered.holes.last().map_or(Index::ZERO, |gap| gap.last.index);
+        let mut runs = recovered.terms.iter().peekable();
         let mut term = self.base.term;
-        for (place, (ours, _)) in self.entries.iter().enumerate() {
-            let index = Index(self.base.index.0 + 1 + place as u64);
+        for (offset, (ours, _)) in self.entries.iter().enumerate() {
+            let index = Index(self.base.index.0 + 1 + offset as u64);
             if let Some((_, next)) = runs.next_if(|(first, _)| *first == index) {
                 term = *next;
             }

@@ -8,35 +8,35 @@ use skiff_replica::{
     core::{AppendOutcome, HardState, Message, NodeId, Raft},
 };
 
-use super::ledger::Ledger;
+use super::durable_log::DurableLog;
 use crate::failure::{Verdict, must};
 
 /// Checks an outgoing message against the sender's durable state.
-pub(crate) fn sends(ledger: &Ledger, to: NodeId, term: Term, message: &Message) -> Verdict {
-    must(ledger.term() >= term, || {
-        format!("a message was sent in term {term}, but the durable term is {}", ledger.term())
+pub(crate) fn sends(log: &DurableLog, to: NodeId, term: Term, message: &Message) -> Verdict {
+    must(log.term() >= term, || {
+        format!("a message was sent in term {term}, but the durable term is {}", log.term())
     })?;
     let vote_for = match message {
-        Message::Vote { .. } => Some(ledger.node),
+        Message::Vote { .. } => Some(log.node),
         Message::VoteReply { granted: true } => Some(to),
         _ => None,
     };
     if let Some(vote) = vote_for {
         let given = HardState { term, vote: Some(vote) };
-        must(ledger.hard == given, || {
+        must(log.hard == given, || {
             format!(
                 "a vote for {vote} in term {term} was sent, but the durable state is {:?}",
-                ledger.hard
+                log.hard
             )
         })?;
     }
     if let Message::AppendReply(reply) = message
         && let AppendOutcome::Matched(matched) = reply.outcome
     {
-        must(matched <= ledger.reach(), || {
+        must(matched <= log.durable_index(), || {
             format!(
                 "entry {matched} was acknowledged, but the log is durable only up to {}",
-                ledger.reach()
+                log.durable_index()
             )
         })?;
     }
@@ -45,14 +45,12 @@ pub(crate) fn sends(ledger: &Ledger, to: NodeId, term: Term, message: &Message) 
 
 /// Checks that an entry that a node considers committed is durable on a quorum.
 pub(crate) fn committed(
-    ledgers: &[Ledger],
+    logs: &[DurableLog],
     wiped: &BTreeSet<NodeId>,
     raft: &Raft,
     at: Position,
 ) -> Verdict {
-    let holds = |id| {
-        wiped.contains(&id) || ledgers.iter().any(|ledger| ledger.node == id && ledger.holds(at))
-    };
+    let holds = |id| wiped.contains(&id) || logs.iter().any(|log| log.node == id && log.holds(at));
     // The committing node may already use a later membership than the one in effect at the entry.
     let mut memberships = raft.memberships_from(at.index);
     must(memberships.any(|members| members.has_quorum(holds)), || {

@@ -16,19 +16,19 @@ struct Attempts {
     /// The index at which the command was first committed.
     index: Option<Index>,
     /// Whether the command was passed to a state machine.
-    handed: bool,
+    delivered: bool,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct Responses {
     by_command: BTreeMap<u64, Attempts>,
     /// The index of the newest command passed to a state machine.
     newest: Index,
 }
 
-impl Answers {
+impl Responses {
     /// A client submits the command with this hash.
-    pub(crate) fn asked(&mut self, command: u64) {
+    pub(crate) fn submitted(&mut self, command: u64) {
         self.by_command.entry(command).or_default().open += 1;
     }
 
@@ -40,23 +40,23 @@ impl Answers {
     }
 
     /// The command is reported as successful.
-    pub(crate) fn answered(&self, command: u64) -> Verdict {
+    pub(crate) fn succeeded(&self, command: u64) -> Verdict {
         let committed = self.by_command.get(&command).map_or(0, |attempts| attempts.committed);
         must(committed > 0, || "a command succeeded without being committed".to_owned())
     }
 
     /// The command at `index` is passed to a state machine.
-    pub(crate) fn handed(&mut self, index: Index, command: impl Fn() -> u64) {
+    pub(crate) fn delivered(&mut self, index: Index, command: impl Fn() -> u64) {
         if index > self.newest {
             self.newest = index;
-            self.by_command.entry(command()).or_default().handed = true;
+            self.by_command.entry(command()).or_default().delivered = true;
         }
     }
 
     /// The command is reported as applied, with the response lost.
     pub(crate) fn response_lost(&self, command: u64) -> Verdict {
-        let handed = self.by_command.get(&command).is_some_and(|attempts| attempts.handed);
-        must(handed, || {
+        let delivered = self.by_command.get(&command).is_some_and(|attempts| attempts.delivered);
+        must(delivered, || {
             "a command was reported as applied, but no state machine received it".to_owned()
         })
     }
