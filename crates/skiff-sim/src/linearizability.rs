@@ -92,7 +92,7 @@ mod witness;
 use std::collections::BTreeMap;
 
 pub use model::{Leads, Leaves, Model, Needs, Observed};
-pub use register::{Act, Register, Told};
+pub use register::{Act, Act as RegisterOp, Register, Told, Told as RegisterOutput};
 pub use verdict::{Verdict, Violation};
 pub use witness::is_witness;
 

@@ -9,6 +9,7 @@ mod faults;
 mod features;
 mod generator;
 mod knobs;
+mod node_settings;
 mod permanent_fault;
 mod scenarios;
 
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::features::NodeSettings;
+pub(crate) use self::node_settings::NodeSettings;
 pub use self::{
     action::Action,
     calls::{ClientCall, CommandKind, PlannedSession, Request, SessionCall},

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use skiff_replica::{At, LogTime, Raw, StateMachine};
 
 use crate::{
-    linearizability::{self, Act, Observed, Register, Told, Verdict},
+    linearizability::{self, Observed, Register, RegisterOp, RegisterOutput, Verdict},
     plan::{CommandKind, MS},
     random::stream,
     workload::{Operation, Workload},
@@ -85,16 +85,16 @@ fn is_fire(command: &Bytes) -> bool {
 pub struct Registers;
 
 /// Derives a command's key and operation from its seed.
-fn command_of(seed: u64) -> (u64, Act) {
+fn command_of(seed: u64) -> (u64, RegisterOp) {
     let random = &mut stream(seed, 20);
     let key = random.u64(0..KEYS);
     let op = match random.u32(0..10) {
-        0..4 => Act::Write(random.u64(1 << 8..1 << 40)),
+        0..4 => RegisterOp::Write(random.u64(1 << 8..1 << 40)),
         // Write small values occasionally, so that a compare-and-set can match.
-        4 | 5 => Act::Write(random.u64(0..4)),
-        6 | 7 => Act::Add(random.u64(1..100)),
-        8 => Act::Cas { expected: Some(random.u64(0..4)), new: random.u64(1 << 8..1 << 40) },
-        _ => Act::Cas { expected: None, new: random.u64(1 << 8..1 << 40) },
+        4 | 5 => RegisterOp::Write(random.u64(0..4)),
+        6 | 7 => RegisterOp::Add(random.u64(1..100)),
+        8 => RegisterOp::Cas { expected: Some(random.u64(0..4)), new: random.u64(1 << 8..1 << 40) },
+        _ => RegisterOp::Cas { expected: None, new: random.u64(1 << 8..1 << 40) },
     };
     (key, op)
 }
@@ -105,16 +105,18 @@ fn read_of(seed: u64) -> u64 {
 }
 
 impl Cells {
-    fn op(&mut self, key: u64, op: Act) -> Told {
+    fn op(&mut self, key: u64, op: RegisterOp) -> RegisterOutput {
         let before = self.cells.get(&key).copied();
         let (after, output) = match op {
-            Act::Read => return Told::Value(before),
-            Act::Write(value) => (value, Told::Written),
-            Act::Cas { expected, new } if expected == before => (new, Told::Swapped(true)),
-            Act::Cas { .. } => return Told::Swapped(false),
-            Act::Add(by) => {
+            RegisterOp::Read => return RegisterOutput::Value(before),
+            RegisterOp::Write(value) => (value, RegisterOutput::Written),
+            RegisterOp::Cas { expected, new } if expected == before => {
+                (new, RegisterOutput::Swapped(true))
+            }
+            RegisterOp::Cas { .. } => return RegisterOutput::Swapped(false),
+            RegisterOp::Add(by) => {
                 let sum = before.unwrap_or_default().wrapping_add(by);
-                (sum, Told::Sum(sum))
+                (sum, RegisterOutput::Sum(sum))
             }
         };
         self.cells.insert(key, after);
@@ -165,36 +167,36 @@ impl StateMachine for Cells {
     }
 }
 
-fn put(out: &mut BytesMut, output: Told) {
+fn put(out: &mut BytesMut, output: RegisterOutput) {
     let (kind, number) = match output {
-        Told::Value(None) => (0, 0),
-        Told::Value(Some(value)) => (1, value),
-        Told::Written => (2, 0),
-        Told::Swapped(done) => (3, u64::from(done)),
-        Told::Sum(sum) => (4, sum),
+        RegisterOutput::Value(None) => (0, 0),
+        RegisterOutput::Value(Some(value)) => (1, value),
+        RegisterOutput::Written => (2, 0),
+        RegisterOutput::Swapped(done) => (3, u64::from(done)),
+        RegisterOutput::Sum(sum) => (4, sum),
     };
     out.put_u8(kind);
     out.put_u64_le(number);
 }
 
-fn decode(answer: &Bytes) -> Option<Told> {
+fn decode(answer: &Bytes) -> Option<RegisterOutput> {
     let mut from = &answer[..];
     let kind = from.try_get_u8().ok()?;
     let number = from.try_get_u64_le().ok()?;
     match kind {
-        0 => Some(Told::Value(None)),
-        1 => Some(Told::Value(Some(number))),
-        2 => Some(Told::Written),
-        3 => Some(Told::Swapped(number == 1)),
-        4 => Some(Told::Sum(number)),
+        0 => Some(RegisterOutput::Value(None)),
+        1 => Some(RegisterOutput::Value(Some(number))),
+        2 => Some(RegisterOutput::Written),
+        3 => Some(RegisterOutput::Swapped(number == 1)),
+        4 => Some(RegisterOutput::Sum(number)),
         _ => None,
     }
 }
 
 /// Converts a client operation to the linearizability model's form.
-fn observed(operation: &Operation) -> Result<Observed<(u64, Act), Told>, String> {
+fn observed(operation: &Operation) -> Result<Observed<(u64, RegisterOp), RegisterOutput>, String> {
     let op = if operation.read {
-        (read_of(operation.seed), Act::Read)
+        (read_of(operation.seed), RegisterOp::Read)
     } else {
         command_of(operation.seed)
     };
@@ -211,7 +213,10 @@ fn observed(operation: &Operation) -> Result<Observed<(u64, Act), Told>, String>
 
 /// Returns `true` if the linearization points that the simulator observed form a valid
 /// linearization. Otherwise the caller must search for one without them.
-fn is_observed_order_valid(history: &[Operation], observed: &[Observed<(u64, Act), Told>]) -> bool {
+fn is_observed_order_valid(
+    history: &[Operation],
+    observed: &[Observed<(u64, RegisterOp), RegisterOutput>],
+) -> bool {
     if history.iter().any(|one| one.answer.is_some() && one.place.is_none()) {
         return false;
     }
@@ -242,7 +247,7 @@ impl Workload for Registers {
 
     fn read(&self, seed: u64, machine: &Cells) -> Bytes {
         let mut answer = BytesMut::with_capacity(9);
-        put(&mut answer, Told::Value(machine.cells.get(&read_of(seed)).copied()));
+        put(&mut answer, RegisterOutput::Value(machine.cells.get(&read_of(seed)).copied()));
         answer.freeze()
     }
 

@@ -114,11 +114,27 @@ const CLI_LAYERS: &[&[&str]] = &[
 ];
 
 /// Directories below `crates/`, and the layers of the modules in them.
-const LAYERED: &[(&str, &[&[&str]])] =
-    &[("skiff-replica/src", REPLICA_LAYERS), ("skiff-cli/src", CLI_LAYERS)];
+const LAYERED: &[(&str, &[&[&str]])] = &[
+    ("skiff-replica/src", REPLICA_LAYERS),
+    ("skiff-cli/src", CLI_LAYERS),
+    ("skiff-sim/src/world", WORLD_LAYERS),
+];
+
+const WORLD_LAYERS: &[&[&str]] = &[
+    &["liveness"],
+    &["faults"],
+    &["clients"],
+    &["driver"],
+    &["cluster"],
+    &["node"],
+    &["context"],
+    &["network"],
+    &["queue", "clock", "trace"],
+];
 
 /// Directories below `crates/` none of whose files is part of an import cycle.
-const ACYCLIC: &[&str] = &["skiff-cli/src", "skiff-console/src", "skiff-tcp/src"];
+const ACYCLIC: &[&str] =
+    &["skiff-cli/src", "skiff-console/src", "skiff-tcp/src", "skiff-sim/src/world"];
 
 /// Vague pronouns, and words for which Raft or storage engineering has a standard term.
 const NONSTANDARD_TERMS: &str = "ailment, anew, by turns, damage, damaged, dice, door, fate, \
@@ -133,7 +149,6 @@ const TERM_CEILINGS: &[(&str, usize)] = &[
     ("skiff-node", 1),
     ("skiff-original", 12),
     ("skiff-raft", 1),
-    ("skiff-sim", 1),
     ("skiff-storage", 5),
 ];
 

@@ -1,14 +1,8 @@
-//! Optional protocol features, and the settings that each node draws for them.
+//! Optional protocol features.
 
 use serde::{Deserialize, Serialize};
-use skiff_replica::Policy;
 
-use super::{MS, SimPlan};
-use crate::random::{pick, stream};
-
-const MILLION: u64 = 1_000_000;
-
-/// An optional protocol feature. Enable it in [`SimPlan::features`].
+/// An optional protocol feature. Enable it in [`features`](super::SimPlan::features).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Feature {
@@ -23,49 +17,4 @@ pub enum Feature {
     UnevenTimeouts,
     /// Each node draws its priority from the seed.
     Priorities,
-}
-
-/// The settings that differ between nodes. They are the same in each of a node's runs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct NodeSettings {
-    pub(crate) policy: Policy,
-    /// `None` for the default.
-    pub(crate) min_election_timeout: Option<u64>,
-}
-
-impl SimPlan {
-    pub(crate) fn has(&self, feature: Feature) -> bool {
-        self.features.contains(&feature)
-    }
-
-    pub(crate) fn node_settings(&self, node: usize) -> NodeSettings {
-        let random = &mut stream(self.seed, 100 + node as u64);
-        let (is_chosen, priority) = (random.bool(), random.u32(0..4));
-        let timeout = pick(random, &[100 * MS, 150 * MS, 220 * MS]);
-        let has_leases = self.has(Feature::Leases) || is_chosen && self.has(Feature::SomeLeases);
-        let mut policy = Policy::default();
-        (policy.stall_timeout, policy.commit_interval) = (self.stall_timeout, self.commit_interval);
-        policy.track_staleness = self.has(Feature::Staleness);
-        policy.lease_drift_ppm = has_leases.then(|| self.drift_bound(node));
-        policy.priority = if self.has(Feature::Priorities) { priority } else { 0 };
-        let min_election_timeout = self.has(Feature::UnevenTimeouts).then_some(timeout);
-        NodeSettings { policy, min_election_timeout }
-    }
-
-    /// The rates of the slowest and the fastest clock, in millionths of real time.
-    pub(crate) fn clock_rates(&self) -> (u64, u64) {
-        let rates = || (0..self.nodes).map(|node| self.clock_rate(node));
-        (rates().min().unwrap_or(MILLION), rates().max().unwrap_or(MILLION))
-    }
-
-    fn clock_rate(&self, node: usize) -> u64 {
-        let drift = self.knobs.clocks.get(node).map_or(0, |clock| clock.drift);
-        MILLION.saturating_add_signed(drift).max(1)
-    }
-
-    /// How much faster than this node's clock the fastest one runs, in parts per million.
-    fn drift_bound(&self, node: usize) -> u32 {
-        let ratio = self.clock_rates().1.saturating_mul(MILLION).div_ceil(self.clock_rate(node));
-        u32::try_from(ratio - MILLION).unwrap_or(u32::MAX)
-    }
 }

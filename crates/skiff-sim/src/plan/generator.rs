@@ -8,7 +8,7 @@ use fastrand::Rng;
 
 use super::{
     Ailment, ClientCall, ClockKnobs, Forming, Knobs, MS, MarkKnobs, Mode, PlannedSession, Request,
-    SECOND, SessionCall, SimPlan, SnapshotKnobs,
+    SECOND, SessionCall, SimPlan, SnapshotKnobs, Who,
 };
 use crate::random::{one_in, pick, stream};
 
@@ -56,7 +56,7 @@ impl SimPlan {
         let mut plan = Self { mode: limits.mode, knobs, ..Self::new(seed, nodes, limits.nanos) };
         plan.calls = calls(&mut stream(seed, 12), limits.nanos);
         plan.sessions = sessions(&mut stream(seed, 16), limits.nanos);
-        plan.permanent_fault = Ailment::sample(&mut stream(seed, 14), nodes);
+        plan.permanent_fault = permanent_fault(&mut stream(seed, 14), nodes);
         faults::add_to(&mut plan);
         plan.add_extras();
         plan.with_convertible_durations()
@@ -179,5 +179,20 @@ fn session_call(random: &mut Rng) -> SessionCall {
         gap,
         twice: one_in(random, 3),
         gives_up: one_in(random, 6),
+    }
+}
+
+/// None in three of eight cases; slow disks in two, as they come in three kinds.
+fn permanent_fault(random: &mut Rng, nodes: usize) -> Ailment {
+    let target = match random.bool() {
+        true => Who::Leader,
+        false => Who::Node(random.usize(0..nodes)),
+    };
+    match random.u32(0..8) {
+        0 => Ailment::Deaf(target),
+        1 => Ailment::Away(target),
+        2 => Ailment::Stuck(target),
+        3 | 4 => Ailment::SlowDisks([60, 200, 400][random.usize(0..3)] * MS),
+        _ => Ailment::None,
     }
 }

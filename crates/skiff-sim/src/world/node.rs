@@ -54,7 +54,7 @@ pub(crate) struct Node {
     /// The state machine finishes no job before this time.
     stalled_until: u64,
     /// The pending graceful shutdown, if any.
-    shutdown: Option<exit::Shutdown>,
+    shutdown: Option<Shutdown>,
     durable_identity: DurableIdentity,
     history: History,
 }
@@ -81,6 +81,14 @@ pub(crate) struct History {
     awaits_invitation: bool,
     /// The highest index that it has applied under this node ID, in any process.
     applied: (NodeId, Index),
+}
+
+#[derive(Clone, Copy)]
+struct Shutdown {
+    since: u64,
+    /// The downtime after the shutdown.
+    down: u64,
+    was_leader: bool,
 }
 
 impl Node {

@@ -2,7 +2,7 @@
 
 use skiff_replica::{Job, ReplicaError, core::Fatal};
 
-use super::{Node, machine::Machine};
+use super::{Node, Shutdown, machine::Machine};
 use crate::{
     checker::transfers::SLACK,
     plan::{MS, Point},
@@ -25,14 +25,6 @@ pub(crate) enum Crash {
     Kill,
     /// Each unsynced operation is lost, torn or kept.
     PowerCut,
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct Shutdown {
-    since: u64,
-    /// The downtime after the shutdown.
-    down: u64,
-    was_leader: bool,
 }
 
 impl Node {
