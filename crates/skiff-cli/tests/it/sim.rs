@@ -104,3 +104,27 @@ fn crash_point_run_ends_with_a_json_summary() {
     let (code, story, _) = sim(&["--crash-points", "--case", "roll/n0/op5/d/0ms"]);
     assert!(code == Some(0) && story.contains("the power fails"), "{story}");
 }
+
+#[test]
+fn saved_plans_replay_the_same_run_in_both_formats() {
+    let dir = tempdir().unwrap();
+    let (input, out) = (dir.path().join("plan.json"), dir.path().join("out"));
+    let read = |file| serde_json::from_slice::<Value>(&fs::read(file).unwrap()).unwrap();
+    let save = |plan: &Value, flags: &[&str]| {
+        fs::write(&input, plan.to_string()).unwrap();
+        let (code, run, _) =
+            sim(&[&["--plan", path(&input), "--save", path(&out)], flags].concat());
+        assert_eq!(code, Some(5));
+        assert_eq!(sim(&["--plan", path(&out.join("plan.json"))]).1, run);
+        read(out.join("plan.json"))
+    };
+    let mut old = read(format!("{CORPUS}/priority-transfers-on-slow-disks-3300018776.json").into());
+    old["canary"] = true.into();
+    assert_eq!(save(&old, &[]), old);
+
+    let mut new = save(&old, &["--named-fields"]);
+    assert!(new["features"].as_array().unwrap().contains(&"Priorities".into()), "{new}");
+    // The older format cannot hold this.
+    new["commit_interval"] = 7.into();
+    assert_eq!(save(&new, &[]), new);
+}

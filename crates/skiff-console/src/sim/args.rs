@@ -55,6 +55,9 @@ pub struct Sim {
     /// Directory for the plans of failed seeds, which are named after the seed
     #[arg(long, value_name = "DIR")]
     pub(crate) save: Option<PathBuf>,
+    /// Save plans with a named field for each feature, even if the older format can hold them
+    #[arg(long)]
+    pub(crate) named_fields: bool,
     /// Test the checkers: one seed in a hundred fails by design and must be detected
     #[arg(long)]
     pub(crate) canary: bool,

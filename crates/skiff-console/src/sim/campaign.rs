@@ -111,11 +111,11 @@ fn report_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
             "seed {seed} failed: {}\n  {command}  (commit {commit})",
             failed.failure
         ));
-        let plan = args.campaign().plan(seed);
+        let plan = args.campaign().sim_plan(seed);
         if args.shrink {
             single::shrink(args, &plan, &format!("seed-{seed}"))?;
         } else if let Some(dir) = &args.save {
-            single::save(dir, &plan, &format!("seed-{seed}"))?;
+            single::save(args, dir, &plan, &format!("seed-{seed}"))?;
         }
     }
     Ok(())

@@ -7,7 +7,8 @@ use std::{
 };
 
 use serde::Serialize;
-use skiff_sim::{Plan, Registers, Report};
+use serde_json::to_vec_pretty;
+use skiff_sim::{Plan, Registers, Report, SimPlan};
 
 use super::{Failure, args::Sim};
 use crate::output;
@@ -23,29 +24,37 @@ struct RunResult<'r> {
 }
 
 pub(super) fn seed(args: &Sim, seed: u64) -> Result<(), Failure> {
-    run(args, &args.campaign().plan(seed), &format!("seed-{seed}"))
+    run(args, &args.campaign().sim_plan(seed), &format!("seed-{seed}"))
 }
 
 pub(super) fn plan(args: &Sim, file: &Path) -> Result<(), Failure> {
     let text = fs::read_to_string(file)
         .map_err(|error| Failure::failed(format!("cannot read {}: {error}", file.display())))?;
-    let plan: Plan = serde_json::from_str(&text).map_err(|error| {
+    let plan = parse(&text).map_err(|error| {
         Failure::usage(format!("{} is not a valid plan: {error}", file.display()))
     })?;
     let name = file.file_stem().map(|stem| stem.to_string_lossy().into_owned());
     run(args, &plan, &name.unwrap_or_default())
 }
 
-fn run(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure> {
+/// Reads a plan in either format.
+fn parse(text: &str) -> serde_json::Result<SimPlan> {
+    if serde_json::from_str::<serde_json::Value>(text)?.get("faults").is_some() {
+        return Ok(SimPlan::from(&serde_json::from_str::<Plan>(text)?));
+    }
+    serde_json::from_str(text)
+}
+
+fn run(args: &Sim, plan: &SimPlan, name: &str) -> Result<(), Failure> {
     let report = if args.trace {
-        skiff_sim::run_with_trace(plan, &Registers, &mut |line| output::line(line))
+        plan.run_with_trace(&Registers, &mut |line| output::line(line))
     } else {
-        skiff_sim::run(plan, &Registers)
+        plan.run(&Registers)
     };
     if report.failure.is_some() && args.shrink {
         shrink(args, plan, name)?;
     } else if let Some(dir) = args.save.as_ref().filter(|_| report.failure.is_some()) {
-        save(dir, plan, name)?;
+        save(args, dir, plan, name)?;
     }
     if args.json {
         let failed = report.failure.is_some();
@@ -64,18 +73,19 @@ fn run(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure> {
 }
 
 /// Minimises a failing plan and saves the result.
-pub(super) fn shrink(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure> {
+pub(super) fn shrink(args: &Sim, plan: &SimPlan, name: &str) -> Result<(), Failure> {
     let deadline = Instant::now() + SHRINK_TIMEOUT;
-    let Some(shrunk) = skiff_sim::shrink(plan, &Registers, |_| Instant::now() < deadline) else {
+    let Some(shrunk) = plan.shrink(&Registers, |_| Instant::now() < deadline) else {
         return Ok(());
     };
-    let saved = save(args.save.as_deref().unwrap_or_else(|| Path::new(".")), &shrunk.plan, name)?;
+    let saved =
+        save(args, args.save.as_deref().unwrap_or_else(|| Path::new(".")), &shrunk.plan, name)?;
     output::note(format_args!(
         "{name}: shrunk to {} events, {} faults, {} requests and {} nodes in {} attempts\n  \
          {}\n  \
          skiff sim --plan {} --trace",
         shrunk.events,
-        shrunk.plan.faults.len(),
+        shrunk.plan.actions.len(),
         shrunk.plan.calls.len(),
         shrunk.plan.nodes,
         shrunk.tried,
@@ -86,9 +96,12 @@ pub(super) fn shrink(args: &Sim, plan: &Plan, name: &str) -> Result<(), Failure>
 }
 
 /// Writes `plan` to `<dir>/<name>.json` and returns that path.
-pub(super) fn save(dir: &Path, plan: &Plan, name: &str) -> Result<PathBuf, Failure> {
+pub(super) fn save(args: &Sim, dir: &Path, plan: &SimPlan, name: &str) -> Result<PathBuf, Failure> {
     fs::create_dir_all(dir)?;
     let file = dir.join(format!("{name}.json"));
-    fs::write(&file, serde_json::to_vec_pretty(plan).map_err(Failure::failed)?)?;
+    let old =
+        Some(Plan::from(plan)).filter(|old| !args.named_fields && SimPlan::from(old) == *plan);
+    let json = old.as_ref().map_or_else(|| to_vec_pretty(plan), to_vec_pretty);
+    fs::write(&file, json.map_err(Failure::failed)?)?;
     Ok(file)
 }

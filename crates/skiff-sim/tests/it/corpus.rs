@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use skiff_sim::{Plan, Registers, run};
+use skiff_sim::{Plan, Registers, SimPlan};
 
 #[test]
 fn regression_corpus_passes() {
@@ -12,8 +12,12 @@ fn regression_corpus_passes() {
     files.sort();
     assert!(files.len() >= 2, "{files:?}");
     for file in files {
-        let plan: Plan = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
-        let report = run(&plan, &Registers);
+        let json = fs::read(&file).unwrap();
+        let plan = match serde_json::from_slice::<Plan>(&json) {
+            Ok(old) => SimPlan::from(&old),
+            Err(_) => serde_json::from_slice(&json).unwrap(),
+        };
+        let report = plan.run(&Registers);
         assert_eq!(report.failure, None, "{}", file.display());
     }
 }

@@ -17,5 +17,6 @@ mod linearizability;
 mod mutants;
 mod pitfalls;
 mod placement;
+mod plans;
 mod scenarios;
 mod users;
