@@ -26,7 +26,6 @@ use skiff_wal::disk::sim::SimDisk;
 
 use self::{disk::Disk, inbox::Inbox, machine::Machine, process::Process, triggers::Triggers};
 pub(crate) use self::{
-    exit::{Crash, FOREVER},
     launcher::Launcher,
     recovery::{Gaps, gaps},
     standalone::{Fallible, Standalone},
@@ -38,6 +37,9 @@ use crate::{
     machine::Store,
     plan::{Mode, NodeSettings, SimPlan},
 };
+
+/// A downtime after which no restart is scheduled.
+pub(crate) const FOREVER: u64 = u64::MAX;
 
 pub(crate) struct Node {
     pub(crate) clock: Clock,
@@ -89,6 +91,14 @@ struct Shutdown {
     /// The downtime after the shutdown.
     down: u64,
     was_leader: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Crash {
+    /// Only the process ends, so its unsynced writes stay in the page cache.
+    Kill,
+    /// Each unsynced operation is lost, torn or kept.
+    PowerCut,
 }
 
 impl Node {

@@ -2,7 +2,7 @@
 
 use skiff_replica::{Job, ReplicaError, core::Fatal};
 
-use super::{Node, Shutdown, machine::Machine};
+use super::{Crash, FOREVER, Node, Shutdown, machine::Machine};
 use crate::{
     checker::transfers::SLACK,
     plan::{MS, Point},
@@ -14,18 +14,8 @@ use crate::{
     },
 };
 
-/// A downtime after which no restart is scheduled.
-pub(crate) const FOREVER: u64 = u64::MAX;
 /// The limit for a graceful shutdown, with a tenth added for a slow clock.
 const SHUTDOWN_TIMEOUT: u64 = 5 * ELECTION_TIMEOUT * 11 / 10;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Crash {
-    /// Only the process ends, so its unsynced writes stay in the page cache.
-    Kill,
-    /// Each unsynced operation is lost, torn or kept.
-    PowerCut,
-}
 
 impl Node {
     /// Ends the process, if there is one, and restarts it after `down`.

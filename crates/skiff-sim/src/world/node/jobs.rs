@@ -7,8 +7,7 @@ use skiff_replica::{
 };
 
 use super::{
-    Node,
-    exit::Crash,
+    Crash, Node,
     process::Process,
     recovery,
     snapshots::{ChunkRead, SnapshotJob},
