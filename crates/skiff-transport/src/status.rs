@@ -26,6 +26,12 @@ pub struct TlsStatus {
 }
 
 impl TlsStatus {
+    /// Whether the [mode](Self::mode) is `require`, so that plaintext connections are refused.
+    #[must_use]
+    pub fn is_required(&self) -> bool {
+        self.mode == "require"
+    }
+
     /// The certificate that limits the node's validity: its own, or one of its
     /// [issuers](Self::issuers).
     #[must_use]

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use skiff::{
     NodeStanding, Status,
-    tls::Mode,
     transport::{CertificateStatus, TlsStatus},
 };
 
@@ -156,7 +155,7 @@ fn mode(survey: &Survey) -> Option<Finding> {
     for status in survey.statuses().filter(|status| status.standing() == NodeStanding::Member) {
         // In the order of the migration: no TLS, `accept`, `dial`.
         let mode = status.tls.as_ref().map(|tls| tls.mode.as_str());
-        if mode != Some(Mode::Require.as_str()) {
+        if !status.tls.as_ref().is_some_and(TlsStatus::is_required) {
             modes.entry(mode).or_default().push(&status.id);
         }
     }

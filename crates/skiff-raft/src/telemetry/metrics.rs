@@ -378,7 +378,7 @@ impl NodeMetrics {
                 "skiff_tls_reload_failed" => {
                     flag(tls.is_some_and(|tls| tls.reload_error.is_some()))
                 }
-                "skiff_tls_required" => flag(tls.is_some_and(|tls| tls.mode == "require")),
+                "skiff_tls_required" => flag(tls.is_some_and(|tls| tls.is_required())),
                 _ => continue,
             });
         }

@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use comfy_table::Table;
-use skiff::{
-    tls::Mode,
-    transport::{LinkStatus, TlsStatus},
-};
+use skiff::transport::{LinkStatus, TlsStatus};
 
 use crate::{
     diagnosis::Survey,
@@ -38,9 +35,8 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
             remarks.push(format!("`{id}` has plaintext connections: {}", plaintext.join(", ")));
         }
     }
-    let open = survey.statuses().filter(|status| {
-        status.tls.as_ref().is_none_or(|tls| tls.mode.parse() != Ok(Mode::Require))
-    });
+    let open =
+        survey.statuses().filter(|status| status.tls.as_ref().is_none_or(|tls| !tls.is_required()));
     let open = names(open.map(|status| &status.id));
     if configured(survey).next().is_some() && !open.is_empty() {
         remarks.push(format!(
