@@ -44,6 +44,11 @@ pub(crate) fn open(disk: &SimDisk) -> Opened<SimDisk> {
     try_open(disk).unwrap_or_else(|error| panic!("a valid log cannot be opened: {error}"))
 }
 
+pub(crate) fn inspection(disk: &SimDisk) -> Inspection<SimDisk> {
+    Inspection::of(disk.clone())
+        .unwrap_or_else(|error| panic!("the files of a valid disk cannot be listed: {error}"))
+}
+
 /// Closes the log and unlocks the directory.
 pub(crate) fn close(opened: Opened<SimDisk>) {
     opened.log.close();
@@ -96,26 +101,13 @@ fn make_example() -> SimDisk {
     let mut opened = open(&disk);
     let base = Position::new(1, 1);
     save_snapshot(&mut opened, base);
-    let entries = |term, from, to| (from..to).map(|index| entry(term, index, 30)).collect();
-    let hard_state = |term| HardState { term: Term(term), vote: None };
-    put(
-        &mut opened,
-        Write {
-            hard_state: hard_state(1),
-            begin_after: Some(base),
-            entries: entries(1, 2, 9),
-            ..Write::default()
-        },
-    );
-    put(
-        &mut opened,
-        Write {
-            hard_state: hard_state(2),
-            truncate_from: Some(Index(5)),
-            entries: entries(2, 5, 12),
-            ..Write::default()
-        },
-    );
+    let append = |term, from, to| Write {
+        hard_state: HardState { term: Term(term), vote: None },
+        entries: (from..to).map(|index| entry(term, index, 30)).collect(),
+        ..Write::default()
+    };
+    put(&mut opened, Write { begin_after: Some(base), ..append(1, 2, 9) });
+    put(&mut opened, Write { truncate_from: Some(Index(5)), ..append(2, 5, 12) });
     let hard_state = HardState { term: Term(3), vote: Some(NodeId(1)) };
     put(&mut opened, Write { hard_state, ..Write::default() });
     close(opened);
@@ -284,10 +276,7 @@ pub(crate) fn check_with_gaps(disk: &SimDisk) -> Option<(HardState, Position)> {
 
 /// Exercises every inspection method and returns `true` if the directory passes verification.
 fn inspect(disk: &SimDisk) -> bool {
-    let inspection = match Inspection::of(disk.clone()) {
-        Ok(inspection) => inspection,
-        Err(error) => panic!("the files of a valid disk cannot be listed: {error}"),
-    };
+    let inspection = inspection(disk);
     drop((inspection.segments(), inspection.snapshots(), inspection.strangers().len()));
     let bytes: u64 = inspection.segments().iter().map(|segment| segment.size).sum();
     let mut batches = 0;

@@ -2,7 +2,7 @@
 
 use skiff_core::NodeId;
 use skiff_storage::{Identity, InstanceId, Standing};
-use skiff_wal::{disk::sim::SimDisk, inspect::Inspection};
+use skiff_wal::disk::sim::SimDisk;
 
 use crate::{
     directory::{self, IDENTITY},
@@ -34,7 +34,7 @@ pub fn target(data: &[u8]) {
 
 fn identity(source: &mut Source<'_>) -> Identity {
     Identity {
-        standing: [Standing::Fresh, Standing::Member, Standing::Removed][source.pick(3)],
+        standing: source.choose(&[Standing::Fresh, Standing::Member, Standing::Removed]),
         cluster: if source.flag() { "fuzz".to_owned() } else { source.text(60) },
         instance: source.flag().then(|| InstanceId(u128::from_le_bytes(source.array()))),
         name: if source.flag() { "a".to_owned() } else { source.text(60) },
@@ -50,9 +50,7 @@ fn written(identity: &Identity) -> Vec<u8> {
     let opened = directory::open(&disk);
     let identified = opened.log.identify(identity);
     identified.unwrap_or_else(|error| panic!("an identity cannot be written: {error}"));
-    let inspection = Inspection::of(disk.clone());
-    let inspection = inspection.unwrap_or_else(|error| panic!("cannot inspect: {error}"));
-    match inspection.identity() {
+    match directory::inspection(&disk).identity() {
         Ok(found) => assert_eq!(found, Some(identity)),
         Err(error) => panic!("a valid identity cannot be read: {error}"),
     }

@@ -1,11 +1,9 @@
 //! Generates messages from fuzz input: mostly plausible, occasionally with extreme values.
 
-use std::fmt;
-
 use bytes::Bytes;
 use skiff_core::{
     Append, AppendOutcome, AppendReply, Entry, Index, LogTime, Membership, Message, Node, NodeId,
-    Payload, Position, Round, Term,
+    Payload, Position, Raft, Round, Term,
 };
 use skiff_transport::{
     Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis, Got, Hello,
@@ -34,12 +32,6 @@ impl Around<'_> {
         let index = Index(source.near(self.last.0));
         let known = (self.term_at)(index).filter(|_| source.byte() < 200);
         Position { term: known.unwrap_or_else(|| Term(source.near(self.term.0))), index }
-    }
-}
-
-impl fmt::Debug for Around<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "around {} in term {}", self.last, self.term)
     }
 }
 
@@ -156,12 +148,25 @@ pub(crate) fn message(source: &mut Source<'_>, around: &Around<'_>) -> Message {
     }
 }
 
+/// Generates a term and a message that are biased towards the state of `raft`.
+pub(crate) fn message_for(source: &mut Source<'_>, raft: &Raft) -> (Term, Message) {
+    let (now, last) = (raft.term(), raft.last().index);
+    let term_at = |index| raft.term_at(index);
+    let around = Around { term: now, last, term_at: &term_at };
+    let term = match source.byte() {
+        0..200 => now,
+        200..225 => now.next(),
+        _ => Term(source.near(now.0)),
+    };
+    (term, message(source, &around))
+}
+
 pub(crate) fn standing(source: &mut Source<'_>) -> Standing {
-    [Standing::Fresh, Standing::Member, Standing::Removed, Standing::Client][source.pick(4)]
+    source.choose(&[Standing::Fresh, Standing::Member, Standing::Removed, Standing::Client])
 }
 
 pub(crate) fn joins(source: &mut Source<'_>) -> Joins {
-    [Joins::Not, Joins::AsVoter, Joins::AsLearner][source.pick(3)]
+    source.choose(&[Joins::Not, Joins::AsVoter, Joins::AsLearner])
 }
 
 fn hello(source: &mut Source<'_>) -> Hello {
@@ -281,8 +286,11 @@ pub(crate) fn refusal(source: &mut Source<'_>) -> Refusal {
         },
         message: source.text(300),
         leader: source.flag().then(|| (source.text(50), source.text(50))),
-        outcome: [Outcome::NotApplied, Outcome::Unknown, Outcome::AppliedResponseLost]
-            [source.pick(3)],
+        outcome: source.choose(&[
+            Outcome::NotApplied,
+            Outcome::Unknown,
+            Outcome::AppliedResponseLost,
+        ]),
         position: source.flag().then(|| {
             let instance = u128::from_le_bytes(source.array());
             (instance, Position::new(source.number(), source.number()))
@@ -317,14 +325,9 @@ pub(crate) fn body(source: &mut Source<'_>, around: &Around<'_>) -> Body {
             Body::Fetch(Box::new(Fetch { id, from, last: around.position(source) }))
         }
         4 => {
+            use Found::{Committed, Compacted, Damaged, Differs, Entries};
             let (id, prev) = (source.number(), around.position(source));
-            let found = match source.pick(5) {
-                0 => Found::Entries,
-                1 => Found::Committed,
-                2 => Found::Differs,
-                3 => Found::Damaged,
-                _ => Found::Compacted,
-            };
+            let found = source.choose(&[Entries, Committed, Differs, Damaged, Compacted]);
             let entries = entries(source, prev, around);
             Body::Fetched(Box::new(Fetched { id, found, prev, entries }))
         }
@@ -358,13 +361,8 @@ fn snapshot(source: &mut Source<'_>, around: &Around<'_>) -> Body {
             Body::Piece(Box::new(SnapshotPiece { transfer, offset, bytes }))
         }
         _ => {
-            let progress = match source.pick(5) {
-                0 => Progress::Going,
-                1 => Progress::Gap,
-                2 => Progress::Done,
-                3 => Progress::Refused,
-                _ => Progress::Failed,
-            };
+            use Progress::{Done, Failed, Gap, Going, Refused};
+            let progress = source.choose(&[Going, Gap, Done, Refused, Failed]);
             Body::Got(Box::new(Got { transfer, kept: source.number(), progress }))
         }
     }

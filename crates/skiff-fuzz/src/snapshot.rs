@@ -2,7 +2,7 @@
 
 use skiff_core::Position;
 use skiff_storage::{SnapshotSource, SnapshotStore};
-use skiff_wal::{backup::Backup, disk::sim::SimDisk, inspect::Inspection};
+use skiff_wal::{backup::Backup, disk::sim::SimDisk};
 
 use crate::{
     directory::{self, snapshot_name},
@@ -76,10 +76,7 @@ fn read(content: Vec<u8>) {
         u64::from_le_bytes(bytes.unwrap_or_default())
     };
     disk.put(&snapshot_name(field(48), field(56)), content.clone());
-    let inspected = match Inspection::of(disk) {
-        Ok(inspection) => inspection.snapshots(),
-        Err(error) => panic!("the files of a valid disk cannot be listed: {error}"),
-    };
+    let inspected = directory::inspection(&disk).snapshots();
     let newest = opened.snapshots.newest();
     let [(_, inspected)] = &inspected[..] else { panic!("expected one snapshot: {inspected:?}") };
     let Ok(Some((meta, state))) = newest else {

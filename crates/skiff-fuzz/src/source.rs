@@ -39,6 +39,10 @@ impl<'a> Source<'a> {
         usize::from(self.byte()) % count.max(1)
     }
 
+    pub(crate) fn choose<T: Copy>(&mut self, options: &[T]) -> T {
+        options[self.pick(options.len())]
+    }
+
     pub(crate) fn short(&mut self) -> u16 {
         u16::from_le_bytes(self.array())
     }

@@ -9,10 +9,7 @@ use bytes::Bytes;
 use skiff_core::{Fault, Input, LogTime, Payload, Token};
 
 use self::harness::Harness;
-use crate::{
-    messages::{self, Around},
-    source::Source,
-};
+use crate::{messages, source::Source};
 
 /// The maximum number of actions per input. More would slow fuzzing without improving it.
 const STEPS: usize = 400;
@@ -62,18 +59,7 @@ fn act(node: &mut Harness, source: &mut Source<'_>) {
 
 fn receive(node: &mut Harness, source: &mut Source<'_>) {
     let from = messages::node(source);
-    let (message, term) = {
-        let raft = node.raft();
-        let (now, last) = (raft.term(), raft.last().index);
-        let term_at = |index| raft.term_at(index);
-        let around = Around { term: now, last, term_at: &term_at };
-        let term = match source.byte() {
-            0..200 => now,
-            200..225 => now.next(),
-            _ => skiff_core::Term(source.near(now.0)),
-        };
-        (messages::message(source, &around), term)
-    };
+    let (term, message) = messages::message_for(source, node.raft());
     node.step(Input::Message { from, term, message });
 }
 

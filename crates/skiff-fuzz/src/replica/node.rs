@@ -329,11 +329,9 @@ impl Node {
         self.last_token = 0;
         self.settings.nonce += 1;
         // The store must be closed before it is opened again.
-        let elsewhere = start(&MemoryPersistence::new(), self.now, &self.settings);
-        let Ok((replica, store, applier)) = elsewhere else {
-            panic!("a new node does not start");
-        };
-        (self.replica, self.store, self.applier) = (replica, store, applier);
+        (self.replica, self.store, self.applier) =
+            start(&MemoryPersistence::new(), self.now, &self.settings)
+                .unwrap_or_else(|error| panic!("a new node does not start: {error}"));
         (self.replica, self.store, self.applier) =
             start(&self.persistence, self.now, &self.settings)
                 .unwrap_or_else(|error| panic!("cannot restart from durable state: {error}"));

@@ -164,17 +164,9 @@ fn answer(node: &Node, source: &mut Source<'_>) -> Answer {
 }
 
 fn raft(node: &Node, source: &mut Source<'_>) -> Body {
-    let Some(raft) = node.raft() else {
-        let term = Term(source.number());
-        return Body::Raft { term, message: messages::message(source, &Around::NOTHING) };
+    let (term, message) = match node.raft() {
+        Some(raft) => messages::message_for(source, raft),
+        None => (Term(source.number()), messages::message(source, &Around::NOTHING)),
     };
-    let (now, last) = (raft.term(), raft.last().index);
-    let term_at = |index| raft.term_at(index);
-    let around = Around { term: now, last, term_at: &term_at };
-    let term = match source.byte() {
-        0..200 => now,
-        200..225 => now.next(),
-        _ => Term(source.near(now.0)),
-    };
-    Body::Raft { term, message: messages::message(source, &around) }
+    Body::Raft { term, message }
 }
