@@ -106,16 +106,18 @@ impl Serialize for Value<'_> {
     }
 }
 
+/// The callback of [`read`].
+trait OnPair: FnMut(&str, &[u8]) -> Result<(), MachineError> {}
+
+impl<F: FnMut(&str, &[u8]) -> Result<(), MachineError>> OnPair for F {}
+
 /// A state that is read.
 struct Reading<'a, F> {
     each: &'a mut F,
     found: bool,
 }
 
-impl<'de, F> DeserializeSeed<'de> for &mut Reading<'_, F>
-where
-    F: FnMut(&str, &[u8]) -> Result<(), MachineError>,
-{
+impl<'de, F: OnPair> DeserializeSeed<'de> for &mut Reading<'_, F> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
@@ -123,10 +125,7 @@ where
     }
 }
 
-impl<'de, F> Visitor<'de> for &mut Reading<'_, F>
-where
-    F: FnMut(&str, &[u8]) -> Result<(), MachineError>,
-{
+impl<'de, F: OnPair> Visitor<'de> for &mut Reading<'_, F> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -149,10 +148,7 @@ where
 
 struct InPairs<'a, F>(&'a mut F);
 
-impl<'de, F> DeserializeSeed<'de> for InPairs<'_, F>
-where
-    F: FnMut(&str, &[u8]) -> Result<(), MachineError>,
-{
+impl<'de, F: OnPair> DeserializeSeed<'de> for InPairs<'_, F> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
@@ -160,10 +156,7 @@ where
     }
 }
 
-impl<'de, F> Visitor<'de> for InPairs<'_, F>
-where
-    F: FnMut(&str, &[u8]) -> Result<(), MachineError>,
-{
+impl<'de, F: OnPair> Visitor<'de> for InPairs<'_, F> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -183,10 +176,7 @@ struct InValue<'a, F> {
     each: &'a mut F,
 }
 
-impl<'de, F> DeserializeSeed<'de> for InValue<'_, F>
-where
-    F: FnMut(&str, &[u8]) -> Result<(), MachineError>,
-{
+impl<'de, F: OnPair> DeserializeSeed<'de> for InValue<'_, F> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
@@ -194,10 +184,7 @@ where
     }
 }
 
-impl<F> Visitor<'_> for InValue<'_, F>
-where
-    F: FnMut(&str, &[u8]) -> Result<(), MachineError>,
-{
+impl<F: OnPair> Visitor<'_> for InValue<'_, F> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
