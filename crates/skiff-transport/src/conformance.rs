@@ -124,6 +124,15 @@ fn expect_some(from: &Node, link: &Link, at: &Node) {
     });
 }
 
+/// Sends until `link` signals `Down`.
+fn expect_down(node: &Node, link: &Link, what: &str) {
+    let send = || _ = link.connection.send(envelope(7, 10));
+    node.wait_with(what, send, |log| {
+        let mut on_link = log.iter().filter(|event| event.0 == link.number);
+        on_link.any(|event| matches!(event.1, Signal::Down(_))).then_some(())
+    });
+}
+
 /// Checks that `Up` and `Down` alternate, and that envelopes arrive only while up.
 fn check_alternation(signals: &[Signal]) {
     let mut up = false;
@@ -199,11 +208,7 @@ pub fn goes_down_and_comes_up_again(medium: &dyn Medium) {
     expect_some(&a, &a_to_b, &b);
     let address = b.address.clone();
     drop(b);
-    let send = || _ = a_to_b.connection.send(envelope(7, 10));
-    let went_down = |log: &[(usize, Signal)]| {
-        log.iter().any(|event| event.0 == a_to_b.number && matches!(event.1, Signal::Down(_)))
-    };
-    a.wait_with("the connection to go down", send, |log| went_down(log).then_some(()));
+    expect_down(&a, &a_to_b, "the connection to go down");
     let b = Node::start_at(medium, "b", Some(address), Listens::Always);
     let _b_to_a = b.dial(&a.address);
     expect_some(&a, &a_to_b, &b);
@@ -344,12 +349,7 @@ pub fn shutdown_ends_everything(medium: &dyn Medium) {
     let Pair { a, b, a_to_b, b_to_a } = pair(medium);
     expect_some(&a, &a_to_b, &b);
     a.transport.shutdown();
-    let send = || _ = b_to_a.connection.send(envelope(7, 10));
-    b.wait_with("Down after the peer's shutdown", send, |log| {
-        log.iter()
-            .any(|event| event.0 == b_to_a.number && matches!(event.1, Signal::Down(_)))
-            .then_some(())
-    });
+    expect_down(&b, &b_to_a, "Down after the peer's shutdown");
     assert_eq!(a_to_b.connection.send(envelope(1, 10)), Err(NotSent::Down));
     assert!(a.transport.connect(&b.address).is_err(), "connect succeeded after shutdown");
 }

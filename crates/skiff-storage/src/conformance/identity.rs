@@ -1,6 +1,6 @@
 //! Whose data it is.
 
-use super::steps::{append, commands, must, must_fail, open, opening, put, read};
+use super::steps::{append, commands, must, must_fail, open, opening, put, read, reopen};
 use crate::{
     error::StoreError,
     identity::{Identity, InstanceId, Opening, Standing},
@@ -73,8 +73,7 @@ pub fn identity_is_replaced_and_kept(provider: &dyn Persistence) {
         let instance = Some(InstanceId(0xfeed));
         let wanted = Identity { standing, instance, ..store.identity.clone() };
         must("replacing the identity", store.log.identify(&wanted));
-        drop(store);
-        store = open(provider).0;
+        store = reopen(store, provider).0;
         assert_eq!(store.identity, Identity { boot: wanted.boot + 1, ..wanted });
     }
 }

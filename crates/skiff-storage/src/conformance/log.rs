@@ -7,7 +7,7 @@ use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Position, Te
 
 use super::steps::{
     append, begin_after, command, commands, entry, members, must, must_fail, open, put, read,
-    try_put,
+    reopen, try_put,
 };
 use crate::{
     error::StoreError,
@@ -115,13 +115,11 @@ pub fn truncation_drops_the_end(provider: &dyn Persistence) {
     let mut expected = commands(1, 1, 8);
     expected.extend([command(2, 8), command(3, 9), command(4, 10), command(4, 11)]);
     assert_eq!(read(&store, 1, 12), expected);
-    drop(store);
-    let (mut store, recovered) = open(provider);
+    let (mut store, recovered) = reopen(store, provider);
     assert_eq!(recovered.last, Position::new(4, 11));
     assert_eq!(read(&store, 1, 12), expected);
     put(&mut store, cut(1, Vec::new()));
-    drop(store);
-    let (_, recovered) = open(provider);
+    let (_, recovered) = reopen(store, provider);
     assert_eq!((recovered.base, recovered.last), (Position::ZERO, Position::ZERO));
     assert!(recovered.terms.is_empty());
 }
@@ -136,8 +134,7 @@ pub fn a_log_can_begin_anew(provider: &dyn Persistence) {
         put(&mut store, Write { entries: vec![command(9, index + 1)], ..begin_after(term, index) });
         put(&mut store, append(commands(9, index + 2, index + 5)));
         assert_eq!(read(&store, index + 1, index + 9), commands(9, index + 1, index + 5));
-        drop(store);
-        let (again, recovered) = open(provider);
+        let (again, recovered) = reopen(store, provider);
         store = again;
         assert_eq!(recovered.base, Position::new(term, index));
         assert_eq!(recovered.last, Position::new(9, index + 4));
@@ -172,8 +169,7 @@ pub fn a_log_is_compacted(provider: &dyn Persistence) {
                 assert_eq!(kept.len() as u64, last - index);
                 assert_eq!(kept.last(), Some(&command(3, last)));
             }
-            drop(store);
-            let (again, recovered) = open(provider);
+            let (again, recovered) = reopen(store, provider);
             store = again;
             assert_eq!(recovered.base, Position::new(term, index));
             assert_eq!(recovered.last, Position::new(3, last));
@@ -201,8 +197,7 @@ pub fn hard_state_is_replaced(provider: &dyn Persistence) {
         let entries = vec![command(1, index)];
         put(&mut store, Write { hard_state, ..append(entries) });
         put(&mut store, Write { hard_state, ..Write::default() });
-        drop(store);
-        let (again, recovered) = open(provider);
+        let (again, recovered) = reopen(store, provider);
         store = again;
         assert_eq!(recovered.hard_state, hard_state);
         assert_eq!(recovered.last, Position::new(1, index));
@@ -242,8 +237,7 @@ pub fn reopening_gives_the_same(provider: &dyn Persistence) {
     for index in 50..60 {
         put(&mut store, append(vec![command(2, index)]));
     }
-    drop(store);
-    let (store, first) = open(provider);
+    let (store, first) = reopen(store, provider);
     assert_eq!(first.last, Position::new(2, 59));
     assert_eq!(first.last_time, LogTime(59_000));
     assert_eq!(first.hard_state, HardState { term: Term(2), vote: None });
@@ -265,8 +259,7 @@ pub fn many_entries_survive(provider: &dyn Persistence) {
         put(&mut store, append(commands(1 + next / 1_000, next, next + size)));
         (next, size) = (next + size, size * 7 % 97);
     }
-    drop(store);
-    let (store, recovered) = open(provider);
+    let (store, recovered) = reopen(store, provider);
     assert_eq!(recovered.last.index, Index(next - 1));
     let all = read(&store, 1, next);
     assert_eq!(all.len() as u64, next - 1);
@@ -307,8 +300,7 @@ pub fn term_history_and_memberships_are_recovered(provider: &dyn Persistence) {
     entries.extend(commands(4, 11, 12));
     entries.push(entry(9, 12, Payload::Membership(Box::new(members(&[1, 2])))));
     put(&mut store, Write { entries, ..begin_after(3, 5) });
-    drop(store);
-    let (_, recovered) = open(provider);
+    let (_, recovered) = reopen(store, provider);
     let terms = [(Index(6), Term(3)), (Index(11), Term(4)), (Index(12), Term(9))];
     assert_eq!(recovered.terms, terms);
     let memberships = [(Index(10), members(&[1])), (Index(12), members(&[1, 2]))];
@@ -327,8 +319,7 @@ pub fn truncation_rolls_back_terms_and_memberships(provider: &dyn Persistence) {
     put(&mut store, append(entries));
     let hard_state = HardState { term: Term(5), vote: None };
     put(&mut store, Write { hard_state, truncate_from: Some(Index(4)), ..Write::default() });
-    drop(store);
-    let (_, recovered) = open(provider);
+    let (_, recovered) = reopen(store, provider);
     assert_eq!(recovered.terms, [(Index(1), Term(1))]);
     assert_eq!(recovered.memberships, [(Index(3), members(&[1]))]);
     assert_eq!(recovered.last, Position::new(1, 3));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use skiff_core::{Index, LogTime, Position, Term};
 
-use super::steps::{members, must, must_fail, open};
+use super::steps::{members, must, must_fail, open, reopen};
 use crate::{
     error::StoreError,
     identity::InstanceId,
@@ -147,6 +147,5 @@ pub fn snapshots_survive_reopening(provider: &dyn Persistence) {
     let (store, _) = open(provider);
     save(&store, &meta(1, 10), b"ten");
     save(&store, &meta(2, 20), b"twenty");
-    drop(store);
-    assert_newest(&open(provider).0, &meta(2, 20), b"twenty");
+    assert_newest(&reopen(store, provider).0, &meta(2, 20), b"twenty");
 }

@@ -48,6 +48,12 @@ pub(super) fn open(provider: &dyn Persistence) -> (Store, Recovered) {
     (store, recovered)
 }
 
+#[track_caller]
+pub(super) fn reopen(store: Store, provider: &dyn Persistence) -> (Store, Recovered) {
+    drop(store);
+    open(provider)
+}
+
 /// Writes and waits until it is durable.
 #[track_caller]
 pub(super) fn put(store: &mut Store, write: Write) {
