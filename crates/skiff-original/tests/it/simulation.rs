@@ -2,16 +2,16 @@
 
 use crate::world::{Plan, World};
 
-/// Whatever happens the judges are content; and once it is over the cluster serves.
+/// The invariants hold under faults, and the cluster serves requests once the faults end.
 fn run(seed: u64) -> World {
     let plan = Plan::of_seed(seed);
     let mut world = World::new(seed, plan);
-    world.suffer();
+    world.run_with_faults();
     // Commands find the leader in the end, and everybody applies them. A leader commits what it found in its log
     // along with the first of its own.
-    let before = world.judges.told();
+    let before = world.checkers.last_acknowledged();
     let served = |world: &World| {
-        let last = world.judges.told();
+        let last = world.checkers.last_acknowledged();
         last > before && world.members.iter().all(|one| one.applied.len() as u64 >= last)
     };
     for _ in 0..400 {
@@ -33,13 +33,13 @@ fn simulated_clusters_agree_under_random_faults() {
         Some(seed) => seed..seed + 1,
         None => 0..number("SKIFF_SEEDS").unwrap_or(1_000),
     };
-    let (mut events, mut told) = (0, 0);
+    let (mut events, mut acknowledged) = (0, 0);
     for seed in seeds {
         let result = std::panic::catch_unwind(|| run(seed));
         let Ok(world) = result else { panic!("seed {seed} failed: {:?}", Plan::of_seed(seed)) };
         events += world.events;
-        told += world.judges.told();
+        acknowledged += world.checkers.last_acknowledged();
     }
-    println!("{events} events, {told} commands agreed on");
-    assert!(told > 0);
+    println!("{events} events, {acknowledged} commands agreed on");
+    assert!(acknowledged > 0);
 }

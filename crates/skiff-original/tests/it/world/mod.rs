@@ -1,7 +1,7 @@
 //! Clusters of such nodes in virtual time, from a seed: what they say is lost, late and repeated, what they save
-//! takes long, fails, or is half there after a crash. Judges look at every step.
+//! takes long, fails, or is half there after a crash. Checkers look at every step.
 
-mod judges;
+mod checkers;
 mod old;
 
 use std::{
@@ -16,7 +16,7 @@ use skiff_original::{
     Answer, Entry, Event, Input, Node, Output, Question, Save, Saved, Settings, Unanswered,
 };
 
-use self::{judges::Judges, old::Old};
+use self::{checkers::Checkers, old::Old};
 
 pub(crate) const MS: u64 = 1_000_000;
 
@@ -43,15 +43,15 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn of_seed(seed: u64) -> Self {
-        let mut dice = Rng::with_seed(seed);
-        let mut upto = |most: u64| if dice.bool() { 0 } else { dice.u64(0..=most) };
+        let mut rng = Rng::with_seed(seed);
+        let mut upto = |most: u64| if rng.bool() { 0 } else { rng.u64(0..=most) };
         let (lost, failed, repeated) = (upto(200), upto(100), upto(100));
         let (delay, save, save_fails) = (upto(30), upto(60), upto(50));
         let (apply, crashes) = (upto(20), upto(8));
-        let nodes = dice.usize(1..=5);
-        let old = if nodes > 2 { dice.usize(0..=2) } else { 0 };
-        let calls_at_once = if dice.u8(0..4) == 0 { dice.usize(2..=8) } else { 1 };
-        let (addresses, faults) = (dice.bool(), dice.u64(1_000..=6_000));
+        let nodes = rng.usize(1..=5);
+        let old = if nodes > 2 { rng.usize(0..=2) } else { 0 };
+        let calls_at_once = if rng.u8(0..4) == 0 { rng.usize(2..=8) } else { 1 };
+        let (addresses, faults) = (rng.bool(), rng.u64(1_000..=6_000));
         Self {
             nodes,
             old,
@@ -71,7 +71,7 @@ impl Plan {
 }
 
 /// What is still to happen.
-enum Happening {
+enum Scheduled {
     Due,
     Asked { from: usize, from_run: u32, question: Question, theirs: u64 },
     Answered { peer: usize, call: u64, answer: Option<Answer> },
@@ -107,14 +107,14 @@ pub(crate) struct Member {
 
 pub(crate) struct World {
     plan: Plan,
-    dice: Rng,
+    rng: Rng,
     pub(crate) now: u64,
     pub(crate) members: Vec<Member>,
     old: Vec<Old>,
-    queue: BTreeMap<(u64, u64), (usize, u32, Happening)>,
+    queue: BTreeMap<(u64, u64), (usize, u32, Scheduled)>,
     number: u64,
     calm: bool,
-    pub(crate) judges: Judges,
+    pub(crate) checkers: Checkers,
     pub(crate) events: u64,
 }
 
@@ -124,21 +124,21 @@ impl World {
         let old = (0..plan.old).map(|_| Old::default()).collect();
         let mut world = Self {
             plan,
-            dice: Rng::with_seed(seed ^ 0xd1ce),
+            rng: Rng::with_seed(seed ^ 0xd1ce),
             now: 0,
             members,
             old,
             queue: BTreeMap::new(),
             number: 0,
             calm: false,
-            judges: Judges::default(),
+            checkers: Checkers::default(),
             events: 0,
         };
         (0..world.plan.nodes).for_each(|at| world.start(at));
         world
     }
 
-    fn everybody(&self) -> usize {
+    fn cluster_size(&self) -> usize {
         self.plan.nodes + self.plan.old
     }
 
@@ -153,19 +153,19 @@ impl World {
 
     /// The others, as `at` numbers them.
     fn peers_of(&self, at: usize) -> Vec<usize> {
-        (0..self.everybody()).filter(|other| *other != at).collect()
+        (0..self.cluster_size()).filter(|other| *other != at).collect()
     }
 
     fn chance(&mut self, thousandths: u64) -> bool {
-        !self.calm && self.dice.u64(0..1_000) < thousandths
+        !self.calm && self.rng.u64(0..1_000) < thousandths
     }
 
     fn span(&mut self, most: u64) -> u64 {
         let most = if self.calm { most.min(5) } else { most };
-        self.dice.u64(0..=most * MS) + 50_000
+        self.rng.u64(0..=most * MS) + 50_000
     }
 
-    fn after(&mut self, span: u64, at: usize, what: Happening) {
+    fn after(&mut self, span: u64, at: usize, what: Scheduled) {
         self.number += 1;
         let run = self.members.get(at).map_or(0, |member| member.run);
         self.queue.insert((self.now + span, self.number), (at, run, what));
@@ -178,7 +178,7 @@ impl World {
             min_election_timeout: 150 * MS,
             max_election_timeout: 300 * MS,
             calls_at_once: self.plan.calls_at_once,
-            seed: self.dice.u64(..),
+            seed: self.rng.u64(..),
         };
         let member = &mut self.members[at];
         let Disk { term, voted_for, log, applied } = member.disk.clone();
@@ -192,7 +192,7 @@ impl World {
     }
 
     fn crash(&mut self, at: usize) {
-        let landed = self.dice.bool();
+        let landed = self.rng.bool();
         let member = &mut self.members[at];
         if let Some(save) = member.pending.take()
             && landed
@@ -206,7 +206,7 @@ impl World {
             ..Member::default()
         };
         let pause = self.span(500);
-        self.after(pause, at, Happening::Started);
+        self.after(pause, at, Scheduled::Started);
     }
 
     pub(crate) fn step(&mut self, at: usize, input: Input) {
@@ -219,7 +219,7 @@ impl World {
         let deadline = member.node.as_ref().and_then(Node::deadline).map(|due| due.0);
         if let Some(due) = deadline.filter(|due| member.armed.is_none_or(|armed| *due < armed)) {
             member.armed = Some(due);
-            self.after(due.saturating_sub(self.now), at, Happening::Due);
+            self.after(due.saturating_sub(self.now), at, Scheduled::Due);
         }
     }
 
@@ -229,12 +229,12 @@ impl World {
                 assert!(self.members[at].pending.is_none(), "two saves at once");
                 self.members[at].pending = Some(save.clone());
                 let span = self.span(self.plan.save);
-                self.after(span, at, Happening::Saved(save));
+                self.after(span, at, Scheduled::Saved(save));
             }
             Output::Apply { first, entries, tokens } => {
                 let last = first + entries.len() as u64 - 1;
                 for (index, entry) in (first..).zip(entries) {
-                    self.judges.applies(at, &self.members[at].disk, index, &entry);
+                    self.checkers.check_apply(at, &self.members[at].disk, index, &entry);
                     let member = &mut self.members[at];
                     assert_eq!(index, member.applied.len() as u64 + 1, "applied out of order");
                     member.applied.push(entry);
@@ -244,13 +244,13 @@ impl World {
                     let at = usize::try_from(index).unwrap() - 1;
                     let disks = self.members.iter().map(|member| &member.disk.log);
                     let logs = disks.chain(self.old.iter().map(|old| &old.log));
-                    let holders = logs.filter(|log| log.get(at) == self.judges.agreed(index));
-                    let quorum = self.everybody() / 2 + 1;
+                    let holders = logs.filter(|log| log.get(at) == self.checkers.agreed(index));
+                    let quorum = self.cluster_size() / 2 + 1;
                     assert!(holders.count() >= quorum, "{index} is told before it is saved");
-                    self.judges.acknowledged(index);
+                    self.checkers.acknowledged(index);
                 }
                 let span = self.span(self.plan.apply);
-                self.after(span, at, Happening::Applied(last));
+                self.after(span, at, Scheduled::Applied(last));
             }
             Output::Call { peer, call, question } => self.call(at, peer, call, question),
             Output::Reconnect { peer } => {
@@ -266,7 +266,7 @@ impl World {
     }
 
     fn call(&mut self, at: usize, peer: usize, call: u64, question: Question) {
-        self.judges.asks(at, &self.members[at].disk, &question);
+        self.checkers.check_request(at, &self.members[at].disk, &question);
         let open = self.members[at].open.entry(peer).or_default();
         open.insert(call);
         assert!(open.len() <= self.plan.calls_at_once, "too many calls without an answer");
@@ -275,14 +275,14 @@ impl World {
         }
         if self.chance(self.plan.failed) {
             let span = self.span(self.plan.delay);
-            let failed = Happening::Answered { peer, call, answer: None };
+            let failed = Scheduled::Answered { peer, call, answer: None };
             return self.after(span, at, failed);
         }
         let (to, from_run) = (self.peers_of(at)[peer], self.members[at].run);
         for _ in 0..=usize::from(self.chance(self.plan.repeated)) {
             let span = self.span(self.plan.delay);
             let question = question.clone();
-            let asked = Happening::Asked { from: at, from_run, question, theirs: call };
+            let asked = Scheduled::Asked { from: at, from_run, question, theirs: call };
             self.after(span, to, asked);
         }
     }
@@ -291,7 +291,7 @@ impl World {
         let asked = self.members[at].asked.remove(&call);
         let (from, run, theirs, question) = asked.expect("each call is answered once");
         if let Ok(answer) = answer {
-            self.judges.answers(at, &self.members[at].disk, &question, answer);
+            self.checkers.check_response(at, &self.members[at].disk, &question, answer);
         }
         self.send_back(at, from, run, theirs, answer.ok());
     }
@@ -303,35 +303,35 @@ impl World {
         let peer = self.peers_of(to).iter().position(|one| *one == at).expect("it called");
         for _ in 0..=usize::from(self.chance(self.plan.repeated)) {
             let span = self.span(self.plan.delay);
-            self.after(span, to, Happening::Answered { peer, call, answer });
+            self.after(span, to, Scheduled::Answered { peer, call, answer });
         }
     }
 
     /// The next thing happens.
-    fn happen(&mut self) {
+    fn run_next_event(&mut self) {
         let ((now, _), (at, run, what)) = self.queue.pop_first().expect("nodes are never idle");
         self.now = now;
         self.events += 1;
-        if let Happening::Asked { from, from_run, question, theirs } = what {
+        if let Scheduled::Asked { from, from_run, question, theirs } = what {
             return self.ask(at, from, from_run, question, theirs);
         }
         if self.members[at].run != run {
             return;
         }
         match what {
-            Happening::Due => {
+            Scheduled::Due => {
                 self.members[at].armed = None;
                 self.step(at, Input::Timeout);
             }
-            Happening::Answered { peer, call, answer } => {
+            Scheduled::Answered { peer, call, answer } => {
                 if let Some(open) = self.members[at].open.get_mut(&peer) {
                     open.remove(&call);
                 }
                 self.step(at, Input::Answered { peer, call, answer });
             }
-            Happening::Saved(save) => {
+            Scheduled::Saved(save) => {
                 let fails = self.chance(self.plan.save_fails);
-                let leaves_a_trace = self.dice.bool();
+                let leaves_a_trace = self.rng.bool();
                 let member = &mut self.members[at];
                 member.pending = None;
                 if !fails || leaves_a_trace {
@@ -339,15 +339,15 @@ impl World {
                 }
                 self.step(at, Input::Saved { save: save.save, done: !fails });
             }
-            Happening::Applied(index) => self.step(at, Input::Applied { index }),
-            Happening::Started => self.start(at),
-            Happening::Asked { .. } => {}
+            Scheduled::Applied(index) => self.step(at, Input::Applied { index }),
+            Scheduled::Started => self.start(at),
+            Scheduled::Asked { .. } => {}
         }
     }
 
     fn ask(&mut self, at: usize, from: usize, run: u32, question: Question, theirs: u64) {
         if let Some(old) = at.checked_sub(self.plan.nodes) {
-            let answer = self.old[old].answer(question, &mut self.dice);
+            let answer = self.old[old].answer(question, &mut self.rng);
             return self.send_back(at, from, run, theirs, Some(answer));
         }
         if self.members[at].node.is_none() {
@@ -361,15 +361,15 @@ impl World {
     }
 
     /// Faults for as long as the plan says, with a command now and then.
-    pub(crate) fn suffer(&mut self) {
+    pub(crate) fn run_with_faults(&mut self) {
         let end = self.plan.faults * MS;
         while self.now < end {
-            self.happen();
-            if self.dice.u8(0..8) == 0 {
+            self.run_next_event();
+            if self.rng.u8(0..8) == 0 {
                 self.command();
             }
-            if self.chance(self.plan.crashes) && self.dice.u8(0..4) == 0 {
-                let at = self.dice.usize(0..self.plan.nodes);
+            if self.chance(self.plan.crashes) && self.rng.u8(0..4) == 0 {
+                let at = self.rng.usize(0..self.plan.nodes);
                 if self.members[at].node.is_some() {
                     self.crash(at);
                 }
@@ -379,7 +379,7 @@ impl World {
     }
 
     pub(crate) fn command(&mut self) {
-        let at = self.dice.usize(0..self.plan.nodes);
+        let at = self.rng.usize(0..self.plan.nodes);
         self.number += 1;
         let command = Bytes::from(format!("{{\"n\":{}}}", self.number));
         self.step(at, Input::Command { token: self.number, command });
@@ -392,7 +392,7 @@ impl World {
             if done(self) {
                 return true;
             }
-            self.happen();
+            self.run_next_event();
         }
         false
     }

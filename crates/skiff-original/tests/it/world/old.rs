@@ -11,7 +11,7 @@ pub(crate) struct Old {
 }
 
 impl Old {
-    pub(crate) fn answer(&mut self, question: Question, dice: &mut Rng) -> Answer {
+    pub(crate) fn answer(&mut self, question: Question, rng: &mut Rng) -> Answer {
         let asked = match &question {
             Question::RequestVote(asked) => asked.term,
             Question::AppendEntries(asked) => asked.term,
@@ -26,7 +26,7 @@ impl Old {
                 Question::AppendEntries(asked) => self.appends(asked),
             };
         // Who refuses for its term must name it, or nobody would learn of it.
-        let term = (asked < self.term || dice.bool()).then_some(self.term);
+        let term = (asked < self.term || rng.bool()).then_some(self.term);
         Answer { term, agrees }
     }
 

@@ -1,4 +1,4 @@
-//! What must hold at every step, whatever happens.
+//! The invariants that are checked at every step.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use skiff_original::{Answer, Entry, Question};
 use super::{Disk, World};
 
 #[derive(Default)]
-pub(crate) struct Judges {
+pub(crate) struct Checkers {
     leaders: BTreeMap<u64, String>,
     agreed: BTreeMap<u64, Entry>,
-    /// The last index whose caller was told.
-    told: u64,
+    /// The highest index acknowledged to a client.
+    last_acknowledged: u64,
 }
 
-impl Judges {
-    /// Whoever asks has saved what it says of itself, and leads alone.
-    pub(crate) fn asks(&mut self, at: usize, disk: &Disk, question: &Question) {
+impl Checkers {
+    /// The sender has saved its term and vote, and a term has at most one leader.
+    pub(crate) fn check_request(&mut self, at: usize, disk: &Disk, question: &Question) {
         match question {
             Question::RequestVote(asked) => {
                 assert_eq!(asked.term, Some(disk.term), "campaigns in a term that is not saved");
@@ -33,8 +33,14 @@ impl Judges {
         }
     }
 
-    /// Whoever agrees has saved what it promises.
-    pub(crate) fn answers(&self, at: usize, disk: &Disk, question: &Question, answer: Answer) {
+    /// A node has saved the vote or the entries that it acknowledges.
+    pub(crate) fn check_response(
+        &self,
+        at: usize,
+        disk: &Disk,
+        question: &Question,
+        answer: Answer,
+    ) {
         assert!(answer.term <= Some(disk.term), "{at} names a term that is not saved");
         if !answer.agrees {
             return;
@@ -52,24 +58,24 @@ impl Judges {
         }
     }
 
-    /// All apply the same, and only what they have saved.
-    pub(crate) fn applies(&mut self, at: usize, disk: &Disk, index: u64, entry: &Entry) {
+    /// All nodes apply the same entries, and only saved ones.
+    pub(crate) fn check_apply(&mut self, at: usize, disk: &Disk, index: u64, entry: &Entry) {
         let place = usize::try_from(index).unwrap() - 1;
         assert_eq!(disk.log.get(place), Some(entry), "{at} applies what it has not saved");
         let agreed = self.agreed.entry(index).or_insert_with(|| entry.clone());
         assert_eq!(agreed, entry, "{at} applies something else at {index}");
     }
 
-    /// What stands at this place for good.
+    /// The entry applied at `index`.
     pub(crate) fn agreed(&self, index: u64) -> Option<&Entry> {
         self.agreed.get(&index)
     }
 
     pub(crate) fn acknowledged(&mut self, index: u64) {
-        self.told = self.told.max(index);
+        self.last_acknowledged = self.last_acknowledged.max(index);
     }
 
-    pub(crate) fn told(&self) -> u64 {
-        self.told
+    pub(crate) fn last_acknowledged(&self) -> u64 {
+        self.last_acknowledged
     }
 }
