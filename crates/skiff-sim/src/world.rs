@@ -102,8 +102,9 @@ impl<'w> World<'w> {
             let Some(liveness) = &mut self.liveness else { continue };
             liveness.allow_for_rejoins(&mut self.cluster.cx);
             if is_over {
-                let has_recovered = liveness.finish(&self.cluster)?;
-                return self.clients.finish(&mut self.cluster, has_recovered);
+                self.clients.finish(&mut self.cluster)?;
+                liveness.finish(&self.cluster, &self.clients)?;
+                return self.clients.check_history(&self.cluster.cx);
             }
         }
         self.cluster.cx.check("liveness", Err("no events remain, but the run has not finished"))

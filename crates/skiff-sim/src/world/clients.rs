@@ -26,7 +26,7 @@ use self::{
 };
 use super::{
     cluster::Cluster,
-    context::Step,
+    context::{Context, Step},
     driver::Driver,
     queue::{ClientEvent, ProcessEvent},
 };
@@ -164,9 +164,8 @@ impl Clients {
         Ok(())
     }
 
-    /// The final checks: no request is overdue, all responses were true, and the history is
-    /// linearizable. Demotions can be checked only if the cluster `has_recovered`.
-    pub(crate) fn finish(&mut self, cluster: &mut Cluster<'_>, has_recovered: bool) -> Step {
+    /// Checks that no request is overdue and every commit status was true. Completes the history.
+    pub(crate) fn finish(&mut self, cluster: &mut Cluster<'_>) -> Step {
         let pending = self.attempts.all().iter().filter(|it| it.state == State::Waiting);
         for attempt in pending.cloned().collect::<Vec<_>>() {
             let is_paused = cluster.nodes[attempt.node].inbox.is_paused();
@@ -182,9 +181,14 @@ impl Clients {
         }
         cx.reached.retries_answered += cx.checkers.sessions.retries_answered;
         cx.reached.sessions_full += cx.checkers.sessions.full;
-        if has_recovered {
-            self.changes.check(cx)?;
-        }
+        Ok(())
+    }
+
+    pub(crate) fn check_demotions(&self, cx: &Context<'_>) -> Step {
+        self.changes.check(cx)
+    }
+
+    pub(crate) fn check_history(&mut self, cx: &Context<'_>) -> Step {
         self.history.check(cx)
     }
 

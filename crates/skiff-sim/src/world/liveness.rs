@@ -86,13 +86,14 @@ impl Liveness {
         Ok(false)
     }
 
-    /// Runs the final checks on the nodes if the cluster has recovered. Returns whether it has.
-    pub(crate) fn finish(&self, cluster: &Cluster<'_>) -> Step<bool> {
+    /// Runs the final checks on the nodes if the cluster has recovered.
+    pub(crate) fn finish(&self, cluster: &Cluster<'_>, clients: &Clients) -> Step {
         if self.stages.stability.is_some() {
             check_equal_states(cluster, &self.conditions.healthy)?;
+            clients.check_demotions(&cluster.cx)?;
             successors::check(cluster, &self.conditions.healthy)?;
         }
-        Ok(self.stages.stability.is_some())
+        Ok(())
     }
 }
 

@@ -165,7 +165,7 @@ pub(super) fn check_snapshot(
     cx.reached.snapshots_asked += u64::from(!taken.was_there);
     cx.reached.snapshots_known += u64::from(taken.was_there);
     cx.checkers.snapshot_covers(floor, taken.index)?;
-    if node.disk.is_faulty() {
+    if node.disk.is_faulty() || !node.is_running() {
         return Ok(());
     }
     let stored = node.snapshots().unwrap_or_default();

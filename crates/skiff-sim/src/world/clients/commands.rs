@@ -52,7 +52,7 @@ impl Commands {
         cx.checkers.succeeded(command)?;
         cx.reached.commands_answered += 1;
         if call.request == Request::OrderedCommand
-            && let Some(index) = cx.checkers.only_index_of(command)
+            && let Some(index) = index.or_else(|| cx.checkers.only_index_of(command))
         {
             cx.coverage.ordered_commands += 1;
             cx.coverage.ordered_forwarded += u64::from(follows);

@@ -6,7 +6,7 @@ use skiff_replica::{Input, Instant, Job, Replica, Task};
 use skiff_wal::{Opened, disk::sim::SimDisk};
 
 use super::{launcher::Launcher, machine::Machine, process::Process, snapshots::SnapshotJob};
-use crate::machine::Store;
+use crate::{checker::no_storm::NoStorm, machine::Store};
 
 pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -38,6 +38,7 @@ impl Standalone {
                 self.process.replica.step(self.now, result);
             }
             jobs.push(job);
+            NoStorm::job(jobs.len().try_into()?)?;
         }
         Ok(jobs)
     }
