@@ -297,8 +297,8 @@ impl Driver {
             Request::Command { command, mode, timeout, reply } => {
                 let request = match mode {
                     Mode::Plain => Call::Command(command).into(),
-                    Mode::Ordered => replica::Request::OrderedCommand(command),
-                    Mode::Indexed => replica::Request::IndexedCommand(command),
+                    Mode::Ordered => replica::LocalRequest::OrderedCommand(command),
+                    Mode::Indexed => replica::LocalRequest::IndexedCommand(command),
                 };
                 self.request(Caller::Command(reply), request, timeout);
             }
@@ -322,8 +322,8 @@ impl Driver {
 
     /// Submits a local request. Dropping the caller cancels it while that is still possible, unless
     /// it is an ordered command.
-    fn request(&mut self, caller: Caller, request: replica::Request, timeout: Duration) {
-        let is_cancellable = !matches!(request, replica::Request::OrderedCommand(_));
+    fn request(&mut self, caller: Caller, request: replica::LocalRequest, timeout: Duration) {
+        let is_cancellable = !matches!(request, replica::LocalRequest::OrderedCommand(_));
         if is_cancellable && caller.is_gone() {
             return;
         }

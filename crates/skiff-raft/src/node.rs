@@ -438,7 +438,7 @@ impl<M: Snapshots> Node<M> {
     /// Sends a request for the node itself rather than its state machine.
     async fn admin_request(
         &self,
-        request: impl Into<skiff_replica::Request>,
+        request: impl Into<skiff_replica::LocalRequest>,
         timeout: Duration,
     ) -> Result<bytes::Bytes, Refused> {
         let (reply, answer) = reply::channel();

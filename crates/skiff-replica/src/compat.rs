@@ -16,7 +16,7 @@ pub use crate::machine::Stateless as KeepsNothing;
 pub use crate::taken_snapshot::TakenSnapshot as Taken;
 use crate::{
     error::Refused,
-    input::Request,
+    input::LocalRequest,
     job::Job,
     replica::Replica,
     types::{MachineError, MachineErrorKind},
@@ -25,7 +25,7 @@ use crate::{
 impl Replica {
     /// Calls [`request`](Self::request) with the equivalent of `ask`, or refuses it if it has none.
     pub fn ask(&mut self, now: Instant, token: Token, ask: Ask, deadline: Instant) {
-        match Request::from_ask(ask, &self.cx.local) {
+        match LocalRequest::from_ask(ask, &self.cx.local) {
             Some(request) => self.request(now, token, request, deadline),
             None => self.advance(now, Some(token), |replica| {
                 let what = "this request from a local caller".to_owned();
@@ -36,9 +36,9 @@ impl Replica {
         }
     }
 
-    /// Calls [`request`](Self::request) with a [`Request::OrderedCommand`].
+    /// Calls [`request`](Self::request) with a [`LocalRequest::OrderedCommand`].
     pub fn submit(&mut self, now: Instant, token: Token, command: Bytes, deadline: Instant) {
-        self.request(now, token, Request::OrderedCommand(command), deadline);
+        self.request(now, token, LocalRequest::OrderedCommand(command), deadline);
     }
 
     /// Like [`next_task`](Self::next_task), but returns only the job.

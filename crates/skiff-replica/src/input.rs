@@ -195,7 +195,7 @@ pub enum Input {
 /// A request from a local caller, for [`Replica::request`](crate::Replica::request).
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub enum Request {
+pub enum LocalRequest {
     /// A plain command, a read, or a session or admin operation.
     Call(Call),
     /// A command that is never applied before an earlier ordered command that succeeds. It is
@@ -207,7 +207,7 @@ pub enum Request {
     Demote(String),
 }
 
-impl From<Call> for Request {
+impl From<Call> for LocalRequest {
     fn from(call: Call) -> Self {
         Self::Call(call)
     }

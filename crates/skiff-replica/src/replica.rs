@@ -22,7 +22,7 @@ use crate::{
     context::Context,
     error::{Leader, Outcome, Refused, ReplicaError, StartError},
     event::Event,
-    input::{Input, Request},
+    input::{Input, LocalRequest},
     job::{Job, Task},
     local::Local,
     log_io::LogIo,
@@ -151,11 +151,17 @@ impl Replica {
 
     /// Handles a local request, which is completed or rejected by `deadline`. The driver must
     /// number tokens consecutively from 1, which lets it keep its callers in a queue.
-    pub fn request(&mut self, now: Instant, token: Token, request: Request, deadline: Instant) {
+    pub fn request(
+        &mut self,
+        now: Instant,
+        token: Token,
+        request: LocalRequest,
+        deadline: Instant,
+    ) {
         self.advance(now, Some(token), |replica| {
             let cx = &mut replica.cx;
-            cx.requests.open(token, deadline, matches!(request, Request::OrderedCommand(_)));
-            if let Request::IndexedCommand(_) = request {
+            cx.requests.open(token, deadline, matches!(request, LocalRequest::OrderedCommand(_)));
+            if let LocalRequest::IndexedCommand(_) = request {
                 cx.requests.set_indexed(token);
             }
             let operation = Operation::from_request(request, &cx.local);

@@ -74,7 +74,7 @@ pub(crate) enum Request {
     },
     /// A request for the node itself rather than its state machine.
     Admin {
-        request: Box<skiff_replica::Request>,
+        request: Box<skiff_replica::LocalRequest>,
         timeout: Duration,
         reply: AdminReply,
     },

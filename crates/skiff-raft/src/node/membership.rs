@@ -4,7 +4,7 @@ mod promotion;
 
 use std::time::Duration;
 
-use skiff_replica::{Call, ChangeError, MemberChange, Request, Snapshots};
+use skiff_replica::{Call, ChangeError, LocalRequest, MemberChange, Snapshots};
 
 use super::Node;
 use crate::status::Status;
@@ -65,7 +65,7 @@ impl<M: Snapshots> Node<M> {
     /// If no member has this name, it is the last voter, the change would lose quorum, or that
     /// member or the leader runs a release without demotion.
     pub async fn demote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
-        self.request_change(Request::Demote(name.into()), self.options().change_timeout).await
+        self.request_change(LocalRequest::Demote(name.into()), self.options().change_timeout).await
     }
 
     /// Removes the named member. It is notified, and stays out of the cluster until it is started
@@ -108,7 +108,7 @@ impl<M: Snapshots> Node<M> {
 
     async fn request_change(
         &self,
-        request: impl Into<Request>,
+        request: impl Into<LocalRequest>,
         timeout: Duration,
     ) -> Result<(), ChangeError> {
         self.admin_request(request, timeout).await.map(drop).map_err(Into::into)

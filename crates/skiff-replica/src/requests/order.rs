@@ -1,4 +1,4 @@
-//! Keeps [ordered](crate::Request::OrderedCommand) commands in order until the leader appends them.
+//! Keeps [ordered](crate::LocalRequest::OrderedCommand) commands in order until the leader appends them.
 //!
 //! A command waits while an earlier one is held, or is in flight on another path. It is sent to one
 //! leader only, marked as out of hops, so that the receiver keeps the order and cannot pass it on.

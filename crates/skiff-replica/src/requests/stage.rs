@@ -7,7 +7,7 @@ use skiff_transport::{Ask, Consistency, MemberChange};
 
 use crate::{
     error::EntryPosition,
-    input::{Call, Request},
+    input::{Call, LocalRequest},
     local::Local,
     sessions::Proposal,
     settings::DIGESTS,
@@ -42,13 +42,13 @@ pub(crate) enum Operation {
 
 impl Operation {
     #[inline]
-    pub(crate) fn from_request(request: Request, local: &Local) -> Self {
+    pub(crate) fn from_request(request: LocalRequest, local: &Local) -> Self {
         match request {
-            Request::Call(call) => Self::from_call(call, local),
-            Request::OrderedCommand(command) | Request::IndexedCommand(command) => {
+            LocalRequest::Call(call) => Self::from_call(call, local),
+            LocalRequest::OrderedCommand(command) | LocalRequest::IndexedCommand(command) => {
                 Self::Command(Proposal::Command(command))
             }
-            Request::Demote(name) => Self::Change(ChangeRequest::Demote { name }),
+            LocalRequest::Demote(name) => Self::Change(ChangeRequest::Demote { name }),
         }
     }
 
@@ -77,7 +77,7 @@ impl Operation {
         Some(match ask {
             Ask::Query { query, consistency } => Self::Query { query, consistency },
             Ask::Status => Self::Status,
-            ask => Self::from_request(Request::from_ask(ask, local)?, local),
+            ask => Self::from_request(LocalRequest::from_ask(ask, local)?, local),
         })
     }
 
@@ -106,7 +106,7 @@ impl Operation {
     }
 }
 
-impl Request {
+impl LocalRequest {
     /// `None` if this node does not support the request, or serves it only for remote callers.
     #[inline]
     pub(crate) fn from_ask(ask: Ask, local: &Local) -> Option<Self> {

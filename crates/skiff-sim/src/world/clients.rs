@@ -12,7 +12,9 @@ mod restore;
 mod session;
 
 use bytes::Bytes;
-use skiff_replica::{Call, CommandError, Input, MemberChange, Request, Token, core::CommitStatus};
+use skiff_replica::{
+    Call, CommandError, Input, LocalRequest, MemberChange, Token, core::CommitStatus,
+};
 
 pub(crate) use self::attempts::State;
 use self::{
@@ -136,7 +138,7 @@ impl Clients {
 
     pub(crate) fn demote(&mut self, cluster: &mut Cluster<'_>, node: usize, target: usize) -> Step {
         let change = Change::demotion(cluster, target);
-        self.send_change(cluster, node, (Request::Demote(format!("n{target}")), change))
+        self.send_change(cluster, node, (LocalRequest::Demote(format!("n{target}")), change))
     }
 
     /// Requests a graceful shutdown, and a restart `down` after it.
@@ -229,12 +231,12 @@ impl Clients {
         }
         let request = match call.request {
             plan::Request::Command => Call::Command(command.clone()).into(),
-            plan::Request::IndexedCommand => Request::IndexedCommand(command.clone()),
+            plan::Request::IndexedCommand => LocalRequest::IndexedCommand(command.clone()),
             plan::Request::OrderedCommand => {
                 let previous = self.commands[node].submit_ordered(self.attempts.all().len());
                 let is_pipelined = previous.is_some_and(|it| self.attempts.is_waiting(it));
                 cx.coverage.ordered_pipelined += u64::from(is_pipelined);
-                Request::OrderedCommand(command.clone())
+                LocalRequest::OrderedCommand(command.clone())
             }
             _ => Call::Read(reads::consistency(call, cx.checkers.last_committed().index)).into(),
         };
@@ -291,7 +293,7 @@ impl Clients {
         &mut self,
         cluster: &mut Cluster<'_>,
         node: usize,
-        (request, change): (Request, Change),
+        (request, change): (LocalRequest, Change),
     ) -> Step {
         if !cluster.nodes[node].is_running() {
             return Ok(());
@@ -305,7 +307,7 @@ impl Clients {
         &mut self,
         cluster: &mut Cluster<'_>,
         node: usize,
-        request: Request,
+        request: LocalRequest,
         timeout: u64,
         purpose: Purpose,
     ) -> Sent {
@@ -313,7 +315,9 @@ impl Clients {
             return Ok(None);
         }
         let read = match request {
-            Request::Call(Call::Read(level)) => Some((level, reads::floor(cluster, node, level))),
+            LocalRequest::Call(Call::Read(level)) => {
+                Some((level, reads::floor(cluster, node, level)))
+            }
             _ => None,
         };
         let (number, now) = (self.attempts.all().len(), cluster.cx.now());
@@ -325,7 +329,7 @@ impl Clients {
         &mut self,
         cluster: &mut Cluster<'_>,
         (node, token): (usize, Token),
-        request: Request,
+        request: LocalRequest,
         timeout: u64,
     ) -> Step {
         let (workload, cx) = (cluster.cx.workload, &mut cluster.cx);

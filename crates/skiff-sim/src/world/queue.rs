@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use bytes::Bytes;
-use skiff_replica::{Input, Instant, LinkId, Request, Token, core::LoadId};
+use skiff_replica::{Input, Instant, LinkId, LocalRequest, Token, core::LoadId};
 
 pub(crate) enum Event {
     /// A node starts.
@@ -33,7 +33,7 @@ pub(crate) enum ProcessEvent {
     Input(Box<Input>),
     Request {
         token: Token,
-        request: Box<Request>,
+        request: Box<LocalRequest>,
         deadline: Instant,
     },
     /// The node is given this peer's address.

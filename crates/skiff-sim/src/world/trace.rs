@@ -1,7 +1,7 @@
 //! Formats times, writes, requests and messages for traces.
 
 use skiff_replica::{
-    Call, Request, Token,
+    Call, LocalRequest, Token,
     core::{AppendOutcome, Message, Write},
     transport::Body,
 };
@@ -32,11 +32,13 @@ pub(super) fn write(write: &Write) -> String {
     text + &format!(", term {term}, vote {vote}")
 }
 
-pub(super) fn request(workload: &dyn AnyWorkload, token: Token, request: &Request) -> String {
+pub(super) fn request(workload: &dyn AnyWorkload, token: Token, request: &LocalRequest) -> String {
     let text = match request {
-        Request::Call(Call::Command(it)) | Request::IndexedCommand(it) => workload.describe(it),
-        Request::OrderedCommand(command) => format!("ordered {}", workload.describe(command)),
-        Request::Call(call) => format!("{call:?}"),
+        LocalRequest::Call(Call::Command(it)) | LocalRequest::IndexedCommand(it) => {
+            workload.describe(it)
+        }
+        LocalRequest::OrderedCommand(command) => format!("ordered {}", workload.describe(command)),
+        LocalRequest::Call(call) => format!("{call:?}"),
         other => format!("{other:?}"),
     };
     format!("receives request {token}: {text}")

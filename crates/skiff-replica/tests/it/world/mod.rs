@@ -409,6 +409,12 @@ impl World {
         let running = self.node_mut(name).running.as_mut().expect("it was just there");
         let mut jobs = VecDeque::new();
         while let Some(task) = running.replica.next_task() {
+            let is_stream = match task.job {
+                Job::TakeSnapshot { .. } => running.replica.is_streaming(),
+                Job::ReadPiece { transfer, .. } => running.replica.reads_stream(transfer),
+                _ => false,
+            };
+            assert_eq!(task.is_stream, is_stream, "the released methods agree with the task");
             running.stream_jobs += usize::from(task.is_stream);
             jobs.push_back(task.job);
         }
