@@ -1,18 +1,11 @@
 //! Runs many seeds in parallel. Each run is single-threaded and determined by its seed alone.
 
-use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    thread,
-};
-
 use serde::Serialize;
 
 use crate::{
     coverage::Coverage,
     failure::Failure,
+    parallel,
     plan::{Limits, Mode, SimPlan},
     random::mix,
     reached::Reached,
@@ -111,31 +104,17 @@ impl Campaign {
         threads: usize,
         proceed: impl Fn(&Totals) -> bool + Sync,
     ) -> (Totals, Coverage) {
-        let next = AtomicU64::new(0);
-        let stop = AtomicBool::new(false);
-        let sums = Mutex::new((Totals::default(), Coverage::default()));
-        let work = || {
-            while !stop.load(Ordering::Relaxed) {
-                let number = next.fetch_add(1, Ordering::Relaxed);
-                if self.count.is_some_and(|count| number >= count) {
-                    return;
-                }
-                let plan = self.sim_plan(self.first + number);
-                let (report, covered) = run_and_recheck(&plan, workload);
-                let (totals, coverage) = &mut *sums.lock().unwrap_or_else(PoisonError::into_inner);
-                coverage.add(&covered);
-                totals.add(&plan, report);
-                if !proceed(totals) {
-                    stop.store(true, Ordering::Relaxed);
-                }
-            }
+        let (mut totals, mut coverage) = (Totals::default(), Coverage::default());
+        let run = |number| {
+            let plan = self.sim_plan(self.first + number);
+            (run_and_recheck(&plan, workload), plan)
         };
-        thread::scope(|scope| {
-            for _ in 0..threads.max(1) {
-                scope.spawn(work);
-            }
+        let numbers = 0..self.count.unwrap_or(u64::MAX);
+        parallel::for_each(threads, numbers, run, |((report, covered), plan)| {
+            coverage.add(&covered);
+            totals.add(&plan, report);
+            proceed(&totals)
         });
-        let (mut totals, coverage) = sums.into_inner().unwrap_or_else(PoisonError::into_inner);
         totals.failed.sort_by_key(|failed| failed.seed);
         (totals, coverage)
     }

@@ -14,6 +14,7 @@ mod hash;
 pub mod linearizability;
 mod machine;
 pub mod mutants;
+mod parallel;
 mod part;
 pub mod plan;
 mod power_cut;

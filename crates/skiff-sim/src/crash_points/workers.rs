@@ -1,13 +1,5 @@
 //! Runs the crash points on multiple threads.
 
-use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
-    thread,
-};
-
 use super::{
     report::{FailedCase, Progress, ScriptReport},
     script::Script,
@@ -15,6 +7,7 @@ use super::{
     trial::Trial,
 };
 use crate::{
+    parallel,
     part::Part,
     power_cut::{CrashRanges, Spot},
 };
@@ -82,30 +75,15 @@ impl<'s> Workers<'s> {
         threads: usize,
         keep_going: &(impl Fn(&Progress) -> bool + Sync),
     ) -> Vec<(usize, Trial)> {
-        let (next, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
-        let places = self.points.len() as u64;
-        let shared = Mutex::new((Progress { places, ..Progress::default() }, Vec::new()));
-        let work = || {
-            while !stop.load(Ordering::Relaxed) {
-                let index = next.fetch_add(1, Ordering::Relaxed);
-                let Some((number, point)) = self.points.get(index) else { return };
-                let script = &self.scripts[*number];
-                let trial = Trial::of(script, *point, &self.settings);
-                let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
-                let (progress, trials) = &mut *shared;
-                progress.add(script.name, &trial);
-                trials.push((index, trial));
-                if !keep_going(progress) {
-                    stop.store(true, Ordering::Relaxed);
-                }
-            }
-        };
-        thread::scope(|scope| {
-            for _ in 0..threads.max(1) {
-                scope.spawn(work);
-            }
+        let mut progress = Progress { places: self.points.len() as u64, ..Progress::default() };
+        let mut trials = Vec::new();
+        let script = |index: usize| &self.scripts[self.points[index].0];
+        let run = |index| (index, Trial::of(script(index), self.points[index].1, &self.settings));
+        parallel::for_each(threads, 0..self.points.len(), run, |(index, trial)| {
+            progress.add(script(index).name, &trial);
+            trials.push((index, trial));
+            keep_going(&progress)
         });
-        let (_, mut trials) = shared.into_inner().unwrap_or_else(PoisonError::into_inner);
         trials.sort_by_key(|(index, _)| *index);
         trials
     }

@@ -1,12 +1,6 @@
 //! Searches seeds or crash points until a checker detects a mutant.
 
-use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    thread,
-};
+use std::sync::{Mutex, PoisonError};
 
 use serde::Serialize;
 #[cfg(feature = "overlay")]
@@ -17,6 +11,7 @@ use crate::{
     campaign::Campaign,
     crash_points::{self, log::scenarios},
     failure::Failure,
+    parallel,
     plan::{SECOND, SimPlan},
     registers::Registers,
 };
@@ -123,15 +118,17 @@ impl Hunt {
         let scenario = row.scenario();
         let plan = |seed| scenario.map_or_else(|| Self::sim_plan(seed), |it| it.sim_plan(seed));
         while result.tried < self.seeds_max {
-            let first = result.tried;
-            let search = || self.first_failing(first, &plan, keep_going);
-            let (seed, failure) = match planted(row.mutant, search) {
-                Ok(found) => found,
-                Err(tried) => {
-                    result.tried = tried;
-                    break;
-                }
+            let seeds = (result.tried..self.seeds_max).take_while(|_| keep_going());
+            let run = |seed| Some(seed).zip(plan(seed).run(&Registers).failure);
+            let mut failures = Vec::new();
+            let collect = |failure| {
+                result.tried += 1;
+                failures.extend(failure);
+                failures.is_empty()
             };
+            planted(row.mutant, || parallel::for_each(self.threads, seeds, run, collect));
+            // Every lower seed was completed, so this does not depend on the threads.
+            let Some((seed, failure)) = failures.into_iter().min_by_key(|it| it.0) else { break };
             result.tried = seed + 1;
             if plan(seed).run(&Registers).failure.is_none() {
                 let (seed, place) = match scenario {
@@ -144,40 +141,6 @@ impl Hunt {
             result.sick.push(seed);
         }
         result
-    }
-
-    /// Returns the lowest failing seed from `first` on, or the number of seeds tried if none fails.
-    fn first_failing(
-        &self,
-        first: u64,
-        plan: &(impl Fn(u64) -> SimPlan + Sync),
-        keep_going: &(impl Fn() -> bool + Sync),
-    ) -> Result<(u64, Failure), u64> {
-        let next = AtomicU64::new(first);
-        let stop = AtomicBool::new(false);
-        let found: Mutex<Option<(u64, Failure)>> = Mutex::new(None);
-        let work = || {
-            while !stop.load(Ordering::Relaxed) && keep_going() {
-                let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed >= self.seeds_max {
-                    return;
-                }
-                let Some(failure) = plan(seed).run(&Registers).failure else { continue };
-                stop.store(true, Ordering::Relaxed);
-                let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
-                // Threads finish their current seed before stopping, so the lowest failure wins.
-                if found.as_ref().is_none_or(|(other, _)| seed < *other) {
-                    *found = Some((seed, failure));
-                }
-            }
-        };
-        thread::scope(|scope| {
-            for _ in 0..self.threads.max(1) {
-                scope.spawn(work);
-            }
-        });
-        let tried = next.into_inner().min(self.seeds_max);
-        found.into_inner().unwrap_or_else(PoisonError::into_inner).ok_or(tried)
     }
 
     fn in_the_log(&self, row: &Row, keep_going: &(impl Fn() -> bool + Sync)) -> Quarry {
