@@ -20,7 +20,7 @@ mod monotonic;
 pub(crate) mod no_storm;
 mod one_instance;
 mod one_vote;
-mod reads;
+pub(crate) mod reads;
 pub(crate) mod reference;
 pub(crate) mod responses;
 pub(crate) mod sessions;
@@ -36,8 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, CommitStatus, Index, InstanceId, LogTime, Position, SessionEntry, SessionId,
-    Sessions as Tables, Term,
+    Answer, CommitStatus, Index, InstanceId, LogTime, Position, SessionEntry, Term,
     core::{Entry, Membership, Message, NodeId, Payload, Raft, Write},
     storage::Recovered,
 };
@@ -45,7 +44,6 @@ use skiff_replica::{
 use self::{
     durable_log::{DurableLog, Survival, entry_hash},
     election_safety::ElectionSafety,
-    leader_append_only::LeaderAppendOnly,
     log_matching::LogMatching,
     log_time::LogTimes,
     members::Members,
@@ -59,7 +57,7 @@ use self::{
     timers::Timers,
 };
 use crate::{
-    failure::{Failure, must},
+    failure::{Failure, Verdict, must},
     hash,
 };
 
@@ -96,14 +94,12 @@ pub(crate) struct Checkers {
     /// The latest term in which a leader was elected.
     pub(crate) elected: Term,
     election_safety: ElectionSafety,
-    leader_append_only: LeaderAppendOnly,
     log_matching: LogMatching,
     state_machine_safety: StateMachineSafety,
     snapshots: Snapshots,
-    members: Members,
-    monotonic: Monotonic,
+    pub(crate) members: Members,
     one_vote: OneVote,
-    responses: Responses,
+    pub(crate) responses: Responses,
     one_instance: OneInstance,
     no_storm: NoStorm,
     pub(crate) in_flight: bounds::AppendsInFlight,
@@ -119,6 +115,7 @@ pub(crate) struct Checkers {
 /// The checkers whose state ends with a process.
 #[derive(Debug, Default)]
 pub(crate) struct ProcessCheckers {
+    monotonic: Monotonic,
     pub(crate) stalls: stalls::Stalls,
     pub(crate) transfers: snapshot_transfers::SnapshotTransfers,
 }
@@ -138,9 +135,7 @@ impl Checkers {
             logs: vec![DurableLog::default(); nodes],
             observed: vec![Observed::default(); nodes],
             processes: (0..nodes).map(|_| ProcessCheckers::default()).collect(),
-            leader_append_only: LeaderAppendOnly::new(nodes),
             state_machine_safety: StateMachineSafety::new(nodes),
-            monotonic: Monotonic::new(nodes),
             no_storm: NoStorm::new(nodes),
             ..Self::default()
         }
@@ -152,7 +147,7 @@ impl Checkers {
     }
 
     /// Like [`named`](Self::named), for properties that hold only with reliable disks.
-    pub(crate) fn if_disks_reliable(&self, checker: &str, verdict: Result<(), String>) -> Checked {
+    pub(crate) fn strict(&self, checker: &str, verdict: Verdict) -> Checked {
         if self.is_relaxed { Ok(()) } else { self.named(checker, verdict) }
     }
 
@@ -160,10 +155,6 @@ impl Checkers {
         self.now = now;
         let verdict = self.no_storm.event(now, waiting);
         self.named("no_storm", verdict)
-    }
-
-    pub(crate) fn job(&self, count: u32) -> Checked {
-        self.named("no_storm", NoStorm::job(count))
     }
 
     /// The newest entry known to be committed.
@@ -208,14 +199,14 @@ impl Checkers {
             None => Ok(()),
         };
         log.in_flight = Some(write.clone());
-        self.if_disks_reliable("log_matching", verdict)?;
+        self.strict("log_matching", verdict)?;
         let observed = self.observed[node];
         for entry in
             write.entries.iter().filter(|entry| observed.leads && entry.term == observed.term)
         {
             if let Payload::Membership(members) = &entry.payload {
                 let verdict = members::promotes(&self.logs, members, observed.elected);
-                self.if_disks_reliable("members", verdict)?;
+                self.strict("members", verdict)?;
             }
         }
         Ok(())
@@ -229,11 +220,6 @@ impl Checkers {
             format!("a write was reported durable with {unsynced} unsynced operations")
         });
         self.named("durable_before_told", verdict)
-    }
-
-    /// A write was rejected and left the disk unchanged.
-    pub(crate) fn write_refused(&mut self, node: usize) {
-        self.logs[node].in_flight = None;
     }
 
     /// A node sends a Raft message.
@@ -252,17 +238,17 @@ impl Checkers {
         match message {
             Message::Vote { .. } => {
                 let verdict = self.one_vote.votes(me, term, me);
-                self.if_disks_reliable("one_vote", verdict)?;
+                self.strict("one_vote", verdict)?;
             }
             Message::VoteReply { granted: true } => {
                 let verdict = self.one_vote.votes(me, term, to);
-                self.if_disks_reliable("one_vote", verdict)?;
+                self.strict("one_vote", verdict)?;
             }
             Message::Append(append) => {
                 let verdict = self.election_safety.leads(me, term);
-                self.if_disks_reliable("election_safety", verdict)?;
+                self.strict("election_safety", verdict)?;
                 let verdict = self.log_matching.observe(append.prev, &append.entries);
-                self.if_disks_reliable("log_matching", verdict)?;
+                self.strict("log_matching", verdict)?;
             }
             _ => {}
         }
@@ -283,40 +269,39 @@ impl Checkers {
         let now = Observed { term, leads, committed, elected, last: raft.last() };
         self.observed[node] = now;
         let mut changed = Changed {
-            elected: now.leads && !(observed.leads && observed.term == now.term),
+            elected: begins,
             stepped_down: observed.leads && !now.leads,
             same_term: observed.term == now.term,
             newly_committed: 0,
         };
-        let verdict = self.monotonic.observe(node, raft);
-        self.if_disks_reliable("monotonic", verdict)?;
-        let verdict = self.leader_append_only.observe(node, raft);
-        self.if_disks_reliable("leader_append_only", verdict)?;
+        let verdict = self.processes[node].monotonic.observe(raft);
+        self.strict("monotonic", verdict)?;
+        if observed.leads {
+            let verdict = leader_append_only::observe(raft, observed.term, observed.last);
+            self.strict("leader_append_only", verdict)?;
+        }
         // A new leader resumes from this time. `log_time` limits what it may add.
         if now.last != observed.last || changed.elected {
             let verdict = self.log_matching.check_log_time(now.last, raft.last_time());
-            self.if_disks_reliable("log_matching", verdict)?;
+            self.strict("log_matching", verdict)?;
         }
         if changed.elected {
             self.elected = self.elected.max(term);
             let verdict = self.election_safety.leads(raft.id(), now.term);
-            self.if_disks_reliable("election_safety", verdict)?;
-            self.if_disks_reliable("one_vote", self.one_vote.elected(raft))?;
-            self.if_disks_reliable(
+            self.strict("election_safety", verdict)?;
+            self.strict("one_vote", self.one_vote.elected(raft))?;
+            self.strict(
                 "leader_completeness",
                 leader_completeness::elected(raft, self.newest_before(now.term)),
             )?;
             let verdict = self.sessions.elected(now.term, raft.last_time());
-            self.if_disks_reliable("sessions", verdict)?;
+            self.strict("sessions", verdict)?;
             let verdict = self.one_instance.serves(instance);
-            self.if_disks_reliable("one_instance", verdict)?;
+            self.strict("one_instance", verdict)?;
         }
         if now.committed > observed.committed {
             if now.leads {
-                self.if_disks_reliable(
-                    "commit_rule",
-                    commit_rule::advanced(raft, observed.committed),
-                )?;
+                self.strict("commit_rule", commit_rule::advanced(raft, observed.committed))?;
             }
             changed.newly_committed = self.commits(raft, observed.committed)?;
         }
@@ -343,7 +328,7 @@ impl Checkers {
             self.committed_in.insert(raft.term(), at);
             self.commit_times.push((self.now, at.index));
             let verdict = durability::committed(&self.logs, &self.wiped, raft, at);
-            self.if_disks_reliable("durable_before_told", verdict)?;
+            self.strict("durable_before_told", verdict)?;
         }
         Ok(new)
     }
@@ -356,27 +341,27 @@ impl Checkers {
     /// A running state machine installed a snapshot that ends at `index`.
     pub(crate) fn installed(&mut self, node: usize, index: Index) -> Checked {
         let verdict = self.state_machine_safety.installed(node, index);
-        self.if_disks_reliable("state_machine_safety", verdict)
+        self.strict("state_machine_safety", verdict)
     }
 
     /// Checks the log time of a snapshot that ends at `at`.
     pub(crate) fn snapshot_time(&self, at: Position, time: LogTime) -> Checked {
-        self.if_disks_reliable("snapshots", self.log_matching.check_log_time(at, time))
+        self.strict("snapshots", self.log_matching.check_log_time(at, time))
     }
 
     /// Checks the state that a state machine exports or installs at `at`.
     pub(crate) fn state(&mut self, at: Position, state: &[u8]) -> Checked {
         let verdict = self.snapshots.state(at, hash::of(state));
-        self.if_disks_reliable("snapshots", verdict)
+        self.strict("snapshots", verdict)
     }
 
     /// An entry is passed to a state machine.
     pub(crate) fn applies(&mut self, node: usize, entry: &Entry, raft: &Raft) -> Checked {
         if let Payload::Command(bytes) = &entry.payload {
-            self.responses.delivered(entry.index, || hash::of(bytes));
+            self.responses.delivered(entry.index, bytes);
         }
-        let verdict = self.monotonic.applies(node, entry.index, raft);
-        self.if_disks_reliable("monotonic", verdict)
+        let verdict = self.processes[node].monotonic.applies(entry.index, raft);
+        self.strict("monotonic", verdict)
     }
 
     /// A state machine has applied an entry and returned `response`.
@@ -390,27 +375,27 @@ impl Checkers {
         let (at, hash) = (entry.position(), entry_hash(entry));
         let first = self.state_machine_safety.is_first(at.index);
         let verdict = self.state_machine_safety.applied(node, at, hash, response);
-        self.if_disks_reliable("state_machine_safety", verdict)?;
+        self.strict("state_machine_safety", verdict)?;
         if let Payload::Membership(members) = &entry.payload {
             self.members.applied(at.index, members);
         }
         let verdict = self.log_times.applied(entry);
-        self.if_disks_reliable("log_time", verdict)?;
+        self.strict("log_time", verdict)?;
         match &entry.payload {
-            Payload::Command(bytes) if first => self.command_committed(hash::of(bytes), entry),
+            Payload::Command(bytes) if first => self.command_committed(bytes, entry),
             _ => Ok(()),
         }
     }
 
     /// A timer or a client must account for each committed command.
-    fn command_committed(&mut self, command: u64, entry: &Entry) -> Checked {
-        let by_timer = self.timers.committed(command, entry);
+    fn command_committed(&mut self, command: &[u8], entry: &Entry) -> Checked {
+        let by_timer = self.timers.committed(hash::of(command), entry);
         if by_timer == Some(Ok(())) {
             self.responses.submitted(command);
         }
         match (self.responses.committed(command, entry.index), by_timer) {
-            (Err(_), Some(Err(text))) => self.if_disks_reliable("timers", Err(text)),
-            (verdict, _) => self.if_disks_reliable("answers", verdict),
+            (Err(_), Some(Err(text))) => self.strict("timers", Err(text)),
+            (verdict, _) => self.strict("answers", verdict),
         }
     }
 
@@ -429,23 +414,7 @@ impl Checkers {
             Ok(operation) => self.sessions.applied(entry, &operation, answer),
             Err(error) => Err(error.to_string()),
         };
-        self.if_disks_reliable("sessions", verdict)
-    }
-
-    /// Checks a node's session tables after the entry at `index`.
-    pub(crate) fn session_tables(&mut self, index: Index, tables: &Tables) -> Checked {
-        let verdict = self.sessions.tables(index, hash::of(&tables.encode()));
-        self.if_disks_reliable("sessions", verdict)
-    }
-
-    /// A client receives the response to a session command.
-    pub(crate) fn session_responded(&self, id: SessionId, number: u64, response: &[u8]) -> Checked {
-        self.if_disks_reliable("sessions", self.sessions.responded(id, number, response))
-    }
-
-    /// A session command is reported to its client as having had no effect.
-    pub(crate) fn session_refused(&self, id: SessionId, number: u64) -> Checked {
-        self.if_disks_reliable("sessions", self.sessions.refused(id, number))
+        self.strict("sessions", verdict)
     }
 
     /// A node receives a request.
@@ -453,38 +422,10 @@ impl Checkers {
         self.no_storm.request_received(node);
     }
 
-    /// The index at which a command was first committed, if any.
-    pub(crate) fn index_of(&self, command: &Bytes) -> Option<Index> {
-        self.responses.index_of(hash::of(command))
-    }
-
-    /// The index at which a command was committed, unless an equal one was committed too.
-    pub(crate) fn only_index_of(&self, command: &Bytes) -> Option<Index> {
-        self.responses.only_index_of(hash::of(command))
-    }
-
-    pub(crate) fn submitted(&mut self, command: &Bytes) {
-        self.responses.submitted(hash::of(command));
-    }
-
-    pub(crate) fn refused(&mut self, command: &Bytes) -> Checked {
-        let verdict = self.responses.refused(hash::of(command));
-        self.if_disks_reliable("answers", verdict)
-    }
-
-    /// A command is reported to its client as applied, with the response lost.
-    pub(crate) fn response_lost(&self, command: &Bytes) -> Checked {
-        self.if_disks_reliable("answers", self.responses.response_lost(hash::of(command)))
-    }
-
-    pub(crate) fn succeeded(&self, command: &Bytes) -> Checked {
-        self.if_disks_reliable("answers", self.responses.succeeded(hash::of(command)))
-    }
-
     /// Checks the commit status reported for the command at `at`.
     pub(crate) fn status_reported(&self, status: CommitStatus, at: Position) -> Checked {
         let is_committed = self.state_machine_safety.is_committed(at);
-        self.if_disks_reliable("fates", commit_status::reported(status, at, is_committed))
+        self.strict("fates", commit_status::reported(status, at, is_committed))
     }
 
     /// Checks at the end of the run that a reported commit status still holds.
@@ -494,33 +435,14 @@ impl Checkers {
         at: Position,
         command: &Bytes,
     ) -> Checked {
-        let index = self.responses.only_index_of(hash::of(command));
+        let index = self.responses.only_index_of(command);
         let is_committed = self.state_machine_safety.is_committed(at);
-        self.if_disks_reliable("fates", commit_status::recheck(status, at, is_committed, index))
-    }
-
-    pub(crate) fn read(&self, floor: Index, index: Index, applied: Index) -> Checked {
-        self.if_disks_reliable("reads", reads::served(floor, index, applied))
-    }
-
-    /// Checks that a requested snapshot or backup, which ends at `index`, covers `floor`.
-    pub(crate) fn snapshot_covers(&self, floor: Index, index: Index) -> Checked {
-        self.if_disks_reliable("backups", backups::covers(floor, index))
-    }
-
-    /// Checks that a requested snapshot or backup contains exactly the state applied up to `at`.
-    pub(crate) fn matches_reference(&self, at: Position, state: &[u8], applied: &[u8]) -> Checked {
-        self.if_disks_reliable("backups", backups::matches_reference(at, state, applied))
+        self.strict("fates", commit_status::recheck(status, at, is_committed, index))
     }
 
     /// Checks the membership that a snapshot ending at `end` contains, or that its receiver adopts.
     pub(crate) fn snapshot_members(&self, end: Index, members: &Membership) -> Checked {
-        self.if_disks_reliable("members", self.members.snapshot(end, members))
-    }
-
-    /// The demotion of a node with one of these IDs succeeded between these commit indexes.
-    pub(crate) fn demoted(&self, ids: [NodeId; 2], between: (Index, Index)) -> Checked {
-        self.if_disks_reliable("members", self.members.demoted(ids, between))
+        self.strict("members", self.members.snapshot(end, members))
     }
 
     /// Whether the state at `at` has not been observed yet. Always `false` with relaxed checks.
@@ -536,30 +458,29 @@ impl Checkers {
                  {term}"
             )
         });
-        self.if_disks_reliable("transfers", verdict)
+        self.strict("transfers", verdict)
     }
 
     /// A process has exited. If it belonged to no cluster, no peer has seen its persisted term.
     pub(crate) fn ended(&mut self, node: usize, belonged: bool) {
         self.observed[node] = Observed::default();
         self.processes[node] = ProcessCheckers::default();
-        self.leader_append_only.ended(node);
         let term = if belonged { self.logs[node].hard.term } else { Term::ZERO };
-        self.monotonic.ended(node, term);
+        self.processes[node].monotonic = Monotonic::new(term);
     }
 
     /// A data directory was wiped. The node restarts with a new ID.
     pub(crate) fn wiped(&mut self, node: usize) {
         self.wiped.insert(self.logs[node].node);
         self.logs[node] = DurableLog::default();
-        self.monotonic.ended(node, Term::ZERO);
+        self.processes[node].monotonic = Monotonic::new(Term::ZERO);
     }
 
     /// A data directory was rolled back. Acknowledgements for the lost writes were valid when sent.
     pub(crate) fn rolled_back(&mut self, node: usize) {
         self.wiped.insert(self.logs[node].node);
         self.rolled_back.insert(node);
-        self.monotonic.ended(node, Term::ZERO);
+        self.processes[node].monotonic = Monotonic::new(Term::ZERO);
     }
 
     /// Checks the state that a process recovered from its data directory.
@@ -584,7 +505,7 @@ impl Checkers {
 
     /// Checks an entry that was read back from disk.
     pub(crate) fn read_back(&self, node: usize, entry: &Entry) -> Checked {
-        self.if_disks_reliable("recovery", self.logs[node].check_read(entry))
+        self.strict("recovery", self.logs[node].check_read(entry))
     }
 }
 

@@ -22,7 +22,6 @@ mod random;
 mod reached;
 mod registers;
 mod report;
-mod run;
 mod shrink;
 mod workload;
 mod world;

@@ -35,7 +35,20 @@ use crate::{
     plan::{MS, SimPlan},
     power_cut::{CrashRanges, DiskAtCut, PowerCut},
     report::Report,
+    workload::Workload,
 };
+
+impl SimPlan {
+    /// Runs the plan on a workload.
+    pub fn run<W: Workload>(&self, workload: &W) -> Report {
+        World::new(self, workload, None).run().0
+    }
+
+    /// Runs the plan on a workload and passes each trace line to `tracer`.
+    pub fn run_with_trace(&self, workload: &impl Workload, tracer: &mut dyn FnMut(&str)) -> Report {
+        World::new(self, workload, Some(tracer)).run().0
+    }
+}
 
 pub(crate) struct World<'w> {
     cluster: Cluster<'w>,

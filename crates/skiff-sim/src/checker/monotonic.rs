@@ -6,40 +6,32 @@ use skiff_replica::{Index, Term, core::Raft};
 use crate::failure::{Verdict, must};
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Observed {
+pub(crate) struct Monotonic {
     term: Term,
     committed: Index,
     applied: Index,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Monotonic {
-    observed: Vec<Observed>,
-}
-
 impl Monotonic {
-    pub(crate) fn new(nodes: usize) -> Self {
-        Self { observed: vec![Observed::default(); nodes] }
+    /// A new process has lost the commit and applied indexes, but not the durable term.
+    pub(crate) fn new(term: Term) -> Self {
+        Self { term, ..Self::default() }
     }
 
-    pub(crate) fn observe(&mut self, node: usize, raft: &Raft) -> Verdict {
-        let observed = &mut self.observed[node];
+    pub(crate) fn observe(&mut self, raft: &Raft) -> Verdict {
         let (term, committed) = (raft.term(), raft.committed());
-        must(term >= observed.term, || {
-            format!("the term decreased from {} to {term}", observed.term)
+        must(term >= self.term, || format!("the term decreased from {} to {term}", self.term))?;
+        must(committed >= self.committed, || {
+            format!("the commit index decreased from {} to {committed}", self.committed)
         })?;
-        must(committed >= observed.committed, || {
-            format!("the commit index decreased from {} to {committed}", observed.committed)
-        })?;
-        (observed.term, observed.committed) = (term, committed);
+        (self.term, self.committed) = (term, committed);
         Ok(())
     }
 
     /// An entry is passed to a state machine.
-    pub(crate) fn applies(&mut self, node: usize, index: Index, raft: &Raft) -> Verdict {
-        let observed = &mut self.observed[node];
-        must(index > observed.applied, || {
-            format!("entry {index} was applied after entry {}", observed.applied)
+    pub(crate) fn applies(&mut self, index: Index, raft: &Raft) -> Verdict {
+        must(index > self.applied, || {
+            format!("entry {index} was applied after entry {}", self.applied)
         })?;
         must(index <= raft.committed(), || {
             format!("entry {index} was applied, but the commit index is {}", raft.committed())
@@ -50,12 +42,7 @@ impl Monotonic {
                 raft.durable()
             )
         })?;
-        observed.applied = index;
+        self.applied = index;
         Ok(())
-    }
-
-    /// A process has exited. Its commit and applied indexes are lost, but its durable term remains.
-    pub(crate) fn ended(&mut self, node: usize, durable_term: Term) {
-        self.observed[node] = Observed { term: durable_term, ..Observed::default() };
     }
 }

@@ -31,8 +31,7 @@ pub(crate) struct Sessions {
     known: (Term, LogTime),
     /// The latest term in which a leader was elected.
     term: Term,
-    /// How often a session expired, and how often a retry was answered without being executed.
-    pub(crate) expired: u64,
+    /// How often a retry was answered without being executed, and a session hit the limit.
     pub(crate) retries_answered: u64,
     pub(crate) full: u64,
 }
@@ -80,16 +79,13 @@ impl Sessions {
                     self.alive.retain(|_, one| one.is_live_at(entry.time));
                     if self.alive.len() as u64 >= limits.sessions {
                         self.full += 1;
-                        return must(
-                            matches!(answer.result, Err(Refused::SessionsFull { .. })),
-                            || {
-                                format!(
-                                    "the limit of {} sessions was reached, but a new session got \
-                                     {answer:?}",
-                                    limits.sessions
-                                )
-                            },
-                        );
+                        let is_refused = matches!(answer.result, Err(Refused::SessionsFull { .. }));
+                        return must(is_refused, || {
+                            format!(
+                                "a session over the limit of {} got {answer:?}",
+                                limits.sessions
+                            )
+                        });
                     }
                     self.alive.insert(*session, Alive { timeout, used: entry.time, number: 0 });
                 }
@@ -122,7 +118,6 @@ impl Sessions {
     fn command(&mut self, entry: &Entry, id: SessionId, number: u64, answer: &Answer) -> Verdict {
         let Some(alive) = self.alive.get_mut(&id).filter(|one| one.is_live_at(entry.time)) else {
             self.alive.remove(&id);
-            self.expired += 1;
             return must(answer.result == Err(Refused::SessionExpired), || {
                 format!("{id:?} has expired, but its command {number} got {answer:?}")
             });
@@ -192,8 +187,9 @@ impl Sessions {
         })
     }
 
-    /// Checks the hash of a node's session tables after the entry at `index`.
-    pub(crate) fn tables(&mut self, index: Index, tables: u64) -> Verdict {
+    /// Checks a node's session tables after the entry at `index`.
+    pub(crate) fn tables(&mut self, index: Index, encoded: &[u8]) -> Verdict {
+        let tables = hash::of(encoded);
         let first = *self.tables.entry(index).or_insert(tables);
         must(first == tables, || format!("two nodes have different sessions after entry {index}"))
     }

@@ -12,9 +12,7 @@ mod restore;
 mod session;
 
 use bytes::Bytes;
-use skiff_replica::{
-    Call, CommandError, Input, LocalRequest, MemberChange, Token, core::CommitStatus,
-};
+use skiff_replica::{Call, CommandError, Input, LocalRequest, Token, core::CommitStatus};
 
 pub(crate) use self::attempts::State;
 use self::{
@@ -90,16 +88,6 @@ impl Clients {
         self.call(cluster, node, cluster.cx.plan.calls[number], Some((number, tries))).map(drop)
     }
 
-    /// Sends a command or read of the workload once.
-    pub(crate) fn probe(
-        &mut self,
-        cluster: &mut Cluster<'_>,
-        node: usize,
-        call: ClientCall,
-    ) -> Sent {
-        self.call(cluster, node, call, None)
-    }
-
     /// Sends a request that is not part of the history.
     pub(crate) fn request(&mut self, cluster: &mut Cluster<'_>, node: usize, call: Call) -> Sent {
         self.send(cluster, node, call.into(), SECOND, Purpose::Other)
@@ -129,16 +117,14 @@ impl Clients {
         &mut self,
         cluster: &mut Cluster<'_>,
         node: usize,
-        change: MemberChange,
+        request: LocalRequest,
     ) -> Step {
-        let replaces = matches!(change, MemberChange::Replace { .. });
-        let kind = if replaces { Change::Replace } else { Change::AddOrRemove };
-        self.send_change(cluster, node, (Call::Change(change).into(), kind))
-    }
-
-    pub(crate) fn demote(&mut self, cluster: &mut Cluster<'_>, node: usize, target: usize) -> Step {
-        let change = Change::demotion(cluster, target);
-        self.send_change(cluster, node, (LocalRequest::Demote(format!("n{target}")), change))
+        if !cluster.nodes[node].is_running() {
+            return Ok(());
+        }
+        let token = self.attempts.new_token(node, None);
+        self.changes.requested(node, token, Change::of(cluster, &request));
+        self.deliver(cluster, (node, token), request, ADMIN_TIMEOUT)
     }
 
     /// Requests a graceful shutdown, and a restart `down` after it.
@@ -212,7 +198,8 @@ impl Clients {
         self.presumed_leader = hint.unwrap_or((node + 1) % self.commands.len());
     }
 
-    fn call(
+    /// Sends a command or read of the workload. `retry` is its number in the plan and its tries.
+    pub(crate) fn call(
         &mut self,
         cluster: &mut Cluster<'_>,
         node: usize,
@@ -227,7 +214,7 @@ impl Clients {
         call.seed = command_seed(call.seed, call.kind);
         if !call.is_read() {
             command = cx.workload.command(call.seed);
-            cx.checkers.submitted(&command);
+            cx.checkers.responses.submitted(&command);
         }
         let request = match call.request {
             plan::Request::Command => Call::Command(command.clone()).into(),
@@ -287,20 +274,6 @@ impl Clients {
     fn query_status(&mut self, cluster: &mut Cluster<'_>, node: usize, number: usize) -> Sent {
         let call = Call::Fate(self.in_doubt.position(number));
         self.send(cluster, node, call.into(), SECOND, Purpose::CommitStatus(number))
-    }
-
-    fn send_change(
-        &mut self,
-        cluster: &mut Cluster<'_>,
-        node: usize,
-        (request, change): (LocalRequest, Change),
-    ) -> Step {
-        if !cluster.nodes[node].is_running() {
-            return Ok(());
-        }
-        let token = self.attempts.new_token(node, None);
-        self.changes.requested(node, token, change);
-        self.deliver(cluster, (node, token), request, ADMIN_TIMEOUT)
     }
 
     fn send(

@@ -187,7 +187,7 @@ impl<'w> Cluster<'w> {
         let verdict = must(is_superseded || members.has_quorum(holds), || {
             format!("n{node} quarantined its files, but no quorum of other nodes has entry {at}")
         });
-        checkers.if_disks_reliable("set_aside", verdict)
+        checkers.strict("set_aside", verdict)
     }
 
     /// Checks every node, because one node's step can invalidate another's lease.
@@ -199,7 +199,7 @@ impl<'w> Cluster<'w> {
             {
                 let (elected, committed) = (checkers.elected, checkers.last_committed().index);
                 let verdict = leases::held((number, raft.term()), lease, elected, committed);
-                checkers.if_disks_reliable("leases", verdict)?;
+                checkers.strict("leases", verdict)?;
             }
         }
         Ok(())

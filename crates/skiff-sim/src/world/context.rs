@@ -11,7 +11,7 @@ use super::{
     trace::{Tracer, millis},
 };
 use crate::{
-    checker::{Checkers, reference::Reference},
+    checker::{Checkers, backups, reference::Reference},
     coverage::Coverage,
     erased::AnyWorkload,
     failure::{Failure, must},
@@ -140,7 +140,7 @@ impl<'w> Context<'w> {
         may_replay: bool,
     ) -> Step {
         let expected = self.reference.state_at(at.index, may_replay, self.workload);
-        let expected = self.check("state_machine", expected)?;
-        expected.map_or(Ok(()), |expected| self.checkers.matches_reference(at, state, &expected))
+        let Some(expected) = self.check("state_machine", expected)? else { return Ok(()) };
+        self.checkers.strict("backups", backups::matches_reference(at, state, &expected))
     }
 }

@@ -12,7 +12,7 @@ use super::{
     network::End,
     queue::ProcessEvent,
 };
-use crate::checker::transfers::SLACK;
+use crate::checker::{no_storm::NoStorm, transfers::SLACK};
 
 /// The connection between a member and an outsider, at both ends. It bypasses the network.
 pub(crate) const OUTSIDER_LINK: LinkId = LinkId::Accepted(u64::MAX);
@@ -79,7 +79,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             let task = self.cluster.nodes[self.node].replica_mut().map(Replica::next_task);
             let Some(task) = task else { return Ok(()) };
             let Some(task) = task else { break };
-            self.cluster.cx.checkers.job(count)?;
+            self.cluster.cx.check("no_storm", NoStorm::job(count))?;
             self.run_job(task.job)?;
             self.callers.collect(self.cluster)?;
             self.cluster.nodes[self.node].pass_job(&mut self.cluster.cx);

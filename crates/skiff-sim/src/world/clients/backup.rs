@@ -13,6 +13,7 @@ use skiff_wal::{
 
 use super::restore;
 use crate::{
+    checker::backups,
     plan::{MS, SECOND},
     world::{
         cluster::Cluster,
@@ -117,7 +118,7 @@ impl Backup {
         };
         let offer = cx.check(CHECKER, offer)?;
         let Offer { position, time, membership, terms, machine_version, codec, .. } = offer;
-        cx.checkers.snapshot_covers(self.floor, position.index)?;
+        cx.checkers.strict(CHECKER, backups::covers(self.floor, position.index))?;
         let instance = node.replica().and_then(|it| it.identity().instance).unwrap_or_default();
         let meta =
             SnapshotMeta { instance, position, time, membership, terms, machine_version, codec };
@@ -164,7 +165,7 @@ pub(super) fn check_snapshot(
     let taken = cx.check(CHECKER, TakenSnapshot::decode(&response))?;
     cx.reached.snapshots_asked += u64::from(!taken.was_there);
     cx.reached.snapshots_known += u64::from(taken.was_there);
-    cx.checkers.snapshot_covers(floor, taken.index)?;
+    cx.checkers.strict(CHECKER, backups::covers(floor, taken.index))?;
     if node.disk.is_faulty() || !node.is_running() {
         return Ok(());
     }

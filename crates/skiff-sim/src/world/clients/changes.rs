@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skiff_replica::{
-    Call, Index, Term, Token, TransferError,
+    Call, Index, LocalRequest, MemberChange, Term, Token, TransferError,
     core::{NodeId, Raft, TransferFailure},
 };
 
@@ -43,7 +43,12 @@ pub(super) struct Demotion {
 }
 
 impl Change {
-    pub(super) fn demotion(cluster: &Cluster<'_>, node: usize) -> Self {
+    pub(super) fn of(cluster: &Cluster<'_>, request: &LocalRequest) -> Self {
+        let node: usize = match request {
+            LocalRequest::Demote(name) => name[1..].parse().expect("nodes are named by number"),
+            LocalRequest::Call(Call::Change(MemberChange::Replace { .. })) => return Self::Replace,
+            _ => return Self::AddOrRemove,
+        };
         let (checkers, leader) = (&cluster.cx.checkers, cluster.leader());
         let (id, committed) = (checkers.logs[node].node, checkers.last_committed().index);
         let members = leader.and_then(|leader| cluster.raft(leader)).map(Raft::membership);
@@ -94,7 +99,8 @@ impl Changes {
 
     /// Once all memberships are known, checks that each successful demotion took effect.
     pub(super) fn check(&self, cx: &Context<'_>) -> Step {
-        self.demotions.iter().try_for_each(|it| cx.checkers.demoted(it.ids, it.between))
+        let check = |it: &Demotion| cx.checkers.members.demoted(it.ids, it.between);
+        cx.checkers.strict("members", self.demotions.iter().try_for_each(check))
     }
 }
 

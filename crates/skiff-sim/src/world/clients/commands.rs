@@ -47,17 +47,17 @@ impl Commands {
                 must(matches!(payload, Some(Payload::Command(it)) if it == command), || {
                     format!("a command returned index {index}, but is not there")
                 });
-            cx.checkers.if_disks_reliable("answers", verdict)?;
+            cx.checkers.strict("answers", verdict)?;
         }
-        cx.checkers.succeeded(command)?;
+        cx.checkers.strict("answers", cx.checkers.responses.succeeded(command))?;
         cx.reached.commands_answered += 1;
         if call.request == Request::OrderedCommand
-            && let Some(index) = index.or_else(|| cx.checkers.only_index_of(command))
+            && let Some(index) = index.or_else(|| cx.checkers.responses.only_index_of(command))
         {
             cx.coverage.ordered_commands += 1;
             cx.coverage.ordered_forwarded += u64::from(follows);
             let verdict = self.order.succeeded(attempt.token, index);
-            cx.checkers.if_disks_reliable("submission_order", verdict)?;
+            cx.checkers.strict("submission_order", verdict)?;
         }
         Ok(response)
     }

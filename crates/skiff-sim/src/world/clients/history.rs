@@ -42,7 +42,7 @@ impl History {
         }
         for (operation, effect) in self.operations.iter_mut().zip(&self.effects) {
             let index = match effect {
-                Effect::Command(command) => cx.checkers.index_of(command),
+                Effect::Command(command) => cx.checkers.responses.index_of(command),
                 Effect::SessionCommand(id, number) => cx.checkers.sessions.index_of(*id, *number),
                 Effect::Read(index) => *index,
             };

@@ -5,6 +5,7 @@ use skiff_replica::{Consistency, Index, Instant, Refused};
 
 use super::attempts::{Attempt, Purpose};
 use crate::{
+    checker::reads,
     failure::must,
     plan::{ClientCall, MS, Reading, Request},
     random::mix,
@@ -65,8 +66,8 @@ pub(super) fn serve(cluster: &mut Cluster<'_>, attempt: &Attempt, index: Index) 
     let verdict = must(applied >= before || node.disk.is_corrupt(), || {
         format!("n{number} served a read at {applied}, but had applied {before} before a restart")
     });
-    cx.checkers.if_disks_reliable("reads", verdict)?;
-    cx.checkers.read(floor, index, applied)?;
+    cx.checkers.strict("reads", verdict)?;
+    cx.checkers.strict("reads", reads::served(floor, index, applied))?;
     // A round trip takes time.
     let has_peers = node.raft().is_some_and(|raft| raft.membership().voters.len() > 1);
     let (is_immediate, follows) = (attempt.invoked == cx.now() && has_peers, !node.is_leader());

@@ -118,7 +118,8 @@ impl Clients {
         if error.outcome() != Outcome::NotApplied {
             cx.reached.unknown += 1;
             if error.outcome() == Outcome::AppliedResponseLost {
-                cx.checkers.response_lost(&sent.command)?;
+                cx.checkers
+                    .strict("answers", cx.checkers.responses.response_lost(&sent.command))?;
             }
             if let Some(position) = error.position().filter(|_| is_command) {
                 self.in_doubt.add(cx, position, sent.command.clone());
@@ -128,7 +129,8 @@ impl Clients {
         }
         cx.reached.refused += 1;
         if is_command {
-            cx.checkers.refused(&sent.command)?;
+            let verdict = cx.checkers.responses.refused(&sent.command);
+            cx.checkers.strict("answers", verdict)?;
         }
         self.redirect(attempt.node, Some(&error));
         if let Some((number, tries @ ..RETRIES_MAX)) = sent.retry {

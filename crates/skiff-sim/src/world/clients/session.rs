@@ -128,7 +128,8 @@ impl Session {
         let PlannedSession { timeout, single, .. } = cx.plan.sessions[self.client];
         let value = response.as_ref().try_into().map(u64::from_le_bytes).unwrap_or_default();
         if let Some((id, number)) = sent.command {
-            cx.checkers.session_responded(id, number, &response)?;
+            cx.checkers
+                .strict("sessions", cx.checkers.sessions.responded(id, number, &response))?;
             if let Some(current) = self.unanswered(sent) {
                 current.response = Some(response);
                 cx.reached.session_commands += 1;
@@ -159,7 +160,7 @@ impl Session {
         current.may_be_executed |= CommandError::from(refused).outcome() != Outcome::NotApplied;
         if is_expired {
             if !current.may_be_executed && current.tries == 1 {
-                cx.checkers.session_refused(id, number)?;
+                cx.checkers.strict("sessions", cx.checkers.sessions.refused(id, number))?;
             }
             self.finish_command(cx, all, history);
             self.id = None;

@@ -48,7 +48,7 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
         Event::TimerFailed { reason, .. } => {
             let is_excused = nodes.iter().any(|node| node.disk.may_fail());
             let verdict = must(is_excused, || format!("the timer of n{node} failed: {reason}"));
-            cx.checkers.if_disks_reliable("timers", verdict)
+            cx.checkers.strict("timers", verdict)
         }
         Event::Reverted { node: peer, .. } => {
             let is_possible = nodes.iter().any(|it| it.disk.is_corrupt() || it.history().wipes > 0);

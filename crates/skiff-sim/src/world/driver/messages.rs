@@ -95,7 +95,7 @@ fn check_leader_message(
         // In other modes, corruption may have destroyed acknowledged entries.
         Message::TimeoutNow if plan.mode == Mode::Crash => {
             let verdict = transfers::sends_timeout_now(&checkers.logs, raft, to);
-            checkers.if_disks_reliable("transfers", verdict)?;
+            checkers.strict("transfers", verdict)?;
         }
         Message::Append(append) => {
             let window = plan.knobs.window_bytes;

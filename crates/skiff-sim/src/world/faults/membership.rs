@@ -1,6 +1,6 @@
 //! Changes of the membership and of members' addresses.
 
-use skiff_replica::{MemberChange, Standing};
+use skiff_replica::{Call, LocalRequest, MemberChange, Standing};
 
 use crate::{
     plan::{Action, Fault, MS},
@@ -39,7 +39,7 @@ pub(super) fn inject(
             false => (asked, MemberChange::AddLearner { address: address(who) }),
         },
         Action::Demote { receiver, target } => {
-            clients.demote(cluster, cluster.find(receiver), cluster.find(target))?;
+            clients.change(cluster, cluster.find(receiver), LocalRequest::Demote(name(target)))?;
             return Ok(true);
         }
         Action::Fault(Fault::Move { who, down }) => {
@@ -53,7 +53,7 @@ pub(super) fn inject(
         }
         _ => return Ok(false),
     };
-    clients.change(cluster, cluster.find(receiver), change).map(|()| true)
+    clients.change(cluster, cluster.find(receiver), Call::Change(change).into()).map(|()| true)
 }
 
 /// Restarts a removed member, which then rejoins as a new node.

@@ -189,7 +189,7 @@ impl Subject<'_, '_> {
 
     pub(super) fn send(&mut self, node: usize, request: Request, timeout: u64) -> Sent {
         let call = ClientCall::new(self.now(), self.cluster.cx.seed(0), request, timeout);
-        self.clients.probe(self.cluster, node, call)
+        self.clients.call(self.cluster, node, call, None)
     }
 
     pub(super) fn any_healthy(&mut self) -> usize {

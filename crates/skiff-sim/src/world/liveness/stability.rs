@@ -103,7 +103,7 @@ impl Stability {
         for (salt, node, request) in [(0, leader, Command), (1, any, Read), (2, proxy, Command)] {
             let seed = subject.cluster.cx.seed(salt << 60);
             let call = ClientCall::new(subject.now(), seed, request, SECOND);
-            self.attempts.extend(subject.clients.probe(subject.cluster, node, call)?);
+            self.attempts.extend(subject.clients.call(subject.cluster, node, call, None)?);
         }
         Ok(())
     }
@@ -157,7 +157,7 @@ fn check_freshness(Subject { cluster, conditions, .. }: &Subject<'_, '_>) -> Ste
         let verdict = must(age <= conditions.request_timeout(), || {
             format!("without any fault, n{number} has not confirmed its state for {age} ns")
         });
-        cluster.cx.checkers.if_disks_reliable("reads", verdict)?;
+        cluster.cx.checkers.strict("reads", verdict)?;
     }
     Ok(())
 }

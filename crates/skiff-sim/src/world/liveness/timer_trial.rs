@@ -63,7 +63,7 @@ impl TimerTrial {
         if matches!(self, Self::Pending) && is_fair && cx.plan.calls.iter().any(sets_timer) {
             let mut call = ClientCall::new(cx.now(), cx.seed(0) >> 40, Request::Command, SECOND);
             call.kind = CommandKind::Timer { delay: DELAY, times: 1 };
-            let attempt = subject.clients.probe(subject.cluster, leader, call)?;
+            let attempt = subject.clients.call(subject.cluster, leader, call, None)?;
             *self = attempt.map_or(Self::Pending, Self::Setting);
         }
         Ok(())

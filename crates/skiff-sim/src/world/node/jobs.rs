@@ -169,7 +169,7 @@ impl Node {
         if let SnapshotJob::StoreChunk(chunk) = &job {
             let verdict = cx.checkers.processes[node].transfers.stores(node, chunk);
             if is_source_intact {
-                cx.checkers.if_disks_reliable("snapshots", verdict)?;
+                cx.checkers.strict("snapshots", verdict)?;
             }
         }
         let (None, Some(process)) = (self.poll_tripwire(cx), &self.process) else { return Ok(()) };
@@ -271,7 +271,7 @@ impl Node {
             }
             (_, Input::WriteFailed { recoverable: true, .. }) => {
                 cx.reached.full_disks += 1;
-                cx.checkers.write_refused(node);
+                cx.checkers.logs[node].in_flight = None;
             }
             (_, Input::WriteFailed { reason, .. }) => {
                 cx.trace(node, || format!("a write failed: {reason}"))

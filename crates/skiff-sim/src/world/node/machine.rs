@@ -151,7 +151,7 @@ impl Machine {
         let timer = cx.check("timers", self.applier.timer())?;
         if is_valid {
             let verdict = cx.checkers.timers.reported(self.applier.applied(), &timer);
-            cx.checkers.if_disks_reliable("timers", verdict)?;
+            cx.checkers.strict("timers", verdict)?;
         }
         if timer != self.timer {
             self.timer.clone_from(&timer);
@@ -189,7 +189,8 @@ impl Machine {
         let index = cx.check("state_machine", self.applier.apply(&apply, &mut responses))?;
         let answers = self.applier.take_answers();
         if !self.applier.sessions().is_empty() || !answers.is_empty() {
-            cx.checkers.session_tables(index, self.applier.sessions())?;
+            let verdict = cx.checkers.sessions.tables(index, &self.applier.sessions().encode());
+            cx.checkers.strict("sessions", verdict)?;
         }
         cx.reference.record(host.replica.identity().instance.unwrap_or_default(), &apply.entries);
         let (mut responses, mut answers) = (responses.into_iter(), answers.into_iter());
