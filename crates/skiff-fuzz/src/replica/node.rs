@@ -6,7 +6,7 @@ use skiff_core::{Config, Fatal, HardState, LoadError, NodeId, Position, Raft, Te
 use skiff_kv::Kv;
 use skiff_replica::{
     Applier, Call, Encoded, Incoming, Input, Instant, Job, LinkId, Replica, ReplicaError, Settings,
-    Snapshots, Start, Task, is_remote,
+    Snapshots, Start, is_remote,
 };
 use skiff_storage::{
     Done, Identity, InstanceId, MemoryPersistence, OnLostData, Opening, Persistence, SnapshotMeta,
@@ -112,7 +112,7 @@ impl Node {
         let limit = JOBS + 4 * (self.links.len() + self.replica.status().waiting_calls + log);
         for count in 0.. {
             assert!(count < limit, "more than {limit} jobs at once");
-            let Some(Task { job, .. }) = self.replica.next_task() else { return };
+            let Some(job) = self.replica.poll() else { return };
             let is_rejection = matches!(job, Job::Refuse { .. });
             assert!(!self.stopped || is_rejection, "job after the stop: {job:?}");
             self.take(job);

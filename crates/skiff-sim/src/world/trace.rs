@@ -34,14 +34,14 @@ pub(super) fn write(write: &Write) -> String {
 
 pub(super) fn request(workload: &dyn AnyWorkload, token: Token, request: &LocalRequest) -> String {
     let text = match request {
-        LocalRequest::Call(Call::Command(it)) | LocalRequest::IndexedCommand(it) => {
-            workload.describe(it)
-        }
-        LocalRequest::OrderedCommand(command) => format!("ordered {}", workload.describe(command)),
+        LocalRequest::Call(Call::Command(it))
+        | LocalRequest::IndexedCommand(it)
+        | LocalRequest::OrderedCommand(it) => workload.describe(it),
         LocalRequest::Call(call) => format!("{call:?}"),
         other => format!("{other:?}"),
     };
-    format!("receives request {token}: {text}")
+    let kind = if let LocalRequest::OrderedCommand(_) = request { "ordered " } else { "" };
+    format!("receives {kind}request {token}: {text}")
 }
 
 pub(super) fn body(body: &Body) -> String {

@@ -1,4 +1,4 @@
-//! A saved simulator plan with each of the special values that `docs/testing.md` lists.
+//! A saved simulator plan with each of the special values that `Plan` lists.
 
 use std::fs;
 

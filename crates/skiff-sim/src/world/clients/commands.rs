@@ -24,8 +24,7 @@ impl Commands {
         self.last_ordered.replace(attempt)
     }
 
-    /// Returns the state machine's response. `index` is known if the command completed locally; a
-    /// forwarded indexed command returns it before the response.
+    /// Returns the state machine's response. `index` is known if the command completed locally.
     pub(super) fn succeeded(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -36,7 +35,7 @@ impl Commands {
         let follows = cluster.raft(attempt.node).is_some_and(|raft| !raft.is_leader());
         let cx = &mut cluster.cx;
         if call.request == Request::IndexedCommand {
-            let returned = index.or_else(|| response.try_get_u64_le().ok().map(Index));
+            let returned = response.try_get_u64_le().ok().map(Index);
             index = Some(cx.check("answers", returned.ok_or("a response lacks its index"))?);
             cx.coverage.indexed_commands += 1;
             cx.coverage.indexed_forwarded += u64::from(follows);

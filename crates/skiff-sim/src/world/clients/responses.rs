@@ -12,7 +12,7 @@ use super::{
     reads,
 };
 use crate::{
-    plan::MS,
+    plan::{MS, Request},
     world::{
         cluster::Cluster,
         context::{Context, Reply, Response, Step},
@@ -29,10 +29,15 @@ impl Callers for Clients {
         let attempts = &self.attempts;
         let (token, index, response) = match reply {
             Reply::Response(token, response) => (token, None, response),
-            Reply::Applied(token, index, response) => {
+            Reply::Applied(token, index, mut response) => {
                 // A request that was rejected in the meantime is no longer waiting.
-                if !attempts.find(node, token).is_some_and(|number| attempts.is_waiting(number)) {
-                    return Ok(());
+                let waiting = attempts.find(node, token).filter(|it| attempts.is_waiting(*it));
+                let Some(number) = waiting else { return Ok(()) };
+                // An indexed command that completes locally gets the form of a forwarded one.
+                if let Purpose::Workload(sent) = &self.attempt(number).purpose
+                    && sent.call.request == Request::IndexedCommand
+                {
+                    response = response.map(|it| [&index.0.to_le_bytes(), &it[..]].concat().into());
                 }
                 (token, Some(index), response)
             }
