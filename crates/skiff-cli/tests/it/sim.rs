@@ -127,4 +127,14 @@ fn saved_plans_replay_the_same_run_in_both_formats() {
     // The older format cannot hold this.
     new["commit_interval"] = 7.into();
     assert_eq!(save(&new, &[]), new);
+
+    for (object, field, value) in
+        [("", "nodes", 0), ("", "nodes", 9), ("/knobs", "los", 1), ("/knobs", "disk_max", 0)]
+    {
+        let mut invalid = new.clone();
+        invalid.pointer_mut(object).unwrap()[field] = value.into();
+        fs::write(&input, invalid.to_string()).unwrap();
+        let (code, _, error) = sim(&["--plan", path(&input)]);
+        assert!(code == Some(2) && error.contains(field), "{error}");
+    }
 }

@@ -52,7 +52,7 @@ pub struct Sim {
     /// Minimise each failure and save it as a plan
     #[arg(long)]
     pub(crate) shrink: bool,
-    /// Directory for the plans of failed seeds, which are named after the seed
+    /// Directory for the plans of the first ten failed seeds, named after the seed
     #[arg(long, value_name = "DIR")]
     pub(crate) save: Option<PathBuf>,
     /// Save plans with a named field for each feature, even if the older format can hold them

@@ -39,10 +39,23 @@ pub(super) fn plan(args: &Sim, file: &Path) -> Result<(), Failure> {
 
 /// Reads a plan in either format.
 fn parse(text: &str) -> serde_json::Result<SimPlan> {
-    if serde_json::from_str::<serde_json::Value>(text)?.get("faults").is_some() {
+    let json: serde_json::Value = serde_json::from_str(text)?;
+    if json.get("faults").is_some() {
         return Ok(SimPlan::from(&serde_json::from_str::<Plan>(text)?));
     }
-    serde_json::from_str(text)
+    let plan: SimPlan = serde_json::from_str(text)?;
+    let (knobs, known) = (&plan.knobs, serde_json::to_value(&plan.knobs)?);
+    let mut names = json["knobs"].as_object().into_iter().flat_map(|knobs| knobs.keys());
+    let problem = if let Some(name) = names.find(|name| known.get(name).is_none()) {
+        format!("unknown field {name:?} in `knobs`")
+    } else if !(1..=knobs.clocks.len().min(64)).contains(&plan.nodes) {
+        format!("`nodes` is {}; use 1 to 64, each with an entry in `knobs.clocks`", plan.nodes)
+    } else if knobs.disk_min > knobs.disk_max || knobs.latency_min > knobs.latency_max {
+        "`disk_min` and `latency_min` must not exceed `disk_max` and `latency_max`".to_owned()
+    } else {
+        return Ok(plan);
+    };
+    Err(serde::de::Error::custom(problem))
 }
 
 fn run(args: &Sim, plan: &SimPlan, name: &str) -> Result<(), Failure> {

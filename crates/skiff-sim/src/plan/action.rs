@@ -6,6 +6,7 @@ use super::faults::{Fault, Who};
 
 /// A fault or an operator's request. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Action {
     /// One of the basic faults and requests.
