@@ -217,8 +217,8 @@ fn reopen<D: Disk>(
     let (end, fragments_end) = (recovery.end, recovery.fragments_end);
     let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
     log.write_open_marker()?;
-    // The marker holds no data. Leaving it unrecorded lets an operator restore an intact copy of
-    // the segment from before this start.
+    // The open marker holds no data, so the synced position does not advance to it. An operator can
+    // then restore an intact copy of the segment from before this start.
     log.directory.set_synced(synced);
     if let Some(to) = fragments_end.filter(|_| log.current.number == end.segment) {
         wipe(&log, to)?;

@@ -36,7 +36,8 @@ impl Trial {
         trial
     }
 
-    /// Tries all choices. Returns the number of operations in the disk job that was in flight.
+    /// Cuts the power with up to `choices_max` subsets of the unsynced operations surviving.
+    /// Returns the number of operations in the disk job that was in flight.
     fn try_choices(
         &mut self,
         script: &Script,
