@@ -18,12 +18,18 @@ impl Clock {
 
     /// The clock's reading at simulated time `now`.
     pub(crate) fn read(self, now: u64) -> Instant {
+        if self.drift == 0 {
+            return Instant(self.offset.saturating_add(now));
+        }
         let passed = i128::from(now) * (MILLION + i128::from(self.drift)) / MILLION;
         Instant(self.offset.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX)))
     }
 
     /// The earliest simulated time at which the clock reads at least `reading`.
     pub(crate) fn when(self, reading: Instant) -> u64 {
+        if self.drift == 0 {
+            return reading.0.saturating_sub(self.offset);
+        }
         let passed = i128::from(reading.0.saturating_sub(self.offset));
         let rate = MILLION + i128::from(self.drift);
         u64::try_from((passed * MILLION + rate - 1) / rate).unwrap_or(u64::MAX)
