@@ -9,7 +9,7 @@ use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Term, Write}
 use skiff_storage::{OnLostData, Opening, StoreError};
 use skiff_wal::{
     Log, LogId, Opened, Options,
-    disk::sim::{Fate, SimDisk},
+    disk::sim::{CrashOutcome, SimDisk},
 };
 
 const APPENDS: u64 = 200_000;
@@ -59,7 +59,7 @@ fn measure(segment_size: u64) -> Result<(Duration, Duration), StoreError> {
             append(&mut opened, index)?;
         }
         drop(opened);
-        disk.crash(|_| Fate::Drop);
+        disk.crash(|_| CrashOutcome::Drop);
         crashing += start.elapsed();
     }
     Ok((appending, crashing))

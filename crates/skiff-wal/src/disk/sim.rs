@@ -24,7 +24,7 @@ pub use self::{
     file::SimFile,
     image::Image,
     state::Counts,
-    unsynced::{Fate, PAGE, SECTOR, Unsynced, UnsyncedCount},
+    unsynced::{Fate, Fate as CrashOutcome, PAGE, SECTOR, Unsynced, UnsyncedCount},
 };
 use super::{Disk, LockError, Space};
 
