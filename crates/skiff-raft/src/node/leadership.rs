@@ -1,9 +1,19 @@
 //! A node's role, and tasks that run only on the leader.
 
-use skiff_replica::Snapshots;
+use std::{
+    future::poll_fn,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    pin::pin,
+    task::Poll,
+};
+
+use skiff_replica::{Snapshots, Term};
 
 use super::Node;
 use crate::{error::NodeError, status::Role};
+
+/// How often a leader tries to transfer leadership after its task has panicked.
+const TRANSFER_ATTEMPTS: usize = 3;
 
 /// One period of leadership, passed to the task of [`Node::while_leader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +51,11 @@ impl<M: Snapshots> Node<M> {
     ///
     /// If the node stops first: [`NodeError::Stopped`], or the error that stopped it.
     ///
+    /// # Panics
+    ///
+    /// If a run panics. The node first transfers leadership, if another voter can take it. It may
+    /// lead again later, so call this again or stop the node.
+    ///
     /// # Example
     ///
     /// ```
@@ -66,12 +81,39 @@ impl<M: Snapshots> Node<M> {
             let leads = leadership.wait_for(Option::is_some).await.map(|term| *term);
             let Ok(Some(term)) = leads else { return Err(self.stop_error().await) };
             let ended = async { leadership.wait_for(|now| *now != Some(term)).await.is_ok() };
-            tokio::select! {
+            let run = async { task(Leadership { token: term.0 }).await };
+            let panic = tokio::select! {
                 // The task is not polled again once leadership has ended.
                 biased;
-                _ = ended => {}
-                output = task(Leadership { token: term.0 }) => return Ok(output),
-            }
+                _ = ended => continue,
+                result = catch_panic(run) => match result {
+                    Ok(output) => return Ok(output),
+                    Err(panic) => panic,
+                },
+            };
+            self.resign(term).await;
+            resume_unwind(panic);
         }
     }
+
+    async fn resign(&self, term: Term) {
+        for _ in 0..TRANSFER_ATTEMPTS {
+            if *self.shared.leadership.borrow() != Some(term) {
+                return;
+            }
+            let Err(error) = self.transfer_leadership(None).await else { return };
+            tracing::warn!(node = self.id(), %error,
+                "cannot transfer leadership after a leader task panicked");
+            tokio::time::sleep(self.options().heartbeat_interval).await;
+        }
+    }
+}
+
+async fn catch_panic<F: Future>(future: F) -> std::thread::Result<F::Output> {
+    let mut future = pin!(future);
+    poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
+        Ok(poll) => poll.map(Ok),
+        Err(panic) => Poll::Ready(Err(panic)),
+    })
+    .await
 }

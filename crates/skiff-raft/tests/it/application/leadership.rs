@@ -138,3 +138,28 @@ async fn identity_is_available_without_a_request() {
     assert_eq!(leader.instance().map(|instance| format!("{:032x}", instance.0)), status.instance);
     assert_eq!(follower.role().to_string(), "follower");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_panics_moves_to_another_node() {
+    for is_in_closure in [false, true] {
+        let (cluster, runs) = (Cluster::start(|_, builder| builder).await, Runs::default());
+        let [leader, followers @ ..] = cluster.by_role().await;
+        followers.iter().for_each(|node| drop(runs.spawn(node)));
+        let task = move |_| {
+            assert!(!is_in_closure, "a bug");
+            async { panic!("a bug") }
+        };
+        let failed = tokio::spawn(async move { leader.while_leader(task).await.is_ok() });
+        assert_eq!(failed.await.unwrap_err().into_panic().downcast_ref(), Some(&"a bug"));
+        runs.only(1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_voter_keeps_leading_after_its_task_panics() {
+    let node = Node::builder().start().await.unwrap();
+    let leader = node.clone();
+    let task = async move { leader.while_leader(|_| async { panic!("a bug") }).await.is_ok() };
+    assert!(tokio::spawn(task).await.unwrap_err().is_panic());
+    assert_eq!(node.while_leader(|_| async { 7 }).await.unwrap(), 7);
+}
