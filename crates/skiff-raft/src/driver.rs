@@ -15,6 +15,7 @@ pub(crate) mod reply;
 pub(crate) mod shutdown;
 pub(crate) mod storage;
 pub(crate) mod wakeups;
+pub(crate) mod workers;
 
 use std::{future::poll_fn, mem, task::Poll, time::Duration};
 
@@ -28,7 +29,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::{
     callers::{Caller, Callers},
-    machine::{MachineLane, Work},
+    machine::{MachineLane, Query, Work},
     mailbox::{Mailbox, Message, Mode, Receiver, Request},
     memory::Memory,
     network::Network,
@@ -190,7 +191,7 @@ impl Driver {
         }
     }
 
-    /// Rejects the remaining requests, closes every component, and waits until the store is free.
+    /// Rejects the remaining requests, and closes every component. Stuck workers are left running.
     async fn shut_down(
         mut self,
         ended: Result<(), NodeError>,
@@ -423,7 +424,7 @@ impl Driver {
             }
             Job::Query { token, query, until } => {
                 let until = std::time::Instant::now() + Duration::from_nanos(until.since(self.now));
-                self.submit(Work::Query { token, query, until });
+                self.submit(Work::Query(Query { token, bytes: query, until }));
             }
 
             Job::ReadReady { token, .. } => self.callers.allow_read(token),

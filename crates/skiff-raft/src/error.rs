@@ -72,7 +72,9 @@ pub enum NodeError {
     #[error("the node's task ended unexpectedly: it panicked, or its runtime was shut down")]
     Gone,
     /// The node did not stop in time, and may still be shutting down.
-    #[error("the node did not stop within {0:?}")]
+    #[error(
+        "the node did not stop within {0:?}: its disk or its state machine is still busy; stop it again to wait longer, or end the process"
+    )]
     StopTimeout(std::time::Duration),
     /// The node was stopped before the wait ended.
     #[error("the node stopped")]

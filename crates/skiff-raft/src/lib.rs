@@ -33,11 +33,11 @@ pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
     Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitStatus,
-    Comparison, Consistency, Encoded, EntryPosition, Event, FEATURE_LEVEL, Index, InstanceId,
-    Leader, LogTime, MachineError, MachineErrorKind, Malformed, MemberChange, NoSnapshot, Opened,
-    Outcome, Queries, Raw, ReadError, Refusal, ReplicaError, SessionAsk, SessionEntry, SessionId,
-    Sessions, SnapshotError, SnapshotWriter, Snapshots, Standing, State, StateMachine, Stateless,
-    TakenSnapshot, Term, TransferError, Waiting,
+    Comparison, Consistency, DeferredAnswer, Encoded, EntryPosition, Event, FEATURE_LEVEL, Index,
+    InstanceId, Leader, LogTime, MachineError, MachineErrorKind, Malformed, MemberChange,
+    NoSnapshot, Opened, Outcome, Queries, Raw, ReadError, Refusal, ReplicaError, SessionAsk,
+    SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter, Snapshots, Standing, State,
+    StateMachine, Stateless, TakenSnapshot, Term, TransferError, Waiting,
 };
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;

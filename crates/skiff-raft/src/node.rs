@@ -14,11 +14,14 @@ mod submitted;
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use skiff_replica::{
-    Call, CommandError, CommitStatus, Comparison, Encoded, EntryPosition, Index, Input, InstanceId,
-    Leader, Outcome, Refused, SnapshotError, Snapshots, Stateless, TakenSnapshot, TransferError,
-    core::NodeId,
+    Call, CommandError, CommitStatus, Comparison, EntryPosition, Index, Input, InstanceId, Leader,
+    Outcome, Refused, SnapshotError, Snapshots, Stateless, TakenSnapshot, TransferError,
+    core::NodeId, encode_command,
 };
-use tokio::sync::{broadcast, oneshot};
+use tokio::{
+    sync::{broadcast, oneshot},
+    time::timeout_at,
+};
 
 pub use self::{
     address::IntoAddress,
@@ -31,6 +34,7 @@ pub use self::{
 };
 use crate::{
     Condition, Consistency, Impact,
+    clock::deadline_after,
     driver::{
         mailbox::{Message, Mode, Request},
         reply,
@@ -280,10 +284,7 @@ impl<M: Snapshots> Node<M> {
         mode: Mode,
         timeout: Duration,
     ) -> Result<Submitted<M::Response>, CommandError> {
-        let command = command.encode().map_err(|error| CommandError::Undecodable {
-            reason: error.to_string(),
-            outcome: Outcome::NotApplied,
-        })?;
+        let command = encode_command::<M>(command)?;
         let (reply, answer) = reply::channel();
         let request = Request::Command { command, mode, timeout, reply: reply.erase() };
         let put = self.shared.mailbox.request(request);
@@ -458,19 +459,21 @@ impl<M: Snapshots> Node<M> {
     /// The node first transfers leadership if it leads, finishes the requests in flight, and
     /// redirects its clients. This takes at most 5 times `max_election_timeout`. Closing its files
     /// may then take 10 s, and a durable state machine has another 30 s for its final checkpoint.
-    /// If that takes longer, no data is lost: the next start reapplies the entries since the
-    /// previous checkpoint.
+    ///
+    /// On `Ok`, the data directory is free, and the node runs no more code of the state machine.
     ///
     /// # Errors
     ///
-    /// If the node stops or has stopped because of an error, or does not stop in time.
+    /// If the node stops or has stopped because of an error. [`NodeError::StopTimeout`] if the disk or
+    /// the state machine, such as its snapshot writer, is still busy. Call `stop` again to wait
+    /// longer, or end the process: no acknowledged command is lost.
     pub async fn stop(&self) -> Result<(), NodeError> {
         self.shared.mailbox.control(Input::Leave);
         let timeout = stop_timeout(&self.shared.options, M::KEEPS_MARKS);
-        match tokio::time::timeout(timeout, self.stopped()).await {
-            Ok(ended) => ended,
-            Err(_) => Err(NodeError::StopTimeout(timeout)),
-        }
+        let (deadline, late) = (deadline_after(timeout), |_| NodeError::StopTimeout(timeout));
+        let ended = timeout_at(deadline, self.stopped()).await.map_err(late)?;
+        let released = timeout_at(deadline, self.shared.workers.clone().all_ended()).await;
+        ended.and_then(|()| released.map_err(late))
     }
 
     /// The error for a wait that the node's end has interrupted.
@@ -478,7 +481,8 @@ impl<M: Snapshots> Node<M> {
         self.stopped().await.err().unwrap_or(NodeError::Stopped)
     }
 
-    /// Waits until the node has stopped.
+    /// Waits until the node has stopped. A slow state machine may still be running then, so call
+    /// [`stop`](Self::stop) before the data directory is used again.
     ///
     /// # Errors
     ///

@@ -136,6 +136,10 @@ pub struct Options {
     pub lease_reads: Option<f64>,
     /// See [`Builder::priority`](crate::Builder::priority).
     pub priority: u32,
+    /// See [`Builder::timers`](crate::Builder::timers).
+    pub timers: bool,
+    /// See [`Builder::max_deferred_queries`](crate::Builder::max_deferred_queries).
+    pub max_deferred_queries: usize,
     /// See [`Builder::max_connections`](crate::Builder::max_connections).
     pub max_connections: Option<usize>,
     /// See [`Builder::tls`](crate::Builder::tls).
@@ -190,6 +194,8 @@ impl Default for Options {
             stall_timeout: Some(Duration::from_secs(5)),
             lease_reads: None,
             priority: 0,
+            timers: true,
+            max_deferred_queries: 4,
             max_connections: None,
             #[cfg(feature = "tls")]
             tls: None,
@@ -325,6 +331,7 @@ impl Options {
             ("the number of entries before a checkpoint", self.checkpoint_after_entries == 0),
             ("the bytes of entries before a checkpoint", self.checkpoint_after_bytes == 0),
             ("the idle time before a checkpoint", self.checkpoint_when_idle.is_zero()),
+            ("max_deferred_queries", self.max_deferred_queries == 0),
         ];
         if let Some((what, _)) = zero.iter().find(|(_, zero)| *zero) {
             return Err(OptionsError::Zero(what));

@@ -30,6 +30,7 @@ use crate::{
         publisher::{Publisher, ReadPermits},
         storage::Storage,
         wakeups::{Relay, Wakeups},
+        workers::WorkersWatch,
     },
     error::{NodeError, StartError},
     options::{Options, OptionsError},
@@ -60,6 +61,7 @@ pub(crate) struct RunningNode {
     pub(crate) events: broadcast::WeakSender<Event>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) ended: watch::Receiver<Option<Result<(), NodeError>>>,
+    pub(crate) workers: WorkersWatch,
 }
 
 impl Drop for RunningNode {
@@ -260,16 +262,20 @@ impl Parts {
     ) -> (RunningNode, JoinHandle<()>) {
         let Self { replica, store, may_block, machine, transport, clock, mailbox, inbox } = self;
         let name = store.identity.name.clone();
+        if !options.timers {
+            tracing::warn!(node = name, "timers are off: none fires while this node leads");
+        }
         let metrics = NodeMetrics::new(&name);
         let (status, watched) = watch::channel(Status::of(&replica));
         let calls = metrics.local.clone();
         let network =
             Network::new(transport, options.max_client_queue_bytes, mailbox.clone(), &metrics);
         let storage = Storage::new(store, may_block, clock, mailbox.clone(), &metrics);
+        let (workers, remaining) = (storage.workers().watch(), storage.workers().watch());
         let relay = application.map(Relay::spawn);
         let own_thread = application.zip(relay.clone());
         let machine = MachineLane::new(
-            machine,
+            (machine.0, machine.1, &options),
             own_thread,
             clock,
             &storage,
@@ -289,7 +295,10 @@ impl Parts {
         let task = tokio::spawn(async move {
             // If the task panics or is dropped, waiters see the channel close.
             let result = driver.run(inbox).await;
+            let _hold = clock.hold(clock.now());
             end.send_replace(Some(result));
+            // An isolated node's runtime ends with this task, and must outlive the workers.
+            remaining.all_ended().await;
         });
         let node = RunningNode {
             name,
@@ -303,6 +312,7 @@ impl Parts {
             events: events.downgrade(),
             status: watched,
             ended,
+            workers,
         };
         (node, task)
     }

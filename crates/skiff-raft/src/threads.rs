@@ -1,6 +1,17 @@
 //! The thread of an isolated node, and the rule that a node ends with the application's runtime.
 
-use std::{io, sync::mpsc, thread, time::Duration};
+use std::{
+    io,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
+    task::{Context, Poll, Wake, Waker},
+    thread::{self, Thread},
+    time::Duration,
+};
 
 use tokio::{
     runtime::{Builder, Handle},
@@ -93,4 +104,35 @@ pub(crate) fn spawn(
         run();
     });
     thread.map(drop)
+}
+
+/// Runs a future on this thread, with `runtime` as the current one. Unlike in [`Handle::block_on`],
+/// tokio treats the thread as synchronous, so the future's code may use its blocking calls.
+pub(crate) fn block_on<F: Future>(runtime: &Handle, future: F) -> F::Output {
+    let _entered = runtime.enter();
+    let unparker =
+        Arc::new(Unparker { thread: thread::current(), is_woken: AtomicBool::new(false) });
+    let waker = Waker::from(Arc::clone(&unparker));
+    let mut future = pin!(future);
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return output;
+        }
+        while !unparker.is_woken.swap(false, Ordering::Acquire) {
+            thread::park();
+        }
+    }
+}
+
+struct Unparker {
+    thread: Thread,
+    /// The future's code may park the thread too, and so consume an unpark.
+    is_woken: AtomicBool,
+}
+
+impl Wake for Unparker {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, Ordering::Release);
+        self.thread.unpark();
+    }
 }

@@ -5,18 +5,20 @@ mod batch;
 mod checkpoint;
 mod chunks;
 mod codec;
+mod command;
 mod encoded;
 mod erased;
 mod snapshots;
 mod stateless;
 
-pub use applier::{Applier, ApplyError};
+pub use applier::{Applier, ApplyError, StartedQuery};
 pub(crate) use batch::Progress;
 pub use batch::{Answer, Batch};
 pub(crate) use checkpoint::Stored;
 pub use checkpoint::{Mark as Checkpoint, Opened};
 pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};
 pub(crate) use codec::is_extended;
+pub use command::encode_command;
 pub use encoded::{Encoded, Raw};
 pub use erased::ErasedApplier;
 use skiff_core::{Index, LogTime, Position, Term};
@@ -31,7 +33,8 @@ pub use stateless::KeepsNothing as Stateless;
 /// clocks, random numbers or hash map order; [`At`] provides replacements for the first two.
 ///
 /// A type that is also `Clone + Serialize + DeserializeOwned` needs nothing else. A storage engine,
-/// which keeps its data elsewhere, also implements [`Snapshots`].
+/// which keeps its data elsewhere, also implements [`Snapshots`]. Reads share the state machine
+/// between threads, so put a handle that is not `Sync` into a [`Mutex`](std::sync::Mutex).
 #[doc(alias = "applyLog")]
 pub trait StateMachine: Send + Sync + 'static {
     /// The command type: a serde type, [`Raw`] bytes, or a type with its own encoding.
@@ -79,6 +82,7 @@ pub trait StateMachine: Send + Sync + 'static {
     ///
     /// The leader refuses the command, as not applied, until every member has reported at least
     /// this version. Return the new version for a new variant, and for a new field that is in use.
+    /// A command that requires more than this type's own `VERSION` is refused too.
     fn required_version(command: &Self::Command) -> u32 {
         let _ = command;
         0
@@ -131,12 +135,26 @@ pub trait Queries: StateMachine {
     /// The result of a query.
     type Answer: Encoded;
 
-    /// Answers a query without changing the state.
+    /// Answers a query without changing the state. No command is applied meanwhile, so
+    /// [defer](Self::defer_query) a slow one.
     ///
     /// An engine that cannot answer because its data is [corrupt](Snapshots::on_corruption) passes
     /// the [`MachineError`](crate::MachineError) to [`std::panic::resume_unwind`].
     fn query(&self, query: Self::Query) -> Self::Answer;
+
+    /// Quickly captures a view of the state, and returns a job that answers `query` from it on
+    /// another thread, while commands are applied. With `None`, [`query`](Self::query) answers.
+    ///
+    /// The view must not show later commands. A node that has no free thread drops the job, and
+    /// calls this again later. A panic, here or in the job, fails only the query.
+    fn defer_query(&self, query: &Self::Query) -> Option<DeferredAnswer<Self::Answer>> {
+        let _ = query;
+        None
+    }
 }
+
+/// Answers a [deferred query](Queries::defer_query) from a point-in-time view of the state.
+pub type DeferredAnswer<A> = Box<dyn FnOnce() -> A + Send>;
 
 /// The context of a command, identical on all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

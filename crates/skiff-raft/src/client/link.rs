@@ -199,7 +199,8 @@ impl Link {
         if version < required {
             let reason = format!(
                 "the command requires state machine version {required}, but the node at {address} \
-                 has version {version}: upgrade all members first"
+                 has version {version}: upgrade all members first, to a state machine with that \
+                 `VERSION`"
             );
             return Attempt::Answered(Err(Refused::UpgradeRequired { reason }));
         }

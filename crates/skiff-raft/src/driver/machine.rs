@@ -1,6 +1,7 @@
 //! The driver's side of the state machine: its task, and the batches in flight.
 
 mod erased;
+mod queries;
 mod source;
 mod space_guard;
 mod task;
@@ -22,9 +23,9 @@ use tokio::{
 };
 use tracing::{Span, warn};
 
-pub(super) use self::task::Work;
 use self::{
     erased::SharedMachine,
+    queries::DeferredQueries,
     source::DeferredOpen,
     task::{MachineHandle, MachineTask, OwnThread},
 };
@@ -32,6 +33,7 @@ pub(crate) use self::{
     erased::{Hooks, MachineType},
     source::{MachineSlot, MachineSource},
 };
+pub(super) use self::{queries::Query, task::Work};
 use super::{
     applied::AppliedLog,
     callers::{BatchWaiters, remove_waiter},
@@ -43,6 +45,7 @@ use super::{
 use crate::{
     clock::{Clock, Hold, nanos},
     error::NodeError,
+    options::Options,
     telemetry::NodeMetrics,
     threads::{self, ExitWait},
 };
@@ -97,7 +100,7 @@ impl MachineLane {
     /// With `application`, the state machine gets its own thread, which serves callers on that
     /// runtime through that relay. Otherwise it is a task on the current runtime.
     pub(crate) fn new(
-        (initial, hooks): (Initial, Hooks),
+        (initial, hooks, options): (Initial, Hooks, &Options),
         application: Option<(&Handle, Relay)>,
         clock: Clock,
         storage: &Storage,
@@ -121,11 +124,15 @@ impl MachineLane {
             let (is_abandoned, applied) = (Arc::clone(&is_abandoned), Arc::clone(&applied));
             let (done, latency) = (metrics.local.done.clone(), metrics.apply.clone());
             let (sessions, (store, snapshots)) = (metrics.session_gauges(), storage.snapshots());
+            let (workers, runs_timers) = (storage.workers().clone(), options.timers);
+            let queries = DeferredQueries::new(options.max_deferred_queries, workers.clone());
             move |machine| {
                 let task = MachineTask {
                     is_abandoned,
                     applied,
                     timer: Ok(None),
+                    runs_timers,
+                    queries,
                     wakeups,
                     results: Vec::new(),
                     machine,
@@ -137,11 +144,12 @@ impl MachineLane {
                     sessions,
                     store,
                     snapshots,
+                    workers,
                 };
                 task.spawn(queue, own_thread)
             }
         };
-        let slot = MachineSlot::new();
+        let slot = MachineSlot::new(machine_type.is_durable.then(|| storage.workers().clone()));
         let (task, opener) = match initial {
             Initial::Open(machine, _) => (spawn(slot.put(machine)), None),
             Initial::Deferred(source) => {
@@ -152,7 +160,7 @@ impl MachineLane {
                     slot: slot.clone(),
                     mailbox: mailbox.clone(),
                 };
-                (tokio::spawn(deferred.open(spawn)), Some(opener))
+                (storage.workers().spawn(deferred.open(spawn)), Some(opener))
             }
         };
         let teardown =
@@ -287,7 +295,7 @@ mod tests {
             clock: Clock::start(),
             task: tokio::spawn(async { Ok(()) }),
             teardown: Teardown {
-                slot: MachineSlot::new(),
+                slot: MachineSlot::new(None),
                 is_durable: false,
                 is_abandoned: Arc::default(),
                 applied: Arc::default(),

@@ -31,6 +31,7 @@ use self::{
 use super::{
     mailbox::{EntriesReply, Mailbox, Message},
     shutdown::SNAPSHOT_TIMEOUT,
+    workers::Workers,
 };
 use crate::{
     clock::{Clock, nanos},
@@ -60,6 +61,7 @@ pub(crate) struct Storage {
     write_latency: Histogram,
     bytes_in: Counter,
     bytes_out: Counter,
+    workers: Workers,
 }
 
 impl Storage {
@@ -70,10 +72,15 @@ impl Storage {
         mailbox: Mailbox,
         metrics: &NodeMetrics,
     ) -> Self {
+        let workers = Workers::default();
         Self {
             lane: DiskLane::new(store.log, may_block),
             clock,
-            snapshot_task: SnapshotTask::spawn(Arc::clone(&store.snapshots), mailbox.clone()),
+            snapshot_task: SnapshotTask::spawn(
+                Arc::clone(&store.snapshots),
+                mailbox.clone(),
+                &workers,
+            ),
             snapshots: store.snapshots,
             streams: BackupStreams::default(),
             space_checked_at: None,
@@ -84,7 +91,12 @@ impl Storage {
             write_latency: metrics.write.clone(),
             bytes_in: metrics.snapshot_bytes_in.clone(),
             bytes_out: metrics.snapshot_bytes_out.clone(),
+            workers,
         }
+    }
+
+    pub(crate) const fn workers(&self) -> &Workers {
+        &self.workers
     }
 
     pub(super) fn reader(&self) -> Arc<dyn LogReader> {
@@ -176,7 +188,7 @@ impl Storage {
 
     pub(super) fn load(&self, load: LoadId, range: (Index, Index), bytes_max: usize, span: Span) {
         let (reader, mailbox, from) = (self.reader(), self.mailbox.clone(), range.0);
-        tokio::spawn(async move {
+        self.workers.spawn(async move {
             let result = loading::load(reader, range, bytes_max, || !mailbox.is_closed()).await;
             let result = result.map_err(|error| {
                 warn!(target: "skiff::driver", parent: &span, %error, %from,
@@ -191,7 +203,7 @@ impl Storage {
     /// the store open.
     pub(super) fn read_entries(&self, range: (Index, Index), reply: EntriesReply) {
         let (reader, mailbox) = (self.reader(), self.mailbox.clone());
-        tokio::spawn(async move {
+        self.workers.spawn(async move {
             let entries = loading::load(reader, range, FEED_BYTES, || !mailbox.is_closed()).await;
             let _gone = reply.send(entries);
         });
@@ -216,7 +228,7 @@ impl Storage {
     ) {
         let (store, mailbox) = (Arc::clone(&self.snapshots), self.mailbox.clone());
         let (streams, sent) = (is_stream.then(|| self.streams.clone()), self.bytes_out.clone());
-        spawn_blocking(move || {
+        self.workers.spawn_blocking(move || {
             let read = || match streams {
                 Some(streams) => streams.read(position, offset, bytes_max),
                 None => read_piece(&*store, position, offset, bytes_max).map_err(|e| e.to_string()),
@@ -253,7 +265,7 @@ impl Storage {
             }
             mailbox.input(Input::Room { room });
         };
-        if self.lane.may_block() { drop(spawn_blocking(check)) } else { check() }
+        if self.lane.may_block() { self.workers.spawn_blocking(check) } else { check() }
     }
 
     pub(super) const fn space_checked(&mut self) {

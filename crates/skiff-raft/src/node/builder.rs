@@ -101,7 +101,22 @@ impl<M: Snapshots> Builder<M> {
     where
         M: Queries,
     {
-        self.hooks.query = Some(|machine, query| machine.typed::<M>().query(query));
+        self.hooks.query = Some(|machine, query| machine.typed::<M>().start_query(query));
+        self
+    }
+
+    /// How many [deferred queries](Queries::defer_query) run at once, each with a view of the state
+    /// and a blocking thread. Further ones wait. Default: 4.
+    pub const fn max_deferred_queries(mut self, count: usize) -> Self {
+        self.options.max_deferred_queries = count;
+        self
+    }
+
+    /// Whether the state machine's [timer](crate::StateMachine::timer) fires while this node leads.
+    /// Turn it off to clear a timer whose command stops every node. Timer commands that are in the
+    /// log are still applied. Default: `true`.
+    pub const fn timers(mut self, enabled: bool) -> Self {
+        self.options.timers = enabled;
         self
     }
 

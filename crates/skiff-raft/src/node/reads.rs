@@ -59,7 +59,7 @@ impl<M: Snapshots> Node<M> {
         // The deadline also limits the wait for a slow state machine.
         let until = deadline_after(timeout);
         self.shared.await_consistency(consistency, timeout, until).await?;
-        let Some(machine) = self.shared.machine.get() else {
+        let Some((_reading, machine)) = self.shared.machine.get() else {
             let away = ReadError::NotLeader { leader: None };
             return Err(if self.shared.mailbox.is_closed() { ReadError::Stopped } else { away });
         };

@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use bytes::Bytes;
-use skiff_replica::{CommandError, Encoded, Outcome, SessionAsk, SessionId, Snapshots};
+use skiff_replica::{CommandError, Outcome, SessionAsk, SessionId, Snapshots, encode_command};
 use tokio::time::Instant;
 
 use super::Node;
@@ -83,10 +83,7 @@ impl<M: Snapshots> Session<M> {
         &mut self,
         command: impl Into<M::Command>,
     ) -> Result<M::Response, CommandError> {
-        let command = command.into().encode().map_err(|error| CommandError::Undecodable {
-            reason: error.to_string(),
-            outcome: Outcome::NotApplied,
-        })?;
+        let command = encode_command::<M>(&command.into())?;
         self.number += 1;
         self.pending = Some(Pending { command, doubt: None });
         self.run().await

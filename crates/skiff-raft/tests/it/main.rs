@@ -20,6 +20,7 @@ mod checkpoints;
 mod divergence;
 mod durable;
 mod encoding;
+mod engines;
 mod examples;
 mod frames;
 mod full;

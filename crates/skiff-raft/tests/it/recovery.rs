@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use skiff::{
-    At, Builder, Consistency, Index, Node, NodeError, ReadError, Standing, StartError,
+    At, Builder, Consistency, Index, LogTime, Node, NodeError, ReadError, Standing, StartError,
     StateMachine,
     disk::DiskPersistence,
     recover::{self, RecoverError, Recovery},
@@ -120,4 +120,48 @@ async fn a_lost_mark_can_be_cleared() {
     assert!(node().start().await.unwrap_err().is_damage());
     assert!(recover::clear_lost_mark(&data).unwrap());
     assert_eq!(tokens(&node().start().await.unwrap()).await, [7]);
+}
+
+/// A command sets or clears the timer. The timer's own command panics.
+#[derive(Clone, Serialize, Deserialize)]
+struct BadTimer(bool);
+
+impl StateMachine for BadTimer {
+    type Command = Option<bool>;
+    type Response = ();
+
+    fn apply(&mut self, is_set: Option<bool>, _: At) {
+        self.0 = is_set.unwrap();
+    }
+
+    fn timer(&self) -> Option<(LogTime, Option<bool>)> {
+        self.0.then_some((LogTime(0), None))
+    }
+}
+
+#[tokio::test]
+async fn a_timer_whose_command_panics_is_named_and_cleared_with_timers_off() {
+    let (network, dir) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let node = || builder(&network, dir.path(), "a").state_machine(BadTimer(false));
+    node().init().await.unwrap();
+    let a = node().start().await.unwrap();
+    a.command(true).await.unwrap();
+    soon("a stop", a.stopped()).await.unwrap_err();
+    let Err(NodeError::Fatal(ReplicaError::Machine { index, reason })) = a.stop().await else {
+        panic!("the timer did not stop the node")
+    };
+    assert!(reason.contains("timers(false)"), "{reason}");
+    Recovery::new(dir.path().join("a")).skip(index).plan().unwrap().execute().unwrap();
+
+    let a = node().timers(false).start().await.unwrap();
+    assert_eq!(a.read(Consistency::Linearizable, |timer| timer.0).await, Ok(true));
+    a.command(false).await.unwrap();
+    a.stop().await.unwrap();
+
+    // Without a timer, the same command is a client's.
+    let a = node().start().await.unwrap();
+    a.command(false).await.unwrap();
+    a.command(None).await.unwrap_err();
+    let error = soon("a stop", a.stopped()).await.unwrap_err().to_string();
+    assert!(!error.contains("timer"), "{error}");
 }

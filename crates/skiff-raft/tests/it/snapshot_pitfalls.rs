@@ -177,13 +177,20 @@ async fn stop_meets_snapshot() {
         let waits = |node: Node<Slow>| tokio::spawn(async move { node.snapshot().await });
         let calls = [waits(leader.clone()), waits(leader.clone())];
         heard(told).await;
-        soon("the end", leader.stop()).await.unwrap();
-        soon("the second end", leader.stop()).await.unwrap();
+        let stopping = leader.clone();
+        let stop = tokio::spawn(async move { stopping.stop().await });
+        soon("the driver's end", leader.stopped()).await.unwrap();
         for call in calls {
             let error = soon("an answer", call).await.unwrap().unwrap_err();
             assert!(matches!(error, SnapshotError::Stopped | SnapshotError::Timeout), "{error}");
         }
-        opens.store(true, Ordering::SeqCst);
+        // A writer is aborted at its next write, but nothing can interrupt the capture of a view.
+        if place == Place::View {
+            assert!(!stop.is_finished());
+            opens.store(true, Ordering::SeqCst);
+        }
+        soon("the end", stop).await.unwrap().unwrap();
+        soon("the second end", leader.stop()).await.unwrap();
     }
 }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use skiff::{
-    At, Client, CommandError, Node, Outcome, StateMachine, storage::MemoryPersistence,
-    transport::MemoryNetwork,
+    At, Client, CommandError, Event, LogTime, Node, Outcome, StateMachine,
+    storage::MemoryPersistence, transport::MemoryNetwork,
 };
 
 use crate::common::{PATIENCE, eventually, soon, until};
@@ -78,4 +78,53 @@ async fn a_command_is_refused_while_a_member_is_older() {
     let (b, _c) = (cluster.start::<1>(1).await, cluster.start::<1>(2).await);
     assert_eq!(b.command((1, 100)).await, Ok(102));
     assert_eq!(versions(&b.status().await), [1, 1, 1]);
+}
+
+/// A command is the version that it requires, but `VERSION` was never raised.
+#[derive(Clone, Serialize, Deserialize)]
+struct Unversioned {
+    has_timer: bool,
+}
+
+impl StateMachine for Unversioned {
+    type Command = u32;
+    type Response = ();
+
+    fn apply(&mut self, version: u32, _: At) {
+        self.has_timer = version == 0;
+    }
+
+    fn required_version(version: &u32) -> u32 {
+        *version
+    }
+
+    fn timer(&self) -> Option<(LogTime, u32)> {
+        self.has_timer.then_some((LogTime(0), 1))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_requires_more_than_the_declared_version_is_refused() {
+    let network = MemoryNetwork::new();
+    let node = Node::builder().state_machine(Unversioned { has_timer: false }).id("a").bootstrap();
+    let node = node.transport(network.transport()).start().await.unwrap();
+    let client = Client::<Unversioned>::over(network.transport(), "skiff", ["a"]).unwrap();
+    let results = [
+        node.command(1_u32).await,
+        node.submit(1_u32).map(drop),
+        node.session().await.unwrap().command(1_u32).await,
+        client.command(1_u32).await,
+        client.command_once(1_u32).await,
+    ];
+    for error in results.map(Result::unwrap_err) {
+        assert_eq!((error.outcome(), error.code()), (Outcome::NotApplied, "EUPGRADE"));
+        assert!(error.to_string().contains("`VERSION`"), "{error}");
+    }
+    let mut events = node.events();
+    node.command(0_u32).await.unwrap();
+    loop {
+        if let Event::TimerFailed { reason, .. } = soon("an event", events.next()).await.unwrap() {
+            break assert!(reason.contains("`VERSION`"), "{reason}");
+        }
+    }
 }

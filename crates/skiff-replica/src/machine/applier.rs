@@ -8,11 +8,11 @@ use skiff_storage::InstanceId;
 use thiserror::Error;
 
 use super::{
-    Answer, Batch, Checkpoint, Encoded, Opened, Progress, Queries, SnapshotWriter, Snapshots,
-    Stored,
+    Answer, Batch, Checkpoint, DeferredAnswer, Encoded, Opened, Progress, Queries, SnapshotWriter,
+    Snapshots, Stored, encode_command,
 };
 use crate::{
-    error::{Outcome, Refused},
+    error::{CommandError, Outcome, Refused},
     sessions::{SessionEntry, Sessions},
     types::{GENESIS, MachineError, Malformed, catch},
 };
@@ -177,14 +177,15 @@ impl<M: Snapshots> Applier<M> {
     ///
     /// # Errors
     ///
-    /// If the state machine panics, or the command cannot be encoded.
+    /// If the state machine panics, or the command cannot be encoded or requires a newer version.
     pub fn timer(&self) -> Result<Option<(LogTime, Bytes)>, MachineError> {
         if self.failed.is_some() {
             return Ok(None);
         }
         catch(|| {
             let Some((due, command)) = self.machine.timer() else { return Ok(None) };
-            Ok(Some((due, command.encode()?)))
+            let command = encode_command::<M>(&command).map_err(CommandError::from);
+            Ok(Some((due, command.map_err(MachineError::new)?)))
         })
     }
 
@@ -243,7 +244,10 @@ impl<M: Snapshots> Applier<M> {
         let (machine, sessions) = (&mut self.machine, &mut self.sessions);
         let batch = Batch::new(self.instance, entries, waiting, sessions, &mut progress, responses);
         let done = catch(|| machine.apply_batch(batch));
-        let Progress { current, pending, answers, .. } = progress;
+        let Progress { current, pending, answers, failed, .. } = progress;
+        if let Some((index, MachineError { reason })) = failed {
+            return Err(ApplyError { index, reason });
+        }
         done.map_err(|error| ApplyError { index: current, reason: error.reason })?;
         if current < last_command(entries) {
             let reason = "the state machine left commands of a batch unapplied".to_owned();
@@ -368,17 +372,40 @@ impl<M: Snapshots> Applier<M> {
     where
         M: Queries,
     {
+        match self.start_query(query)? {
+            StartedQuery::Answered(answer) => Ok(answer),
+            StartedQuery::Deferred(job) => job(),
+        }
+    }
+
+    /// Like [`query`](Self::query), but leaves it to the caller to run a deferred query.
+    #[doc(hidden)]
+    pub fn start_query(&self, query: &Bytes) -> Result<StartedQuery, Refused>
+    where
+        M: Queries,
+    {
+        let encode = |answer: M::Answer| Ok(answer.encode_as_response(M::VERIFY_RESPONSES)?);
+        let refused =
+            |MachineError { reason }| Refused::Undecodable { reason, outcome: Outcome::NotApplied };
         catch(|| {
             self.ensure_usable()?;
             M::Query::check(query)?;
-            let answer = self.machine.query(M::Query::decode(query)?);
-            Ok(answer.encode_as_response(M::VERIFY_RESPONSES)?)
+            let query = M::Query::decode(query)?;
+            let Some(job) = self.machine.defer_query(&query) else {
+                return encode(self.machine.query(query)).map(StartedQuery::Answered);
+            };
+            Ok(StartedQuery::Deferred(Box::new(move || catch(|| encode(job())).map_err(refused))))
         })
-        .map_err(|error| Refused::Undecodable {
-            reason: error.reason,
-            outcome: Outcome::NotApplied,
-        })
+        .map_err(refused)
     }
+}
+
+/// An encoded answer, or the job that produces it. Shared with `skiff`; not a stable API.
+#[doc(hidden)]
+#[expect(missing_debug_implementations, reason = "it holds a closure")]
+pub enum StartedQuery {
+    Answered(Bytes),
+    Deferred(DeferredAnswer<Result<Bytes, Refused>>),
 }
 
 /// The index of the last command or session entry; zero if there is none.

@@ -65,6 +65,8 @@ pub(crate) struct Progress {
     pub(crate) answers: Vec<Answer>,
     /// The responses to the session commands that were executed.
     pub(crate) executed: Vec<(Index, Bytes)>,
+    /// The entry that could not be taken. It fails the batch even if the engine ignores the error.
+    pub(crate) failed: Option<(Index, MachineError)>,
 }
 
 impl<M: StateMachine> fmt::Debug for Batch<'_, M> {
@@ -127,8 +129,19 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     ///
     /// # Errors
     ///
-    /// If it cannot be decoded, or the previous session command still needs a response.
+    /// If it cannot be decoded, or the previous session command still needs a response. Later calls
+    /// return the same error, and the node stops.
     pub fn next_command(&mut self) -> Result<Option<(M::Command, At)>, MachineError> {
+        if let Some((_, error)) = &self.progress.failed {
+            return Err(error.clone());
+        }
+        self.take_command().inspect_err(|error| {
+            self.progress.failed = Some((self.progress.current, error.clone()))
+        })
+    }
+
+    #[inline]
+    fn take_command(&mut self) -> Result<Option<(M::Command, At)>, MachineError> {
         if self.progress.pending.is_some() {
             return Err(MachineError::new("the state machine left a session command unanswered"));
         }

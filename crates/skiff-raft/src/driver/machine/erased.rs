@@ -6,7 +6,7 @@ use std::{any::Any, sync::Arc, vec};
 use bytes::Bytes;
 use skiff_replica::{
     Answer, Applier, Apply, ApplyError, Encoded, ErasedApplier, Index, MachineError, Outcome,
-    Refused, Settings, Snapshots, Token, core::Config,
+    Refused, Settings, Snapshots, StartedQuery, Token, core::Config,
 };
 use tokio::sync::RwLock;
 
@@ -15,8 +15,8 @@ use crate::driver::{reply::CommandReply, wakeups::Wakeup};
 /// The state machine, shared by the task that applies entries and by readers.
 pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
 
-/// Answers an encoded query from a remote client.
-pub(crate) type QueryFn = fn(&dyn Machine, &Bytes) -> Result<Bytes, Refused>;
+/// Starts to answer an encoded query from a remote client.
+pub(crate) type QueryFn = fn(&dyn Machine, &Bytes) -> Result<StartedQuery, Refused>;
 
 /// Whether an encoded command may take long to apply.
 pub(crate) type OffloadFn = Box<dyn Fn(&Bytes) -> bool + Send + Sync>;

@@ -12,7 +12,10 @@ use super::{
     erased::{MachineType, SharedMachine},
     task::MachineHandle,
 };
-use crate::{driver::mailbox::Mailbox, error::StartError};
+use crate::{
+    driver::{mailbox::Mailbox, workers::Workers},
+    error::StartError,
+};
 
 type Open = Box<dyn FnOnce() -> Result<(SharedMachine, Opened), MachineError> + Send>;
 
@@ -59,19 +62,23 @@ struct Slot {
     machine: Option<SharedMachine>,
     /// The node has stopped, so a state machine that opens now is not retained.
     is_closed: bool,
+    /// Present while a durable state machine is open, because a reader keeps its files open.
+    readers: Option<Workers>,
 }
 
 impl MachineSlot {
-    pub(crate) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Slot { machine: None, is_closed: false })))
+    pub(crate) fn new(readers: Option<Workers>) -> Self {
+        Self(Arc::new(Mutex::new(Slot { machine: None, is_closed: false, readers })))
     }
 
     fn lock(&self) -> MutexGuard<'_, Slot> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn get(&self) -> Option<SharedMachine> {
-        self.lock().machine.clone()
+    /// The state machine, and a guard that the reader must drop after it.
+    pub(crate) fn get(&self) -> Option<(Option<Workers>, SharedMachine)> {
+        let slot = self.lock();
+        Some((slot.readers.clone(), slot.machine.clone()?))
     }
 
     /// Stores the state machine, unless the slot is closed.
@@ -88,7 +95,7 @@ impl MachineSlot {
         let machine = {
             let mut slot = self.lock();
             slot.is_closed = true;
-            slot.machine.take()
+            (slot.machine.take(), slot.readers.take())
         };
         drop(machine);
     }

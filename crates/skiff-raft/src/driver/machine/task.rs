@@ -13,8 +13,9 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
-    Apply, ApplyError, Checkpoint, CommandError, Event, Index, Input, MachineError, NotKept,
-    Outcome, Position, Refused, SessionEntry, Sessions, Token,
+    Apply, ApplyError, Checkpoint, CommandError, Event, Index, Input, MachineError,
+    MachineErrorKind, NotKept, Outcome, Position, Refused, SessionEntry, Sessions, StartedQuery,
+    Token,
     core::{Entry, NodeId, Payload},
     is_remote,
     storage::{LogReader, SnapshotMeta, SnapshotStore},
@@ -28,6 +29,7 @@ use tracing::Dispatch;
 
 use super::{
     erased::{Applied, Hooks, Machine, SharedMachine},
+    queries::{DeferredQueries, Query},
     space_guard::guarded,
 };
 use crate::{
@@ -38,6 +40,7 @@ use crate::{
         mailbox::{Mailbox, Message, Timer},
         storage::{BackupStreams, SnapshotWork},
         wakeups::Wakeups,
+        workers::Workers,
     },
     telemetry::Since,
     threads,
@@ -67,7 +70,8 @@ pub(crate) enum Work {
     StreamSnapshot { meta: Box<SnapshotMeta>, streams: BackupStreams },
     Digest { index: Index },
     Close { index: Index, reason: String },
-    Query { token: Token, query: Bytes, until: Instant },
+    Query(Query),
+    Respond { token: Token, result: Result<Bytes, Refused> },
 }
 
 /// The jobs for the state machine. A job on another thread holds a paused clock until it is done.
@@ -87,6 +91,8 @@ pub(crate) struct MachineTask {
     pub(super) applied: Arc<AppliedLog>,
     /// The timer that the driver has been given.
     pub(super) timer: Timer,
+    pub(super) runs_timers: bool,
+    pub(super) queries: DeferredQueries,
     /// Set when the node has ended. The remaining jobs are then dropped.
     pub(super) is_abandoned: Arc<AtomicBool>,
     pub(super) wakeups: Wakeups,
@@ -104,6 +110,7 @@ pub(crate) struct MachineTask {
     /// Weak, so that a stuck state machine does not keep the data directory locked.
     pub(super) store: Weak<dyn SnapshotStore>,
     pub(super) snapshots: mpsc::UnboundedSender<SnapshotWork>,
+    pub(super) workers: Workers,
 }
 
 impl MachineTask {
@@ -114,6 +121,7 @@ impl MachineTask {
     pub(crate) fn spawn(self, work: Queue, thread: Option<OwnThread>) -> MachineHandle {
         const PANICKED: &str = "the state machine task panicked while delivering responses";
         let (machine, mailbox) = (Arc::clone(&self.machine), self.mailbox.clone());
+        let workers = self.workers.clone();
         let fail = async move |reason: String| {
             let index = machine.read().await.applied();
             mailbox.input(Input::MachineFailed { index, reason: reason.clone() });
@@ -121,7 +129,7 @@ impl MachineTask {
         };
         let Some(OwnThread { runtime, subscriber, running }) = thread else {
             let task = tokio::spawn(self.run(work));
-            return tokio::spawn(async move {
+            return workers.spawn(async move {
                 match task.await {
                     Ok(last) => last,
                     Err(error) if error.is_panic() => fail(PANICKED.to_owned()).await,
@@ -131,10 +139,10 @@ impl MachineTask {
         };
         let (end, ended) = oneshot::channel();
         let started = threads::spawn("skiff-machine", subscriber, move || {
-            let _gone = end.send(runtime.block_on(self.run(work)));
+            let _gone = end.send(threads::block_on(&runtime, self.run(work)));
             drop(running);
         });
-        tokio::spawn(async move {
+        workers.spawn(async move {
             match (started, ended.await) {
                 (Ok(()), Ok(last)) => last,
                 (Ok(()), Err(_)) => fail(PANICKED.to_owned()).await,
@@ -151,7 +159,7 @@ impl MachineTask {
         self.state_replaced(&*machine.write().await);
         let mut last = Ok(());
         let (mut scrubbing, mut slice) = (None, None);
-        while let Some((one, _hold)) = work.recv().await
+        while let Some((one, mut hold)) = self.next(&mut work).await
             && !self.is_abandoned.load(Ordering::Relaxed)
         {
             let began = slice.take().unwrap_or_else(Instant::now);
@@ -170,16 +178,13 @@ impl MachineTask {
                     let machine = self.machine.read().await;
                     let index = meta.position.index;
                     let view = || machine.view(index).map_err(|error| error.reason);
+                    let view = || view().map(|view| self.workers.track_view(view));
                     streams.open(view, *meta, self.mailbox.clone());
                 }
                 Work::Digest { index } => self.digest(index, &mut scrubbing).await,
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
-                // Skip an expired query, which would only delay the others.
-                Work::Query { token, until, .. } if until < Instant::now() => {
-                    let outcome = Outcome::NotApplied;
-                    self.respond(token, Err(Refused::Timeout { outcome, position: None })).await;
-                }
-                Work::Query { token, query, .. } => self.answer(token, &query).await,
+                Work::Query(query) => self.answer(query, &mut hold).await,
+                Work::Respond { token, result } => self.respond(token, result).await,
             }
             self.flush();
             if work.is_empty() {
@@ -193,6 +198,20 @@ impl MachineTask {
             }
         }
         last
+    }
+
+    /// The next job; `None` once the driver has ended.
+    async fn next(&mut self, work: &mut Queue) -> Option<(Work, Option<Hold>)> {
+        if let Some((query, hold)) = self.queries.next_ready().filter(|_| !work.is_closed()) {
+            return Some((Work::Query(query), hold));
+        }
+        tokio::select! {
+            biased;
+            Some((token, result, hold)) = self.queries.answered() => {
+                Some((Work::Respond { token, result }, hold))
+            }
+            next = work.recv() => next,
+        }
     }
 
     /// Wakes the driver and the callers for the results so far.
@@ -224,6 +243,7 @@ impl MachineTask {
             (machine.apply(&apply), machine, apply)
         };
         let Applied { result, mut responses, answers } = applied;
+        let result = result.map_err(|error| self.blame_timer(error, &apply));
         self.measure(machine.sessions());
         if result.is_ok() {
             self.applied.record_usage(machine.quota_usage());
@@ -233,7 +253,7 @@ impl MachineTask {
                 machine.unexecuted(),
             );
         }
-        let timer = machine.timer();
+        let timer = self.timer_of(&*machine);
         drop(machine);
         self.report_timer(timer);
         self.latency.record(Since(began));
@@ -295,6 +315,26 @@ impl MachineTask {
         })
     }
 
+    fn timer_of(&self, machine: &dyn Machine) -> Timer {
+        if self.runs_timers { machine.timer() } else { Ok(None) }
+    }
+
+    /// Adds the remedy if the failed entry is the command of the timer from before its batch.
+    fn blame_timer(&self, mut error: ApplyError, apply: &Apply) -> ApplyError {
+        if let Ok(Some((due, command))) = &self.timer
+            && let Some(entry) = apply.entries.iter().find(|entry| entry.index == error.index)
+            && *due <= entry.time
+            && matches!(&entry.payload, Payload::Command(failed) if failed == command)
+            && MachineErrorKind::of(&error.reason) != MachineErrorKind::Corruption
+        {
+            error.reason.push_str(
+                " (the entry came from the state machine's timer, which fires again after a skip \
+                 unless the node is started with `Builder::timers(false)`)",
+            );
+        }
+        error
+    }
+
     /// Passes a changed timer on. The driver must have it before the result of the job.
     fn report_timer(&mut self, timer: Timer) {
         if timer != self.timer {
@@ -308,7 +348,7 @@ impl MachineTask {
         self.applied.record_usage(machine.quota_usage());
         self.applied.record_state(machine.applied(), machine.sessions_at());
         self.applied.notify();
-        self.report_timer(machine.timer());
+        self.report_timer(self.timer_of(machine));
     }
 
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
@@ -396,9 +436,12 @@ impl MachineTask {
         match blocking(move || Ok((machine.digest(index)?, machine.scrub()))).await {
             Ok((digest, Some(scrub))) => {
                 let (previous, mailbox) = (scrubbing.take(), self.mailbox.clone());
-                *scrubbing = Some(tokio::spawn(async move {
+                *scrubbing = Some(self.workers.spawn(async move {
                     if let Some(previous) = previous {
                         let _ended = previous.await;
+                    }
+                    if mailbox.is_closed() {
+                        return;
                     }
                     let result = blocking(scrub).await.map(|()| digest);
                     mailbox.input(Input::Digested { index, result });
@@ -411,11 +454,23 @@ impl MachineTask {
         }
     }
 
-    async fn answer(&mut self, token: Token, query: &Bytes) {
-        let unsupported = || Refused::Unsupported { what: "a remote query".to_owned() };
-        let result = match self.hooks.query {
-            Some(ask) => ask(&*self.machine.read().await, query),
-            None => Err(unsupported()),
+    async fn answer(&mut self, query: Query, hold: &mut Option<Hold>) {
+        let token = query.token;
+        let started = match self.hooks.query {
+            // Skip an expired query, which would only delay the others.
+            _ if query.until < Instant::now() => {
+                Err(Refused::Timeout { outcome: Outcome::NotApplied, position: None })
+            }
+            Some(start) => start(&*self.machine.read().await, &query.bytes),
+            None => Err(Refused::Unsupported { what: "a remote query".to_owned() }),
+        };
+        let result = match started {
+            Ok(StartedQuery::Answered(answer)) => Ok(answer),
+            Ok(StartedQuery::Deferred(job)) => match self.queries.start(query, job, hold.take()) {
+                Ok(()) => return,
+                Err(busy) => Err(busy),
+            },
+            Err(refused) => Err(refused),
         };
         self.respond(token, result).await;
     }

@@ -16,7 +16,7 @@ use tokio::{
     task::{JoinHandle, JoinSet, spawn_blocking},
 };
 
-use crate::driver::mailbox::Mailbox;
+use crate::driver::{mailbox::Mailbox, workers::Workers};
 
 /// A job for the snapshot task.
 pub(crate) enum SnapshotWork {
@@ -40,10 +40,14 @@ pub(crate) struct SnapshotTask {
 
 impl SnapshotTask {
     /// Spawns the task, which runs until it is stopped or all senders are dropped.
-    pub(crate) fn spawn(store: Arc<dyn SnapshotStore>, mailbox: Mailbox) -> Self {
+    pub(crate) fn spawn(
+        store: Arc<dyn SnapshotStore>,
+        mailbox: Mailbox,
+        workers: &Workers,
+    ) -> Self {
         let (work, queue) = mpsc::unbounded_channel();
         let aborted = Arc::new(AtomicBool::new(false));
-        let task = tokio::spawn(run(store, mailbox, queue, Arc::clone(&aborted)));
+        let task = workers.spawn(run(store, mailbox, queue, Arc::clone(&aborted)));
         Self { work, aborted, task }
     }
 

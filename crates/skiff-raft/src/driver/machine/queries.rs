@@ -1,0 +1,90 @@
+//! Runs deferred queries on a bounded number of blocking threads.
+//!
+//! A query that waits for a thread holds no view. It captures a newer one when its turn comes, which
+//! every consistency level allows.
+
+use std::{collections::VecDeque, time::Instant};
+
+use bytes::Bytes;
+use skiff_replica::{DeferredAnswer, Refused, Token};
+use tokio::task::JoinSet;
+
+use crate::{clock::Hold, driver::workers::Workers};
+
+/// The limits for the queries that wait for a thread.
+const WAITING_MAX: usize = 1024;
+const WAITING_BYTES_MAX: usize = 16 << 20;
+
+type Answer = Result<Bytes, Refused>;
+
+/// An encoded query from a remote client.
+pub(crate) struct Query {
+    pub(crate) token: Token,
+    pub(crate) bytes: Bytes,
+    pub(crate) until: Instant,
+}
+
+pub(super) struct DeferredQueries {
+    running: JoinSet<(Token, Answer, Option<Hold>)>,
+    running_max: usize,
+    waiting: VecDeque<(Query, Option<Hold>)>,
+    workers: Workers,
+}
+
+impl DeferredQueries {
+    pub(super) fn new(running_max: usize, workers: Workers) -> Self {
+        Self { running: JoinSet::new(), running_max, waiting: VecDeque::new(), workers }
+    }
+
+    /// Runs the job, or drops it and queues its query. Fails if the queue is full.
+    pub(super) fn start(
+        &mut self,
+        query: Query,
+        job: DeferredAnswer<Answer>,
+        hold: Option<Hold>,
+    ) -> Result<(), Refused> {
+        if self.has_free_thread() {
+            self.running.spawn_blocking(self.workers.track(move || (query.token, job(), hold)));
+            return Ok(());
+        }
+        let bytes = self.waiting.iter().map(|(query, _)| query.bytes.len()).sum();
+        if self.waiting.len() >= WAITING_MAX || bytes >= WAITING_BYTES_MAX {
+            return Err(Refused::Busy { bytes });
+        }
+        self.waiting.push_back((query, hold));
+        Ok(())
+    }
+
+    /// Takes the oldest waiting query, if it can run now.
+    pub(super) fn next_ready(&mut self) -> Option<(Query, Option<Hold>)> {
+        if self.has_free_thread() { self.waiting.pop_front() } else { None }
+    }
+
+    /// Waits for an answer; `None` if no job runs or the runtime shuts down. Cancel safe.
+    pub(super) async fn answered(&mut self) -> Option<(Token, Answer, Option<Hold>)> {
+        self.running.join_next().await?.ok()
+    }
+
+    fn has_free_thread(&self) -> bool {
+        self.running.len() < self.running_max
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_queries_are_limited_in_number_and_size() {
+        for (size, limit) in [(1, WAITING_MAX), (WAITING_BYTES_MAX / 2, 2)] {
+            let mut queries = DeferredQueries::new(0, Workers::default());
+            let mut start = || {
+                let query =
+                    Query { token: Token(1), bytes: vec![0; size].into(), until: Instant::now() };
+                queries.start(query, Box::new(|| Ok(Bytes::new())), None)
+            };
+            (0..limit).for_each(|_| start().unwrap());
+            assert_eq!(start(), Err(Refused::Busy { bytes: size * limit }));
+        }
+    }
+}
