@@ -1,5 +1,8 @@
 'use strict';
 
+/** Shared by all copies of the package in a process. */
+const BRAND = Symbol.for('skiff-raft.ApplyFailure');
+
 /** Thrown by `apply` when this node cannot apply a command now. The node reports it and retries. */
 class ApplyFailure extends Error {
   name = 'ApplyFailure';
@@ -8,4 +11,20 @@ class ApplyFailure extends Error {
   index;
 }
 
-module.exports = ApplyFailure;
+Object.defineProperty(ApplyFailure.prototype, BRAND, { value: true });
+
+/**
+ * Whether any copy of the package made this error. Releases up to 0.1.1 have no brand.
+ * @param {any} thrown
+ * @returns {thrown is ApplyFailure}
+ */
+const isApplyFailure = (thrown) => {
+  try {
+    return thrown[BRAND] === true || (thrown.name === 'ApplyFailure' && thrown.code === 'EAPPLY');
+  } catch {
+    // `apply` can throw `null`, or an object whose getters throw.
+    return false;
+  }
+};
+
+module.exports = { ApplyFailure, isApplyFailure };

@@ -5,7 +5,7 @@
 
 const v8 = require('node:v8');
 
-const ApplyFailure = require('./apply-failure');
+const { ApplyFailure } = require('./apply-failure');
 const { checkJson, checkV8 } = require('./fidelity');
 
 /** @import { Encoding, Path, Report } from './fidelity' */
@@ -116,7 +116,8 @@ const encodeLockCommand = (operation) => `${LOCK_MARKER},${JSON.stringify(operat
 const hasLockMarker = (value) => Object.is(value?.[LOCK_KEY], -0);
 
 /**
- * Decodes either encoding.
+ * Decodes either encoding. A failure is an `ApplyFailure`: the writer could read the value, so a
+ * node that rejected it would diverge.
  * @param {any} stored Parsed JSON.
  * @returns {any}
  */
@@ -127,10 +128,14 @@ const decode = (stored) => {
   const bytes = Buffer.alloc(Buffer.byteLength(text, 'base64'));
   bytes.write(text, 'base64');
   if (bytes[0] === VERSION_TAG && bytes[1] > FORMAT_VERSION) {
-    // Other members can read this value, so rejecting it here would diverge.
     throw new ApplyFailure(`a value has V8 format ${bytes[1]}, but this process reads up to ${FORMAT_VERSION}: upgrade Node.js`);
   }
-  return v8.deserialize(bytes);
+  try {
+    return v8.deserialize(bytes);
+  } catch (cause) {
+    const problem = `a value in the v8 encoding cannot be decoded (${/** @type {Error} */ (cause).message})`;
+    throw new ApplyFailure(`${problem}: use the runtime that wrote it, such as Node.js or Bun`, { cause });
+  }
 };
 
 module.exports = {

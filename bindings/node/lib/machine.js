@@ -57,7 +57,11 @@ module.exports = class Machine {
   }
 
   applyLog(id, index, entry, done) {
-    if ('command' in entry) entry.command = decode(entry.command);
+    try {
+      if ('command' in entry) entry.command = decode(entry.command);
+    } catch (error) {
+      return done(Object.assign(error, { index }));
+    }
     return this.owner.persistence.applyLog(id, index, entry, done);
   }
 

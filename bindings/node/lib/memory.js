@@ -1,6 +1,6 @@
 'use strict';
 
-const ApplyFailure = require('./apply-failure');
+const { isApplyFailure } = require('./apply-failure');
 const { judged } = require('./failure');
 
 // The persistence of a node that is given none: its log is in the core, and ends with it. What `apply` returns is
@@ -11,7 +11,7 @@ module.exports = (apply) => ({
   appendMeta: (id, change, done) => done(),
   applyLog: (id, index, entry, done) => {
     const refused = (refusal) => {
-      if (refusal instanceof ApplyFailure) done(Object.assign(refusal, { index }));
+      if (isApplyFailure(refusal)) done(Object.assign(refusal, { index }));
       else done(null, undefined, judged(refusal, 'applied'));
     };
     let result;

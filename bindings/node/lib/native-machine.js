@@ -2,7 +2,7 @@
 
 const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises');
 
-const ApplyFailure = require('./apply-failure');
+const { isApplyFailure } = require('./apply-failure');
 const digest = require('./digest');
 const { decode, encode, encodingOf } = require('./encoding');
 const { failure } = require('./failure');
@@ -24,7 +24,7 @@ const spent = require('./turn');
  * @property {(index: number) => void} applied
  * @property {(index: number) => void} restored
  * @property {(index: number, original: { value: unknown } | { error: Error }) => void} keep
- * @property {(error: ApplyFailure) => boolean} failed Returns whether to retry the command.
+ * @property {(error: Error) => boolean} failed Returns whether to retry the command.
  * @property {(message: string, code: string) => void} warn
  */
 
@@ -173,7 +173,7 @@ class NativeMachine {
    */
   #threw(error, batch, at, delay) {
     const index = batch.indices[at];
-    if (!(error instanceof ApplyFailure)) {
+    if (!isApplyFailure(error)) {
       // Any other value reaches the caller as an Error that describes it.
       if (error instanceof Error) this.#host.keep(index, { error });
       return encodeRefusal(error, index);

@@ -1,6 +1,6 @@
 'use strict';
 
-const ApplyFailure = require('./apply-failure');
+const { ApplyFailure } = require('./apply-failure');
 const { invalid } = require('./arguments');
 const { LOCK_MARKER, encodeCommand, encodeLockCommand, encodingOf, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
