@@ -12,4 +12,11 @@ module.exports = [
     rules: { eqeqeq: 'error', 'no-var': 'error', 'prefer-const': 'error', strict: 'error' },
   },
   { files: ['**/*.js'], languageOptions: { sourceType: 'commonjs' } },
+  {
+    // Tests may fake these globals; lib/timers.js has the real ones.
+    files: ['lib/*.js'],
+    rules: {
+      'no-restricted-globals': ['error', 'clearInterval', 'clearTimeout', 'performance', 'setImmediate', 'setInterval', 'setTimeout'],
+    },
+  },
 ];

@@ -1,5 +1,7 @@
 'use strict';
 
+const bindContext = require('./context');
+const { monotonicNow, setImmediate } = require('./timers');
 const spent = require('./turn');
 
 // Milliseconds that a backlog gets in each turn, even if other nodes have spent the turn's budget.
@@ -16,6 +18,8 @@ module.exports = class Jobs {
     this.working = false;
     this.resuming = false;
     this.stopped = false;
+    // Jobs serve all callers, so they must not run in the context of the one that triggered them.
+    this.work = bindContext(this.work);
   }
 
   // `text` is a list of jobs in JSON, or nothing.
@@ -39,7 +43,7 @@ module.exports = class Jobs {
     this.resuming = true;
     setImmediate(() => {
       this.resuming = false;
-      if (!this.stopped) this.work(performance.now() + SLICE);
+      if (!this.stopped) this.work(monotonicNow() + SLICE);
     });
   }
 
@@ -56,7 +60,7 @@ module.exports = class Jobs {
       while (at < this.waiting.length && !this.stopped) {
         const job = this.waiting[at++];
         this.worker[job.do](job);
-        if (spent() && performance.now() >= notBefore) break;
+        if (spent() && monotonicNow() >= notBefore) break;
       }
     } finally {
       // Also if somebody's listener has thrown: that is theirs, and goes on its way.

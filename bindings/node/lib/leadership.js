@@ -1,7 +1,7 @@
 'use strict';
 
 const { failure } = require('./failure');
-const { Notifier, aborted } = require('./wait');
+const { Notifier, aborted, sharedController } = require('./wait');
 
 /** @import { Backend } from './application' */
 /** @typedef {(leadership: { token: number, signal: AbortSignal }) => unknown} Task */
@@ -39,7 +39,7 @@ const isInterruption = (error, signal) =>
  */
 const run = async (backend, task, period, signal) => {
   const { leadership, lifetime, node } = backend;
-  const controller = new AbortController();
+  const controller = sharedController();
   const lose = () => controller.abort(failure(`leadership of term ${period.token} has ended`, 'ENOTLEADER'));
   const cancel = () => controller.abort(signal?.reason);
   const subscriptions = [leadership.subscribe(lose), lifetime.subscribe(lose)];

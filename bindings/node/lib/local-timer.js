@@ -1,6 +1,7 @@
 'use strict';
 
 const { failure } = require('./failure');
+const { clearTimeout, setImmediate, setTimeout } = require('./timers');
 const { MAX_DELAY } = require('./wait');
 
 /** As in built-in mode, a timer that stays the same pauses after each burst, for ever more milliseconds. */

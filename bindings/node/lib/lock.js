@@ -10,7 +10,8 @@ const { randomUUID } = require('node:crypto');
 
 const { encodeLockCommand } = require('./encoding');
 const { failure } = require('./failure');
-const { asyncDispose, promised, sleep, wait } = require('./wait');
+const { clearInterval, clearTimeout, monotonicNow, setInterval, setTimeout, wallNow } = require('./timers');
+const { asyncDispose, promised, sharedController, sleep, wait } = require('./wait');
 
 /** @import { Lifetime, Limits } from './wait' */
 /** @import LockTable from './lock-table' */
@@ -31,9 +32,9 @@ const TRANSIENT = ['ENOTLEADER', 'ETIMEOUT', 'EDISCONNECTED', 'EBUSY'];
 
 /** Returns a function that gives the milliseconds since this call. */
 const stopwatch = () => {
-  const [monotonic, wall] = [performance.now(), Date.now()];
+  const [monotonic, wall] = [monotonicNow(), wallNow()];
   // The monotonic clock may stop while the machine is suspended, and the wall clock may be set back.
-  return () => Math.max(performance.now() - monotonic, Date.now() - wall);
+  return () => Math.max(monotonicNow() - monotonic, wallNow() - wall);
 };
 
 /** One `lock` call's place in the table, as a waiter and then as the holder. */
@@ -80,7 +81,7 @@ class Claim {
 /** A held lock. It is renewed until it is released or lost. */
 class Lock {
   #claim;
-  #controller = new AbortController();
+  #controller = sharedController();
   #hasEnded = false;
   /** The milliseconds since the latest successful renewal was sent. */
   #age;

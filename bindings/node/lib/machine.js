@@ -3,6 +3,7 @@
 const { decode } = require('./encoding');
 const { judged } = require('./failure');
 const { call } = require('./provider');
+const { setImmediate, setTimeout } = require('./timers');
 const spent = require('./turn');
 
 // An entry that could not be applied is tried again after so many milliseconds, then after twice as many.

@@ -35,7 +35,7 @@ class NativeBackend {
   constructor(engine, features) {
     this.#engine = engine;
     this.node = engine.node;
-    this.machine = new StateMachine(this.node.options, features, (error) => this.node.report(error));
+    this.machine = new StateMachine(this.node.options, features, this.node);
     this.responses = new Responses(this.progress, this.lifetime, (message, code) => this.node.warn(message, code));
   }
 

@@ -11,6 +11,7 @@ const NativeBackend = require('./native-backend');
 const NativeMachine = require('./native-machine');
 const NativePeers = require('./native-peers');
 const toError = require('./refusal');
+const { clearTimeout, setImmediate, setTimeout } = require('./timers');
 const Waiting = require('./waiting');
 
 // A node with Skiff's own transport and log. It runs on threads of its own and says what there is to do here: each

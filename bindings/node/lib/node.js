@@ -6,6 +6,7 @@ const { inherits, inspect } = require('node:util');
 const { addressOptions, peerAddress } = require('./addresses');
 const installApplicationApi = require('./application');
 const checkArgument = require('./arguments');
+const bindContext = require('./context');
 const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { featureOptions } = require('./feature-options');
@@ -90,6 +91,7 @@ Node.prototype.command = function command(value, options, done) {
     });
   }
   if (typeof done !== 'function') throw new TypeError('callback must be a function');
+  done = bindContext(done);
   const { signal, timeout } = options ?? {};
   let text;
   let limit;
@@ -162,7 +164,7 @@ Node.prototype.currentTerm = function currentTerm() {
 
 Node.prototype.onceLoaded = function onceLoaded(done) {
   if (this.loaded) done();
-  else this.once('loaded', done);
+  else this.once('loaded', bindContext(checkArgument.callable('callback', done)));
 };
 
 // Resolves once this node knows who leads.

@@ -10,6 +10,7 @@ const Peer = require('./peer');
 const { call, check, watched } = require('./provider');
 const ProviderBackend = require('./provider-backend');
 const { savedBatches, savedNumber, watchCallbacks } = require('./saved-state');
+const { clearTimeout, monotonicNow, setImmediate, setTimeout } = require('./timers');
 const spent = require('./turn');
 
 // So many entries of a saved log are read at once.
@@ -189,10 +190,10 @@ class Original {
     this.term = this.core.term();
     clearTimeout(this.timer);
     if (this.stopped || wait < 0) return;
-    const due = performance.now() + wait;
+    const due = monotonicNow() + wait;
     const timeout = () => this.stopped || this.jobs.run(this.core.timeout());
     this.timer = setTimeout(() => {
-      if (performance.now() - due > LATE) setImmediate(timeout);
+      if (monotonicNow() - due > LATE) setImmediate(timeout);
       else timeout();
     }, Math.ceil(wait));
   }

@@ -4,6 +4,7 @@ const { EventEmitter } = require('node:events');
 
 const { failure } = require('./failure');
 const { call, check, watched } = require('./provider');
+const { clearTimeout, setTimeout } = require('./timers');
 
 // Closing a connection is waited for for so many milliseconds.
 const CLOSING = 50;

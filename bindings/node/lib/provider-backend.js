@@ -49,7 +49,7 @@ class ProviderBackend {
     this.#features = features;
     this.node = node;
     this.isStandalone = !node.options.transport && !node.options.persistence;
-    this.machine = new StateMachine(node.options, features, (error) => node.report(error));
+    this.machine = new StateMachine(node.options, features, node);
     this.#stateLock = StateLock.of(node.options.commandTimeout, (message, code) => node.warn(message, code));
     if (features.timer || features.locks) {
       const propose = (/** @type {string} */ text) => submit(engine, text, MAX_DELAY);

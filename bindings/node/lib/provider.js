@@ -1,6 +1,7 @@
 'use strict';
 
 const { failure } = require('./failure');
+const { setImmediate } = require('./timers');
 
 // What an async function rejects with is told to `failed`, as if it had been thrown.
 exports.watched = (returned, failed) => {

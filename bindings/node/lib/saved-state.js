@@ -4,6 +4,8 @@
 
 const { inspect } = require('node:util');
 
+const { setTimeout } = require('./timers');
+
 /** The entries in one batch of a saved log. */
 const BATCH = 100;
 

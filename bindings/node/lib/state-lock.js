@@ -2,7 +2,9 @@
 
 const { AsyncLocalStorage } = require('node:async_hooks');
 
+const bindContext = require('./context');
 const { failure } = require('./failure');
+const { clearTimeout, setTimeout } = require('./timers');
 
 /** A readers-writer lock on the user's state: `read` functions share it, `apply` and `restore` own it. */
 class StateLock {
@@ -66,11 +68,11 @@ class StateLock {
   read(look) {
     if (!this.#writing || this.#closed) return this.#run(look);
     return new Promise((resolve, reject) => {
-      const start = () => {
+      const start = bindContext(() => {
         this.#waiting.delete(start);
         clearTimeout(timer);
         resolve(this.#run(look));
-      };
+      });
       const timer = setTimeout(() => {
         this.#waiting.delete(start);
         reject(failure(`apply or restore did not finish within ${this.#timeout} ms: retry the read`, 'ETIMEOUT'));

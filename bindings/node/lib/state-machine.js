@@ -11,6 +11,11 @@ const LockTable = require('./lock-table');
 /** @typedef {{ apply?(command: any, index: number, context: Context): any, encoding?: unknown }} Options */
 
 const NEEDS_LOCKS = 'the cluster uses locks: restart this node with the option locks: true';
+/** Thirty years: above any real log time, and below any current wall-clock time. */
+const IMPLAUSIBLE_TIME = 30 * 365 * 86_400_000;
+const DISTANT_TIMER =
+  'options.timer returned a time above 30 years, but log time starts near 0: ' +
+  'derive it from the time that apply gets, not from Date.now()';
 
 /** The user's state machine together with the lock table. */
 class StateMachine {
@@ -18,7 +23,7 @@ class StateMachine {
   hasApplied = false;
   #options;
   #timer;
-  #report;
+  #node;
   /** Whether a snapshot must include the lock table, so that it also clears a stale one. */
   #usesLocks = false;
   #timerFailed = false;
@@ -26,12 +31,12 @@ class StateMachine {
   /**
    * @param {Options} options
    * @param {Features} features
-   * @param {(error: Error) => void} report
+   * @param {{ report(error: Error): void, warn(message: string, code: string): void }} node
    */
-  constructor(options, { timer, locks }, report) {
+  constructor(options, { timer, locks }, node) {
     this.#options = options;
     this.#timer = timer;
-    this.#report = report;
+    this.#node = node;
     this.locks = locks ? new LockTable() : undefined;
   }
 
@@ -96,13 +101,14 @@ class StateMachine {
         throw invalid('its result', '{ time, command } with a finite time', timer);
       }
       const time = timer && Math.min(Math.max(Math.ceil(timer.time), 0), Number.MAX_SAFE_INTEGER);
+      if (time > IMPLAUSIBLE_TIME) this.#node.warn(DISTANT_TIMER, 'ETIMER');
       const text = timer && encodeCommand(timer.command, encodingOf(this.#options));
       this.#timerFailed = false;
       return timer && [time, text];
     } catch (cause) {
       // The function runs after every batch, so a lasting failure is reported once.
       const message = `options.timer failed, so no timer is set: ${/** @type {any} */ (cause)?.message ?? 'see the cause'}`;
-      if (!this.#timerFailed) this.#report(failure(message, 'ETIMER', { cause }));
+      if (!this.#timerFailed) this.#node.report(failure(message, 'ETIMER', { cause }));
       this.#timerFailed = true;
       return null;
     }

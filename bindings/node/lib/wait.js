@@ -2,7 +2,10 @@
 
 // Waits that end on a timeout, an AbortSignal or the end of the node, and leave no listener behind.
 
+const { setMaxListeners } = require('node:events');
+
 const { failure } = require('./failure');
+const { clearTimeout, setTimeout } = require('./timers');
 
 /**
  * @typedef {object} Limits
@@ -24,6 +27,13 @@ const MAX_DELAY = 2 ** 31 - 1;
 
 /** The symbol is missing before Node.js 20.4, which defines it as this one. */
 const asyncDispose = /** @type {typeof Symbol.asyncDispose} */ (Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose'));
+
+/** For a signal that users may pass to many calls. Node.js 20 would warn of a leak above ten. */
+const sharedController = () => {
+  const controller = new AbortController();
+  setMaxListeners(Infinity, controller.signal);
+  return controller;
+};
 
 /**
  * @param {AbortSignal} signal
@@ -195,4 +205,4 @@ class Progress extends Notifier {
   }
 }
 
-module.exports = { Lifetime, MAX_DELAY, Notifier, Progress, aborted, asyncDispose, promised, sleep, wait };
+module.exports = { Lifetime, MAX_DELAY, Notifier, Progress, aborted, asyncDispose, promised, sharedController, sleep, wait };

@@ -1,5 +1,7 @@
 'use strict';
 
+const timers = require('./timers');
+
 /** Milliseconds that a healthy start may wait, beyond the closing of the peer list. */
 const GRACE = 2000;
 
@@ -30,11 +32,11 @@ class Waiting {
       this.#warn();
     };
     const delay = Math.min(10 * this.#node.options.maxElectionTimeout + GRACE, 60_000);
-    this.#timer ??= setTimeout(overdue, delay).unref();
+    this.#timer ??= timers.setTimeout(overdue, delay).unref();
   }
 
   clear() {
-    clearTimeout(this.#timer);
+    timers.clearTimeout(this.#timer);
     this.#timer = undefined;
     this.#isOverdue = false;
   }

@@ -5,6 +5,7 @@
 const assert = require('node:assert');
 const { test } = require('node:test');
 
+const timers = require('../lib/timers');
 const { FAST, directory, eventually, modes, ready, single, warningsOf } = require('./support/native');
 const Network = require('./support/network');
 const { cluster, start } = require('./support/nodes');
@@ -95,6 +96,7 @@ test('a healthy first start by join causes no warning, and a missing peer does',
   // The clock of the warning is held, so that a loaded machine cannot make the start look unhealthy.
   const peers = await addresses(5);
   t.mock.timers.enable({ apis: ['setTimeout'] });
+  for (const name of ['setTimeout', 'clearTimeout']) t.mock.method(timers, name, globalThis[name]);
   const create = (listen, others) => {
     const node = start(t, { listen, heartbeatInterval: 10, minElectionTimeout: 50, maxElectionTimeout: 100 });
     for (const peer of others) if (peer !== listen) node.join(peer);
