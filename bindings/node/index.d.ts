@@ -442,6 +442,8 @@ declare namespace Node {
     position?: Position;
     /** With `ECOMPACTED`: the first index from which a feed can start. */
     first?: number;
+    /** With `ETIMEOUT` of a lock: `true` if the latest request found it held, `false` if it got no answer. */
+    held?: boolean;
     /** With `EDIVERGED`: the members that differ. */
     comparison?: Comparison;
     /** With `EAPPLY`: the command's log index. */
@@ -586,6 +588,10 @@ declare namespace Node {
     commandIndexed(command: Command, limits?: Limits | null): Promise<Indexed<Result>>;
     /** Yields what a node's `query` option returns for this value. */
     query<Answer = any>(query?: unknown, options?: QueryOptions | null): Promise<Answer>;
+    /** Waits for a distributed lock, in order of arrival. The members need the option `locks`. */
+    lock(name: string, options?: LockOptions | null): Promise<Lock>;
+    /** Like `lock`, but yields `null` if the lock is held. `timeout` defaults to `commandTimeout`. */
+    tryLock(name: string, options?: LockOptions | null): Promise<Lock | null>;
     status(address: string): Promise<Status>;
     /** Takes a snapshot on the node at this address. */
     snapshot(address: string): Promise<Backup>;
@@ -834,6 +840,8 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   changes(options?: Node.Abortable | null): AsyncGenerator<number, void, void>;
   /** Waits for a distributed lock, in order of arrival. Needs the option `locks`. */
   lock(name: string, options?: Node.LockOptions | null): Promise<Node.Lock>;
+  /** Like `lock`, but yields `null` if the lock is held. `timeout` defaults to `commandTimeout`. */
+  tryLock(name: string, options?: Node.LockOptions | null): Promise<Node.Lock | null>;
   /** Takes a snapshot of this node's state now. Needs `listen` or `dataDir`. */
   snapshot(): Promise<Node.Backup>;
   /** Returns the node's status; assign it to a `Status` for exact types. Needs `listen` or `dataDir`. */

@@ -9,7 +9,8 @@ const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { changes, feed } = require('./feed');
 const { whileLeader } = require('./leadership');
-const acquire = require('./lock');
+const Locks = require('./lock');
+const { memberHost } = require('./lock-hosts');
 const { indexed } = require('./results');
 const Session = require('./session');
 const submit = require('./submit');
@@ -53,12 +54,16 @@ const { promised, wait } = require('./wait');
 
 /**
  * @typedef {object} Self
- * @property {import('./submit').Engine & { backend: Backend, removal?: Error }} engine
+ * @property {import('./submit').Engine & { backend: Backend, removal?: Error, locks?: Locks }} engine
  * @property {{ commandTimeout: number, encoding?: unknown }} options
  */
 
-const TTL = { default: 10_000, min: 100, max: 86_400_000 };
-const MAX_LOCK_NAME = 1024;
+/** @param {Self} node */
+const locksOf = (node) => {
+  const table = node.engine.backend.machine.locks;
+  if (!table) throw failure('lock needs the option locks: true on every member, and no custom providers', 'EUNSUPPORTED');
+  return (node.engine.locks ??= new Locks(memberHost(node, table)));
+};
 
 /** @type {Record<string, (this: Self, ...args: any[]) => unknown>} */
 const methods = {
@@ -115,21 +120,13 @@ const methods = {
   },
 
   async lock(name, options) {
-    const { backend } = this.engine;
-    if (check.text('name', name).length > MAX_LOCK_NAME) {
-      throw check.invalid('name', `at most ${MAX_LOCK_NAME} characters long`, name);
-    }
-    const { ttl = TTL.default, signal, timeout } = check.options(options, ['ttl', 'signal', 'timeout']);
-    check.integer('ttl', ttl, TTL.min, TTL.max);
-    const table = backend.machine.locks;
-    if (!table) throw failure('lock needs the option locks: true on every member, and no custom providers', 'EUNSUPPORTED');
-    /** @type {import('./lock').Host['submit']} */
-    const send = async (text, limit) => {
-      if (this.engine.removal) throw this.engine.removal;
-      return (await submit(this.engine, text, limit)).result;
-    };
-    const host = { submit: send, table, lifetime: backend.lifetime, commandTimeout: this.options.commandTimeout };
-    return acquire(host, name, { ttl, signal, timeout });
+    const request = check.lockRequest(name, options);
+    return locksOf(this).lock(request);
+  },
+
+  async tryLock(name, options) {
+    const request = check.lockRequest(name, options);
+    return locksOf(this).tryLock(request);
   },
 };
 

@@ -7,6 +7,10 @@ const { inspect } = require('node:util');
 const addon = require('./addon');
 
 /** @typedef {'linearizable' | 'lease' | 'local' | { maxStaleness: number } | { atLeast: number }} Consistency */
+/** @typedef {{ name: string, ttl: number, signal?: AbortSignal, timeout?: number }} LockRequest */
+
+const TTL = { default: 10_000, min: 100, max: 86_400_000 };
+const MAX_LOCK_NAME = 1024;
 
 /**
  * @param {string} name
@@ -117,4 +121,15 @@ const position = (given) => {
   return { instance, term: integer('position.term', given.term, 1), index: integer('position.index', given.index, 1) };
 };
 
-module.exports = { address, callable, consistency, integer, invalid, limits, options, position, signal, text };
+/**
+ * @param {any} name
+ * @param {unknown} given
+ * @returns {LockRequest}
+ */
+const lockRequest = (name, given) => {
+  if (text('name', name).length > MAX_LOCK_NAME) throw invalid('name', `at most ${MAX_LOCK_NAME} characters long`, name);
+  const { ttl = TTL.default, ...rest } = options(given, ['ttl', 'signal', 'timeout']);
+  return { name, ttl: integer('ttl', ttl, TTL.min, TTL.max), ...rest };
+};
+
+module.exports = { address, callable, consistency, integer, invalid, limits, lockRequest, options, position, signal, text };

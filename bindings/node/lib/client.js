@@ -6,10 +6,12 @@ const check = require('./arguments');
 const { encode, encodeCommand, encodingOf } = require('./encoding');
 const explain = require('./explain');
 const { failure, judged } = require('./failure');
+const Locks = require('./lock');
+const { clientHost } = require('./lock-hosts');
 const toError = require('./refusal');
 const { decodeResponse, indexed, uncarried } = require('./results');
 const { Tls, hasTls } = require('./tls');
-const { asyncDispose, wait } = require('./wait');
+const { Lifetime, asyncDispose, wait } = require('./wait');
 
 const OPTIONS = ['peers', 'cluster', 'tls', 'encoding', 'exactlyOnce', 'commandTimeout', 'changeTimeout'];
 const DEFAULTS = { commandTimeout: 3000, changeTimeout: 30_000 };
@@ -54,6 +56,8 @@ class Client {
   #tokens = 0;
   /** @type {Promise<void> | undefined} */
   #closing;
+  #lifetime = Object.assign(new Lifetime(), { message: 'the client is closed' });
+  #locks;
 
   static {
     const call = (/** @type {Client} */ client, /** @type {string} */ method, /** @type {object} */ request) =>
@@ -67,6 +71,8 @@ class Client {
     const tls = hasTls(options) ? new Tls(options, { isClient: true }) : undefined;
     const { peers, cluster = 'skiff', exactlyOnce = false } = options;
     this.#options = options;
+    const host = clientHost((request, timeout) => wait(this.#send(request, timeout)), this.#lifetime, options.commandTimeout);
+    this.#locks = new Locks(host);
     try {
       this.#core = new addon.NativeClient({ peers, cluster, exactlyOnce }, () => this.#take(), tls?.credentials);
     } catch (cause) {
@@ -105,6 +111,22 @@ class Client {
     return unwrap(await this.#call(request, limits)).result;
   }
 
+  /**
+   * @param {unknown} name
+   * @param {unknown} [options]
+   */
+  async lock(name, options) {
+    return this.#locks.lock(check.lockRequest(name, options));
+  }
+
+  /**
+   * @param {unknown} name
+   * @param {unknown} [options]
+   */
+  async tryLock(name, options) {
+    return this.#locks.tryLock(check.lockRequest(name, options));
+  }
+
   /** @param {unknown} address */
   async status(address) {
     const status = await this.#call({ do: 'status', address: check.address('address', address) });
@@ -128,10 +150,8 @@ class Client {
 
   /** Fails the requests in flight, and releases the event loop. */
   close() {
-    if (this.#closing) return this.#closing;
-    for (const done of this.#requests.values()) done(failure('the client was closed', 'ESTOPPED', { outcome: 'unknown' }));
-    const ending = this.#call({ do: 'endSessions' }, { timeout: CLOSE_TIMEOUT });
-    return (this.#closing = ending.catch(() => {}).then(() => this.#core.close()));
+    this.#lifetime.end();
+    return (this.#closing ??= this.#shutDown());
   }
 
   [asyncDispose]() {
@@ -158,12 +178,36 @@ class Client {
    */
   #call(request, { timeout = this.#options.commandTimeout, ...limits } = {}) {
     return wait((done) => {
-      if (this.#closing) return done(failure('the client is closed', 'ESTOPPED', { outcome: 'not applied' }));
+      if (this.#lifetime.ended) return done(this.#lifetime.error('not applied'));
+      const cancel = this.#send(request, timeout)(done);
+      const unsubscribe = this.#lifetime.subscribe(() => done(failure('the client was closed', 'ESTOPPED', { outcome: 'unknown' })));
+      return () => {
+        cancel?.();
+        unsubscribe();
+      };
+    }, limits);
+  }
+
+  /**
+   * Unlike `#call`, this works while the client closes.
+   * @param {object} request
+   * @param {number} timeout
+   * @returns {import('./wait').Start<any>}
+   */
+  #send(request, timeout) {
+    return (done) => {
       const token = (this.#tokens = (this.#tokens + 1) >>> 0);
       this.#core.call(token, JSON.stringify(request), timeout);
       this.#requests.set(token, done);
       return () => void this.#requests.delete(token);
-    }, limits);
+    };
+  }
+
+  async #shutDown() {
+    await wait((done) => void this.#locks.drain(done));
+    await wait(this.#send({ do: 'endSessions' }, CLOSE_TIMEOUT)).catch(() => {});
+    this.#core.close();
+    for (const done of this.#requests.values()) done(this.#lifetime.error('unknown'));
   }
 
   #take() {

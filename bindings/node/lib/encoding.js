@@ -13,8 +13,8 @@ const { checkJson, checkV8 } = require('./fidelity');
 const KEY = '$skiff.v8';
 const PREFIX = `{"${KEY}":`;
 /**
- * Starts a command for the lock table, and a snapshot that includes it. `JSON.stringify` never writes
- * `-0`, so no JSON value of a user has this marker, whichever release wrote it.
+ * Starts a command or query for the lock table, and a snapshot that includes it. `JSON.stringify`
+ * never writes `-0`, so no JSON value of a user has this marker, whichever release wrote it.
  */
 const LOCK_KEY = '$skiff.lock';
 const LOCK_MARKER = `{"${LOCK_KEY}":-0`;

@@ -126,7 +126,7 @@ const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   keeps: Boolean(snapshot || (features.locks && !apply)),
   forwardCommands: Boolean(forwardCommands || features.locks),
   hasTimer: Boolean(features.timer || features.locks),
-  answersQueries: Boolean(features.query),
+  answersQueries: Boolean(features.query || features.locks),
   learner: features.learner,
   priority: features.priority,
   maxClockDrift: features.leaseReads?.maxDrift,

@@ -7,7 +7,7 @@ const { Notifier } = require('./wait');
 
 /**
  * @typedef {'acquire' | 'renew' | 'release' | 'expire'} Operation
- * @typedef {{ op: Operation, name: string, owner: string, ttl: number, token: number }} LockCommand
+ * @typedef {{ op: Operation, name: string, owner: string, ttl: number, token?: number, request?: number }} LockCommand
  * @typedef {{ token: number } | { queuedAt: number } | null} LockResult
  */
 
@@ -21,12 +21,17 @@ const { Notifier } = require('./wait');
 
 /** @typedef {[name: string, owner: string, token: number, expires: number, queue: [string, number][]][]} SavedLocks */
 
+/** @param {LockCommand} command */
+const requestId = (command) => JSON.stringify([command?.owner, command?.request]);
+
 /** Notifies when a lock changes hands. */
 class LockTable extends Notifier {
   /** @type {Map<string, Entry>} */
   #locks = new Map();
   /** A lower bound of the expiry times. Renewals leave it too low, which only costs an idle `expire`. */
   #earliest = Infinity;
+  /** @type {Map<string, (result: LockResult) => void>} This node's requests in flight; not replicated. */
+  #watchers = new Map();
 
   /**
    * @param {LockCommand} command
@@ -35,26 +40,25 @@ class LockTable extends Notifier {
    * @returns {LockResult}
    */
   apply(command, index, time) {
-    if (command?.op === 'expire') return this.#expireAll(index, time);
-    if (typeof command?.name !== 'string' || typeof command.owner !== 'string') return null;
-    const { op, name, owner, ttl, token } = command;
-    let lock = this.#current(name, index, time);
-    if (op === 'release') {
-      if (lock?.owner === owner) this.#passOn(name, lock, index, time);
-      else lock?.queue.delete(owner);
-      return null;
-    }
-    if (!Number.isSafeInteger(ttl) || ttl <= 0) return null;
-    const expires = time + ttl;
-    if (op === 'acquire' && !lock) this.#locks.set(name, (lock = { owner, token: index, expires, queue: new Map() }));
-    if (op === 'acquire' && lock && lock.owner !== owner) {
-      lock.queue.set(owner, expires);
-      return { queuedAt: index };
-    }
-    if (lock?.owner !== owner || (op !== 'acquire' && lock.token !== token)) return null;
-    lock.expires = expires;
-    this.#earliest = Math.min(this.#earliest, expires);
-    return { token: lock.token };
+    const result = this.#execute(command, index, time);
+    this.#watchers.get(requestId(command))?.(result);
+    return result;
+  }
+
+  /**
+   * Reports this replica's result for a command.
+   * @param {LockCommand} command
+   * @param {(result: LockResult) => void} listener
+   * @returns {() => void} Stops watching.
+   */
+  watch(command, listener) {
+    this.#watchers.set(requestId(command), listener);
+    return () => void this.#watchers.delete(requestId(command));
+  }
+
+  /** @param {string} name */
+  ownerOf(name) {
+    return this.#locks.get(name)?.owner ?? null;
   }
 
   /**
@@ -86,6 +90,35 @@ class LockTable extends Notifier {
     }
     this.#findEarliest();
     this.notify();
+  }
+
+  /**
+   * @param {LockCommand} command
+   * @param {number} index
+   * @param {number} time
+   * @returns {LockResult}
+   */
+  #execute(command, index, time) {
+    if (command?.op === 'expire') return this.#expireAll(index, time);
+    if (typeof command?.name !== 'string' || typeof command.owner !== 'string') return null;
+    const { op, name, owner, ttl, token } = command;
+    let lock = this.#current(name, index, time);
+    if (op === 'release') {
+      if (lock?.owner === owner) this.#passOn(name, lock, index, time);
+      else lock?.queue.delete(owner);
+      return null;
+    }
+    if (!Number.isSafeInteger(ttl) || ttl <= 0) return null;
+    const expires = time + ttl;
+    if (op === 'acquire' && !lock) this.#locks.set(name, (lock = { owner, token: index, expires, queue: new Map() }));
+    if (op === 'acquire' && lock && lock.owner !== owner) {
+      lock.queue.set(owner, expires);
+      return { queuedAt: index };
+    }
+    if (lock?.owner !== owner || (op !== 'acquire' && lock.token !== token)) return null;
+    lock.expires = expires;
+    this.#earliest = Math.min(this.#earliest, expires);
+    return { token: lock.token };
   }
 
   /**

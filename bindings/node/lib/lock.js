@@ -8,27 +8,21 @@
 
 const { randomUUID } = require('node:crypto');
 
-const { encodeLockCommand } = require('./encoding');
 const { failure } = require('./failure');
 const { clearInterval, clearTimeout, monotonicNow, setInterval, setTimeout, wallNow } = require('./timers');
-const { asyncDispose, promised, sharedController, sleep, wait } = require('./wait');
+const { Lifetime, asyncDispose, promised, sharedController, sleep, wait } = require('./wait');
 
-/** @import { Lifetime, Limits } from './wait' */
-/** @import LockTable from './lock-table' */
+/** @import { LockRequest } from './arguments' */
+/** @import { Host } from './lock-hosts' */
+/** @import { Limits } from './wait' */
 
-/**
- * @typedef {object} Host
- * @property {(text: string, timeout: number) => Promise<any>} submit
- * @property {LockTable} table This node's replica.
- * @property {Lifetime} lifetime
- * @property {number} commandTimeout
- */
-
+/** The milliseconds that a shutdown spends on leaving queues. */
+const DRAIN_TIMEOUT = 1000;
 /** The part of the TTL that the holder relies on. The rest allows for clock drift and late timers. */
 const USABLE = 0.9;
 const RENEWALS_PER_TTL = 4;
 const RETRY_DELAY = 50;
-const TRANSIENT = ['ENOTLEADER', 'ETIMEOUT', 'EDISCONNECTED', 'EBUSY'];
+const TRANSIENT = ['ENOTLEADER', 'ETIMEOUT', 'EDISCONNECTED', 'EBUSY', 'ENOTREPLAYED', 'ESESSIONEXPIRED'];
 
 /** Returns a function that gives the milliseconds since this call. */
 const stopwatch = () => {
@@ -40,14 +34,21 @@ const stopwatch = () => {
 /** One `lock` call's place in the table, as a waiter and then as the holder. */
 class Claim {
   owner = randomUUID();
+  /** Whether the latest request found another holder. */
+  isBlocked = false;
+  #requests = 0;
+  /** Settles after the latest `acquire`, with whether the table may contain this claim. */
+  #mayExist = Promise.resolve(false);
+  #locks;
 
   /**
-   * @param {Host} host
+   * @param {Locks} locks
    * @param {string} name
    * @param {number} ttl
    */
-  constructor(host, name, ttl) {
-    this.host = host;
+  constructor(locks, name, ttl) {
+    this.#locks = locks;
+    this.host = locks.host;
     this.name = name;
     this.ttl = ttl;
   }
@@ -59,14 +60,25 @@ class Claim {
    */
   send(op, timeout, token) {
     const { name, owner, ttl } = this;
-    return this.host.submit(encodeLockCommand({ op, name, owner, ttl, token }), timeout);
+    const sent = this.host.submit({ op, name, owner, ttl, token, request: ++this.#requests }, timeout);
+    if (op === 'acquire') {
+      const before = this.#mayExist;
+      this.#mayExist = sent.then(() => true, (error) => error.outcome !== 'not applied' || before);
+    }
+    return sent;
   }
 
   /** Frees the lock or leaves the queue. If that fails, the claim expires by itself. */
-  async withdraw() {
-    const { lifetime, commandTimeout } = this.host;
+  withdraw() {
+    return this.#locks.track(this.#release());
+  }
+
+  async #release() {
+    // The release must not overtake a request that is in flight.
+    if (!(await this.#mayExist)) return;
+    const { lifetime } = this.#locks;
     const elapsed = stopwatch();
-    const limit = Math.min(commandTimeout, this.ttl);
+    const limit = Math.min(this.host.commandTimeout, this.ttl);
     while (elapsed() < limit && !lifetime.ended) {
       try {
         return void (await this.send('release', Math.max(limit - elapsed(), 1)));
@@ -104,7 +116,7 @@ class Lock {
     this.token = token;
     this.signal = this.#checkedSignal();
     this.#renewals = setInterval(() => this.#renew(), claim.ttl / RENEWALS_PER_TTL);
-    this.#unsubscribe = claim.host.lifetime.subscribe(() => this.#lose('the node has stopped'));
+    this.#unsubscribe = claim.host.lifetime.subscribe(() => this.#lose(claim.host.lifetime.error().message));
     this.#watchDeadline();
   }
 
@@ -170,62 +182,125 @@ class Lock {
 }
 
 /**
- * Joins the lock's queue, and repeats that request to stay in it. This node's replica of the table
- * says when the lock was granted. The next request then confirms it and starts the holder's clock.
+ * Repeats a request until the cluster answers it.
+ * @template T
  * @param {Claim} claim
+ * @param {(timeout: number) => Promise<T>} request
  * @param {Limits} limits
- * @param {(attempt: Promise<unknown>) => void} track
  */
-const queue = async (claim, limits, track) => {
-  const { host, name, owner, ttl } = claim;
+const retry = async (claim, request, limits) => {
   for (;;) {
     const age = stopwatch();
-    const attempt = () => {
-      const sent = claim.send('acquire', Math.min(host.commandTimeout, ttl / 2));
-      track(sent);
-      return sent;
-    };
     try {
-      const result = await wait(promised(attempt), limits);
-      if (result?.queuedAt) {
-        const isGranted = () => host.table.isGranted(name, owner, result.queuedAt);
-        await host.table.until(isGranted, { ...limits, timeout: ttl / RENEWALS_PER_TTL });
-      } else if (!result?.token) {
-        throw failure('the leader has no locks: set the option locks: true on every member', 'EUNSUPPORTED');
-      } else if (age() < ttl / 2) {
-        return { token: result.token, age };
-      }
+      return { result: await wait(promised(() => request(Math.min(claim.host.commandTimeout, claim.ttl / 2))), limits), age };
     } catch (error) {
       const { code } = /** @type {any} */ (error);
       if (!TRANSIENT.includes(code)) throw error;
+      claim.isBlocked = false;
       if (code !== 'ETIMEOUT') await sleep(RETRY_DELAY, limits);
     }
   }
 };
 
 /**
- * @param {Host} host
- * @param {string} name
- * @param {{ ttl: number, signal?: AbortSignal, timeout?: number }} options
- * @returns {Promise<Lock>}
+ * Joins the lock's queue, and repeats that request to stay in it. The host says when the lock was
+ * granted. The next request then confirms it and starts the holder's clock.
+ *
+ * A caller that does not wait reads the table first. It has no operation of its own, because members
+ * of an earlier release would apply that differently.
+ * @param {Claim} claim
+ * @param {boolean} waits
+ * @param {Limits} limits
  */
-const acquire = async (host, name, { ttl, signal, timeout }) => {
-  const claim = new Claim(host, name, ttl);
-  const giveUp = new AbortController();
-  /** @type {Promise<unknown> | undefined} */
-  let latest;
-  const begin = () => queue(claim, { signal: giveUp.signal }, (attempt) => void (latest = attempt));
-  const explain = () => `the lock ${JSON.stringify(name)} is held, or the cluster is unavailable`;
-  try {
-    const { token, age } = await wait(promised(begin), { signal, timeout, lifetime: host.lifetime, explain });
-    if (host.lifetime.ended) throw host.lifetime.error();
-    return new Lock(claim, token, age);
-  } catch (error) {
-    giveUp.abort();
-    // The release must not overtake a request that is in flight.
-    latest?.catch(() => {}).then(() => claim.withdraw());
-    throw error;
+const contend = async (claim, waits, limits) => {
+  const { host, name, owner, ttl } = claim;
+  if (!waits || host.mustProbe) {
+    const { result: holder } = await retry(claim, (timeout) => host.ownerOf(name, timeout), limits);
+    if (holder !== null && !waits) return null;
+  }
+  for (;;) {
+    const { result, age } = await retry(claim, (timeout) => claim.send('acquire', timeout), limits);
+    claim.isBlocked = Boolean(result?.queuedAt);
+    if (claim.isBlocked) {
+      if (!waits) return claim.withdraw().then(() => null);
+      await wait(host.granted(name, owner, result.queuedAt), { ...limits, timeout: ttl / RENEWALS_PER_TTL }).catch((error) => {
+        if (error.code !== 'ETIMEOUT') throw error;
+      });
+    } else if (!result?.token) {
+      throw failure('the leader has no locks: set the option locks: true on every member', 'EUNSUPPORTED');
+    } else if (age() < ttl / 2) {
+      return { token: result.token, age };
+    }
   }
 };
 
-module.exports = acquire;
+/** The lock calls of one node or client. */
+class Locks {
+  /** Outlasts the host's lifetime by the drain. */
+  lifetime = new Lifetime();
+  /** @type {Set<Promise<unknown>>} The acquisitions and withdrawals in flight. */
+  #pending = new Set();
+
+  /** @param {Host} host */
+  constructor(host) {
+    this.host = host;
+  }
+
+  /** @param {LockRequest} request */
+  lock({ name, ttl, ...limits }) {
+    return this.track(this.#acquire(new Claim(this, name, ttl), true, limits));
+  }
+
+  /** @param {LockRequest} request */
+  tryLock({ name, ttl, signal, timeout = this.host.commandTimeout }) {
+    return this.track(this.#acquire(new Claim(this, name, ttl), false, { signal, timeout }));
+  }
+
+  /**
+   * Makes `drain` wait for this work.
+   * @template T
+   * @param {Promise<T>} work
+   */
+  track(work) {
+    this.#pending.add(work);
+    return work.finally(() => this.#pending.delete(work));
+  }
+
+  /**
+   * Gives the waiters that a shutdown rejects time to leave their queues.
+   * @param {() => void} done Called at once if there are none.
+   */
+  async drain(done) {
+    const settle = async () => {
+      while (this.#pending.size > 0) await Promise.allSettled(this.#pending);
+    };
+    if (this.#pending.size > 0) await wait(promised(settle), { timeout: DRAIN_TIMEOUT }).catch(() => {});
+    this.lifetime.end();
+    done();
+  }
+
+  /**
+   * @param {Claim} claim
+   * @param {boolean} waits
+   * @param {Limits} limits
+   */
+  async #acquire(claim, waits, limits) {
+    const { lifetime } = this.host;
+    const giveUp = new AbortController();
+    const begin = () => contend(claim, waits, { signal: giveUp.signal });
+    const subject = `the lock ${JSON.stringify(claim.name)}`;
+    const explain = () => (claim.isBlocked ? `${subject} is held` : `the cluster did not answer the request for ${subject}`);
+    try {
+      const grant = await wait(promised(begin), { ...limits, lifetime, explain });
+      if (lifetime.ended) throw lifetime.error();
+      return grant && new Lock(claim, grant.token, grant.age);
+    } catch (/** @type {any} */ error) {
+      if (error.code === 'ETIMEOUT') error.held = claim.isBlocked;
+      giveUp.abort();
+      claim.withdraw();
+      throw error;
+    }
+  }
+}
+
+module.exports = Locks;

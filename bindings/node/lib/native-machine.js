@@ -4,7 +4,7 @@ const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promi
 
 const { isApplyFailure } = require('./apply-failure');
 const digest = require('./digest');
-const { decode, encode, encodingOf } = require('./encoding');
+const { decode, encode, encodingOf, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
 const { encodeAnswer, encodeRefusal, encodeResult } = require('./results');
 const Snapshots = require('./snapshots');
@@ -94,11 +94,13 @@ class NativeMachine {
     return JSON.stringify(this.#closed ? null : this.#host.machine.timer());
   }
 
-  /** @param {{ query: unknown }} job */
+  /** @param {{ query: any }} job */
   async query({ query }) {
     try {
       if (this.#closed) throw failure('the node has stopped', 'ESTOPPED');
-      return encodeAnswer(await this.#host.query?.call(this.#options, decode(query)), encodingOf(this.#options));
+      if (hasLockMarker(query)) return JSON.stringify({ lockOwner: this.#host.machine.locks?.ownerOf(query.name) });
+      if (!this.#host.query) throw failure('the node answers no queries: set the option query', 'EUNSUPPORTED');
+      return encodeAnswer(await this.#host.query.call(this.#options, decode(query)), encodingOf(this.#options));
     } catch (error) {
       return encodeRefusal(error);
     }

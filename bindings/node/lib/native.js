@@ -1,6 +1,7 @@
 'use strict';
 
 const { Native: Core } = require('./addon');
+const { LOCK_MARKER } = require('./encoding');
 const explain = require('./explain');
 const { failure, notLeader } = require('./failure');
 const { addonOptions } = require('./feature-options');
@@ -89,8 +90,8 @@ class Native {
     this.core.join(id);
   }
 
-  request(done, ask) {
-    if (this.node.halted || this.over || this.broken) {
+  request(done, ask, isDraining) {
+    if ((this.node.halted && !isDraining) || this.over || this.broken) {
       done(this.backend.lifetime.error('not applied'));
       return () => {};
     }
@@ -106,7 +107,9 @@ class Native {
       done(notLeader());
       return () => {};
     }
-    const send = (answered) => this.request(answered, (token) => this.core.command(token, text, timeout));
+    // Lock waiters leave their queues after `stop`.
+    const isDraining = this.stopped && text.startsWith(LOCK_MARKER);
+    const send = (answered) => this.request(answered, (token) => this.core.command(token, text, timeout), isDraining);
     return this.backend.responses.request(send, done);
   }
 
@@ -135,8 +138,13 @@ class Native {
     this.stopped = true;
     this.stopping = done;
     if (this.over) return setImmediate(() => this.ended());
-    this.core.stop();
-    this.limitShutdown();
+    const shutDown = () => {
+      if (this.over) return;
+      this.core.stop();
+      this.limitShutdown();
+    };
+    if (this.locks) this.locks.drain(shutDown);
+    else shutDown();
   }
 
   limitShutdown() {

@@ -126,16 +126,26 @@ class Notifier {
    * @returns {Promise<void>}
    */
   until(holds, limits) {
-    return wait((done) => {
+    return wait(this.when(holds), limits);
+  }
+
+  /**
+   * @param {() => unknown} holds
+   * @returns {Start<void>}
+   */
+  when(holds) {
+    return (done) => {
       const check = () => void (holds() && done());
       check();
       return this.subscribe(check);
-    }, limits);
+    };
   }
 }
 
 /** Notifies once, when the node is stopped or fails. */
 class Lifetime extends Notifier {
+  /** Describes the end in errors. */
+  message = 'the node has stopped';
   #hasEnded = false;
   /** @type {Error | undefined} */
   #cause;
@@ -177,7 +187,7 @@ class Lifetime extends Notifier {
   /** @param {string} [outcome] */
   error(outcome) {
     const { cause } = this;
-    const message = cause ? `the node has stopped: ${cause.message}` : 'the node has stopped';
+    const message = cause ? `${this.message}: ${cause.message}` : this.message;
     return failure(message, 'ESTOPPED', { ...(cause && { cause }), ...(outcome && { outcome }) });
   }
 

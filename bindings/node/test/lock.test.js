@@ -5,6 +5,7 @@ const { once } = require('node:events');
 const { test } = require('node:test');
 const { setTimeout: sleep } = require('node:timers/promises');
 
+const { Client } = require('..');
 const LockTable = require('../lib/lock-table');
 const { directory, eventually, machine, modes, single, trio } = require('./support/native');
 const { start } = require('./support/nodes');
@@ -177,4 +178,115 @@ test('a holder renews from a follower, and is told before its lock expires when 
   await Promise.all(nodes.filter((node) => node !== holder).map((node) => node.stop()));
   await sleep(ttl * 0.9 + 1);
   assert.deepStrictEqual([lock.signal.reason.code, (await waiter).code], ['ELOCKLOST', 'ESTOPPED']);
+});
+
+const LONG = { ttl: 600_000 };
+
+const connect = (t, nodes, options) => {
+  const client = new Client({ peers: nodes.map(({ address }) => address), commandTimeout: 60_000, ...options });
+  t.after(() => client.close());
+  return client;
+};
+
+const callers = [
+  ...modes.map(([mode, create]) => [mode, create, (t, node) => node]),
+  ['client', single, (t, node) => connect(t, [node])],
+  ['exactly-once client', single, (t, node) => connect(t, [node], { exactlyOnce: true, encoding: 'v8' })],
+];
+
+for (const [mode, create, callerOf] of callers) {
+  test(`${mode}: tryLock grants a free lock to one caller, and refuses a held one without a command`, async (t) => {
+    const node = await create(t, { locks: true });
+    const caller = callerOf(t, node);
+    const locks = (await Promise.all([1, 2, 3].map(() => caller.tryLock('a', LONG)))).filter(Boolean);
+    assert.deepStrictEqual([locks.length, saved(node)[0][4]], [1, []]);
+    const { mock } = t.mock.method(node.engine.backend.machine.locks, 'apply');
+    assert.deepStrictEqual([await caller.tryLock('a'), mock.callCount()], [null, 0]);
+    await locks[0].release();
+    assert((await caller.tryLock('a')).token > locks[0].token);
+    await assert.rejects(caller.tryLock(''), { code: 'EINVAL' });
+    await assert.rejects(caller.tryLock('b', { signal: AbortSignal.abort() }), { code: 'ABORT_ERR' });
+  });
+
+  test(`${mode}: a timeout tells a held lock from a cluster that does not answer`, async (t) => {
+    let resume;
+    const node = await create(t, { locks: true, apply: () => new Promise((resolve) => (resume = resolve)) });
+    const caller = callerOf(t, node);
+    await caller.lock('a', LONG);
+    await eventually(async () => {
+      const { code, held } = await caller.lock('a', { timeout: 100 }).catch((error) => error);
+      assert.deepStrictEqual([code, typeof held], ['ETIMEOUT', 'boolean']);
+      return held;
+    });
+    const stuck = node.command(1);
+    await eventually(() => resume);
+    for (const method of ['lock', 'tryLock']) await assert.rejects(caller[method]('b', { timeout: 20 }), { code: 'ETIMEOUT', held: false });
+    resume();
+    await stuck;
+  });
+}
+
+for (const kind of ['follower', 'leader', 'client']) {
+  test(`a ${kind} that stops takes its waiters out of the queue, and keeps its locks`, async (t) => {
+    const nodes = await trio(t, () => ({ locks: true }));
+    const leaving = kind === 'client' ? connect(t, nodes) : nodes.find(({ role }) => role === kind);
+    const other = nodes.find((node) => node !== leaving);
+    await other.lock('a', LONG);
+    const kept = await leaving.lock('b', LONG);
+    const controller = new AbortController();
+    const waiters = [leaving.lock('a', LONG), leaving.lock('a', { ...LONG, signal: controller.signal })];
+    await queued(other, 2);
+    waiters.push(leaving.lock('a', LONG));
+    const codes = Promise.all(waiters.map((waiter) => waiter.catch(({ code }) => code)));
+    controller.abort();
+    await leaving[Symbol.asyncDispose]();
+    assert.deepStrictEqual([await codes, kept.signal.reason.code], [['ESTOPPED', 'ABORT_ERR', 'ESTOPPED'], 'ELOCKLOST']);
+    await eventually(() => other.read(() => true).catch(() => false));
+    assert.deepStrictEqual(saved(other).map(([name, , , , queue]) => [name, queue]), [['a', []], ['b', []]]);
+    await assert.rejects(leaving.lock('c'), { code: 'ESTOPPED' });
+  });
+}
+
+test('a client waits for a lock across a change of leader, and renews it', async (t) => {
+  const nodes = await trio(t, () => ({ locks: true }));
+  const follower = nodes.find(({ role }) => role !== 'leader');
+  const client = connect(t, nodes);
+  const first = await follower.lock('a', LONG);
+  const waiter = client.lock('a', LONG);
+  await queued(follower, 1);
+  await nodes.find(({ role }) => role === 'leader').stop();
+  await first.release();
+  assert((await waiter).token > first.token);
+  await client.lock('b', { ttl: 6000 });
+  const expires = await follower.read(() => saved(follower)[1][3]);
+  await eventually(() => saved(follower)[1][3] > expires);
+});
+
+test('a client cannot halt a cluster that has no locks, nor query one that has only locks', async (t) => {
+  for (const query of [undefined, assert.fail]) {
+    const client = connect(t, [await single(t, { apply: (command) => command, query })]);
+    for (const method of ['lock', 'tryLock']) await assert.rejects(client[method]('a'), { code: 'EUNSUPPORTED', message: /locks: true/ });
+    assert.strictEqual(await client.command(1), 1);
+  }
+  await assert.rejects(connect(t, [await single(t, { locks: true })]).query(1), { code: 'EUNSUPPORTED' });
+});
+
+test("followers keep using locks while the leader's JavaScript does not run", async (t) => {
+  const nodes = await trio(t, () => ({ locks: true, stallTimeout: 0 }));
+  const { engine } = nodes.find(({ role }) => role === 'leader');
+  const [holder, other] = nodes.filter(({ role }) => role !== 'leader');
+  const ttl = 4000;
+  const lock = await holder.lock('a', { ttl });
+  const expires = await holder.read(() => saved(holder)[0][3]);
+  const { mock } = t.mock.method(engine, 'take', () => {});
+  try {
+    await eventually(() => lock.signal.aborted || saved(holder)[0][3] > expires + ttl);
+    lock.signal.throwIfAborted();
+    assert.strictEqual(await other.tryLock('a'), null);
+    const [next] = await Promise.all([other.lock('a', LONG), lock.release()]);
+    assert(next.token > lock.token);
+  } finally {
+    mock.restore();
+    engine.take();
+  }
 });

@@ -41,3 +41,5 @@ const client: Client<Command, number> = new Client({ peers: ['127.0.0.1:7001'] }
 await client.command({ add: lock.token }).catch(({ position }: Failure) => position && client.outcome(position));
 // @ts-expect-error: a command of another type
 await client.command('add');
+// @ts-expect-error: the lock may be held
+(await client.tryLock('name')).token;
