@@ -4,7 +4,7 @@ const { AsyncResource } = require('node:async_hooks');
 
 /**
  * Binds a function to the current asynchronous context. Unlike `AsyncResource.bind`, it defines no
- * properties, since it runs for every command.
+ * properties, since it can run for every command.
  * @template {unknown[]} Args
  * @template Result
  * @param {(...args: Args) => Result} callback

@@ -87,11 +87,14 @@ Node.prototype.command = function command(value, options, done) {
   if (typeof options === 'function') [options, done] = [undefined, options];
   if (done === undefined) {
     return new Promise((resolve, reject) => {
-      this.command(value, options, (error, result) => (error ? reject(error) : resolve(result)));
+      propose.call(this, value, options, (error, result) => (error ? reject(error) : resolve(result)));
     });
   }
   if (typeof done !== 'function') throw new TypeError('callback must be a function');
-  done = bindContext(done);
+  propose.call(this, value, options, bindContext(done));
+};
+
+function propose(value, options, done) {
   const { signal, timeout } = options ?? {};
   let text;
   let limit;
@@ -116,7 +119,7 @@ Node.prototype.command = function command(value, options, done) {
     else if (result === undefined) tell(done);
     else tell(done, null, result);
   });
-};
+}
 
 const givenUp = ({ reason }, outcome) =>
   failure('the wait for the command was aborted', 'ABORT_ERR', { name: 'AbortError', cause: reason, outcome });
