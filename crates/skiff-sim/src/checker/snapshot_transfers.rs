@@ -30,6 +30,9 @@ pub(crate) struct SnapshotTransfers {
     offers: Vec<(NodeId, u64, bool)>,
     /// The bytes of the incoming snapshot stored so far.
     stored: Vec<u8>,
+    /// When each member last responded, and those whose response in this turn ended a silence.
+    responded: BTreeMap<NodeId, Instant>,
+    returned: Vec<NodeId>,
 }
 
 impl SnapshotTransfers {
@@ -73,7 +76,14 @@ impl SnapshotTransfers {
         })
     }
 
+    pub(crate) fn receives_response(&mut self, from: NodeId, now: Instant) {
+        if self.responded.insert(from, now).is_some_and(|last| now.since(last) >= CONTACT_TIMEOUT) {
+            self.returned.push(from);
+        }
+    }
+
     pub(crate) fn end_turn(&mut self) {
+        self.returned.clear();
         self.offers.clear();
     }
 
@@ -93,21 +103,30 @@ impl SnapshotTransfers {
             format!("the chunks that n{node} received do not match snapshot {}", info.meta.position)
         })
     }
-}
 
-/// Checks that compacting to `base` keeps the entries that follow each snapshot in flight.
-pub(crate) fn compacted(node: usize, replica: &Replica, now: Instant, base: Index) -> Verdict {
-    let status = replica.status();
-    status.sending.iter().try_for_each(|sending| {
-        let (to, at) = (sending.node, sending.position);
-        let peer = status.core.as_ref().and_then(|core| core.peers.get(&to));
-        // A member that is already past the snapshot cannot use it, and gets another.
-        let is_waiting = peer.is_some_and(|peer| {
-            let responds = peer.heard.is_some_and(|time| now.since(time) < CONTACT_TIMEOUT);
-            peer.state == PeerState::NeedsSnapshot && responds && at.index >= peer.matched
-        });
-        must(!is_waiting || base <= at.index, || {
-            format!("n{node} compacted its log to {base} while sending {to} the snapshot at {at}")
+    /// Checks that compacting to `base` keeps the entries that follow each snapshot in flight.
+    pub(crate) fn compacted(
+        &self,
+        node: usize,
+        replica: &Replica,
+        now: Instant,
+        base: Index,
+    ) -> Verdict {
+        let status = replica.status();
+        status.sending.iter().try_for_each(|sending| {
+            let (to, at) = (sending.node, sending.position);
+            let peer = status.core.as_ref().and_then(|core| core.peers.get(&to));
+            // A member that is already past the snapshot cannot use it, and gets another.
+            let is_waiting = peer.is_some_and(|peer| {
+                let responds = peer.heard.is_some_and(|time| now.since(time) < CONTACT_TIMEOUT);
+                peer.state == PeerState::NeedsSnapshot && responds && at.index >= peer.matched
+            });
+            // The leader may have compacted earlier in this turn, while the member was silent.
+            must(!is_waiting || self.returned.contains(&to) || base <= at.index, || {
+                format!(
+                    "n{node} compacted its log to {base} while sending {to} the snapshot at {at}"
+                )
+            })
         })
-    })
+    }
 }

@@ -3,7 +3,6 @@
 use skiff_replica::{Event, Standing, core::Raft};
 
 use crate::{
-    checker::snapshot_transfers,
     failure::must,
     plan::Forming,
     world::{cluster::Cluster, context::Step},
@@ -28,7 +27,8 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
             cx.require("marks", base.index <= checkpoint.index, || {
                 format!("n{node} compacted its log to {base}, past its checkpoint at {checkpoint}")
             })?;
-            cx.check("snapshots", snapshot_transfers::compacted(node, replica, now, base.index))
+            let transfers = &cx.checkers.processes[node].transfers;
+            cx.check("snapshots", transfers.compacted(node, replica, now, base.index))
         }
         Event::SnapshotInstalled { position } => {
             let members = replica.raft().and_then(|it| it.memberships_from(position.index).next());

@@ -58,7 +58,7 @@ pub(super) fn receive(
         return Ok(());
     };
     cx.trace(to.node, || format!("<- n{from}  {}", trace::body(&envelope.body)));
-    let transfers = &mut cx.checkers.processes[to.node].transfers;
+    let (now, transfers) = (node.now(cx), &mut cx.checkers.processes[to.node].transfers);
     match &envelope.body {
         Body::Got(reply) => transfers.receives_acknowledgement(reply),
         Body::Offer(offer) => transfers.receives_offer(replica, envelope.from, offer),
@@ -70,6 +70,7 @@ pub(super) fn receive(
             cx.reached.pre_votes_lost += 1;
         }
         Body::Raft { message: Message::AppendReply(reply), term } => {
+            transfers.receives_response(envelope.from, now);
             let is_mismatch = matches!(reply.outcome, AppendOutcome::Mismatch { .. });
             cx.reached.mismatches += u64::from(is_mismatch);
             cx.checkers.in_flight.receives((to.node, envelope.from), *term, reply);
