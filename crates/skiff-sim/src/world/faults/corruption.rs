@@ -87,7 +87,7 @@ fn record_gaps(cluster: &mut Cluster<'_>, number: usize, corrupted: &SimDisk) ->
             opened.identity.standing == Standing::Member && !node.history().is_rejoining;
         is_member && opened.snapshots.newest().is_ok_and(|newest| newest.is_some())
     });
-    let before = node.replace_gaps(opened.map(|opened| gaps(&opened.recovered)));
+    let before = node.replace_gaps(opened.map(|it| gaps(&it.recovered, &cx.checkers.logs[number])));
     let is_allowed = cx.plan.mode != Mode::Recoverable || is_recoverable(cluster);
     if !is_allowed {
         cluster.nodes[number].replace_gaps(before);

@@ -266,7 +266,9 @@ impl Node {
                 cx.checkers.recovered(node, cx.checkers.logs[node].node, log)?;
                 recovery::read_back(cx, node, &self.disk, (process.log.reader(), log), u64::MAX)?;
                 // Repairing entries does not repair other corruption in the directory.
-                self.history.gaps.iter_mut().for_each(|gaps| *gaps = recovery::gaps(log));
+                if let Some(gaps) = &mut self.history.gaps {
+                    *gaps = recovery::gaps(log, &cx.checkers.logs[node]);
+                }
                 cx.reached.mends += u64::from(log.holes.is_empty());
             }
             (_, Input::WriteFailed { recoverable: true, .. }) => {

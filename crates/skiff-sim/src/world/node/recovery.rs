@@ -16,7 +16,7 @@ use skiff_wal::{
 
 use super::{disk::Disk, launcher::Launcher};
 use crate::{
-    checker::durable_log::Survival,
+    checker::durable_log::{DurableLog, Survival},
     failure::{Verdict, must},
     world::context::{Context, Step},
 };
@@ -29,8 +29,16 @@ const READ_BACK: u64 = 16;
 /// The first and last index of each range of a log that was lost to corruption.
 pub(crate) type Gaps = Vec<(Index, Index)>;
 
-pub(crate) fn gaps(log: &Recovered) -> Gaps {
-    log.holes.iter().map(|gap| (gap.first, gap.last.index)).collect()
+/// The entries of `model` that `log` has lost. If a lost batch replaced entries, recovery finds the
+/// replaced ones again, so the loss starts before the gap that it reports.
+pub(crate) fn gaps(log: &Recovered, model: &DurableLog) -> Gaps {
+    let is_replaced =
+        |index: &Index| model.at(*index).is_some_and(|(term, _)| log.term_at(*index) != Some(term));
+    let start = |first: Index| {
+        let earlier = (log.base.index.next().0..first.0).rev().map(Index);
+        earlier.take_while(is_replaced).last().unwrap_or(first)
+    };
+    log.holes.iter().map(|gap| (start(gap.first), gap.last.index)).collect()
 }
 
 /// Compares a recovered directory with the model of the node's durable state.

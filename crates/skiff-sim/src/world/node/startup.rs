@@ -96,7 +96,7 @@ impl Node {
         }
         self.disk.log_opened();
         recovery::check(cx, node, &self.disk, &opened)?;
-        self.history.gaps = (!is_rejoining).then(|| recovery::gaps(log));
+        self.history.gaps = (!is_rejoining).then(|| recovery::gaps(log, &cx.checkers.logs[node]));
         if identity.standing == Standing::Fresh && (has_churn || self.history.wipes > 0) {
             // An operator who resets a node also resets its state machine.
             self.store.wipe();
