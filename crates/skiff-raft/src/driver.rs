@@ -6,6 +6,7 @@
 
 pub(crate) mod applied;
 pub(crate) mod callers;
+pub(crate) mod history;
 pub(crate) mod machine;
 pub(crate) mod mailbox;
 mod memory;
@@ -313,6 +314,12 @@ impl Driver {
                 self.request(Caller::Admin(reply), *request, timeout);
             }
             Request::Entries { range, reply } => self.storage.read_entries(range, reply),
+            Request::History { index, reply } => {
+                let (log, store) = (self.machine.applied_log(), self.storage.feed());
+                self.storage.workers().spawn_blocking(move || {
+                    let _gone = reply.send(log.history.read(&*store, index));
+                });
+            }
             Request::Status(reply) => {
                 self.publish_status();
                 let _gone = reply.send(self.telemetry.status());

@@ -25,19 +25,19 @@ pub use compat::{Fate, KeepsNothing, Mark, Taken, Why};
 pub use condition::{Condition, Impact};
 pub use error::{NodeError, StartError};
 pub use node::{
-    Builder, Changes, Events, Feed, FeedError, FeedItem, Idle, IntoAddress, Leadership, Node,
-    Session, Submitted, Watch,
+    Builder, Changes, Cursor, Events, Feed, FeedError, FeedItem, Idle, IntoAddress, Leadership,
+    Node, Session, Submitted, Watch,
 };
 pub use options::{IdGenerator, Options, OptionsError};
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
     Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitStatus,
-    Comparison, Consistency, DeferredAnswer, Encoded, EntryPosition, Event, FEATURE_LEVEL, Index,
-    InstanceId, Leader, LogTime, MachineError, MachineErrorKind, Malformed, MemberChange,
-    NoSnapshot, Opened, Outcome, Queries, Raw, ReadError, Refusal, ReplicaError, SessionAsk,
-    SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter, Snapshots, Standing, State,
-    StateMachine, Stateless, TakenSnapshot, Term, TransferError, Waiting,
+    Comparison, Consistency, DeferredAnswer, Emitted, Emitter, Encoded, EntryPosition, Event,
+    FEATURE_LEVEL, Index, InstanceId, Leader, LogTime, MachineError, MachineErrorKind, Malformed,
+    MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw, ReadError, Refusal, ReplicaError,
+    SessionAsk, SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter, Snapshots,
+    Standing, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError, Waiting,
 };
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;

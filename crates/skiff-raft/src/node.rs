@@ -27,7 +27,7 @@ pub use self::{
     address::IntoAddress,
     builder::{Builder, Idle},
     events::{Events, Watch},
-    feed::{Changes, Feed, FeedError, FeedItem},
+    feed::{Changes, Cursor, Feed, FeedError, FeedItem},
     leadership::Leadership,
     session::Session,
     submitted::Submitted,

@@ -46,9 +46,9 @@ pub use job::{Job, Task};
 pub use lineage::Lineage;
 pub use local::LEAVING_TIMEOUTS;
 pub use machine::{
-    Answer, Applier, ApplyError, At, Batch, Checkpoint, DeferredAnswer, Encoded, ErasedApplier,
-    Incoming, Opened, Queries, Raw, SnapshotWriter, Snapshots, StartedQuery, StateMachine,
-    Stateless, encode_command, read_piece, restore_snapshot, write_snapshot,
+    Answer, Applier, ApplyError, At, Batch, Checkpoint, DeferredAnswer, Emitted, Emitter, Encoded,
+    ErasedApplier, Incoming, Opened, Queries, Raw, SnapshotWriter, Snapshots, StartedQuery,
+    StateMachine, Stateless, encode_command, read_piece, restore_snapshot, write_snapshot,
 };
 pub use policy::{Admission, Policy};
 pub use replica::Replica;

@@ -6,6 +6,7 @@ mod checkpoint;
 mod chunks;
 mod codec;
 mod command;
+mod emit;
 mod encoded;
 mod erased;
 mod snapshots;
@@ -19,6 +20,7 @@ pub use checkpoint::{Mark as Checkpoint, Opened};
 pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};
 pub(crate) use codec::is_extended;
 pub use command::encode_command;
+pub use emit::{Emitted, Emitter};
 pub use encoded::{Encoded, Raw};
 pub use erased::ErasedApplier;
 use skiff_core::{Index, LogTime, Position, Term};
@@ -45,7 +47,41 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Applies a command. Called once per command, in log order, on every node.
     ///
     /// A panic stops the node with an error that names the index.
-    fn apply(&mut self, command: Self::Command, at: At) -> Self::Response;
+    ///
+    /// Implement this, [`apply_and_emit`](Self::apply_and_emit) or [`Snapshots::apply_batch`]. A
+    /// program that runs a state machine with none of them fails to build:
+    ///
+    /// ```compile_fail,E0080
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct Idle;
+    /// impl skiff_replica::StateMachine for Idle {
+    ///     type Command = ();
+    ///     type Response = ();
+    /// }
+    /// std::hint::black_box(skiff_replica::Applier::<Idle>::apply as fn(_, _, _) -> _);
+    /// ```
+    fn apply(&mut self, command: Self::Command, at: At) -> Self::Response {
+        let _ = (command, at);
+        // Evaluated only for a type whose `apply` is called.
+        const { panic!("a state machine must implement `apply`, `apply_and_emit` or `apply_batch`") }
+    }
+
+    /// Replaces [`apply`](Self::apply) in a state machine that [emits](Self::EMITS) items.
+    #[inline]
+    fn apply_and_emit(
+        &mut self,
+        command: Self::Command,
+        at: At,
+        feed: &mut Emitter<Self>,
+    ) -> Self::Response {
+        let _ = feed;
+        self.apply(command, at)
+    }
+
+    /// Whether commands emit items for the change feed, through [`Emitter::emit`] or
+    /// [`Batch::emit`], which do not build without it. The node then records the items, and reports
+    /// a missing record as a gap. Items must be as deterministic as the state.
+    const EMITS: bool = false;
 
     /// The data version, stored in snapshots and [checkpoints](Checkpoint). Newer data is rejected.
     const VERSION: u32 = 0;

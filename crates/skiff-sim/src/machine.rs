@@ -111,6 +111,7 @@ impl<M: Snapshots> SimMachine<M> {
 impl<M: Snapshots> StateMachine for SimMachine<M> {
     type Command = M::Command;
     type Response = M::Response;
+    const EMITS: bool = M::EMITS;
     const VERSION: u32 = M::VERSION;
 
     fn apply(&mut self, command: M::Command, at: At) -> M::Response {

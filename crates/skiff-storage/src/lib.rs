@@ -3,6 +3,7 @@
 
 pub mod conformance;
 mod error;
+mod feed;
 mod identity;
 mod memory;
 mod recovered;
@@ -11,6 +12,7 @@ mod span;
 mod store;
 
 pub use error::StoreError;
+pub use feed::FeedStore;
 pub use identity::{Identity, InstanceId, OnLostData, Opening, Standing, Successor};
 pub use memory::MemoryPersistence;
 pub use recovered::{Hole, Recovered};

@@ -20,6 +20,7 @@ use self::{
 };
 use crate::{
     error::StoreError,
+    feed::{FeedStore, MemoryFeed},
     identity::{Identity, Opening, Successor},
     recovered::Recovered,
     span::Span,
@@ -79,6 +80,7 @@ struct Node {
     successor: Mutex<Option<Successor>>,
     log: RwLock<Log>,
     snapshots: Mutex<Snapshots>,
+    feed: Arc<MemoryFeed>,
 }
 
 impl Node {
@@ -87,6 +89,7 @@ impl Node {
         *self.log.write().unwrap_or_else(PoisonError::into_inner) = Log::default();
         *lock(&self.snapshots) = Snapshots::default();
         *lock(&self.successor) = None;
+        self.feed.segments().clear();
     }
 }
 
@@ -172,6 +175,10 @@ impl LogStore for MemoryLog {
 
     fn reader(&self) -> Arc<dyn LogReader> {
         Arc::new(MemoryReader(Arc::clone(&self.0.0)))
+    }
+
+    fn feed(&self) -> Arc<dyn FeedStore> {
+        Arc::clone(&self.0.0.feed) as _
     }
 
     fn identify(&mut self, identity: &Identity) -> Result<(), StoreError> {

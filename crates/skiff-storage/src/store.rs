@@ -6,6 +6,7 @@ use skiff_core::{Entry, Index, Position, Write};
 
 use crate::{
     error::StoreError,
+    feed::{FeedStore, MemoryFeed},
     identity::{Identity, Opening, Successor},
     recovered::Recovered,
     snapshot::SnapshotStore,
@@ -92,6 +93,15 @@ pub trait LogStore: Send {
 
     /// Returns a handle that reads entries concurrently with writes.
     fn reader(&self) -> Arc<dyn LogReader>;
+
+    /// Returns the store for the change feed's history. Called once; it must stay usable after a
+    /// [reset](Self::begin_anew), and after this log is dropped.
+    ///
+    /// The default keeps the history in memory. After a restart, a feed then reports a gap for the
+    /// session commands and items up to the checkpoint or snapshot that the node started from.
+    fn feed(&self) -> Arc<dyn FeedStore> {
+        Arc::new(MemoryFeed::default())
+    }
 
     /// Repairs the end of a gap. `entries` must follow `prev` and end at the gap's last position.
     /// Allowed only before the first write; call [`load`](Self::load) for the resulting state.

@@ -6,7 +6,7 @@ use skiff_storage::StoreError;
 
 use crate::{
     disk::{self, Disk, DiskFile},
-    identity,
+    feed, identity,
     location::{Alignment, Place, whole_pages},
     quarantine::QUARANTINE,
     segment::{self, BadHeader, FORMAT, RESERVE, SegmentHeader},
@@ -117,6 +117,7 @@ const FIXED_NAMES: [&str; 4] = [identity::NAME, successor::NAME, synced::NAME, t
 pub(crate) fn holds_node_data(name: &str) -> bool {
     FIXED_NAMES.contains(&name)
         || name.starts_with(MACHINE_PREFIX)
+        || feed::segment(name).is_some()
         || segment::number(name).or_else(|| segment::repair_number(name)).is_some()
         || snapshot::Name::parse(name).is_some()
         || is_unfinished(name)

@@ -6,6 +6,7 @@ pub mod backup;
 mod batch;
 mod directory;
 pub mod disk;
+mod feed;
 mod file_watch;
 mod files;
 mod group_commit;

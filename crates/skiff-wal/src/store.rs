@@ -9,14 +9,15 @@ use std::{
 
 use skiff_core::{Entry, Position, Write};
 use skiff_storage::{
-    Done, Identity, LogReader, LogStore, Opening, Persistence, Recovered, Span, Store, StoreError,
-    Successor, Written,
+    Done, FeedStore, Identity, LogReader, LogStore, Opening, Persistence, Recovered, Span, Store,
+    StoreError, Successor, Written,
 };
 
 use crate::{
     allocator::Preallocator,
     directory::Directory,
     disk::{Disk, files::FileDisk},
+    feed::FeedFiles,
     location::LogId,
     log::{self, Log, Options},
     lost::Lost,
@@ -188,6 +189,10 @@ impl<D: Disk> LogStore for DiskLog<D> {
 
     fn reader(&self) -> Arc<dyn LogReader> {
         Arc::new(self.reader.clone())
+    }
+
+    fn feed(&self) -> Arc<dyn FeedStore> {
+        Arc::new(FeedFiles(Arc::clone(&self.queue.directory)))
     }
 
     fn identify(&mut self, identity: &Identity) -> Result<(), StoreError> {

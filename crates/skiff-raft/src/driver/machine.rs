@@ -15,7 +15,9 @@ use std::{
     time::Duration,
 };
 
-use skiff_replica::{Apply, Event, Index, Instant, Refused, ReplicaError, Token};
+use skiff_replica::{
+    Apply, Event, Index, Instant, Refused, ReplicaError, Token, storage::FeedStore,
+};
 use tokio::{
     runtime::Handle,
     sync::{broadcast, mpsc, oneshot},
@@ -68,6 +70,8 @@ struct Teardown {
     is_durable: bool,
     is_abandoned: Arc<AtomicBool>,
     applied: Arc<AppliedLog>,
+    /// Keeps the store open for the final checkpoint.
+    _feed: Option<Arc<dyn FeedStore>>,
 }
 
 impl Drop for Teardown {
@@ -118,7 +122,10 @@ impl MachineLane {
         };
         let (runtime, relay) = application.unzip();
         let (own_thread, thread) = runtime.map(own_thread).unzip();
-        let (is_abandoned, applied) = (Arc::default(), Arc::default());
+        let (is_abandoned, applied) = (Arc::default(), Arc::<AppliedLog>::default());
+        if machine_type.emits {
+            applied.history.require();
+        }
         let spawn = {
             let (mailbox, wakeups) = (mailbox.clone(), Wakeups::new(relay));
             let (is_abandoned, applied) = (Arc::clone(&is_abandoned), Arc::clone(&applied));
@@ -126,6 +133,7 @@ impl MachineLane {
             let (sessions, (store, snapshots)) = (metrics.session_gauges(), storage.snapshots());
             let (workers, runs_timers) = (storage.workers().clone(), options.timers);
             let queries = DeferredQueries::new(options.max_deferred_queries, workers.clone());
+            let feed = Arc::downgrade(&storage.feed());
             move |machine| {
                 let task = MachineTask {
                     is_abandoned,
@@ -143,6 +151,7 @@ impl MachineLane {
                     latency,
                     sessions,
                     store,
+                    feed,
                     snapshots,
                     workers,
                 };
@@ -163,8 +172,13 @@ impl MachineLane {
                 (storage.workers().spawn(deferred.open(spawn)), Some(opener))
             }
         };
-        let teardown =
-            Teardown { slot, is_durable: machine_type.is_durable, is_abandoned, applied };
+        let teardown = Teardown {
+            slot,
+            is_durable: machine_type.is_durable,
+            is_abandoned,
+            applied,
+            _feed: machine_type.is_durable.then(|| storage.feed()),
+        };
         let batches = VecDeque::new();
         Self {
             work,
@@ -299,6 +313,7 @@ mod tests {
                 is_durable: false,
                 is_abandoned: Arc::default(),
                 applied: Arc::default(),
+                _feed: None,
             },
             opener: None,
             batches: VecDeque::from([(Index(3), None), (Index(5), Some(callers))]),

@@ -23,6 +23,7 @@ use skiff_replica::{
 use tokio::sync::oneshot;
 
 use super::{
+    history::Window,
     reply::{CommandReply, Reply},
     wakeups::Wakeup,
 };
@@ -83,6 +84,11 @@ pub(crate) enum Request {
         range: (Index, Index),
         reply: EntriesReply,
     },
+    /// Reads the stored history for a feed.
+    History {
+        index: Index,
+        reply: oneshot::Sender<Result<Window, StoreError>>,
+    },
     Status(oneshot::Sender<Status>),
     /// An input without a reply, such as a request to stop.
     Input(Box<Input>),
@@ -101,6 +107,7 @@ impl Request {
             Self::Read { .. }
             | Self::Admin { .. }
             | Self::Entries { .. }
+            | Self::History { .. }
             | Self::Status(_)
             | Self::Input(_) => 0,
         }

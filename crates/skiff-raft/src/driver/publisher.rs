@@ -85,8 +85,10 @@ impl Publisher {
         };
         if facts != self.published {
             if facts.first != self.published.first {
-                self.applied
-                    .record_log(replica.identity().instance.unwrap_or_default(), facts.first);
+                let identity = replica.identity();
+                let owner = (identity.instance.unwrap_or_default(), identity.node);
+                self.applied.history.record_log(owner, facts.first);
+                self.applied.notify();
             }
             self.store(facts);
         }

@@ -19,7 +19,10 @@ use skiff_replica::{
     Index, Input, Instant, Piece, Position, ReplicaError,
     core::{LoadError, LoadId, Write, WriteId},
     read_piece,
-    storage::{Done, LogReader, LogStore, SnapshotMeta, SnapshotStore, Store, StoreError, Written},
+    storage::{
+        Done, FeedStore, LogReader, LogStore, SnapshotMeta, SnapshotStore, Store, StoreError,
+        Written,
+    },
 };
 use tokio::{sync::mpsc, task::spawn_blocking};
 use tracing::{Span, warn};
@@ -50,6 +53,7 @@ pub(crate) struct Storage {
     clock: Clock,
     snapshots: Arc<dyn SnapshotStore>,
     snapshot_task: SnapshotTask,
+    feed: Arc<dyn FeedStore>,
     streams: BackupStreams,
     /// When the last free-space check was requested.
     space_checked_at: Option<Instant>,
@@ -74,6 +78,7 @@ impl Storage {
     ) -> Self {
         let workers = Workers::default();
         Self {
+            feed: store.log.feed(),
             lane: DiskLane::new(store.log, may_block),
             clock,
             snapshot_task: SnapshotTask::spawn(
@@ -101,6 +106,10 @@ impl Storage {
 
     pub(super) fn reader(&self) -> Arc<dyn LogReader> {
         self.lane.reader()
+    }
+
+    pub(super) fn feed(&self) -> Arc<dyn FeedStore> {
+        Arc::clone(&self.feed)
     }
 
     pub(super) const fn streams(&self) -> &BackupStreams {

@@ -1,130 +1,77 @@
 //! Follows the commands that a node applies.
 
-use std::{collections::VecDeque, fmt, marker::PhantomData, panic::catch_unwind, sync::Arc};
+mod cursor;
+mod item;
+mod reader;
 
-use bytes::Bytes;
-use skiff_replica::{
-    At, Encoded, Index, SessionEntry, Snapshots, StateMachine,
-    core::{Entry, Payload},
-    storage::StoreError,
+use std::{fmt, marker::PhantomData, panic::catch_unwind, sync::Arc};
+
+use skiff_replica::{Encoded, Index, InstanceId, Snapshots, StateMachine};
+
+use self::reader::{GENESIS, Halt, Reader};
+pub use self::{
+    cursor::Cursor,
+    item::{FeedError, FeedItem},
 };
-use thiserror::Error;
-use tokio::sync::oneshot;
-
 use super::Node;
-use crate::{
-    NodeStanding,
-    driver::{
-        applied::AppliedLog,
-        mailbox::{Mailbox, Request},
-    },
-};
-
-/// The first index after a cluster's initial state.
-const FIRST_ENTRY: Index = Index(2);
-
-/// An item of a [`Feed`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum FeedItem<C> {
-    /// The state machine applied this command.
-    #[non_exhaustive]
-    Command {
-        /// The command.
-        command: C,
-        /// The context that it was applied with.
-        at: At,
-    },
-    /// The commands in this range cannot be delivered. The state machine includes them, and the feed
-    /// continues after them. A snapshot has replaced them, or they start with a session command from
-    /// before the snapshot or checkpoint that the node started from, which may have been a retry.
-    #[non_exhaustive]
-    Skipped {
-        /// The first index skipped.
-        from: Index,
-        /// The last index skipped.
-        through: Index,
-    },
-}
-
-/// Why a [`Feed`] could not be opened or read.
-#[derive(Clone, Debug, Error)]
-#[non_exhaustive]
-pub enum FeedError {
-    /// The starting position is no longer in this node's log.
-    #[error(
-        "index {requested} is compacted, and this node's log starts at {first}: read the state \
-         together with the applied index, and open the feed after that index"
-    )]
-    #[non_exhaustive]
-    Compacted {
-        /// The position that was requested.
-        requested: Index,
-        /// The lowest position that is available.
-        first: Index,
-    },
-    /// A command does not decode as the current command type. The feed continues after it.
-    #[error("cannot decode the command at index {index}: {reason}")]
-    #[non_exhaustive]
-    Undecodable {
-        /// The command's index.
-        index: Index,
-        /// The error message.
-        reason: String,
-    },
-    /// The log could not be read. The next call tries again.
-    #[error("cannot read the log: {0}")]
-    Store(#[source] StoreError),
-}
-
-impl FeedError {
-    /// The machine-readable error code.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Compacted { .. } => "ECOMPACTED",
-            Self::Undecodable { .. } => "EUNDECODABLE",
-            Self::Store(_) => "ESTORE",
-        }
-    }
-}
+use crate::driver::applied::AppliedLog;
 
 impl<M: Snapshots> Node<M> {
-    /// Opens a feed of the commands that this node has applied or will apply, from the index `from`
-    /// on. Indexes are the same on all nodes of one [instance](Self::instance), so a consumer can
-    /// resume on any of them, after its last item. On a restarted node, this waits until the log is open.
+    /// Opens a feed of the commands after `cursor`, which may come from any node of the cluster.
+    /// The feed waits if this node has not applied that far. It never passes a command without
+    /// delivering it: a gap is an error. On a restarted node, this waits until the log is open.
     ///
     /// # Errors
     ///
-    /// [`FeedError::Compacted`] if `from` is no longer in the log.
+    /// [`FeedError::Compacted`] if a command after the cursor may be missing from the log, and
+    /// [`FeedError::ForeignCursor`] for a cursor of another instance. A node that has not joined
+    /// its cluster yet reports these from [`Feed::next`].
     ///
     /// # Example
     ///
     /// ```
-    /// use skiff::{FeedItem, Index, Node};
+    /// use skiff::{Cursor, FeedItem, Node};
     /// # #[tokio::main]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let node = Node::builder().start().await?;
     /// node.command("hello").await?;
-    /// let mut feed = node.feed(Index(0)).await?;
-    /// if let Some(FeedItem::Command { command, at, .. }) = feed.next().await? {
-    ///     println!("{command:?} at index {}", at.index);
+    /// let mut feed = node.feed_from(Cursor::START).await?;
+    /// if let Some(FeedItem::Command { command, .. }) = feed.next().await? {
+    ///     println!("{command:?}; resume at {}", feed.cursor());
     /// }
     /// # Ok(())
     /// # }
     /// ```
-    #[doc(alias("subscribe", "change data capture"))]
+    #[doc(alias("subscribe", "change data capture", "outbox"))]
+    pub async fn feed_from(&self, cursor: Cursor) -> Result<Feed<M>, FeedError> {
+        let from = Index(cursor.index().0.saturating_add(1));
+        let reader = Reader::open(&self.shared, from, Some(cursor), M::EMITS).await?;
+        Ok(Feed { reader, typed: PhantomData })
+    }
+
+    /// Opens a feed from the index `from` on. Unlike [`feed_from`](Self::feed_from), it cannot
+    /// check the [instance](Self::instance), reports no progress, and continues after a gap, for
+    /// which it yields [`FeedItem::Skipped`].
+    ///
+    /// # Errors
+    ///
+    /// [`FeedError::Compacted`] if a command from `from` on may be missing from the log.
     pub async fn feed(&self, from: Index) -> Result<Feed<M>, FeedError> {
-        let (log, next) = (Arc::clone(&self.shared.applied), from.max(FIRST_ENTRY));
-        if self.shared.status.borrow().standing() == NodeStanding::Member {
-            log.wait_for(|log| (log.history().first > Index::ZERO).then_some(())).await;
+        let reader = Reader::open(&self.shared, from, None, M::EMITS).await?;
+        Ok(Feed { reader, typed: PhantomData })
+    }
+
+    /// The position after the last entry that this node has applied. Inside a [`read`](Self::read)
+    /// closure, a feed from there has exactly the commands that the closure's state lacks.
+    #[must_use]
+    pub fn cursor(&self) -> Cursor {
+        let (index, history) = (self.applied(), &self.shared.applied.history);
+        history.require();
+        let running = Some(history.bounds().instance).filter(|one| *one != InstanceId::UNKNOWN);
+        match running.or_else(|| self.instance()) {
+            None if index <= GENESIS => Cursor::START,
+            instance => Cursor::new(instance.unwrap_or_default(), index),
         }
-        let first = log.history().first;
-        if next < first {
-            return Err(FeedError::Compacted { requested: from, first });
-        }
-        let mailbox = self.shared.mailbox.clone();
-        Ok(Feed { log, mailbox, next, entries: VecDeque::new(), reading: None, typed: PhantomData })
     }
 
     /// Watches the applied index. This is the cheap way to learn that the state has changed.
@@ -134,25 +81,19 @@ impl<M: Snapshots> Node<M> {
     }
 }
 
-/// The applied commands of a node in log order, from [`Node::feed`]. A command that was retried in a
-/// session appears once.
+/// The applied commands of a node in log order, from [`Node::feed_from`]. A command that was
+/// retried in a session appears once.
 ///
 /// A feed reads from the node's log, at most 256 KiB or one entry ahead. A slow consumer therefore
-/// neither delays the node nor holds back compaction; it gets [`FeedItem::Skipped`] instead.
+/// does not delay the node, but compaction can overtake it.
 pub struct Feed<M> {
-    log: Arc<AppliedLog>,
-    mailbox: Mailbox,
-    /// The next index to deliver, which is the first of `entries`.
-    next: Index,
-    entries: VecDeque<Entry>,
-    /// The read in flight. It outlives a cancelled call, so that repeated calls make progress.
-    reading: Option<oneshot::Receiver<Result<Vec<Entry>, StoreError>>>,
+    reader: Reader,
     typed: PhantomData<fn() -> M>,
 }
 
 impl<M> fmt::Debug for Feed<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Feed").field("next", &self.next).finish_non_exhaustive()
+        f.debug_struct("Feed").field("cursor", &self.reader.cursor()).finish_non_exhaustive()
     }
 }
 
@@ -164,89 +105,31 @@ impl<M: StateMachine> Feed<M> {
     ///
     /// # Errors
     ///
-    /// If the log cannot be read, or a command cannot be decoded.
+    /// If the log cannot be read, or a command cannot be decoded. A feed that was opened at a cursor
+    /// also fails at a gap, and stays before the cause of any error.
     pub async fn next(&mut self) -> Result<Option<FeedItem<M::Command>>, FeedError> {
-        Ok(match self.next_encoded().await? {
-            Some(FeedItem::Command { command, at }) => {
+        Ok(Some(match self.reader.peek().await {
+            Ok(FeedItem::Command { command, at, emitted }) => {
                 let command =
                     catch_unwind(|| M::Command::decode(&command).map_err(|error| error.reason))
                         .unwrap_or_else(|_| Err("decoding panicked".to_owned()))
-                        .map_err(|reason| FeedError::Undecodable { index: at.index, reason })?;
-                Some(FeedItem::Command { command, at })
+                        .map_err(|reason| FeedError::Undecodable { index: at.index, reason });
+                if command.is_ok() || !self.reader.is_strict() {
+                    self.reader.consume(at.index);
+                }
+                FeedItem::Command { command: command?, at, emitted }
             }
-            Some(FeedItem::Skipped { from, through }) => Some(FeedItem::Skipped { from, through }),
-            None => None,
-        })
+            Ok(FeedItem::Skipped { from, through }) => FeedItem::Skipped { from, through },
+            Ok(FeedItem::Progress) => FeedItem::Progress,
+            Err(Halt::Stopped) => return Ok(None),
+            Err(Halt::Failed(error)) => return Err(error),
+        }))
     }
 
-    async fn next_encoded(&mut self) -> Result<Option<FeedItem<Bytes>>, FeedError> {
-        loop {
-            while let Some(entry) = self.entries.pop_front() {
-                self.next = entry.index.next();
-                if let Some(item) = self.item(entry) {
-                    return Ok(Some(item));
-                }
-            }
-            let next = self.next;
-            if let Some(reading) = &mut self.reading {
-                let result = reading.await;
-                self.reading = None;
-                match result {
-                    Ok(Ok(entries)) => self.entries = entries.into(),
-                    Ok(Err(_)) if self.log.history().first > next => {}
-                    Ok(Err(error)) if !self.mailbox.is_closed() => {
-                        return Err(FeedError::Store(error));
-                    }
-                    Ok(Err(_)) | Err(_) => return Ok(None),
-                }
-                continue;
-            }
-            // Waiting for `first` too makes the state machine include all that is skipped.
-            let available = self.log.wait_for(|log| {
-                let history = log.history();
-                let is_ready =
-                    history.first > Index::ZERO && history.last >= next.max(history.first.prev());
-                is_ready.then_some((history.first, history.last))
-            });
-            let Some((first, last)) = available.await else { return Ok(None) };
-            if next < first {
-                return Ok(Some(self.skip(next, first.prev())));
-            }
-            let (reply, entries) = oneshot::channel();
-            let _ended =
-                self.mailbox.request(Request::Entries { range: (next, last.next()), reply });
-            self.reading = Some(entries);
-        }
-    }
-
-    /// The item for an entry, unless the entry executed no command.
-    fn item(&mut self, entry: Entry) -> Option<FeedItem<Bytes>> {
-        let history = self.log.history();
-        let at = At::new(history.instance, entry.position(), entry.time);
-        let was_executed = history.was_executed(entry.index);
-        // A snapshot that is being restored is not in the state machine yet.
-        let through = history.unknown_through.min(history.last);
-        drop(history);
-        match entry.payload {
-            Payload::Command(command) => Some(FeedItem::Command { command, at }),
-            Payload::Session(bytes) => match (SessionEntry::decode(&bytes).ok()?, was_executed) {
-                (SessionEntry::Begin { .. } | SessionEntry::End { .. }, _) | (_, Some(false)) => {
-                    None
-                }
-                (_, None) => Some(self.skip(entry.index, through)),
-                (
-                    SessionEntry::Command { command, .. } | SessionEntry::Single { command, .. },
-                    _,
-                ) => Some(FeedItem::Command { command, at }),
-            },
-            _ => None,
-        }
-    }
-
-    fn skip(&mut self, from: Index, through: Index) -> FeedItem<Bytes> {
-        self.entries.retain(|entry| entry.index > through);
-        self.next = through.next();
-        FeedItem::Skipped { from, through }
+    /// The position after all items returned so far, and before the next command.
+    #[must_use]
+    pub fn cursor(&self) -> Cursor {
+        self.reader.cursor()
     }
 }
 

@@ -8,8 +8,8 @@ use skiff_storage::InstanceId;
 use thiserror::Error;
 
 use super::{
-    Answer, Batch, Checkpoint, DeferredAnswer, Encoded, Opened, Progress, Queries, SnapshotWriter,
-    Snapshots, Stored, encode_command,
+    Answer, Batch, Checkpoint, DeferredAnswer, Emitted, Encoded, Opened, Progress, Queries,
+    SnapshotWriter, Snapshots, Stored, encode_command,
 };
 use crate::{
     error::{CommandError, Outcome, Refused},
@@ -32,9 +32,12 @@ pub struct Applier<M> {
     sessions_at: Index,
     /// Responses to session commands that the state machine has persisted but `sessions` lacks.
     stored: BTreeMap<Index, Bytes>,
+    /// The items of the commands that are persisted but not replayed yet.
+    stored_items: BTreeMap<Index, Emitted>,
     answers: Vec<Answer>,
     /// The session entries of the last batch that executed no command.
     unexecuted: Vec<Index>,
+    emitted: Vec<(Index, Emitted)>,
     failed: Option<ApplyError>,
 }
 
@@ -60,8 +63,10 @@ impl<M: Snapshots> Applier<M> {
             sessions: Sessions::default(),
             sessions_at: Index::ZERO,
             stored: BTreeMap::new(),
+            stored_items: BTreeMap::new(),
             answers: Vec::new(),
             unexecuted: Vec::new(),
+            emitted: Vec::new(),
             failed: None,
         };
         if let Err(error) = applier.resume(&opened) {
@@ -82,6 +87,7 @@ impl<M: Snapshots> Applier<M> {
             let one = Stored::decode(one)?;
             self.applied = self.applied.max(one.last);
             self.stored.extend(one.answers);
+            self.stored_items.extend(one.emitted);
         }
         Ok(())
     }
@@ -173,6 +179,12 @@ impl<M: Snapshots> Applier<M> {
         &self.unexecuted
     }
 
+    /// The commands of the last batch that emitted items, in order, including replayed ones.
+    #[must_use]
+    pub fn emitted(&self) -> &[(Index, Emitted)] {
+        &self.emitted
+    }
+
     /// The state machine's [timer](super::StateMachine::timer), with its command encoded. `None` after a failure.
     ///
     /// # Errors
@@ -216,6 +228,7 @@ impl<M: Snapshots> Applier<M> {
             return Err(failed.clone());
         }
         self.unexecuted.clear();
+        self.emitted.clear();
         let answered = responses.len();
         let result = self.apply_new(apply, responses);
         if let Err(failed) = &result {
@@ -244,7 +257,8 @@ impl<M: Snapshots> Applier<M> {
         let (machine, sessions) = (&mut self.machine, &mut self.sessions);
         let batch = Batch::new(self.instance, entries, waiting, sessions, &mut progress, responses);
         let done = catch(|| machine.apply_batch(batch));
-        let Progress { current, pending, answers, failed, .. } = progress;
+        let emitted = mem::take(progress.seal_items());
+        let Progress { current, pending, answers, failed, emitting, .. } = progress;
         if let Some((index, MachineError { reason })) = failed {
             return Err(ApplyError { index, reason });
         }
@@ -259,15 +273,29 @@ impl<M: Snapshots> Applier<M> {
             return Err(ApplyError { index: current, reason });
         }
         self.unexecuted.extend(answers.iter().filter(|one| !one.executed).map(|one| one.index));
+        if emitted.iter().any(|(index, _)| !self.executed(entries, *index)) || !emitting.is_empty()
+        {
+            let reason = "the state machine emitted an item outside a command".to_owned();
+            return Err(ApplyError { index: current, reason });
+        }
+        self.emitted.extend(emitted);
         self.answers.extend(answers);
         (self.applied, self.sessions_at) = (last.index, last.index);
         Ok(self.applied)
+    }
+
+    /// Whether the batch of `entries` executed a command at `index`.
+    fn executed(&self, entries: &[Entry], index: Index) -> bool {
+        let found = entries.binary_search_by_key(&index, |entry| entry.index);
+        found.is_ok_and(|at| last_command(&entries[at..=at]) == index)
+            && self.unexecuted.binary_search(&index).is_err()
     }
 
     /// Replays into the session table the entries that the state machine has already persisted.
     fn replay(&mut self, stored: &[Entry]) -> Result<(), ApplyError> {
         for entry in stored.iter().filter(|entry| entry.index > self.sessions_at) {
             let index = entry.index;
+            self.emitted.extend(self.stored_items.remove_entry(&index));
             if let Payload::Session(bytes) = &entry.payload {
                 let session_entry = SessionEntry::decode(bytes)
                     .map_err(|error| ApplyError { index, reason: error.reason })?;
@@ -354,6 +382,7 @@ impl<M: Snapshots> Applier<M> {
                 (self.instance, self.applied, self.failed) = (instance, applied, None);
                 (self.sessions, self.sessions_at) = (sessions, applied);
                 self.stored.clear();
+                self.stored_items.clear();
                 self.answers.clear();
             }
             Err(error) => {

@@ -1,12 +1,12 @@
 //! Passes commands to a state machine and collects its responses.
 
-use std::{fmt, mem, slice};
+use std::{collections::BTreeMap, fmt, mem, slice};
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Payload, Position, Token};
 use skiff_storage::InstanceId;
 
-use super::{At, Encoded, StateMachine, Stored};
+use super::{At, Emitted, Emitter, Encoded, StateMachine, Stored, emit::ItemWriter};
 use crate::{
     error::{Outcome, Refused},
     sessions::{SessionEntry, SessionId, Sessions, Verdict},
@@ -67,6 +67,20 @@ pub(crate) struct Progress {
     pub(crate) executed: Vec<(Index, Bytes)>,
     /// The entry that could not be taken. It fails the batch even if the engine ignores the error.
     pub(crate) failed: Option<(Index, MachineError)>,
+    /// The items so far, by command.
+    pub(crate) emitting: BTreeMap<Index, ItemWriter>,
+    /// The items, once the state machine has seen the end of the batch.
+    pub(crate) emitted: Option<Vec<(Index, Emitted)>>,
+}
+
+impl Progress {
+    /// Returns the batch's items. Later ones stay in `emitting`, and fail the batch.
+    pub(crate) fn seal_items(&mut self) -> &mut Vec<(Index, Emitted)> {
+        self.emitted.get_or_insert_with(|| {
+            let all = mem::take(&mut self.emitting).into_iter();
+            all.map(|(index, items)| (index, items.finish())).collect()
+        })
+    }
 }
 
 impl<M: StateMachine> fmt::Debug for Batch<'_, M> {
@@ -93,6 +107,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     where
         N: StateMachine<Command = M::Command, Response = M::Response>,
     {
+        const { assert!(M::EMITS || !N::EMITS, "a wrapper must pass on `StateMachine::EMITS`") };
         Batch {
             instance: self.instance,
             entries: mem::take(&mut self.entries),
@@ -112,7 +127,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
 
     /// Returns the record that an engine which commits each batch must store in the same
     /// transaction, until the next [checkpoint](super::Snapshots::checkpoint). After a restart it
-    /// prevents reapplying commands and restores session responses. Call it last.
+    /// prevents reapplying commands and restores session responses and items. Call it last.
     ///
     /// # Errors
     ///
@@ -122,7 +137,8 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             return Err(MachineError::new("the batch still has unapplied commands"));
         }
         let answers = self.progress.executed.clone();
-        Ok(Stored { version: M::VERSION, last: self.last.index, answers }.encode())
+        let emitted = self.progress.seal_items().clone();
+        Ok(Stored { version: M::VERSION, last: self.last.index, answers, emitted }.encode())
     }
 
     /// Takes the next command and its context; `None` at the end of the batch.
@@ -163,6 +179,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             };
             return Ok(Some((command, At::new(self.instance, entry.position(), entry.time))));
         }
+        self.progress.seal_items();
         Ok(None)
     }
 
@@ -180,6 +197,23 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             }
         }
         Ok(commands)
+    }
+
+    /// Adds an item to the command taken last, as [`Emitter::emit`] does. An item before the first
+    /// command or after the end of the batch stops the node, because batches differ between nodes.
+    pub fn emit(&mut self, item: &impl Encoded) {
+        self.emit_for(self.progress.current, item);
+    }
+
+    /// Like [`emit`](Self::emit), for the one of [several commands](Self::next_commands) at `index`.
+    pub fn emit_for(&mut self, index: Index, item: &impl Encoded) {
+        self.progress.emitting.entry(index).or_default().push::<M>(item);
+    }
+
+    pub(super) fn take_items(&mut self, emitter: Emitter<M>) {
+        if M::EMITS && !emitter.items.is_empty() {
+            self.progress.emitting.insert(self.progress.current, emitter.items);
+        }
     }
 
     /// Responds to the command at `index`.

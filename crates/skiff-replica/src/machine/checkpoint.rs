@@ -4,6 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use skiff_core::{Index, Membership, NodeId, Position, Term};
 use skiff_storage::InstanceId;
 
+use super::Emitted;
 use crate::types::Malformed;
 
 /// Checkpoint metadata. A persistent state machine stores the latest one, [encoded](Self::encode),
@@ -120,6 +121,8 @@ pub(crate) struct Stored {
     pub(crate) last: Index,
     /// The responses to the batch's session commands.
     pub(crate) answers: Vec<(Index, Bytes)>,
+    /// The items of its commands.
+    pub(crate) emitted: Vec<(Index, Emitted)>,
 }
 
 /// The name of a [`Stored`] in error messages.
@@ -127,16 +130,23 @@ const RECORD: &str = "the stored batch record";
 
 impl Stored {
     const FORMAT: u8 = 1;
+    /// Has the number of commands with items, and those items, before the responses.
+    const FORMAT_WITH_ITEMS: u8 = 2;
 
     pub(crate) fn encode(&self) -> Bytes {
+        let has_items = !self.emitted.is_empty();
         let mut out = Vec::new();
-        out.put_u8(Self::FORMAT);
+        out.put_u8(if has_items { Self::FORMAT_WITH_ITEMS } else { Self::FORMAT });
         out.put_u32_le(self.version);
         out.put_u64_le(self.last.0);
-        for (index, answer) in &self.answers {
+        if has_items {
+            out.put_u64_le(self.emitted.len() as u64);
+        }
+        let emitted = self.emitted.iter().map(|(index, items)| (index, &items.0));
+        for (index, bytes) in emitted.chain(self.answers.iter().map(|(at, answer)| (at, answer))) {
             out.put_u64_le(index.0);
-            out.put_u64_le(answer.len() as u64);
-            out.put_slice(answer);
+            out.put_u64_le(bytes.len() as u64);
+            out.put_slice(bytes);
         }
         out.into()
     }
@@ -144,21 +154,32 @@ impl Stored {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = bytes;
         let short = |_| Malformed::new(format!("{RECORD} is truncated"));
-        check_format(RECORD, from.try_get_u8().map_err(short)?, Self::FORMAT)?;
+        let format = from.try_get_u8().map_err(short)?;
+        let has_items = format != Self::FORMAT;
+        if has_items {
+            check_format(RECORD, format, Self::FORMAT_WITH_ITEMS)?;
+        }
         let version = from.try_get_u32_le().map_err(short)?;
         let last = Index(from.try_get_u64_le().map_err(short)?);
-        let mut answers = Vec::new();
-        while !from.is_empty() {
+        let mut items_left = if has_items { from.try_get_u64_le().map_err(short)? } else { 0 };
+        let (mut answers, mut emitted) = (Vec::new(), Vec::new());
+        while !from.is_empty() || items_left > 0 {
             let index = Index(from.try_get_u64_le().map_err(short)?);
             let length = from.try_get_u64_le().map_err(short)?;
             let length = usize::try_from(length).unwrap_or(usize::MAX);
-            let Some((answer, rest)) = from.split_at_checked(length) else {
+            let Some((bytes, rest)) = from.split_at_checked(length) else {
                 return Err(Malformed::new(format!("{RECORD} is truncated")));
             };
-            answers.push((index, Bytes::copy_from_slice(answer)));
+            let bytes = Bytes::copy_from_slice(bytes);
+            if items_left > 0 {
+                items_left -= 1;
+                emitted.push((index, Emitted(bytes)));
+            } else {
+                answers.push((index, bytes));
+            }
             from = rest;
         }
-        Ok(Self { version, last, answers })
+        Ok(Self { version, last, answers, emitted })
     }
 }
 

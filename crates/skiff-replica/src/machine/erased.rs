@@ -6,7 +6,7 @@ use bytes::Bytes;
 use skiff_core::{Index, LogTime, NodeId, Position};
 use skiff_storage::SnapshotStore;
 
-use super::{Answer, Applier, Checkpoint, SnapshotWriter, Snapshots, restore_snapshot};
+use super::{Answer, Applier, Checkpoint, Emitted, SnapshotWriter, Snapshots, restore_snapshot};
 use crate::{sessions::Sessions, types::MachineError};
 
 /// Declares the trait, and implements each listed method with the applier's own.
@@ -48,6 +48,7 @@ erased_applier! {
     fn sessions(self: &Self) -> &Sessions;
     fn sessions_at(self: &Self) -> Index;
     fn unexecuted(self: &Self) -> &[Index];
+    fn emitted(self: &Self) -> &[(Index, Emitted)];
     fn take_answers(self: &mut Self) -> Vec<Answer>;
     fn timer(self: &Self) -> Result<Option<(LogTime, Bytes)>, MachineError>;
     fn quota_usage(self: &Self) -> u64;

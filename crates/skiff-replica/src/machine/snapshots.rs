@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Batch, Checkpoint, Opened, StateMachine, codec};
+use super::{Batch, Checkpoint, Emitter, Opened, StateMachine, codec};
 use crate::types::MachineError;
 
 /// The [`Snapshots::CODEC`] of a serde state.
@@ -46,7 +46,9 @@ pub trait Snapshots: StateMachine {
         Self: Sized,
     {
         while let Some((command, at)) = batch.next_command()? {
-            let response = self.apply(command, at);
+            let mut emitter = Emitter::default();
+            let response = self.apply_and_emit(command, at, &mut emitter);
+            batch.take_items(emitter);
             batch.respond(response);
         }
         Ok(())

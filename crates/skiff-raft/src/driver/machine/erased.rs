@@ -36,6 +36,7 @@ pub(crate) type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 pub(crate) struct MachineType {
     pub(crate) own_thread: bool,
     pub(crate) is_durable: bool,
+    pub(crate) emits: bool,
     pub(crate) client_commands: bool,
     /// [`Settings::new`] for this type.
     pub(crate) settings: fn(Config, u64, u128) -> Settings,
@@ -46,6 +47,7 @@ impl MachineType {
         Self {
             own_thread: M::OWN_THREAD,
             is_durable: M::KEEPS_MARKS,
+            emits: M::EMITS,
             client_commands: M::CLIENT_COMMANDS,
             settings: Settings::new::<M>,
         }

@@ -18,7 +18,7 @@ use skiff_replica::{
     Token,
     core::{Entry, NodeId, Payload},
     is_remote,
-    storage::{LogReader, SnapshotMeta, SnapshotStore},
+    storage::{FeedStore, LogReader, SnapshotMeta, SnapshotStore},
 };
 use tokio::{
     runtime::Handle,
@@ -109,6 +109,7 @@ pub(crate) struct MachineTask {
     pub(super) sessions: [Gauge; 2],
     /// Weak, so that a stuck state machine does not keep the data directory locked.
     pub(super) store: Weak<dyn SnapshotStore>,
+    pub(super) feed: Weak<dyn FeedStore>,
     pub(super) snapshots: mpsc::UnboundedSender<SnapshotWork>,
     pub(super) workers: Workers,
 }
@@ -245,12 +246,14 @@ impl MachineTask {
         let Applied { result, mut responses, answers } = applied;
         let result = result.map_err(|error| self.blame_timer(error, &apply));
         self.measure(machine.sessions());
+        let mut is_save_due = false;
         if result.is_ok() {
             self.applied.record_usage(machine.quota_usage());
-            self.applied.record_batch(
-                machine.applied(),
-                machine.sessions_at(),
+            self.applied.record_index(machine.applied());
+            is_save_due = self.applied.history.record_batch(
+                &apply.entries,
                 machine.unexecuted(),
+                machine.emitted(),
             );
         }
         let timer = self.timer_of(&*machine);
@@ -298,6 +301,16 @@ impl MachineTask {
             }
             self.results.push(Message::Input(Input::MachineFailed { index, reason }));
         }
+        if is_save_due && let Some(save) = self.history_saver() {
+            self.flush();
+            let _cancelled = tokio::task::spawn_blocking(self.workers.track(save)).await;
+        }
+    }
+
+    /// The blocking job that makes the feed's history durable; `None` once the node has ended.
+    fn history_saver(&self) -> Option<impl FnOnce() + use<>> {
+        let (applied, store) = (Arc::clone(&self.applied), self.feed.upgrade()?);
+        Some(move || applied.history.save(&*store))
     }
 
     /// Whether a batch has a command that must be applied on a blocking thread.
@@ -346,7 +359,8 @@ impl MachineTask {
     /// Publishes a state that was opened or restored. The state machine is locked for writing.
     fn state_replaced(&mut self, machine: &dyn Machine) {
         self.applied.record_usage(machine.quota_usage());
-        self.applied.record_state(machine.applied(), machine.sessions_at());
+        self.applied.record_index(machine.applied());
+        self.applied.history.record_state(machine.sessions_at());
         self.applied.notify();
         self.report_timer(self.timer_of(machine));
     }
@@ -403,6 +417,8 @@ impl MachineTask {
     /// Makes the state machine's data durable. Blocks this task or thread.
     async fn checkpoint(&self, mark: Checkpoint) -> Result<(), String> {
         let position = mark.position;
+        let Some(save_history) = self.history_saver() else { return Ok(()) };
+        save_history();
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
         if let Err(reason) = &result {
             // Log it here: during shutdown the replica no longer receives the result.
@@ -419,7 +435,14 @@ impl MachineTask {
         let view = self.machine.read().await.view(position.index);
         match view {
             Ok(view) => {
-                let view = guarded(view, log);
+                let Some(save_history) = self.history_saver() else { return };
+                let view = guarded(
+                    Box::new(move |to| {
+                        save_history();
+                        view(to)
+                    }),
+                    log,
+                );
                 let _ended = self.snapshots.send(SnapshotWork::Write { meta, view });
             }
             Err(error) => {

@@ -126,10 +126,9 @@ async fn a_retried_session_command_is_delivered_once() {
     cluster.restart(&[0]).await;
     assert_eq!(drain(&mut cluster.nodes[0].feed(Index(0)).await.unwrap()).await, added);
 
-    // After a start from a snapshot, the retries before it can no longer be recognised.
-    let snapshot = cluster.nodes[0].snapshot().await.unwrap().index;
+    cluster.nodes[0].snapshot().await.unwrap();
     cluster.restart(&[0]).await;
-    assert_eq!(drain(&mut cluster.nodes[0].feed(Index(0)).await.unwrap()).await, [(snapshot.0, 0)]);
+    assert_eq!(drain(&mut cluster.nodes[0].feed(Index(0)).await.unwrap()).await, added);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,266 @@
+//! What a feed needs besides the log: which entries executed no command, and the emitted items.
+//!
+//! The newest segment is in memory. It is [saved](History::save) when it is full, and before a
+//! checkpoint or a snapshot lets a restart skip its entries. A restart records the later entries
+//! again, in a new segment that supersedes whatever was stored for them. Each frame names the
+//! entries that it covers, so lost data always shows as a gap.
+
+mod segment;
+
+use std::{
+    collections::VecDeque,
+    mem,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use skiff_replica::{
+    Emitted, Index, InstanceId,
+    core::{Entry, NodeId, Payload},
+    storage::{FeedStore, StoreError},
+};
+
+use self::segment::{Owner, Segment};
+
+/// A segment of this size is full.
+const SEGMENT_BYTES: u64 = 1 << 20;
+/// While the store fails, the oldest segments beyond this size are dropped.
+const UNSAVED_BYTES_MAX: u64 = 32 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// Never held during I/O.
+    state: Mutex<State>,
+    /// Held while saving. Only its holder removes segments from memory.
+    writer: Mutex<Writer>,
+}
+
+/// The part of the log that a feed can deliver.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Bounds {
+    pub(crate) instance: InstanceId,
+    /// The first index in the log; zero while the node is not a running member.
+    pub(crate) first: Index,
+    /// The last entry whose effect is known.
+    pub(crate) last: Index,
+}
+
+/// The history from a requested index on.
+#[derive(Debug, Default)]
+pub(crate) struct Window {
+    pub(crate) last: Index,
+    /// `None` if the history of these entries is lost.
+    pub(crate) segment: Option<Segment>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    bounds: Bounds,
+    node: NodeId,
+    /// The segments that are not saved completely, and the newest.
+    segments: VecDeque<Segment>,
+    /// Whether the history is saved at all: the node has items, sessions or feeds.
+    is_needed: bool,
+    /// Whether a segment is complete, or the log was compacted, since the last save.
+    is_save_due: bool,
+}
+
+#[derive(Debug, Default)]
+struct Writer {
+    /// The stored size of the oldest segment in memory.
+    offset: u64,
+    /// The start of the log when the store was last trimmed.
+    trimmed_for: Index,
+    /// The last entry saved, if `offset` is not zero.
+    saved: Index,
+    is_failing: bool,
+}
+
+impl History {
+    pub(crate) fn bounds(&self) -> Bounds {
+        self.state().bounds
+    }
+
+    /// Makes the node save its history from now on, also after restarts.
+    pub(crate) fn require(&self) {
+        self.state().is_needed = true;
+    }
+
+    /// Records the start of the log, before the store drops anything below it.
+    pub(super) fn record_log(&self, (instance, node): Owner, first: Index) {
+        let mut state = self.state();
+        (state.bounds.instance, state.node, state.bounds.first) = (instance, node, first);
+        state.is_save_due |= state.is_needed;
+    }
+
+    /// Records a state that was opened or restored, and includes the entries up to `last`.
+    pub(super) fn record_state(&self, last: Index) {
+        self.state().bounds.last = last;
+    }
+
+    /// Records applied entries. Returns whether [`save`](Self::save) is due.
+    pub(super) fn record_batch(
+        &self,
+        entries: &[Entry],
+        unexecuted: &[Index],
+        emitted: &[(Index, Emitted)],
+    ) -> bool {
+        let mut state = self.state();
+        let entries = &entries[entries.partition_point(|entry| entry.index <= state.bounds.last)..];
+        let Some(last) = entries.last() else { return false };
+        let mut emitted = emitted.iter().peekable();
+        for Entry { index, payload, .. } in entries {
+            let is_executed = match payload {
+                Payload::Command(_) => true,
+                Payload::Session(_) => {
+                    state.is_needed = true;
+                    unexecuted.binary_search(index).is_err()
+                }
+                _ => false,
+            };
+            let items = emitted.next_if(|(at, _)| at == index);
+            if !is_executed || items.is_some() {
+                state.advance(*index).push(*index, items.map(|(_, items)| items.clone()));
+            }
+        }
+        if state.bounds.last < last.index {
+            state.advance(last.index);
+        }
+        state.is_save_due
+    }
+
+    /// The history from `index` to at most `last`, if it is in memory.
+    pub(crate) fn recent(&self, index: Index, last: Index) -> Option<Window> {
+        let state = self.state();
+        let segment = state.segments.iter().rfind(|one| one.contains(index))?.slice(index, last);
+        Some(Window { last: segment.last, segment: Some(segment) })
+    }
+
+    /// Reads the history from an index that is not [in memory](Self::recent). Blocks.
+    pub(super) fn read(&self, store: &dyn FeedStore, index: Index) -> Result<Window, StoreError> {
+        let state = self.state();
+        let (owner, last) = (state.owner(), state.bounds.last.max(index));
+        let in_memory = state.segments.iter().map(|one| one.first).find(|first| *first > index);
+        drop(state);
+        let (earlier, later): (Vec<_>, _) = store.list()?.into_iter().partition(|at| *at <= index);
+        let last = later.into_iter().chain(in_memory).map(Index::prev).fold(last, Index::min);
+        let segment = match earlier.into_iter().max() {
+            Some(first) => Some(Segment::decode(first, store.read(first)?, owner)),
+            None => None,
+        };
+        let segment = segment.filter(|segment| segment.contains(index));
+        Ok(Window { last: segment.as_ref().map_or(last, |one| one.last.min(last)), segment })
+    }
+
+    /// Makes the history durable, and removes that of compacted entries. Blocks.
+    ///
+    /// A failure must not prevent a checkpoint or a snapshot, which is what frees a full disk. The
+    /// history then stays in memory for the next attempt.
+    pub(super) fn save(&self, store: &dyn FeedStore) {
+        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        self.state().is_save_due = false;
+        let result = self.trim(store, &mut writer).and(self.write(store, &mut writer));
+        let was_failing = mem::replace(&mut writer.is_failing, result.is_err());
+        let Err(error) = result else { return };
+        if !was_failing {
+            tracing::warn!(target: "skiff::feed", %error,
+                "cannot save the feed history; until that succeeds, a restart leaves a gap in \
+                 this node's feed");
+        }
+        let segments = &mut self.state().segments;
+        while segments.iter().map(|segment| segment.bytes).sum::<u64>() > UNSAVED_BYTES_MAX {
+            segments.pop_front();
+            writer.offset = 0;
+        }
+    }
+
+    /// Keeps the segment of the last compacted entry, which shows whether a cursor can resume.
+    fn trim(&self, store: &dyn FeedStore, writer: &mut Writer) -> Result<(), StoreError> {
+        let first = self.bounds().first;
+        if writer.trimmed_for != first {
+            let mut stored = store.list()?;
+            self.state().is_needed |= !stored.is_empty();
+            stored.retain(|segment| *segment < first);
+            stored.sort_unstable();
+            stored.pop();
+            stored.into_iter().try_for_each(|segment| store.remove(segment))?;
+            writer.trimmed_for = first;
+        }
+        Ok(())
+    }
+
+    /// Writes the segments that are in memory now, while further batches may be recorded.
+    fn write(&self, store: &dyn FeedStore, writer: &mut Writer) -> Result<(), StoreError> {
+        let mut state = self.state();
+        let (count, owner) = (state.segments.len(), state.owner());
+        if !state.is_needed {
+            state.segments.drain(..count.saturating_sub(1));
+            return Ok(());
+        }
+        drop(state);
+        for _ in 0..count {
+            let first = self.state().segments[0].first;
+            if writer.offset == 0 {
+                self.prepare(store, first)?;
+                writer.saved = first.prev();
+            }
+            let unsaved = self.state().segments[0].slice(writer.saved.next(), Index(u64::MAX));
+            if unsaved.last > writer.saved {
+                match store.append(first, writer.offset, &unsaved.encode(owner)) {
+                    Ok(size) => (writer.offset, writer.saved) = (size, unsaved.last),
+                    Err(error) => {
+                        // A segment that was deleted must be written again from its start.
+                        if !store.list()?.contains(&first) {
+                            writer.offset = 0;
+                        }
+                        return Err(error);
+                    }
+                }
+            }
+            let segments = &mut self.state().segments;
+            if segments.len() > 1 && segments[0].last == writer.saved {
+                segments.pop_front();
+                writer.offset = 0;
+            } else {
+                // Padding counts too, or a segment of small frames would never be trimmed.
+                segments[0].bytes = segments[0].bytes.max(writer.offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the segments that a new one supersedes, and continues its predecessor's last run.
+    fn prepare(&self, store: &dyn FeedStore, first: Index) -> Result<(), StoreError> {
+        let mut superseded = store.list()?.into_iter().filter(|segment| *segment > first);
+        superseded.try_for_each(|segment| store.remove(segment))?;
+        let starts_empty = self.state().segments[0].empty_since(first).is_some();
+        if starts_empty
+            && let Ok(Window { segment: Some(previous), .. }) = self.read(store, first.prev())
+            && let Some(from) = previous.empty_since(first.prev())
+        {
+            self.state().segments[0].extend_first_run(from);
+        }
+        Ok(())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    const fn owner(&self) -> Owner {
+        (self.bounds.instance, self.node)
+    }
+
+    /// Extends the history to `index`, and returns the segment that ends there.
+    fn advance(&mut self, index: Index) -> &mut Segment {
+        let last = mem::replace(&mut self.bounds.last, index);
+        if self.segments.back().is_none_or(|one| one.last != last || one.bytes >= SEGMENT_BYTES) {
+            self.is_save_due |= !self.segments.is_empty();
+            self.segments.push_back(Segment::new(last.next()));
+        }
+        let segment = self.segments.back_mut().expect("one was just added if there was none");
+        segment.last = index;
+        segment
+    }
+}

@@ -1,0 +1,260 @@
+//! Joins the log with its history, for a feed of any command type.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use bytes::Bytes;
+use skiff_replica::{
+    At, Emitted, Index, SessionEntry,
+    core::{Entry, Payload},
+    storage::StoreError,
+};
+use tokio::sync::oneshot;
+
+use super::{
+    cursor::Cursor,
+    item::{FeedError, FeedItem},
+};
+use crate::{
+    NodeStanding,
+    driver::{
+        applied::AppliedLog,
+        history::{Bounds, Window},
+        mailbox::{Mailbox, Request},
+    },
+    startup::RunningNode,
+};
+
+/// The index of a cluster's initial state.
+pub(super) const GENESIS: Index = Index(1);
+
+/// A read in flight. It outlives a cancelled call, so that repeated calls make progress.
+type Reading<T> = Option<oneshot::Receiver<Result<T, StoreError>>>;
+
+pub(super) struct Reader {
+    log: Arc<AppliedLog>,
+    mailbox: Mailbox,
+    /// The cursor that the feed was opened at; `None` if it was opened at an index.
+    origin: Option<Cursor>,
+    /// Whether commands may have items.
+    emits: bool,
+    /// The last entry passed. `entries` follow it.
+    passed: Index,
+    /// The value of `passed` after the last item.
+    reported: Index,
+    entries: VecDeque<Entry>,
+    window: Window,
+    reading_entries: Reading<Vec<Entry>>,
+    reading_window: Reading<Window>,
+}
+
+/// Why there is no item.
+pub(super) enum Halt {
+    Stopped,
+    Failed(FeedError),
+}
+
+impl From<FeedError> for Halt {
+    fn from(error: FeedError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl Reader {
+    pub(super) async fn open(
+        node: &RunningNode,
+        from: Index,
+        origin: Option<Cursor>,
+        emits: bool,
+    ) -> Result<Self, FeedError> {
+        let (log, passed) = (Arc::clone(&node.applied), from.prev().max(GENESIS));
+        log.history.require();
+        if node.status.borrow().standing() == NodeStanding::Member {
+            log.wait_for(|log| (log.history.bounds().first > Index::ZERO).then_some(())).await;
+        }
+        let bounds @ Bounds { first, .. } = log.history.bounds();
+        let mut reader = Self {
+            log,
+            mailbox: node.mailbox.clone(),
+            origin,
+            emits,
+            passed,
+            reported: passed,
+            entries: VecDeque::new(),
+            window: Window::default(),
+            reading_entries: None,
+            reading_window: None,
+        };
+        reader.check_instance(bounds)?;
+        match reader.reach(first).await {
+            Ok(true) => Ok(reader),
+            Err(Halt::Stopped) if origin.is_some() => Ok(reader),
+            Ok(false) | Err(Halt::Stopped) => Err(FeedError::Compacted { requested: from, first }),
+            Err(Halt::Failed(error)) => Err(error),
+        }
+    }
+
+    pub(super) fn cursor(&self) -> Cursor {
+        match self.origin {
+            Some(origin) if self.passed <= origin.index().max(GENESIS) => origin,
+            None if self.passed == GENESIS => Cursor::START,
+            _ => Cursor::new(self.log.history.bounds().instance, self.passed),
+        }
+    }
+
+    /// Whether the feed never passes a command that it cannot deliver.
+    pub(super) const fn is_strict(&self) -> bool {
+        self.origin.is_some()
+    }
+
+    /// Waits for the next item. A command is returned again until it is [consumed](Self::consume).
+    pub(super) async fn peek(&mut self) -> Result<FeedItem<Bytes>, Halt> {
+        loop {
+            while let Some(entry) = self.entries.front() {
+                if let Some(item) = self.item(entry.clone()).await? {
+                    return Ok(item);
+                }
+                self.pass(self.passed.next());
+            }
+            if self.is_strict() && self.reported < self.passed {
+                self.reported = self.passed;
+                return Ok(FeedItem::Progress);
+            }
+            if let Some(skipped) = self.read_entries().await? {
+                return Ok(skipped);
+            }
+        }
+    }
+
+    pub(super) fn consume(&mut self, index: Index) {
+        self.pass(index);
+        self.reported = index;
+    }
+
+    /// Takes one step towards more entries. Returns an item if entries had to be skipped.
+    async fn read_entries(&mut self) -> Result<Option<FeedItem<Bytes>>, Halt> {
+        let next = self.passed.next();
+        if self.reading_entries.is_some() {
+            match finish(&mut self.reading_entries, &self.mailbox).await {
+                Err(Halt::Failed(_)) if self.log.history.bounds().first > next => {}
+                entries => self.entries = entries?.into(),
+            }
+            return Ok(None);
+        }
+        // Waiting for `first` too makes the state machine include all that is skipped.
+        let available = self.log.wait_for(|log| {
+            let bounds @ Bounds { first, last, .. } = log.history.bounds();
+            let is_ready = first > Index::ZERO && last >= next.max(first.prev());
+            self.check_instance(bounds).map(|()| is_ready.then_some(bounds)).transpose()
+        });
+        let Bounds { first, last, .. } = available.await.ok_or(Halt::Stopped)??;
+        if next >= first {
+            let (reply, entries) = oneshot::channel();
+            let _ended =
+                self.mailbox.request(Request::Entries { range: (next, last.next()), reply });
+            self.reading_entries = Some(entries);
+        } else if !self.reach(first).await? {
+            return Ok(Some(self.skip(first.prev())?));
+        }
+        Ok(None)
+    }
+
+    fn check_instance(&self, Bounds { instance, first, .. }: Bounds) -> Result<(), FeedError> {
+        match self.origin.filter(|cursor| *cursor != Cursor::START && first > Index::ZERO) {
+            Some(cursor) if cursor.instance() != instance => {
+                Err(FeedError::ForeignCursor { cursor, instance })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Passes the compacted entries before `first`. Returns `false`, and stays, unless they are
+    /// known to have executed no command.
+    async fn reach(&mut self, first: Index) -> Result<bool, Halt> {
+        let base = first.prev();
+        if self.passed < base {
+            self.load_window(base).await?;
+            let since = self.window.segment.as_ref().and_then(|segment| segment.empty_since(base));
+            if since.is_none_or(|since| since > self.passed.next()) {
+                return Ok(false);
+            }
+            self.pass(base);
+        }
+        Ok(true)
+    }
+
+    /// The item for an entry, unless the entry executed no command.
+    async fn item(&mut self, entry: Entry) -> Result<Option<FeedItem<Bytes>>, Halt> {
+        let at = At::new(self.log.history.bounds().instance, entry.position(), entry.time);
+        let (command, may_be_retry) = match entry.payload {
+            Payload::Command(command) => (command, false),
+            Payload::Session(bytes) => match SessionEntry::decode(&bytes) {
+                Ok(
+                    SessionEntry::Command { command, .. } | SessionEntry::Single { command, .. },
+                ) => (command, true),
+                _ => return Ok(None),
+            },
+            _ => return Ok(None),
+        };
+        if !may_be_retry && !self.emits {
+            return Ok(Some(FeedItem::Command { command, at, emitted: Some(Emitted::default()) }));
+        }
+        self.load_window(at.index).await?;
+        let emitted = match &self.window.segment {
+            Some(segment) if segment.empty_since(at.index).is_some() => return Ok(None),
+            Some(segment) => Some(segment.emitted(at.index)),
+            None if may_be_retry || self.is_strict() => {
+                return Ok(Some(self.skip(self.window.last)?));
+            }
+            None => None,
+        };
+        Ok(Some(FeedItem::Command { command, at, emitted }))
+    }
+
+    /// Moves the window to `index`, which never decreases.
+    async fn load_window(&mut self, index: Index) -> Result<(), Halt> {
+        while self.window.last < index {
+            let last = self.entries.back().map_or(index, |entry| entry.index);
+            if self.reading_window.is_some() {
+                self.window = finish(&mut self.reading_window, &self.mailbox).await?;
+            } else if let Some(window) = self.log.history.recent(index, last) {
+                self.window = window;
+            } else {
+                let (reply, window) = oneshot::channel();
+                let _ended = self.mailbox.request(Request::History { index, reply });
+                self.reading_window = Some(window);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports that the entries up to `through` cannot be delivered.
+    fn skip(&mut self, through: Index) -> Result<FeedItem<Bytes>, FeedError> {
+        let (from, first) = (self.passed.next(), self.log.history.bounds().first);
+        if !self.is_strict() {
+            self.pass(through);
+            Ok(FeedItem::Skipped { from, through })
+        } else if from < first {
+            Err(FeedError::Compacted { requested: from, first })
+        } else {
+            Err(FeedError::HistoryLost { from, through })
+        }
+    }
+
+    fn pass(&mut self, through: Index) {
+        while self.entries.front().is_some_and(|entry| entry.index <= through) {
+            self.entries.pop_front();
+        }
+        self.passed = through;
+    }
+}
+
+/// Waits for a read in flight. Cancel safe.
+async fn finish<T>(reading: &mut Reading<T>, mailbox: &Mailbox) -> Result<T, Halt> {
+    let result = reading.as_mut().ok_or(Halt::Stopped)?.await;
+    *reading = None;
+    match result {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(error)) if !mailbox.is_closed() => Err(FeedError::Store(error).into()),
+        Ok(Err(_)) | Err(_) => Err(Halt::Stopped),
+    }
+}

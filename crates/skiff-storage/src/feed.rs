@@ -1,0 +1,82 @@
+//! Storage for the history of the change feed.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use bytes::Bytes;
+use skiff_core::Index;
+
+use crate::error::StoreError;
+
+/// Stores what a change feed needs besides the log: which entries executed no command, and the
+/// emitted items. The history consists of segments of about 1 MiB, each a list of opaque frames
+/// that is named by an index.
+///
+/// All methods may block. One thread writes at a time, while others read. No error stops the node.
+pub trait FeedStore: Send + Sync {
+    /// Returns the names of the segments, in any order.
+    ///
+    /// # Errors
+    ///
+    /// If the storage fails.
+    fn list(&self) -> Result<Vec<Index>, StoreError>;
+
+    /// Returns a segment's frames up to the first that is not intact; none if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// If the storage fails.
+    fn read(&self, segment: Index) -> Result<Vec<Bytes>, StoreError>;
+
+    /// Adds a frame durably, and returns the segment's new size in bytes. `offset` is the size that
+    /// the last successful call returned, or zero to create or replace the segment.
+    ///
+    /// # Errors
+    ///
+    /// If the storage fails. The earlier frames must stay intact.
+    fn append(&self, segment: Index, offset: u64, frame: &[u8]) -> Result<u64, StoreError>;
+
+    /// Removes a segment. That must be durable once another segment has been created.
+    ///
+    /// # Errors
+    ///
+    /// If the storage fails.
+    fn remove(&self, segment: Index) -> Result<(), StoreError>;
+}
+
+/// A [`FeedStore`] that lasts as long as this value.
+#[derive(Debug, Default)]
+pub(crate) struct MemoryFeed(Mutex<BTreeMap<Index, Vec<Bytes>>>);
+
+impl MemoryFeed {
+    pub(crate) fn segments(&self) -> MutexGuard<'_, BTreeMap<Index, Vec<Bytes>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl FeedStore for MemoryFeed {
+    fn list(&self) -> Result<Vec<Index>, StoreError> {
+        Ok(self.segments().keys().copied().collect())
+    }
+
+    fn read(&self, segment: Index) -> Result<Vec<Bytes>, StoreError> {
+        Ok(self.segments().get(&segment).cloned().unwrap_or_default())
+    }
+
+    fn append(&self, segment: Index, offset: u64, frame: &[u8]) -> Result<u64, StoreError> {
+        let mut segments = self.segments();
+        let frames = segments.entry(segment).or_default();
+        if offset == 0 {
+            frames.clear();
+        }
+        frames.push(Bytes::copy_from_slice(frame));
+        Ok(offset + frame.len() as u64)
+    }
+
+    fn remove(&self, segment: Index) -> Result<(), StoreError> {
+        self.segments().remove(&segment);
+        Ok(())
+    }
+}

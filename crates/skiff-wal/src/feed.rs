@@ -1,0 +1,110 @@
+//! The history of the change feed: one file of checksummed frames for each segment.
+
+use std::{io, sync::Arc};
+
+use bytes::{Buf, BufMut, Bytes};
+use skiff_core::Index;
+use skiff_storage::{FeedStore, StoreError};
+
+use crate::{
+    directory::Directory,
+    disk::{self, Disk, DiskFile},
+};
+
+const PREFIX: &str = "feed-";
+/// Frames share no page, so a torn write cannot corrupt an earlier one.
+const ALIGNMENT: usize = 4096;
+/// The checksum and the length.
+const HEADER_BYTES: usize = 12;
+
+/// Its failures do not poison the directory, because the log does not depend on these files.
+pub(crate) struct FeedFiles<D: Disk>(pub(crate) Arc<Directory<D>>);
+
+impl<D: Disk> FeedFiles<D> {
+    fn on_file<T>(
+        &self,
+        action: &'static str,
+        name: &str,
+        job: impl FnOnce(&D, &str) -> io::Result<T>,
+    ) -> Result<T, StoreError> {
+        let disk = self.0.disk();
+        job(disk, name).map_err(|error| disk::failed(action, disk.path(name), error))
+    }
+}
+
+impl<D: Disk> FeedStore for FeedFiles<D> {
+    fn list(&self) -> Result<Vec<Index>, StoreError> {
+        let names = self.on_file("list", "", |disk, _| disk.list())?;
+        Ok(names.iter().filter_map(|name| segment(name)).collect())
+    }
+
+    fn read(&self, segment: Index) -> Result<Vec<Bytes>, StoreError> {
+        let name = name(segment);
+        let Some(file) = disk::open_if_present(self.0.disk(), &name)? else {
+            return Ok(Vec::new());
+        };
+        self.on_file("read", &name, |_, _| {
+            let (size, mut offset, mut frames) = (file.size()?, 0, Vec::new());
+            while let Some(frame) = read_frame(&file, offset, size)? {
+                offset += (HEADER_BYTES + frame.len()).next_multiple_of(ALIGNMENT) as u64;
+                frames.push(frame);
+            }
+            Ok(frames)
+        })
+    }
+
+    fn append(&self, segment: Index, offset: u64, frame: &[u8]) -> Result<u64, StoreError> {
+        self.0.check_writable()?;
+        let size = (HEADER_BYTES + frame.len()).next_multiple_of(ALIGNMENT);
+        let mut bytes = Vec::with_capacity(size);
+        bytes.put_u32_le(checksum(frame));
+        bytes.put_u64_le(frame.len() as u64);
+        bytes.put_slice(frame);
+        bytes.resize(size, 0);
+        let is_new = offset == 0;
+        self.on_file("write", &name(segment), |disk, name| {
+            let file = if is_new { disk.create(name) } else { disk.open(name) }?;
+            file.write_at(&bytes, offset)?;
+            file.sync()
+        })?;
+        if is_new {
+            // This failure may also lose the log's pending changes of the directory.
+            self.on_file("sync", "", |disk, _| disk.sync_dir()).map_err(|e| self.0.failed(e))?;
+        }
+        Ok(offset + size as u64)
+    }
+
+    fn remove(&self, segment: Index) -> Result<(), StoreError> {
+        self.on_file("remove", &name(segment), D::remove)
+    }
+}
+
+/// The segment that a file holds, if it is one of the history.
+pub(crate) fn segment(file: &str) -> Option<Index> {
+    let segment = Index(file.strip_prefix(PREFIX)?.parse().ok()?);
+    (name(segment) == file).then_some(segment)
+}
+
+fn name(segment: Index) -> String {
+    format!("{PREFIX}{:020}", segment.0)
+}
+
+/// The frame at `offset` in a file of `size` bytes, if it is intact.
+fn read_frame(file: &impl DiskFile, offset: u64, size: u64) -> io::Result<Option<Bytes>> {
+    let (mut header, start) = ([0; HEADER_BYTES], offset + HEADER_BYTES as u64);
+    let Some(left) = size.checked_sub(start) else { return Ok(None) };
+    disk::read_at(file, &mut header, offset)?;
+    let mut header = &header[..];
+    let (expected, length) = (header.get_u32_le(), header.get_u64_le());
+    let Some(length) = usize::try_from(length).ok().filter(|_| length <= left) else {
+        return Ok(None);
+    };
+    let mut frame = vec![0; length];
+    disk::read_at(file, &mut frame, start)?;
+    Ok((checksum(&frame) == expected).then(|| frame.into()))
+}
+
+/// Includes the length, so that zeros are not a valid empty frame.
+fn checksum(frame: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&(frame.len() as u64).to_le_bytes()), frame)
+}
