@@ -52,6 +52,8 @@ pub(crate) struct Local {
     pub(crate) log_time: LogTime,
     /// Present if leases are enabled.
     pub(crate) leasing: Option<Leasing>,
+    /// See [`Raft::enable_nominations`](crate::Raft::enable_nominations).
+    pub(crate) awaits_nominee: bool,
 }
 
 impl Local {

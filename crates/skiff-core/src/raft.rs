@@ -5,6 +5,7 @@ pub(crate) mod compaction;
 mod fingerprint;
 mod install_snapshot;
 mod invariants;
+mod nomination;
 mod removal;
 pub(crate) mod status;
 mod vote;
@@ -85,6 +86,7 @@ impl Raft {
             commit_interval: 0,
             log_time: LogTime::ZERO,
             leasing: None,
+            awaits_nominee: false,
         };
         let role = Role::Follower(Follower::new(&mut local, None));
         local.outbox.event(Event::State(StateName::Follower));

@@ -284,6 +284,10 @@ impl Driver {
             }
             Message::Input(input) => self.step(input),
             Message::Timer(timer) => self.replica.set_timer(*timer),
+            Message::Priority(priority) => self.replica.set_priority(self.now, priority),
+            Message::LastResort(is_on) => self.replica.set_last_resort(self.now, is_on),
+            Message::Available(is_on) => self.replica.set_available(self.now, is_on),
+            Message::LeaderTaskFailed => self.replica.leader_task_failed(self.now),
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),
             Message::Conditions(source, conditions) => {

@@ -357,9 +357,10 @@ impl<M: Snapshots> Node<M> {
         Events::new(receiver)
     }
 
-    /// Transfers leadership to the named member, or to the most up-to-date one, and returns once it
-    /// leads. Commands wait meanwhile, and are then handled as on any follower. If the transfer has
-    /// not completed within `max_election_timeout`, this node remains the leader.
+    /// Transfers leadership to the named member, or to the best voter by health, apply backlog and
+    /// priority, and returns once it leads. Once the target is chosen, commands wait, and are then
+    /// handled as on any follower. If the transfer has not completed within
+    /// `max_election_timeout`, this node remains the leader.
     ///
     /// Only the leader can start a transfer. Does nothing if the named member already leads.
     ///

@@ -136,6 +136,8 @@ pub struct Options {
     pub lease_reads: Option<f64>,
     /// See [`Builder::priority`](crate::Builder::priority).
     pub priority: u32,
+    /// See [`Builder::last_resort`](crate::Builder::last_resort).
+    pub last_resort: bool,
     /// See [`Builder::timers`](crate::Builder::timers).
     pub timers: bool,
     /// See [`Builder::max_deferred_queries`](crate::Builder::max_deferred_queries).
@@ -194,6 +196,7 @@ impl Default for Options {
             stall_timeout: Some(Duration::from_secs(5)),
             lease_reads: None,
             priority: 0,
+            last_resort: false,
             timers: true,
             max_deferred_queries: 4,
             max_connections: None,

@@ -327,6 +327,7 @@ fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, pa
     policy.admission = options.admission;
     policy.lease_drift_ppm = options.lease_drift_ppm();
     policy.priority = options.priority;
+    policy.last_resort = options.last_resort;
     policy.track_staleness = true;
     policy.forbid_bootstrap = options.forbid_bootstrap;
     policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;

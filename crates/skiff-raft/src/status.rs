@@ -130,6 +130,10 @@ pub struct Status {
     pub connection_errors: Vec<ConnectionError>,
     /// The node's [priority](crate::Builder::priority) as a leader.
     pub priority: u32,
+    /// Whether the node leads only as a [last resort](crate::Builder::last_resort).
+    pub last_resort: bool,
+    /// Whether the application has reported that it [cannot serve](crate::Node::set_available).
+    pub unavailable: bool,
     /// The milliseconds left of this leader's [lease](crate::Builder::lease_reads), if it holds one.
     pub lease_ms: Option<u64>,
     /// Why the node refuses some requests or soon will, most severe first. It includes those that
@@ -263,6 +267,8 @@ impl Status {
             disk_full: health.disk_full,
             quota_bytes: health.quota_bytes,
             priority: health.priority,
+            last_resort: health.last_resort,
+            unavailable: health.unavailable,
             lease_ms: health.lease.map(|nanos| nanos / MILLISECOND),
             replaying: health.replaying,
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),

@@ -1,5 +1,6 @@
 //! A running member: its core, and the state machine's progress through the log.
 
+mod backlog;
 mod checkpoints;
 mod clock;
 mod compare;
@@ -13,8 +14,8 @@ use std::mem;
 use skiff_core::{self as core, Entry, Index, Instant, LogTime, Position, Raft};
 
 use self::{
-    checkpoints::Checkpoints, clock::Clock, digests::Digests, freshness::Freshness,
-    stall::Unapplied,
+    backlog::Backlog, checkpoints::Checkpoints, clock::Clock, digests::Digests,
+    freshness::Freshness, stall::Unapplied,
 };
 pub(crate) use self::{freshness::REFRESH, timer::Timer};
 use crate::{context::Context, error::ReplicaError, local::Local};
@@ -27,6 +28,7 @@ pub(crate) struct Member {
     /// The last entry submitted to the driver. The core may have more ready that are not polled.
     submitted: Index,
     unapplied: Option<Unapplied>,
+    backlog: Backlog,
     clock: Clock,
     checkpoints: Checkpoints,
     digests: Digests,
@@ -49,6 +51,7 @@ pub(crate) struct MachineStart {
 impl Member {
     pub(crate) fn new(mut raft: Raft, start: MachineStart, local: &Local) -> Self {
         raft.set_commit_interval(local.policy.commit_interval);
+        raft.enable_nominations();
         if let Some(drift_ppm) = local.policy.lease_drift_ppm {
             raft.enable_leases(drift_ppm);
         }
@@ -58,6 +61,7 @@ impl Member {
             applied,
             submitted: applied,
             unapplied: None,
+            backlog: Backlog::default(),
             clock: Clock::new(start.time, local.now),
             checkpoints: Checkpoints::new(start.checkpoint, start.stored),
             digests: Digests::default(),

@@ -3,9 +3,13 @@
 
 pub(crate) mod admission;
 pub(crate) mod changes;
+pub(crate) mod fitness;
 pub(crate) mod peer_list;
-pub(crate) mod placement;
+mod placement;
 pub(crate) mod removal;
+mod search;
+pub(crate) mod shutdown;
+mod successor;
 pub(crate) mod transfer;
 
 use std::{collections::BTreeSet, mem, sync::Arc};

@@ -60,6 +60,8 @@ pub struct Policy {
     pub lease_drift_ppm: Option<u32>,
     /// A leader transfers leadership to a fit voter whose priority is higher than its own.
     pub priority: u32,
+    /// The node is the last choice as a successor, and transfers leadership as soon as it can.
+    pub last_resort: bool,
     /// The node confirms once per `max_election_timeout` that its state is current, so that
     /// bounded-staleness reads work for a while without a quorum. A priority implies it.
     pub track_staleness: bool,

@@ -1,8 +1,10 @@
 //! The replica's entry points, and the dispatch of inputs and core outputs to its components.
 //!
 //! The submodules dispatch the rest: `messages` for connections, `routing` and `reads` for
-//! requests, and `lifecycle` for changes of phase. They hold no state and only call components.
+//! requests, `leadership` for the choice of a leader, and `lifecycle` for changes of phase. They
+//! hold no state and only call components.
 
+mod leadership;
 mod lifecycle;
 mod messages;
 mod phase;
@@ -27,11 +29,8 @@ use crate::{
     local::Local,
     log_io::LogIo,
     membership::{
-        Roster, changes,
-        peer_list::PeerListCheck,
-        placement::Placement,
-        removal,
-        transfer::{self, Shutdown},
+        Roster, changes, fitness::Application, peer_list::PeerListCheck, removal,
+        shutdown::Shutdown, transfer::Transfers,
     },
     peers::recorded_successor,
     policy::Policy,
@@ -57,7 +56,8 @@ pub struct Replica {
     bootstrap: Bootstrap,
     roster: Roster,
     peer_list: PeerListCheck,
-    placement: Placement,
+    transfers: Transfers,
+    application: Application,
     timer: Timer,
     pub(crate) snapshots: Snapshots,
     repair_server: RepairServer,
@@ -105,7 +105,8 @@ impl Replica {
             bootstrap: Bootstrap::new(founders, &local),
             roster: Roster::default(),
             peer_list: PeerListCheck::default(),
-            placement: Placement::default(),
+            transfers: Transfers::default(),
+            application: Application::default(),
             timer: Timer::default(),
             snapshots: Snapshots::default(),
             repair_server: RepairServer::default(),
@@ -247,9 +248,10 @@ impl Replica {
             Phase::Repairing(repair) => (repair.deadline(), None),
             Phase::Member(member) => {
                 let stall = member.stall_deadline(&self.cx.local);
+                let stall = stall.into_iter().chain(self.transfers.deadline());
                 (
                     member.raft.deadline(),
-                    stall.into_iter().chain(member.checkpoint_deadline()).chain(self.removal).min(),
+                    stall.chain(member.checkpoint_deadline()).chain(self.removal).min(),
                 )
             }
             // A diverged node stops at its next hello, even without connections.
@@ -276,7 +278,7 @@ impl Replica {
     /// Conditions that restrict what the node serves.
     #[must_use]
     pub fn health(&self) -> Health {
-        report::health(&self.phase, self.is_replaying(), &self.cx)
+        report::health(&self.phase, self.is_replaying(), &self.application, &self.cx)
     }
 
     /// All other nodes that this node knows of (`peers` in the 2014 API).
@@ -381,9 +383,7 @@ impl Replica {
                 if cx.log.space_measured(room, uncheckpointed, &mut cx.local) {
                     self.broadcast_hello();
                 }
-                if let Some(member) = self.phase.member() {
-                    transfer::if_full(&mut member.raft, &self.cx);
-                }
+                self.seek_successor();
             }
             Input::Loaded { load, result } if RepairServer::owns(load) => {
                 self.repair_server.loaded(load, result, self.phase.log(), cx)?;
@@ -509,6 +509,7 @@ impl Replica {
         if self.raft().and_then(Raft::deadline).is_some_and(|at| at <= now) {
             self.phase.step_core(now, core::Input::Timeout);
         }
+        self.seek_successor();
         Ok(())
     }
 
@@ -585,6 +586,7 @@ impl Replica {
                 if cx.local.policy.tracks_staleness() {
                     member.refresh(cx.local.now);
                 }
+                self.seek_successor();
                 self.release_held();
                 Event::LeaderChanged {
                     leader: leader.and_then(|id| self.phase.view().contact(id)),

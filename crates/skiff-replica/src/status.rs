@@ -111,6 +111,10 @@ pub struct Health {
     pub replaying: bool,
     /// The node's [priority](crate::Policy::priority).
     pub priority: u32,
+    /// Whether the node is a [last resort](crate::Policy::last_resort).
+    pub last_resort: bool,
+    /// Whether the application [cannot serve](crate::Replica::set_available).
+    pub unavailable: bool,
     /// The nanoseconds left of this leader's lease; `None` without a valid one.
     pub lease: Option<u64>,
     /// Why the node refuses writes while it leads.

@@ -131,7 +131,7 @@ pub enum Body {
         is_reply: bool,
     },
     /// The sender's settings for leases and leader placement. Sent after the handshake and then
-    /// periodically, unless the sender uses neither.
+    /// periodically.
     Profile(Profile),
 }
 
@@ -143,6 +143,27 @@ pub struct Profile {
     pub lease_promise: u64,
     /// The sender's priority as a leader; zero while it is unfit to lead.
     pub priority: u32,
+    /// How well the sender could serve as the leader.
+    pub fitness: Fitness,
+    /// The sender leads only while no other voter can.
+    pub last_resort: bool,
+}
+
+/// How well a node could serve as the leader, from worst to best.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Fitness {
+    /// It is shutting down.
+    Stopping,
+    /// It could not answer commands.
+    Unable,
+    /// It could answer commands, but has a fault such as a slow disk.
+    Impaired,
+    /// It has not reported its fitness.
+    #[default]
+    Unknown,
+    /// It knows of no fault.
+    Fit,
 }
 
 /// The body of [`Body::Admission`].

@@ -51,6 +51,8 @@ pub(crate) struct Leader {
     pub(crate) lease: LeaseTracker,
     pub(crate) transfer: Option<Transfer>,
     pub(crate) tried_disk_transfer: bool,
+    /// See [`Raft::nominate`](crate::Raft::nominate).
+    pub(crate) nominee: Option<NodeId>,
     pub(crate) changes: Changes,
     /// Entries up to this index are not retained for slow members.
     pub(crate) released: Index,
@@ -219,6 +221,15 @@ impl Leader {
         let is_slow = local.now.since(since(self.behind_commit)) >= SLOW_DISK_TIMEOUTS * timeout;
         let is_dead = local.now.since(since(self.behind_voter)) >= DEAD_DISK_TIMEOUTS * timeout;
         is_slow || (is_dead && local.membership().has_quorum(is_active))
+    }
+
+    /// Whether the local disk is within `max_election_timeout` of counting as failing.
+    pub(crate) fn has_lagging_disk(&self, local: &Local) -> bool {
+        let lags = |behind: Option<(Index, Instant)>, timeouts: u64| {
+            let limit = (timeouts - 1) * local.config.max_election_timeout;
+            behind.is_some_and(|(_, since)| local.now.since(since) >= limit)
+        };
+        lags(self.behind_commit, SLOW_DISK_TIMEOUTS) || lags(self.behind_voter, DEAD_DISK_TIMEOUTS)
     }
 
     pub(crate) fn deadline(&self, local: &Local) -> Option<Instant> {

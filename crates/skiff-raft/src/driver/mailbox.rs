@@ -123,6 +123,10 @@ pub(crate) enum Message {
     /// The application's conditions from one source.
     Conditions(&'static str, Vec<crate::Condition>),
     Timer(Box<Timer>),
+    Priority(u32),
+    LastResort(bool),
+    Available(bool),
+    LeaderTaskFailed,
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
 }

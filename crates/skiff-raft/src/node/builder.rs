@@ -319,7 +319,8 @@ impl<M: Snapshots> Builder<M> {
 
     /// How long the state machine may take to finish its next batch of commands before the node
     /// reports it as [stalled](Event::MachineStalled). A stalled leader transfers leadership to a
-    /// voter that has applied those commands. `None` disables both. Default: 5 s.
+    /// voter that has applied those commands. So does a leader whose committed entries have waited
+    /// this long to be applied. `None` disables all of this. Default: 5 s.
     pub const fn stall_timeout(mut self, timeout: Option<Duration>) -> Self {
         self.options.stall_timeout = timeout;
         self
@@ -342,6 +343,14 @@ impl<M: Snapshots> Builder<M> {
     /// whose priority is higher than its own. Any voter can still win an election. Default: 0.
     pub const fn priority(mut self, priority: u32) -> Self {
         self.options.priority = priority;
+        self
+    }
+
+    /// Makes this voter lead only while no other can, as suits a tie-breaker at a distant site. It
+    /// is the last choice as a successor, whatever its priority. If it is elected, it transfers
+    /// leadership as soon as another voter has applied its log. Default: `false`.
+    pub const fn last_resort(mut self, last_resort: bool) -> Self {
+        self.options.last_resort = last_resort;
         self
     }
 

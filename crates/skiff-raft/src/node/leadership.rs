@@ -1,4 +1,4 @@
-//! A node's role, and tasks that run only on the leader.
+//! A node's role, its preference for leading, and tasks that run only on the leader.
 
 use std::{
     future::poll_fn,
@@ -10,7 +10,7 @@ use std::{
 use skiff_replica::{Snapshots, Term};
 
 use super::Node;
-use crate::{error::NodeError, status::Role};
+use crate::{driver::mailbox::Message, error::NodeError, status::Role};
 
 /// How often a leader tries to transfer leadership after its task has panicked.
 const TRANSFER_ATTEMPTS: usize = 3;
@@ -53,8 +53,9 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Panics
     ///
-    /// If a run panics. The node first transfers leadership, if another voter can take it. It may
-    /// lead again later, so call this again or stop the node.
+    /// If a run panics. The node first transfers leadership, if another voter can take it. It also
+    /// withdraws its priority for 100 times `max_election_timeout`, and longer after repeated
+    /// panics. It may lead again, so call this again or stop the node.
     ///
     /// # Example
     ///
@@ -96,7 +97,30 @@ impl<M: Snapshots> Node<M> {
         }
     }
 
+    /// Changes the node's [priority](crate::Builder::priority) until it stops. The
+    /// [status](Self::status) shows the new value, and [`options`](Self::options) the initial one.
+    pub fn set_priority(&self, priority: u32) {
+        self.shared.mailbox.put(Message::Priority(priority));
+    }
+
+    /// Changes whether the node leads only as a [last resort](crate::Builder::last_resort), until
+    /// it stops. Set it to keep leadership away from a node during maintenance.
+    pub fn set_last_resort(&self, last_resort: bool) {
+        self.shared.mailbox.put(Message::LastResort(last_resort));
+    }
+
+    /// Reports whether the application can serve, which it can at first. An unavailable leader
+    /// transfers leadership to a healthy voter that has applied the log. An unavailable follower is
+    /// chosen only if the leader must go and no voter is healthy. The node still votes, replicates
+    /// and accepts requests.
+    ///
+    /// This does not block and needs no runtime, so a watchdog thread can call it.
+    pub fn set_available(&self, available: bool) {
+        self.shared.mailbox.put(Message::Available(available));
+    }
+
     async fn resign(&self, term: Term) {
+        self.shared.mailbox.put(Message::LeaderTaskFailed);
         for _ in 0..TRANSFER_ATTEMPTS {
             if *self.shared.leadership.borrow() != Some(term) {
                 return;

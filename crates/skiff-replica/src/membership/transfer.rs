@@ -1,92 +1,183 @@
-//! Starts leadership transfers: on request, when the disk is full, and before a graceful shutdown.
+//! Decides when a leader needs a successor, and starts the transfer.
 
-use skiff_core::{self as core, Instant, NodeId, PeerState, Raft, Token, TransferFailure};
+use std::{collections::BTreeMap, mem};
 
+use skiff_core::{self as core, Index, Instant, NodeId, Raft, Term, Token, TransferFailure};
+
+use super::{
+    fitness::Application,
+    placement::Placement,
+    search::{Choice, Search},
+    successor::{self, Candidate, Reason},
+};
 use crate::{
+    apply::Member,
     context::Context,
     error::Refused,
-    local::Local,
     requests::Stage,
     view::{View, member_named},
 };
 
-/// Serves a request to transfer leadership to the named member, or to any.
-pub(crate) fn request(token: Token, to: Option<&str>, raft: &mut Raft, cx: &mut Context) {
-    match to.map(|name| member_named(raft.membership(), name)) {
-        _ if !raft.is_leader() => {
-            cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() })
+/// A failed transfer counts against its target for this many times `max_election_timeout`.
+const FAILURE_TIMEOUTS: u64 = 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Transfers {
+    placement: Placement,
+    /// A request without a target, until the core takes it over.
+    request: Option<Token>,
+    /// The term of `search` and `tried`.
+    term: Term,
+    search: Option<Search>,
+    /// When each voter was last chosen. If this node still leads, that transfer has failed.
+    tried: BTreeMap<NodeId, Instant>,
+    holds_commands: bool,
+}
+
+impl Transfers {
+    /// Serves a request to transfer leadership to the named member, or to any.
+    pub(crate) fn request(
+        &mut self,
+        token: Token,
+        to: Option<&str>,
+        raft: &mut Raft,
+        cx: &mut Context,
+    ) {
+        let failure = |why| Refused::NotTransferred { why };
+        let is_busy = self.request.is_some() || raft.transferring().is_some();
+        match to.map(|name| member_named(raft.membership(), name)) {
+            _ if !raft.is_leader() => {
+                cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() })
+            }
+            Some(None) => cx.refuse(token, failure(TransferFailure::Unknown)),
+            to if is_busy && to != Some(Some(raft.id())) => {
+                cx.refuse(token, failure(TransferFailure::InProgress))
+            }
+            to => {
+                cx.requests.advance(token, Stage::Transferring);
+                match to.flatten() {
+                    Some(to) => start(token, to, raft, cx),
+                    None => self.request = Some(token),
+                }
+            }
         }
-        Some(None) => cx.refuse(token, Refused::NotTransferred { why: TransferFailure::Unknown }),
-        to => {
-            cx.requests.advance(token, Stage::Transferring);
-            raft.step(cx.local.now, core::Input::TransferLeadership { token, to: to.flatten() });
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.search.as_ref().map(Search::deadline)
+    }
+
+    /// Whether a full leader is about to make its first choice. Commands then wait for the next
+    /// leader instead of being refused.
+    pub(crate) const fn holds_commands(&self) -> bool {
+        self.holds_commands
+    }
+
+    /// A voter has replied with its applied index.
+    pub(crate) fn progress_received(&mut self, from: NodeId, applied: Index) {
+        self.search.iter_mut().for_each(|search| search.record(from, applied));
+    }
+
+    /// Starts a transfer by priority if one is due. Called with each round of hellos.
+    pub(crate) fn place(&mut self, raft: &mut Raft, cx: &Context) {
+        if let Some(to) = self.placement.check(raft, cx).filter(|_| self.search.is_none()) {
+            start(Token::ZERO, to, raft, cx);
+        }
+    }
+
+    /// Starts, continues or ends the search for a successor.
+    pub(crate) fn advance(
+        &mut self,
+        member: &mut Member,
+        application: &Application,
+        is_stopping: bool,
+        cx: &mut Context,
+    ) {
+        self.discard_outdated(&mut member.raft, is_stopping, cx);
+        let (now, previous) = (cx.local.now, self.search.take());
+        let is_first =
+            mem::take(&mut self.holds_commands) || (previous.is_none() && self.tried.is_empty());
+        let Some(reason) = self.reason(member, application, is_stopping, cx) else { return };
+        let mut search = Search::resume(previous, reason, &member.raft, now);
+        let mut candidates = successor::candidates(&member.raft, cx);
+        for one in &mut candidates {
+            one.failed_at = self.tried.get(&one.id).copied();
+            one.is_backing_off = self.placement.is_backing_off(one.id, cx);
+        }
+        match search.choose(&mut candidates, &cx.local) {
+            // The search goes on, in case the nominee fails before the core needs it.
+            Choice::Voter(to) if reason == Reason::Retirement => member.raft.nominate(now, to),
+            Choice::Voter(to) => {
+                self.tried.insert(to, now);
+                if reason == Reason::LastResort {
+                    self.placement.record_attempt(to, cx);
+                }
+                return start(self.request.take().unwrap_or(Token::ZERO), to, &mut member.raft, cx);
+            }
+            Choice::Nobody => {
+                if let Some(token) = self.request.take() {
+                    return cx
+                        .refuse(token, Refused::NotTransferred { why: TransferFailure::Nobody });
+                }
+            }
+            Choice::Pending => {
+                self.holds_commands = is_first
+                    && reason == Reason::DiskFull
+                    && candidates.iter().any(Candidate::is_able);
+            }
+        }
+        search.poll(&candidates, member, cx);
+        self.search = Some(search);
+    }
+
+    fn reason(
+        &self,
+        member: &Member,
+        application: &Application,
+        is_stopping: bool,
+        cx: &Context,
+    ) -> Option<Reason> {
+        let raft = &member.raft;
+        if !raft.is_leader() || raft.transferring().is_some() {
+            None
+        } else if self.request.is_some() {
+            Some(Reason::Request)
+        } else if is_stopping {
+            successor::is_electable(raft, cx).then_some(Reason::Shutdown)
+        } else if raft.needs_nominee() {
+            Some(Reason::Retirement)
+        } else if cx.space().refuses(0).is_some() {
+            Some(Reason::DiskFull)
+        } else if let Some(on) = member.overdue(&cx.local) {
+            Some(Reason::Stuck { on })
+        } else if application.is_unavailable() {
+            Some(Reason::Unavailable)
+        } else {
+            cx.local.policy.last_resort.then_some(Reason::LastResort)
+        }
+    }
+
+    fn discard_outdated(&mut self, raft: &mut Raft, is_stopping: bool, cx: &mut Context) {
+        if self.term != raft.term() {
+            (self.term, self.search, self.tried) = (raft.term(), None, BTreeMap::new());
+        }
+        let (now, timeout) = (cx.local.now, cx.local.timeouts.election);
+        self.tried.retain(|_, at| now.since(*at) / FAILURE_TIMEOUTS < timeout);
+        // The request may have expired or been cancelled.
+        self.request.take_if(|token| cx.requests.stage(*token).is_none());
+        if let Some(token) = self.request.take_if(|_| !raft.is_leader()) {
+            cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() });
+        }
+        // A target that a caller has named gets the time to reconnect.
+        if let Some((to, _)) = raft.transferring()
+            && (is_stopping || self.tried.contains_key(&to))
+            && !successor::stays(to, cx)
+        {
+            raft.abort_transfer();
         }
     }
 }
 
-/// A leader without space transfers leadership to a voter that has some.
-pub(crate) fn if_full(raft: &mut Raft, cx: &Context) {
-    if cx.space().refuses(0).is_none() || !raft.is_leader() || raft.transferring().is_some() {
-        return;
-    }
-    let status = raft.status();
-    let has_space = |id: NodeId| cx.links().hello_of(id).is_some_and(|hello| !hello.full);
-    let eligible = status.peers.iter().filter(|(id, peer)| {
-        status.membership.voters.contains(*id)
-            && peer.state == PeerState::Replicate
-            && has_space(**id)
-    });
-    if let Some((&id, _)) = eligible.max_by_key(|(id, peer)| (peer.matched, **id)) {
-        raft.step(
-            cx.local.now,
-            core::Input::TransferLeadership { token: Token::ZERO, to: Some(id) },
-        );
-    }
-}
-
-/// A graceful shutdown. The node stops once another node leads, its own requests are answered, and
-/// its peers have confirmed that they expect nothing more from it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Shutdown {
-    deadline: Instant,
-    has_transferred: bool,
-    /// The node's hello says that it is shutting down.
-    is_announced: bool,
-}
-
-impl Shutdown {
-    pub(crate) const fn new(local: &Local) -> Self {
-        let deadline = local.now.after(local.timeouts.shutdown);
-        Self { deadline, has_transferred: false, is_announced: false }
-    }
-
-    pub(crate) const fn deadline(self) -> Instant {
-        self.deadline
-    }
-
-    pub(crate) const fn is_announced(self) -> bool {
-        self.is_announced
-    }
-
-    /// Returns whether the shutdown was not announced before.
-    pub(crate) const fn announce(&mut self) -> bool {
-        !std::mem::replace(&mut self.is_announced, true)
-    }
-
-    /// Starts a transfer if this node leads. Returns whether it must wait for the next leader.
-    pub(crate) fn awaits_leader(&mut self, raft: &mut Raft, now: Instant) -> bool {
-        // The peers must learn the commit index before this node is gone.
-        raft.set_commit_interval(0);
-        if raft.is_leader() && raft.transferring().is_none() {
-            raft.step(now, core::Input::TransferLeadership { token: Token::ZERO, to: None });
-        }
-        self.has_transferred |= raft.transferring().is_some();
-        raft.transferring().is_some() || (self.has_transferred && raft.leader().is_none())
-    }
-
-    /// Whether no request is open and no peer awaits an answer.
-    pub(crate) fn is_drained(cx: &Context) -> bool {
-        let mut peers = cx.links().open().filter_map(|link| cx.links().peer(link));
-        cx.requests.len() == 0 && peers.all(|peer| peer.hello.farewell || peer.hello.leaving)
-    }
+fn start(token: Token, to: NodeId, raft: &mut Raft, cx: &Context) {
+    raft.step(cx.local.now, core::Input::TransferLeadership { token, to: Some(to) });
 }

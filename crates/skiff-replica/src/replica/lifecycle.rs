@@ -22,7 +22,7 @@ use crate::{
     input::Input,
     job::Job,
     log_io::store_failed,
-    membership::{Roster, transfer::Shutdown},
+    membership::{Roster, shutdown::Shutdown},
     peers::supersession,
     repair::{Next, Repair},
     requests::{Operation, Stage},
@@ -312,11 +312,14 @@ impl Replica {
 
     /// Ends a graceful shutdown once nothing is left to wait for.
     pub(super) fn continue_shutdown(&mut self) {
+        if self.shutdown.is_some() {
+            self.seek_successor();
+        }
         let (Some(shutdown), now) = (&mut self.shutdown, self.cx.local.now) else { return };
         let may_stop = match &mut self.phase {
             _ if now >= shutdown.deadline() => true,
             Phase::Member(member) => {
-                if shutdown.awaits_leader(&mut member.raft, now) {
+                if shutdown.awaits_leader(&mut member.raft, &self.cx) {
                     return;
                 }
                 if shutdown.announce() {

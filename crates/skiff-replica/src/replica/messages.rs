@@ -7,7 +7,7 @@ use super::{Replica, phase::Phase, report};
 use crate::{
     error::{Refused, ReplicaError},
     event::{Event, Refusal},
-    membership::{self, admission, changes, removal, transfer::Shutdown},
+    membership::{self, admission, changes, removal, shutdown::Shutdown},
     peers::{MISNAMED, Peer, Received, Verdict, addresses, verify_hello},
     types::LinkId,
     view::{member_at, member_named},
@@ -110,15 +110,10 @@ impl Replica {
             Body::OldCopy { reason } if is_ours && self.phase.knows_member(from) => {
                 self.exit_stale(link, reason)
             }
-            Body::Progress { applied, is_reply } if is_ours => {
-                let (Some(member), cx) = (self.phase.member(), &mut self.cx) else { return Ok(()) };
-                if is_reply {
-                    member.progress_received(from, applied, cx.local.now);
-                } else if let Some(reply) =
-                    member.progress_reply(cx).filter(|_| self.shutdown.is_none())
-                {
-                    cx.send(link, reply);
-                }
+            Body::Progress { is_reply: false, .. } if is_ours => self.report_progress(link),
+            Body::Progress { applied, .. } if is_ours => {
+                self.transfers.progress_received(from, applied);
+                self.seek_successor();
             }
             Body::Fetch(fetch) if is_ours => {
                 let Some(log) = self.phase.log() else { return Ok(()) };
@@ -342,6 +337,7 @@ impl Replica {
         {
             self.reject_misnamed();
             self.undial_others();
+            self.seek_successor();
         }
     }
 
@@ -382,8 +378,7 @@ impl Replica {
         if let Some(member) = self.phase.member() {
             self.peer_list.check(&member.raft, &mut self.cx);
             member.append_due_digest(&self.cx);
-            member.seek_successor(&mut self.cx);
-            self.placement.check(&mut member.raft, &self.cx);
+            self.transfers.place(&mut member.raft, &self.cx);
             if self.cx.local.policy.tracks_staleness() {
                 member.refresh(self.cx.local.now);
             }
@@ -411,13 +406,6 @@ impl Replica {
         // A node that shuts down withdraws its priority at once.
         if self.shutdown.is_some() {
             self.send_profile(link);
-        }
-    }
-
-    fn send_profile(&mut self, link: LinkId) {
-        if let Some(profile) = report::profile(link, self.shutdown.is_some(), &self.phase, &self.cx)
-        {
-            self.cx.send(link, Body::Profile(profile));
         }
     }
 }

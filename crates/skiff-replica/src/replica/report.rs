@@ -4,16 +4,15 @@ use std::collections::BTreeSet;
 
 use skiff_core::{self as core, Index, NodeId, Raft, quorum};
 use skiff_storage::Standing;
-use skiff_transport::{self as wire, Hello, Profile};
+use skiff_transport::{self as wire, Hello};
 
 use super::phase::{Exit, Phase};
 use crate::{
     bootstrap::Bootstrap,
     context::Context,
-    membership::{self, admission, placement},
+    membership::{self, admission, fitness::Application},
     peers::{addresses, supersession},
     requests::validation::full_quorum,
-    settings::APPLICATION_API,
     snapshot::Snapshots,
     status::{Health, PeerProgress, PeerStatus, State, Status, TrailsBy, Waiting},
     stored::Durable,
@@ -65,7 +64,12 @@ pub(super) fn status(
     }
 }
 
-pub(super) fn health(phase: &Phase, replaying: bool, cx: &Context) -> Health {
+pub(super) fn health(
+    phase: &Phase,
+    replaying: bool,
+    application: &Application,
+    cx: &Context,
+) -> Health {
     let view = phase.view();
     let members = view.members.into_iter().flat_map(|members| &members.nodes);
     let versions = members.map(|(id, node)| (*id, cx.peers.machine_version(*id, node, &cx.local)));
@@ -80,6 +84,8 @@ pub(super) fn health(phase: &Phase, replaying: bool, cx: &Context) -> Health {
     Health {
         replaying,
         priority: cx.local.policy.priority,
+        last_resort: cx.local.policy.last_resort,
+        unavailable: application.is_unavailable(),
         // A sole voter's lease has no end.
         lease: lease.filter(|left| *left > 0).map(|left| left.min(cx.local.timeouts.election)),
         disk_full: cx.space().detached().is_none() && cx.space().refuses(0).is_some(),
@@ -170,26 +176,6 @@ pub(super) fn hello(
     }
     admission::request(&mut hello, link, matches!(phase, Phase::New), cx);
     hello
-}
-
-/// The profile that follows a hello on `link`, if this node needs one and the peer can read it.
-pub(super) fn profile(
-    link: LinkId,
-    is_stopping: bool,
-    phase: &Phase,
-    cx: &Context,
-) -> Option<Profile> {
-    let (policy, settings) = (&cx.local.policy, &cx.local.settings);
-    let peer = cx.links().peer(link).filter(|peer| !peer.is_client())?;
-    let is_needed = policy.lease_drift_ppm.is_some() || policy.priority > 0;
-    (is_needed && peer.hello.feature_level >= APPLICATION_API).then(|| {
-        let is_fit = matches!(phase, Phase::Member(member) if placement::is_fit(member, cx));
-        let mut profile = Profile::default();
-        profile.lease_promise =
-            policy.lease_drift_ppm.map_or(0, |_| settings.core.min_election_timeout);
-        profile.priority = if is_fit && !is_stopping { policy.priority } else { 0 };
-        profile
-    })
 }
 
 /// Whether the peer on `link` is shutting down and owes this node no answer.

@@ -9,10 +9,7 @@ use crate::{
     commit_status::CommitStatus,
     error::{NoSnapshot, Refused},
     job::Job,
-    membership::{
-        changes,
-        transfer::{self, Shutdown},
-    },
+    membership::{changes, shutdown::Shutdown},
     peers::supersession,
     requests::{Operation, Stage, validation},
     sessions::Proposal,
@@ -142,7 +139,8 @@ impl Replica {
                 cx.respond(token, Bytes::from_static(status.as_str().as_bytes()));
             }
             (Operation::Transfer(to), Phase::Member(member)) => {
-                transfer::request(token, to.as_deref(), &mut member.raft, cx);
+                self.transfers.request(token, to.as_deref(), &mut member.raft, cx);
+                self.seek_successor();
             }
             (Operation::Time, Phase::Member(member)) if member.raft.is_leader() => {
                 let time = member.log_time(cx.local.now);
@@ -289,15 +287,19 @@ impl Replica {
 
     /// Refuses a command, unless a full leader can pass it on with its leadership.
     fn refuse_command(&mut self, token: Token, proposal: Proposal, refused: Refused) {
-        if let (Refused::Full { .. }, Some(member)) = (&refused, self.phase.member())
-            && self.cx.requests.is_new(token)
-        {
-            // A leader that is measured as full tries a transfer only at each measurement.
-            if self.cx.space().why_full().is_none() {
-                transfer::if_full(&mut member.raft, &self.cx);
+        if let Refused::Full { .. } = refused {
+            let was_holding = self.transfers.holds_commands();
+            let is_new = self.cx.requests.is_new(token);
+            // A leader that is measured as full has sought a successor since that measurement.
+            if is_new && self.cx.space().why_full().is_none() {
+                self.seek_successor();
             }
-            if member.raft.holds_proposals() {
-                self.broadcast_hello();
+            if self.transfers.holds_commands()
+                || (is_new && self.raft().is_some_and(Raft::holds_proposals))
+            {
+                if !was_holding {
+                    self.broadcast_hello();
+                }
                 return self.hold(token, Operation::Command(proposal));
             }
         }

@@ -30,4 +30,5 @@ mod sessions;
 mod snapshot_policy;
 mod stalls;
 mod status;
+mod succession;
 mod upgrading;

@@ -16,9 +16,9 @@ use super::{
     entries, generated as pb,
 };
 use crate::envelope::{
-    Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis,
-    Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
-    Refusal, Request, SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Fitness, Found,
+    Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile,
+    Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 /// Decodes all of `bytes` as one envelope. Entry payloads and large commands are not copied, so
@@ -97,8 +97,16 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
             return Ok(Body::Progress { applied: Index(applied), is_reply });
         }
         body::PROFILE => {
-            let pb::Profile { lease_promise, priority } = pb::Profile::decode(part)?;
-            return Ok(Body::Profile(Profile { lease_promise, priority }));
+            let pb::Profile { lease_promise, priority, fitness, last_resort } =
+                pb::Profile::decode(part)?;
+            let fitness = match fitness {
+                1 => Fitness::Fit,
+                2 => Fitness::Impaired,
+                3 => Fitness::Unable,
+                4 => Fitness::Stopping,
+                _ => Fitness::Unknown,
+            };
+            return Ok(Body::Profile(Profile { lease_promise, priority, fitness, last_resort }));
         }
         body::FETCHED => return fetched(part).map(|it| Body::Fetched(Box::new(it))),
         body::PRE_VOTE => {

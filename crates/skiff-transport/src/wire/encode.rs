@@ -10,9 +10,9 @@ use super::{
     generated as pb,
 };
 use crate::envelope::{
-    Admission, Answer, Ask, Body, Consistency, Envelope, Fetch, Fetched, Found, Genesis, Got,
-    Hello, Joins, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal, Request,
-    SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Consistency, Envelope, Fetch, Fetched, Fitness, Found, Genesis,
+    Got, Hello, Joins, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress, Refusal,
+    Request, SessionAsk, SnapshotPiece, Standing,
 };
 
 /// Encodes `envelope` and appends it to `out`.
@@ -44,10 +44,7 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
             let it = pb::Progress { applied: applied.0, is_reply: *is_reply };
             message::encode(body::PROGRESS, &it, out);
         }
-        Body::Profile(it) => {
-            let it = pb::Profile { lease_promise: it.lease_promise, priority: it.priority };
-            message::encode(body::PROFILE, &it, out);
-        }
+        Body::Profile(it) => message::encode(body::PROFILE, &profile(it), out),
         Body::Fetched(it) => entries::encode(body::FETCHED, &fetched(it), out),
         Body::Offer(it) => message::encode(body::OFFER, &offer(it), out),
         Body::Piece(it) => message::encode(body::PIECE, &chunk(it), out),
@@ -263,6 +260,18 @@ fn fetched(fetched: &Fetched) -> Append {
         entries: fetched.entries.clone(),
         commit: Index::ZERO,
     }
+}
+
+const fn profile(it: &Profile) -> pb::Profile {
+    let Profile { lease_promise, priority, fitness, last_resort } = *it;
+    let fitness = match fitness {
+        Fitness::Unknown => 0,
+        Fitness::Fit => 1,
+        Fitness::Impaired => 2,
+        Fitness::Unable => 3,
+        Fitness::Stopping => 4,
+    };
+    pb::Profile { lease_promise, priority, fitness, last_resort }
 }
 
 fn offer(it: &Offer) -> pb::Offer {

@@ -255,6 +255,12 @@ pub struct Profile {
     /// The sender's priority as a leader; zero while it is unfit to lead.
     #[prost(uint32, tag = "2")]
     pub priority: u32,
+    /// 0: unknown, 1: fit to lead, 2: impaired, 3: unable, 4: stopping. Others count as 0.
+    #[prost(uint32, tag = "3")]
+    pub fitness: u32,
+    /// The sender leads only while no other voter can.
+    #[prost(bool, tag = "4")]
+    pub last_resort: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Request {

@@ -262,7 +262,10 @@ impl Leader {
             let progress = self.peers.get(*id);
             progress.is_some_and(|one| one.round_acked >= round && one.matched == last)
         };
-        if let Some(successor) = membership.voters.iter().find(is_informed) {
+        let awaits_nominee = local.awaits_nominee
+            && local.now.since(leaving.since) < local.config.max_election_timeout;
+        let is_wanted = |id: &&NodeId| !awaits_nominee || self.nominee == Some(**id);
+        if let Some(successor) = membership.voters.iter().filter(is_wanted).find(is_informed) {
             leaving.timeout_now_sent = true;
             local.send(*successor, Message::TimeoutNow);
         }

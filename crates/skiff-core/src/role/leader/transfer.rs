@@ -61,17 +61,24 @@ impl Leader {
         }
     }
 
-    /// The most up-to-date reachable voter that does not need a snapshot.
-    pub(crate) fn best_successor(&self, local: &Local) -> Option<NodeId> {
-        let voters = &local.membership().voters;
-        let reachable = self.peers.iter().filter(|(id, progress)| {
-            voters.contains(id)
+    /// The reachable voters that do not need a snapshot.
+    pub(crate) fn possible_successors(
+        &self,
+        local: &Local,
+    ) -> impl Iterator<Item = (&NodeId, &Progress)> {
+        self.peers.iter().filter(|(id, progress)| {
+            local.membership().voters.contains(id)
                 && is_reachable(progress, local)
                 && progress.state != PeerState::NeedsSnapshot
+        })
+    }
+
+    /// The driver's nominee, or else the most up-to-date voter.
+    fn best_successor(&self, local: &Local) -> Option<NodeId> {
+        let best = self.possible_successors(local).max_by_key(|(id, progress)| {
+            (self.nominee == Some(**id), progress.matched, progress.last_contact, **id)
         });
-        reachable
-            .max_by_key(|(id, progress)| (progress.matched, progress.last_contact, **id))
-            .map(|(id, _)| *id)
+        best.map(|(id, _)| *id)
     }
 
     /// Resends `TimeoutNow` on each heartbeat, in case it was lost. Aborts the transfer at its

@@ -1,4 +1,4 @@
-//! Leader priority and demotion.
+//! Leader priority, last resorts, availability and demotion.
 
 use skiff::{ChangeError, Client, Event, Role, Why};
 use tokio::time::sleep;
@@ -79,4 +79,81 @@ async fn a_preferred_voter_that_keeps_stepping_down_is_tried_ever_less_often() {
         waits.push(left_at.elapsed());
     }
     assert!(waits[3] > 4 * waits[0], "{waits:?}");
+}
+
+async fn until_leader(cluster: &Cluster, at: usize) {
+    eventually("the transfer", async || cluster.nodes[at].role() == Role::Leader).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn priorities_change_at_run_time_and_decide_the_successor() {
+    for second in [1, 2] {
+        let cluster = Cluster::start(|_, builder| builder).await;
+        cluster.nodes[0].set_priority(9);
+        assert_eq!(cluster.nodes[0].status().await.priority, 9);
+        until_leader(&cluster, 0).await;
+        cluster.nodes[second].set_priority(5);
+        cluster.nodes[0].stop().await.unwrap();
+        assert_eq!(cluster.nodes[second].role(), Role::Leader);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_last_resort_with_long_timeouts_leads_only_while_it_must() {
+    let cluster = Cluster::start(|at, builder| match at {
+        2 => builder
+            .last_resort(true)
+            .min_election_timeout(ms(3_000))
+            .max_election_timeout(ms(6_000)),
+        _ => builder,
+    })
+    .await;
+    let last = &cluster.nodes[2];
+    assert!(last.status().await.last_resort);
+    for _repeat in 0..3 {
+        cluster.by_role().await[0].transfer_leadership(Some("c")).await.unwrap();
+        sleep(ms(50)).await;
+        assert_eq!(last.role(), Role::Follower);
+    }
+    cluster.nodes[..2].iter().for_each(|node| node.set_available(false));
+    sleep(ms(10_000)).await;
+    assert_eq!(last.role(), Role::Leader);
+    cluster.nodes[1].set_available(true);
+    sleep(ms(150)).await;
+    assert_eq!(cluster.nodes[1].role(), Role::Leader);
+    last.set_last_resort(false);
+    cluster.nodes[1].set_last_resort(true);
+    until_leader(&cluster, 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unavailable_node_leads_only_if_all_are_unavailable() {
+    let cluster = Cluster::start(|at, builder| builder.priority([9, 5, 0][at])).await;
+    until_leader(&cluster, 0).await;
+    let term = cluster.nodes[0].term();
+    cluster.nodes.iter().for_each(|node| node.set_available(false));
+    cluster.nodes[0].transfer_leadership(None).await.unwrap_err();
+    sleep(ms(5_000)).await;
+    assert!(cluster.nodes[0].status().await.unavailable);
+    assert_eq!(cluster.nodes[0].term(), term);
+    cluster.nodes[2].set_available(true);
+    sleep(ms(5_000)).await;
+    assert_eq!((cluster.nodes[2].role(), cluster.nodes[2].term()), (Role::Leader, term.next()));
+    cluster.nodes[0].set_available(true);
+    until_leader(&cluster, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_priority_returns_ever_later_after_a_leader_task_panics() {
+    let cluster = Cluster::start(|at, builder| builder.priority([9, 5, 0][at])).await;
+    for penalty in [30_000, 60_000] {
+        let node = cluster.nodes[0].clone();
+        let task = async move { node.while_leader(|_| async { panic!("a bug") }).await.is_ok() };
+        assert!(tokio::spawn(task).await.unwrap_err().is_panic());
+        for wait in [0, penalty] {
+            sleep(ms(wait)).await;
+            assert_eq!(cluster.nodes[1].role(), Role::Leader);
+        }
+        until_leader(&cluster, 0).await;
+    }
 }

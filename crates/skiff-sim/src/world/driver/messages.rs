@@ -77,11 +77,7 @@ pub(super) fn receive(
         }
         _ => {}
     }
-    let is_transferring = |node: &Node| node.raft().and_then(Raft::transferring).is_some();
-    let may_transfer =
-        matches!(envelope.body, Body::Progress { is_reply: true, .. }) && !is_transferring(node);
     node.step(cx, Input::Signal { link: to.link, signal: Signal::Received(envelope) });
-    cx.coverage.stall_transfers += u64::from(may_transfer && is_transferring(node));
     Ok(())
 }
 

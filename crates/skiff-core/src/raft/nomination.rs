@@ -1,0 +1,53 @@
+//! Lets a driver choose the leader's successor. The core knows only the voters' logs, whereas a
+//! driver may know their state machines and priorities.
+
+use crate::{
+    error::TransferFailure,
+    progress::PeerStatus,
+    raft::Raft,
+    role::Role,
+    types::{Instant, NodeId},
+};
+
+impl Raft {
+    /// Makes a removed or demoted leader wait for its [nominee](Self::nominate), for at most
+    /// `max_election_timeout`. Otherwise it takes the first voter that holds its whole log.
+    pub const fn enable_nominations(&mut self) {
+        self.local.awaits_nominee = true;
+    }
+
+    /// On a leader, the other voters that respond and can catch up without a snapshot.
+    pub fn possible_successors(&self) -> impl Iterator<Item = (NodeId, PeerStatus)> {
+        let leader = if let Role::Leader(leader) = &self.role { Some(leader) } else { None };
+        let voters = leader.into_iter().flat_map(|leader| leader.possible_successors(&self.local));
+        voters.map(|(id, progress)| (*id, progress.status()))
+    }
+
+    /// Whether this leader is about to transfer leadership by itself: it is no longer a voter, or
+    /// its disk will count as failing within `max_election_timeout`.
+    #[must_use]
+    pub fn needs_nominee(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.changes.leaving.is_some() || leader.has_lagging_disk(&self.local)
+    }
+
+    /// Names the voter that this leader prefers, in this term, for a transfer without a target.
+    pub fn nominate(&mut self, now: Instant, node: NodeId) {
+        self.advance(now, |raft| {
+            if let Role::Leader(leader) = &mut raft.role {
+                leader.nominee = Some(node);
+                leader.advance_changes(&mut raft.local);
+            }
+        });
+    }
+
+    /// Ends this leader's transfer with [`TransferFailure::Silent`], because its target has gone.
+    /// A `TimeoutNow` in flight may still depose the leader.
+    pub fn abort_transfer(&mut self) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(transfer) = leader.transfer.take()
+        {
+            transfer.end(&mut self.local, Err(TransferFailure::Silent));
+        }
+    }
+}

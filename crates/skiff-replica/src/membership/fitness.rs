@@ -1,0 +1,66 @@
+//! Assesses how well this node could serve as the leader.
+
+use skiff_core::Instant;
+use skiff_transport::Fitness;
+
+use crate::{apply::Member, context::Context, local::Local};
+
+/// The target of a transfer must fit this many log writes into `max_election_timeout`: the one in
+/// flight, the remaining entries, and its vote. After that time the leader appends entries again,
+/// so the target's election deposes the leader but fails.
+const TRANSFER_WRITES: u64 = 3;
+
+/// An idle node forgets its slow writes after this many times `max_election_timeout`.
+const LATENCY_TIMEOUTS: u64 = 20;
+
+/// A failed leader task impairs its node for this many times `max_election_timeout`.
+const PENALTY_TIMEOUTS: u64 = 100;
+
+/// The penalty doubles with each failure, at most this often. It starts afresh once the longest
+/// penalty has passed without a failure.
+const DOUBLINGS_MAX: u32 = 6;
+
+/// What the embedding program has reported about itself.
+#[derive(Debug, Default)]
+pub(crate) struct Application {
+    is_unavailable: bool,
+    /// When the latest penalty ends, and how often it was doubled.
+    penalty: Option<(Instant, u32)>,
+}
+
+impl Application {
+    pub(crate) const fn is_unavailable(&self) -> bool {
+        self.is_unavailable
+    }
+
+    pub(crate) const fn set_available(&mut self, is_available: bool) {
+        self.is_unavailable = !is_available;
+    }
+
+    pub(crate) fn leader_task_failed(&mut self, local: &Local) {
+        let length =
+            |doublings| local.timeouts.election.saturating_mul(PENALTY_TIMEOUTS << doublings);
+        let recent = self.penalty.filter(|(end, _)| local.now.since(*end) < length(DOUBLINGS_MAX));
+        let doublings = recent.map_or(0, |(_, doublings)| DOUBLINGS_MAX.min(doublings + 1));
+        self.penalty = Some((local.now.after(length(doublings)), doublings));
+    }
+}
+
+/// The fitness of a member that is not shutting down.
+pub(crate) fn of(member: &Member, application: &Application, cx: &Context) -> Fitness {
+    let is_full = cx.space().refuses(0).is_some();
+    if application.is_unavailable || is_full || member.overdue(&cx.local).is_some() {
+        return Fitness::Unable;
+    }
+    let (now, silence) = (cx.local.now, cx.local.timeouts.peer_silence);
+    let timeout = cx.local.timeouts.election;
+    let latency = cx.log.latency().sustained(now, timeout.saturating_mul(LATENCY_TIMEOUTS));
+    let is_reached = |id| {
+        id == cx.local.id()
+            || cx.links().of_node(id).any(|(_, link)| now.since(link.heard_at) < silence)
+    };
+    let is_fit = latency <= timeout / TRANSFER_WRITES
+        && application.penalty.is_none_or(|(end, _)| end <= now)
+        && member.raft.membership().has_quorum(is_reached);
+    if is_fit { Fitness::Fit } else { Fitness::Impaired }
+}

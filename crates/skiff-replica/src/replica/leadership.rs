@@ -1,0 +1,95 @@
+//! Dispatches the settings and reports that decide which node leads.
+
+use skiff_core::Instant;
+use skiff_transport::{Body, Fitness, Profile};
+
+use super::{Replica, phase::Phase};
+use crate::{membership::fitness, settings::APPLICATION_API, types::LinkId};
+
+impl Replica {
+    /// Changes the node's [priority](crate::Policy::priority).
+    pub fn set_priority(&mut self, now: Instant, priority: u32) {
+        self.change_profile(now, |replica| replica.cx.local.policy.priority = priority);
+    }
+
+    /// Changes whether the node is a [last resort](crate::Policy::last_resort).
+    pub fn set_last_resort(&mut self, now: Instant, last_resort: bool) {
+        self.change_profile(now, |replica| replica.cx.local.policy.last_resort = last_resort);
+    }
+
+    /// Reports whether the application can serve. While it cannot, the node avoids leadership.
+    pub fn set_available(&mut self, now: Instant, available: bool) {
+        self.change_profile(now, |replica| replica.application.set_available(available));
+    }
+
+    /// Reports that the application failed at its work as the leader. The node withdraws its
+    /// priority for 100 times `max_election_timeout`, and longer after repeated failures.
+    pub fn leader_task_failed(&mut self, now: Instant) {
+        self.change_profile(now, |replica| {
+            replica.application.leader_task_failed(&replica.cx.local)
+        });
+    }
+
+    /// Called with each timeout, and with the events that should not wait for one.
+    pub(super) fn seek_successor(&mut self) {
+        let Some(member) = self.phase.member() else { return };
+        let was_holding = self.transfers.holds_commands();
+        member.sample_backlog(&self.cx.local);
+        self.transfers.advance(member, &self.application, self.shutdown.is_some(), &mut self.cx);
+        if was_holding && !self.transfers.holds_commands() {
+            self.release_held();
+        }
+    }
+
+    /// Answers a leader that seeks a successor.
+    pub(super) fn report_progress(&mut self, link: LinkId) {
+        self.send_profile(link);
+        // A leader of an older release takes any reply for an offer to lead.
+        if self.profile().fitness > Fitness::Unable
+            && let Some(member) = self.phase.member()
+        {
+            self.cx.send(link, Body::Progress { applied: member.applied(), is_reply: true });
+        }
+    }
+
+    /// Sends the profile, if the peer is a node that can read it.
+    pub(super) fn send_profile(&mut self, link: LinkId) {
+        let peer = self.cx.links().peer(link).filter(|peer| !peer.is_client());
+        if peer.is_some_and(|peer| peer.hello.feature_level >= APPLICATION_API) {
+            self.cx.send(link, Body::Profile(self.profile()));
+        }
+    }
+
+    fn change_profile(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
+        self.advance(now, None, |replica| {
+            let before = replica.profile();
+            change(replica);
+            if replica.profile() != before {
+                for link in replica.cx.links().open().collect::<Vec<_>>() {
+                    replica.send_profile(link);
+                }
+            }
+            replica.seek_successor();
+            Ok(())
+        });
+    }
+
+    fn profile(&self) -> Profile {
+        let (local, policy) = (&self.cx.local, &self.cx.local.policy);
+        let mut profile = Profile::default();
+        profile.lease_promise =
+            policy.lease_drift_ppm.map_or(0, |_| local.settings.core.min_election_timeout);
+        profile.last_resort = policy.last_resort;
+        profile.fitness = match &self.phase {
+            _ if self.shutdown.is_some() => Fitness::Stopping,
+            Phase::Member(member) => fitness::of(member, &self.application, &self.cx),
+            _ => Fitness::Impaired,
+        };
+        let is_current = matches!(&self.phase, Phase::Member(member)
+            if member.is_current_within(local.timeouts.peer_silence, local.now));
+        if profile.fitness == Fitness::Fit && is_current && !policy.last_resort {
+            profile.priority = policy.priority;
+        }
+        profile
+    }
+}

@@ -1,0 +1,162 @@
+//! The choice of a successor, by health, apply backlog and priority.
+
+use skiff_replica::{Call, Event, Input, MemberChange, storage::Room};
+
+use crate::world::{MS, PATIENCE, SECOND, Spec, World};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+/// Both orders, so that no tie-break can pass a test.
+const FOLLOWERS: [(&str, &str); 2] = [("b", "c"), ("c", "b")];
+const STALL_TIMEOUT: u64 = SECOND;
+
+/// The events that make `a` seek a successor.
+const CAUSES: [fn(&mut World); 6] = [
+    |world| world.input("a", Input::Leave),
+    |world| drop(world.call("a", Call::Transfer(None), PATIENCE)),
+    |world| {
+        drop(world.call("a", Call::Change(MemberChange::Remove { name: "a".into() }), PATIENCE))
+    },
+    |world| {
+        let room = Room { path: "/data".into(), free: 0, own: 0, total: 1 << 40, log: 0, step: 1 };
+        world.input("a", Input::Room { room: Some(room) });
+    },
+    |world| {
+        world.spec("a").disk = 60 * SECOND;
+        world.command("a", 1);
+    },
+    |world| {
+        world.spec("a").machine = 60 * SECOND;
+        world.command("a", 1);
+    },
+];
+
+/// A cluster that `a` leads.
+fn cluster(configure: impl Fn(&str, &mut Spec)) -> World {
+    let mut world = World::new();
+    for name in NAMES {
+        let mut spec = Spec::peers(&NAMES).forwarding();
+        spec.policy.stall_timeout = Some(STALL_TIMEOUT);
+        configure(name, &mut spec);
+        world.add(name, spec);
+    }
+    world.elect();
+    world.run(3 * SECOND);
+    let leader = world.elect();
+    world.call(&leader, Call::Transfer(Some("a".into())), PATIENCE);
+    world.run(SECOND);
+    assert_eq!(world.elect(), "a");
+    world
+}
+
+fn preferring(second: &str) -> World {
+    cluster(|name, spec| {
+        spec.policy.priority = if name == "a" { 9 } else { u32::from(name == second) }
+    })
+}
+
+/// Asserts that `expected` leads the term after `cause`.
+#[track_caller]
+fn assert_successor(mut world: World, cause: impl Fn(&mut World), expected: &str) {
+    let term = world.status("a").term.next();
+    cause(&mut world);
+    let next = world.elect_among(|name| name != "a");
+    assert_eq!((&*next, world.status(&next).term), (expected, term));
+}
+
+/// Commits each command as a batch of its own.
+fn burst(world: &mut World, commands: usize) {
+    for _ in 0..commands {
+        world.command("a", 1);
+        world.run(5 * MS);
+    }
+}
+
+#[test]
+fn the_successor_has_the_highest_priority() {
+    for (cause, (best, _)) in CAUSES.into_iter().flat_map(|it| FOLLOWERS.map(|pair| (it, pair))) {
+        assert_successor(preferring(best), cause, best);
+    }
+}
+
+#[test]
+fn a_new_backlog_outweighs_a_priority() {
+    for (cause, (best, slow)) in CAUSES.into_iter().flat_map(|it| FOLLOWERS.map(|pair| (it, pair)))
+    {
+        let mut world = preferring(slow);
+        world.spec(slow).machine = 500 * MS;
+        burst(&mut world, 10);
+        assert_successor(world, cause, best);
+    }
+}
+
+#[test]
+fn a_voter_of_any_release_precedes_a_last_resort() {
+    // A voter of level 2 cannot show that it is ahead of a stalled leader.
+    for (level, causes) in [(2, &CAUSES[..5]), (3, &CAUSES), (4, &CAUSES)] {
+        for (cause, (best, last)) in causes.iter().flat_map(|it| FOLLOWERS.map(|pair| (it, pair))) {
+            let world = cluster(|name, spec| {
+                (spec.policy.last_resort, spec.policy.priority) =
+                    (name == last, u32::from(name == last));
+                spec.level = (name == best).then_some(level);
+            });
+            assert_successor(world, cause, best);
+        }
+    }
+}
+
+#[test]
+fn a_leader_with_a_backlog_transfers_leadership_although_it_makes_progress() {
+    let mut world = cluster(|_, _| {});
+    world.spec("b").machine = 100 * MS;
+    burst(&mut world, 100);
+    world.call("a", Call::Transfer(Some("b".into())), PATIENCE);
+    world.elect_among(|name| name == "b");
+    world.run(STALL_TIMEOUT + 100 * MS);
+    assert_ne!(world.leader().unwrap(), "b");
+    assert!(!world.events("b").iter().any(|event| matches!(event, Event::MachineStalled { .. })));
+}
+
+#[test]
+fn leadership_stays_if_all_have_about_the_same_backlog() {
+    let mut world = cluster(|_, _| {});
+    let term = world.status("a").term;
+    for (name, millis) in [("a", 100), ("b", 97), ("c", 94)] {
+        world.spec(name).machine = millis * MS;
+    }
+    burst(&mut world, 100);
+    world.run(12 * SECOND);
+    assert_eq!((world.status("a").term, world.value("a")), (term, 100));
+}
+
+#[test]
+fn members_that_stop_together_wait_for_no_successor() {
+    for order in [["b", "c", "a"], ["b", "a", "c"], NAMES] {
+        for gap in (0..20).map(|step| step * MS / 4) {
+            let mut world = cluster(|_, _| {});
+            for name in order {
+                world.input(name, Input::Leave);
+                world.run(gap);
+            }
+            world.run(50 * MS);
+            assert!(!NAMES.iter().any(|name| world.is_running(name)), "{order:?}, {gap} ns apart");
+        }
+    }
+}
+
+#[test]
+fn a_stopping_leader_replaces_a_successor_that_goes_away() {
+    let departures: [fn(&mut World, &str); 2] =
+        [World::crash, |world, name| world.input(name, Input::Leave)];
+    for depart in departures {
+        let mut world = preferring("b");
+        world.spec("b").disk = 60 * SECOND;
+        world.input("a", Input::Leave);
+        world.run(20 * MS);
+        assert!(
+            matches!(world.events("a").last(), Some(Event::TransferStarted { to }) if to.name == "b")
+        );
+        depart(&mut world, "b");
+        world.run(50 * MS);
+        assert_eq!((world.leader().as_deref(), world.is_running("a")), (Some("c"), false));
+    }
+}
