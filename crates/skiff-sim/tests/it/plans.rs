@@ -63,7 +63,8 @@ fn generated_plans_keep_their_settings_and_requests_in_both_forms() {
         let mut plan = SimPlan::of_seed(seed, Limits::default());
         let json = serde_json::to_string(&plan).unwrap();
         assert_eq!(serde_json::from_str::<SimPlan>(&json).unwrap(), plan);
-        // A `Plan` can hold no other actions.
+        // A `Plan` can hold no other features or actions.
+        plan.features.retain(|feature| *feature <= Feature::Priorities);
         plan.actions.retain(|(_, action)| {
             matches!(action, Action::Fault(_) | Action::StallMachine { .. } | Action::Demote { .. })
         });
