@@ -63,9 +63,11 @@ fn assert_successor(mut world: World, cause: impl Fn(&mut World), expected: &str
     assert_eq!((&*next, world.status(&next).term), (expected, term));
 }
 
-/// Commits each command as a batch of its own.
-fn burst(world: &mut World, commands: usize) {
-    for _ in 0..commands {
+/// Commits 100 commands, each as a batch of its own. The `slow` nodes finish them about that many
+/// milliseconds apart.
+fn burst(world: &mut World, slow: &[(&str, u64)]) {
+    for _ in 0..100 {
+        slow.iter().for_each(|(name, millis)| world.spec(name).machine += millis * MS);
         world.command("a", 1);
         world.run(5 * MS);
     }
@@ -83,8 +85,7 @@ fn a_new_backlog_outweighs_a_priority() {
     for (cause, (best, slow)) in CAUSES.into_iter().flat_map(|it| FOLLOWERS.map(|pair| (it, pair)))
     {
         let mut world = preferring(slow);
-        world.spec(slow).machine = 500 * MS;
-        burst(&mut world, 10);
+        burst(&mut world, &[(slow, 100)]);
         assert_successor(world, cause, best);
     }
 }
@@ -107,8 +108,7 @@ fn a_voter_of_any_release_precedes_a_last_resort() {
 #[test]
 fn a_leader_with_a_backlog_transfers_leadership_although_it_makes_progress() {
     let mut world = cluster(|_, _| {});
-    world.spec("b").machine = 100 * MS;
-    burst(&mut world, 100);
+    burst(&mut world, &[("b", 100)]);
     world.call("a", Call::Transfer(Some("b".into())), PATIENCE);
     world.elect_among(|name| name == "b");
     world.run(STALL_TIMEOUT + 100 * MS);
@@ -120,10 +120,7 @@ fn a_leader_with_a_backlog_transfers_leadership_although_it_makes_progress() {
 fn leadership_stays_if_all_have_about_the_same_backlog() {
     let mut world = cluster(|_, _| {});
     let term = world.status("a").term;
-    for (name, millis) in [("a", 100), ("b", 97), ("c", 94)] {
-        world.spec(name).machine = millis * MS;
-    }
-    burst(&mut world, 100);
+    burst(&mut world, &[("a", 100), ("b", 97), ("c", 94)]);
     world.run(12 * SECOND);
     assert_eq!((world.status("a").term, world.value("a")), (term, 100));
 }

@@ -138,7 +138,7 @@ async fn an_unavailable_node_leads_only_if_all_are_unavailable() {
     assert_eq!(cluster.nodes[0].term(), term);
     cluster.nodes[2].set_available(true);
     sleep(ms(5_000)).await;
-    assert_eq!((cluster.nodes[2].role(), cluster.nodes[2].term()), (Role::Leader, term.next()));
+    assert_eq!((cluster.nodes[2].role(), cluster.nodes[2].term()), (Role::Leader, term + 1));
     cluster.nodes[0].set_available(true);
     until_leader(&cluster, 0).await;
 }
