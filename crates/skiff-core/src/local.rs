@@ -46,6 +46,10 @@ pub(crate) struct Local {
     pub(crate) removed: bool,
     /// The compaction index that retention for other members is blocking; zero if none.
     pub(crate) deferred_compaction: Index,
+    /// See [`Raft::hold_log`](crate::Raft::hold_log).
+    pub(crate) hold: Option<Index>,
+    /// The hold that limited the last compaction, if it did.
+    pub(crate) blocking_hold: Option<Index>,
     /// See [`Raft::set_commit_interval`](crate::Raft::set_commit_interval).
     pub(crate) commit_interval: u64,
     /// See [`Raft::set_log_time`](crate::Raft::set_log_time).
@@ -144,6 +148,8 @@ impl Local {
         let applied = self.apply.applied.min(self.snapshot.index);
         let applied = applied.min(self.apply.checkpoint.unwrap_or(applied));
         let due = applied.min(self.log.durable).min(window);
+        self.blocking_hold = self.hold.filter(|hold| *hold < due);
+        let due = self.blocking_hold.unwrap_or(due);
         let to = due.min(limit);
         self.deferred_compaction = if to < due { due } else { Index::ZERO };
         if to <= self.log.base.index {

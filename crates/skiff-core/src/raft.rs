@@ -83,6 +83,8 @@ impl Raft {
             pending_transfer: None,
             removed: false,
             deferred_compaction: Index::ZERO,
+            hold: None,
+            blocking_hold: None,
             commit_interval: 0,
             log_time: LogTime::ZERO,
             leasing: None,

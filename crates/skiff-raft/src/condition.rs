@@ -9,7 +9,7 @@ use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
 use skiff_replica::transport::{CertificateStatus, TlsStatus};
 
-use crate::Status;
+use crate::{FeedHoldStatus, Status};
 
 /// A reason why a node refuses some requests, or soon will. See [`Status::conditions`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,8 +116,27 @@ pub(crate) fn derive(status: &Status) -> Vec<Condition> {
         conditions.push(Condition::new("two-instances", Impact::Warning, conflict, remedy));
     }
     conditions.extend(status.quota_bytes.and_then(|limit| quota(status.quota_used_bytes, limit)));
+    conditions.extend(status.feed_holds.iter().filter_map(feed_hold));
     status.tls.iter().for_each(|tls| certificates(tls, &mut conditions));
     conditions
+}
+
+fn feed_hold(hold: &FeedHoldStatus) -> Option<Condition> {
+    let FeedHoldStatus { name, index, bytes, limit_bytes, available } = hold;
+    let (code, problem, remedy) = match available {
+        false => (
+            "feed-hold-lost",
+            format!("this node lacks the log after the feed hold `{name}` at index {index}"),
+            "run its consumer on another node or rebuild it from the state, or release the hold",
+        ),
+        true if *bytes > limit_bytes / 2 => (
+            "feed-hold-lagging",
+            format!("the feed hold `{name}` keeps {bytes} of at most {limit_bytes} bytes of log"),
+            "check that its consumer runs, or release the hold",
+        ),
+        true => return None,
+    };
+    Some(Condition::new(code, Impact::Warning, problem, remedy))
 }
 
 fn quota(used: u64, limit: u64) -> Option<Condition> {

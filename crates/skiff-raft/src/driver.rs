@@ -288,6 +288,7 @@ impl Driver {
             Message::LastResort(is_on) => self.replica.set_last_resort(self.now, is_on),
             Message::Available(is_on) => self.replica.set_available(self.now, is_on),
             Message::LeaderTaskFailed => self.replica.leader_task_failed(self.now),
+            Message::FeedHolds(holds) => self.replica.set_feed_holds(holds),
             Message::Barrier(reply) => drop(reply),
             Message::Detached(reason) => self.replica.set_detached(reason),
             Message::Conditions(source, conditions) => {
@@ -310,6 +311,9 @@ impl Driver {
             }
             Request::Session { ask, timeout, reply } => {
                 self.request(Caller::Session(reply), Call::Session(ask).into(), timeout);
+            }
+            Request::Hold { change, timeout, reply } => {
+                self.request(Caller::Session(reply), replica::LocalRequest::Hold(change), timeout);
             }
             Request::Read { consistency, timeout, reply } => {
                 self.request(Caller::Read(reply), Call::Read(consistency).into(), timeout);

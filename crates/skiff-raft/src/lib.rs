@@ -34,10 +34,11 @@ pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
     Admission, At, Batch, ChangeError, ChangeRejection, Checkpoint, CommandError, CommitStatus,
     Comparison, Consistency, DeferredAnswer, Emitted, Emitter, Encoded, EntryPosition, Event,
-    FEATURE_LEVEL, Index, InstanceId, Leader, LogTime, MachineError, MachineErrorKind, Malformed,
-    MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw, ReadError, Refusal, ReplicaError,
-    SessionAsk, SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter, Snapshots,
-    Standing, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError, Waiting,
+    FEATURE_LEVEL, HoldChange, Index, InstanceId, Leader, LogTime, MachineError, MachineErrorKind,
+    Malformed, MemberChange, NoSnapshot, Opened, Outcome, Queries, Raw, ReadError, Refusal,
+    ReplicaError, SessionAsk, SessionEntry, SessionId, Sessions, SnapshotError, SnapshotWriter,
+    Snapshots, Standing, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError,
+    Waiting,
 };
 pub use skiff_replica::{core, storage, transport};
 pub use skiff_tcp as tcp;
@@ -46,7 +47,8 @@ pub use skiff_tcp::tls::{self, Tls};
 pub use skiff_tcp::{Address, AddressError};
 pub use skiff_wal as disk;
 pub use status::{
-    LogWrite, MemberRole, MemberStatus, NodeStanding, PeerStatus, Role, SnapshotTransfer, Status,
+    FeedHoldStatus, LogWrite, MemberRole, MemberStatus, NodeStanding, PeerStatus, Role,
+    SnapshotTransfer, Status,
 };
 pub use telemetry::{METRICS, Metric, MetricKind};
 

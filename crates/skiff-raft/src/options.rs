@@ -124,6 +124,8 @@ pub struct Options {
     pub admission: Option<Admission>,
     /// See [`Builder::max_retained_log_bytes`](crate::Builder::max_retained_log_bytes).
     pub max_retained_log_bytes: Option<u64>,
+    /// See [`Builder::max_feed_hold_bytes`](crate::Builder::max_feed_hold_bytes).
+    pub max_feed_hold_bytes: u64,
     /// See [`Builder::quota_bytes`](crate::Builder::quota_bytes).
     pub quota_bytes: Option<u64>,
     /// See [`Builder::max_client_queue_bytes`](crate::Builder::max_client_queue_bytes).
@@ -190,6 +192,7 @@ impl Default for Options {
             forbid_bootstrap: false,
             admission: None,
             max_retained_log_bytes: None,
+            max_feed_hold_bytes: 1 << 30,
             quota_bytes: None,
             max_client_queue_bytes: 96 << 20,
             isolated: None,

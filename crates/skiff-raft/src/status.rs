@@ -146,6 +146,8 @@ pub struct Status {
     pub quota_bytes: Option<u64>,
     /// The state machine's [usage](crate::StateMachine::quota_usage), also without a quota.
     pub quota_used_bytes: u64,
+    /// The [feed holds](crate::Node::hold_feed) that the node has applied, in order of name.
+    pub feed_holds: Vec<FeedHoldStatus>,
     /// The resident memory of the node's process. Linux only.
     pub memory_bytes: Option<u64>,
     /// The leader's mean time to commit a batch in the last second, in microseconds.
@@ -241,6 +243,36 @@ pub struct SnapshotTransfer {
     pub size: u64,
 }
 
+/// The log that a node keeps for a [feed hold](crate::Node::hold_feed).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FeedHoldStatus {
+    /// The hold's name.
+    pub name: String,
+    /// The last entry that its consumer no longer needs.
+    pub index: u64,
+    /// The estimated disk space of the log after that entry.
+    pub bytes: u64,
+    /// The [limit](crate::Builder::max_feed_hold_bytes) in force.
+    pub limit_bytes: u64,
+    /// Whether a feed can resume from the hold on this node.
+    pub available: bool,
+}
+
+impl FeedHoldStatus {
+    fn of(held: replica::HeldLog) -> Self {
+        let replica::HeldLog { hold, bytes, limit, is_complete, .. } = held;
+        Self {
+            name: hold.name,
+            index: hold.index.0,
+            bytes,
+            limit_bytes: limit,
+            available: is_complete,
+        }
+    }
+}
+
 impl Status {
     pub(crate) fn of(replica: &replica::Replica) -> Self {
         let (mut status, health) = (Self::from(replica.status()), replica.health());
@@ -266,6 +298,7 @@ impl Status {
             election_timeout_ms: Some(health.election_timeout / MILLISECOND),
             disk_full: health.disk_full,
             quota_bytes: health.quota_bytes,
+            feed_holds: health.feed_holds.into_iter().map(FeedHoldStatus::of).collect(),
             priority: health.priority,
             last_resort: health.last_resort,
             unavailable: health.unavailable,

@@ -6,6 +6,7 @@ mod clock;
 mod compare;
 mod digests;
 mod freshness;
+mod retention;
 mod stall;
 mod timer;
 
@@ -17,7 +18,7 @@ use self::{
     backlog::Backlog, checkpoints::Checkpoints, clock::Clock, digests::Digests,
     freshness::Freshness, stall::Unapplied,
 };
-pub(crate) use self::{freshness::REFRESH, timer::Timer};
+pub(crate) use self::{freshness::REFRESH, retention::Retention, timer::Timer};
 use crate::{context::Context, error::ReplicaError, local::Local};
 
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_core::{Instant, Token};
-use skiff_transport::Ask;
+use skiff_transport::{Ask, SessionAsk};
 
 /// The former name of [`CommitStatus`](crate::CommitStatus).
 pub use crate::commit_status::CommitStatus as Fate;
@@ -19,6 +19,7 @@ use crate::{
     input::LocalRequest,
     job::Job,
     replica::Replica,
+    sessions,
     types::{MachineError, MachineErrorKind},
 };
 
@@ -71,5 +72,50 @@ impl MachineError {
     #[must_use]
     pub const fn is_corruption(reason: &str) -> bool {
         matches!(MachineErrorKind::of(reason), MachineErrorKind::Corruption)
+    }
+}
+
+/// An entry that a caller asks the leader to append. [`LocalRequest`] has more kinds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Proposal {
+    /// A command outside any session. A retry executes it again.
+    Command(Bytes),
+    /// A session operation.
+    Session(SessionAsk),
+    /// A marker at which all members compare their states.
+    Digest,
+}
+
+impl Proposal {
+    /// The approximate size in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.clone().into_successor().size()
+    }
+
+    /// The state machine command that it contains, if any.
+    #[must_use]
+    pub const fn command(&self) -> Option<&Bytes> {
+        match self {
+            Self::Command(command)
+            | Self::Session(
+                SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. },
+            ) => Some(command),
+            Self::Session(_) | Self::Digest => None,
+        }
+    }
+
+    fn into_successor(self) -> sessions::Proposal {
+        match self {
+            Self::Command(command) => sessions::Proposal::Command(command),
+            Self::Session(ask) => sessions::Proposal::Session(ask),
+            Self::Digest => sessions::Proposal::Digest,
+        }
+    }
+}
+
+impl From<Proposal> for Ask {
+    fn from(proposal: Proposal) -> Self {
+        proposal.into_successor().into()
     }
 }

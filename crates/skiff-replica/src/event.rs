@@ -259,6 +259,16 @@ pub enum Event {
         /// The store's error message.
         reason: String,
     },
+    /// The log was compacted past a feed hold, so this node cannot serve its consumer.
+    #[non_exhaustive]
+    FeedHoldExceeded {
+        /// The hold's name.
+        name: String,
+        /// The hold's position.
+        index: Index,
+        /// The most log that the node keeps for a hold, in bytes. Zero while its disk is full.
+        limit: u64,
+    },
     /// A notice for the operator, for example about a torn tail or an outdated peer list.
     Remark(String),
     /// The command at this index was applied. Not emitted for Skiff's internal entries.

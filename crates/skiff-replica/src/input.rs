@@ -10,6 +10,7 @@ use crate::job::Job;
 use crate::{
     error::{EntryPosition, NotKept, NotMended, Refused},
     machine::Opened,
+    sessions::HoldChange,
     types::LinkId,
 };
 
@@ -205,6 +206,8 @@ pub enum LocalRequest {
     IndexedCommand(Bytes),
     /// Turns the named voter into a learner. Responds with no bytes.
     Demote(String),
+    /// Changes a feed hold. Completes like a [`Call::Session`], but a follower always forwards it.
+    Hold(Box<HoldChange>),
 }
 
 impl From<Call> for LocalRequest {

@@ -35,7 +35,7 @@ mod view;
 
 pub use commit_status::{CommitStatus, UnknownFate};
 pub use comparison::Comparison;
-pub use compat::{Fate, KeepsNothing, Mark, Taken, Why};
+pub use compat::{Fate, KeepsNothing, Mark, Proposal, Taken, Why};
 pub use error::{
     ChangeError, ChangeRejection, CommandError, EntryPosition, Leader, NoSnapshot, NotKept,
     NotMended, Outcome, ReadError, Refused, ReplicaError, SnapshotError, StartError, TransferError,
@@ -52,7 +52,7 @@ pub use machine::{
 };
 pub use policy::{Admission, Policy};
 pub use replica::Replica;
-pub use sessions::{Limits, Proposal, SessionEntry, SessionId, Sessions};
+pub use sessions::{FeedHold, HoldChange, Limits, SessionEntry, SessionId, Sessions};
 pub use settings::{
     CommandCheck, FEATURE_LEVEL, MachineFormat, MarkSettings, Settings, SnapshotSettings, Start,
 };
@@ -63,7 +63,8 @@ pub use skiff_storage::{InstanceId, Standing};
 pub use skiff_transport as transport;
 pub use skiff_transport::{Consistency, MemberChange, SessionAsk};
 pub use status::{
-    Conflict, Health, PeerProgress, PeerStatus, State, Status, TrailsBy, TransferStatus, Waiting,
+    Conflict, Health, HeldLog, PeerProgress, PeerStatus, State, Status, TrailsBy, TransferStatus,
+    Waiting,
 };
 pub use taken_snapshot::TakenSnapshot;
 pub use types::{LinkId, MachineError, MachineErrorKind, Malformed, Piece, is_remote};

@@ -45,6 +45,8 @@ pub struct Policy {
     /// The most log, in bytes, retained for a slow member. `None`: 128 MiB or twice the newest
     /// snapshot, whichever is more.
     pub retained_log_bytes: Option<u64>,
+    /// The most log, in bytes, retained for [feed holds](crate::Replica::set_feed_holds).
+    pub feed_hold_bytes: u64,
     /// The driver can serve a backup without a snapshot file; see
     /// [`Task::is_stream`](crate::Task::is_stream).
     pub stream_backups: bool,

@@ -19,7 +19,7 @@ use skiff_transport::Body;
 
 use self::phase::{Exit, Phase};
 use crate::{
-    apply::{REFRESH, Timer},
+    apply::{REFRESH, Retention, Timer},
     bootstrap::{Bootstrap, restart},
     context::Context,
     error::{Leader, Outcome, Refused, ReplicaError, StartError},
@@ -36,6 +36,7 @@ use crate::{
     policy::Policy,
     repair::RepairServer,
     requests::{Operation, Replay, Stage},
+    sessions::FeedHold,
     settings::{Settings, Start},
     snapshot::Snapshots,
     status::{Health, PeerStatus, Status},
@@ -59,6 +60,7 @@ pub struct Replica {
     transfers: Transfers,
     application: Application,
     timer: Timer,
+    retention: Retention,
     pub(crate) snapshots: Snapshots,
     repair_server: RepairServer,
     /// Present until a restarted member has applied its log.
@@ -108,6 +110,7 @@ impl Replica {
             transfers: Transfers::default(),
             application: Application::default(),
             timer: Timer::default(),
+            retention: Retention::default(),
             snapshots: Snapshots::default(),
             repair_server: RepairServer::default(),
             replay: Replay::at_start(log.last, &local),
@@ -175,6 +178,15 @@ impl Replica {
     /// open, and whenever a batch or a restore changes the timer, before reporting that job's result.
     pub fn set_timer(&mut self, timer: Result<Option<(LogTime, Bytes)>, MachineError>) {
         self.timer.set(timer.map_err(|error| error.reason), &mut self.cx.local);
+    }
+
+    /// Reports the [feed holds](crate::Sessions::feed_holds), on the same occasions as the
+    /// [timer](Self::set_timer).
+    pub fn set_feed_holds(&mut self, holds: Vec<FeedHold>) {
+        self.retention.set_holds(holds);
+        if let Some(member) = self.phase.member() {
+            self.retention.update(member, &mut self.cx);
+        }
     }
 
     /// Reports the state machine's [quota usage](crate::Applier::quota_usage). Call it before each
@@ -278,7 +290,13 @@ impl Replica {
     /// Conditions that restrict what the node serves.
     #[must_use]
     pub fn health(&self) -> Health {
-        report::health(&self.phase, self.is_replaying(), &self.application, &self.cx)
+        report::health(
+            &self.phase,
+            self.is_replaying(),
+            &self.application,
+            &self.retention,
+            &self.cx,
+        )
     }
 
     /// All other nodes that this node knows of (`peers` in the 2014 API).
@@ -382,6 +400,9 @@ impl Replica {
                     self.phase.member().map_or(0, |member| member.uncheckpointed_bytes());
                 if cx.log.space_measured(room, uncheckpointed, &mut cx.local) {
                     self.broadcast_hello();
+                }
+                if let Some(member) = self.phase.member() {
+                    self.retention.tick(member, &mut self.cx);
                 }
                 self.seek_successor();
             }
@@ -500,6 +521,7 @@ impl Replica {
         self.request_repair();
         self.snapshots.tick(self.phase.member(), &mut self.cx);
         if let Some(member) = self.phase.member() {
+            self.retention.tick(member, &mut self.cx);
             member.checkpoint_if_idle(&mut self.cx.local);
             member.check_stall(&mut self.cx);
         }
@@ -520,6 +542,7 @@ impl Replica {
             Output::Persist(write) => {
                 let padding = cx.log.write_started(&write, member.raft.last(), cx.local.now);
                 self.snapshots.count_padding(padding);
+                self.retention.write_started(&write, member, cx);
                 return Some(Job::Write(write));
             }
             Output::Load { load, from, to, bytes_max } => {

@@ -2,15 +2,21 @@
 //! session table is replicated state: it is the same on every node at the same index.
 
 mod codec;
+mod holds;
 mod proposal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use skiff_core::{Entry, LogTime};
+use skiff_core::{Entry, Index, LogTime};
 
-use self::proposal::IDLE_TIMEOUT_MAX;
-pub use self::proposal::{Limits, Proposal, SessionEntry};
+pub(crate) use self::proposal::Proposal;
+use self::{holds::Holds, proposal::IDLE_TIMEOUT_MAX};
+pub use self::{
+    holds::{FeedHold, HoldChange},
+    proposal::{Limits, SessionEntry},
+};
+use crate::error::Refused;
 
 /// A session ID, unique within a cluster instance: the index of the entry that opened the session,
 /// or a client's random key for a single-command session.
@@ -41,7 +47,7 @@ const SINGLE_RESPONSE_MAX: usize = 64 << 10;
 /// A single-command session that expires a year or more ahead is rejected as a mistake.
 const SINGLE_LIFETIME_MAX: u64 = 366 * IDLE_TIMEOUT_MAX;
 
-/// The table of client sessions.
+/// The table of client sessions and feed holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
     sessions: BTreeMap<SessionId, Session>,
@@ -50,6 +56,7 @@ pub struct Sessions {
     /// The total size of the cached responses.
     bytes: u64,
     limits: Limits,
+    holds: Holds,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,6 +113,24 @@ impl Sessions {
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The feed holds, in order of name.
+    #[must_use]
+    pub fn feed_holds(&self) -> &[FeedHold] {
+        self.holds.list()
+    }
+
+    /// Whether the hold of that name is at `hold` or later, or only changes of holds lie between.
+    /// Skipping such a change keeps a consumer from reacting to its own entries for ever.
+    #[must_use]
+    pub fn covers_hold(&self, hold: &FeedHold) -> bool {
+        self.holds.covers(hold)
+    }
+
+    /// Applies the entry at `index`.
+    pub(crate) fn change_hold(&mut self, index: Index, change: HoldChange) -> Result<(), Refused> {
+        self.holds.apply(index, change)
     }
 
     /// Opens a session, unless the session limit is reached.

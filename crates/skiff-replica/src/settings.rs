@@ -24,8 +24,11 @@ pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
 /// | 2 | digests |
 /// | 3 | extended serde encodings; members' state machine versions; declining a replacement |
 /// | 4 | leases; priorities; demotion; commands that return their index |
-pub const FEATURE_LEVEL: u32 = 4;
+/// | 5 | feed holds |
+pub const FEATURE_LEVEL: u32 = 5;
 
+/// From this feature level on, the log and the session table may contain feed holds.
+pub(crate) const FEED_HOLDS: u32 = 5;
 /// From this feature level on, a node knows profiles, demotions and indexed commands.
 pub(crate) const APPLICATION_API: u32 = 4;
 /// From this feature level on, a new node that names itself as its former self replaces no member.

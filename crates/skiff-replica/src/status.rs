@@ -142,8 +142,24 @@ pub struct Health {
     pub rejections: BTreeMap<String, String>,
     /// The node's [quota](crate::Policy::quota_bytes).
     pub quota_bytes: Option<u64>,
+    /// The feed holds, in order of name.
+    pub feed_holds: Vec<HeldLog>,
     /// The instance that has [superseded](crate::Event::Superseded) this node's.
     pub superseded_by: Option<InstanceId>,
+}
+
+/// The log that a node keeps for a feed hold.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HeldLog {
+    /// The hold.
+    pub hold: crate::sessions::FeedHold,
+    /// The estimated disk space of the log after it.
+    pub bytes: u64,
+    /// The size from which the hold is ignored.
+    pub limit: u64,
+    /// Whether the node has every entry after the hold.
+    pub is_complete: bool,
 }
 
 /// A recent contact with another instance of the cluster.

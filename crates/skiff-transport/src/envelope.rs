@@ -61,6 +61,7 @@ impl Envelope {
             Body::Request(request) => match &request.ask {
                 Ask::Command(bytes)
                 | Ask::IndexedCommand(bytes)
+                | Ask::Hold(bytes)
                 | Ask::Query { query: bytes, .. }
                 | Ask::Session(
                     SessionAsk::Command { command: bytes, .. }

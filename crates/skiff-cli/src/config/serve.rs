@@ -168,6 +168,10 @@ pub(crate) struct Serve {
     /// 0.1 or 10%. Set it on every node. Failover after a crash becomes slower
     #[arg(long, value_parser = fraction, allow_negative_numbers = true, value_name = "DRIFT")]
     pub(crate) lease_reads: Option<f64>,
+    /// Fire no timer while this node leads, to recover from one that stops every node. etcd leases
+    /// then do not expire while the store is idle
+    #[arg(long)]
+    pub(crate) no_timers: bool,
     /// Stop when stdin closes, so that the node does not outlive its parent process
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,

@@ -65,6 +65,19 @@ impl Raft {
         self.local.config.keep_entries = entries;
     }
 
+    /// Keeps the entries after this index in every role, from the next compaction on.
+    pub const fn hold_log(&mut self, after: Option<Index>) {
+        self.local.hold = after;
+    }
+
+    /// Continues a compaction that a [hold](Self::hold_log) has limited, if the hold has changed.
+    pub fn resume_compaction(&mut self) {
+        let has_changed = |hold| self.local.hold != Some(hold);
+        if self.stopped.is_none() && self.local.blocking_hold.is_some_and(has_changed) {
+            self.compact();
+        }
+    }
+
     /// Records a durable local snapshot and compacts the log.
     pub(crate) fn snapshot_taken(&mut self, position: Position) {
         let local = &mut self.local;

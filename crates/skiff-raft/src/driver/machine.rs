@@ -139,6 +139,7 @@ impl MachineLane {
                     is_abandoned,
                     applied,
                     timer: Ok(None),
+                    holds: None,
                     runs_timers,
                     queries,
                     wakeups,

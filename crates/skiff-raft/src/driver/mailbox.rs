@@ -15,7 +15,8 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    CommandError, Index, Input, LogTime, MachineError, Outcome, ReadError, Refused,
+    CommandError, FeedHold, HoldChange, Index, Input, LogTime, MachineError, Outcome, ReadError,
+    Refused,
     core::Entry,
     storage::StoreError,
     transport::{Connection, Consistency, SessionAsk},
@@ -63,6 +64,11 @@ pub(crate) enum Request {
         timeout: Duration,
         reply: CommandReply,
     },
+    Hold {
+        change: Box<HoldChange>,
+        timeout: Duration,
+        reply: SessionReply,
+    },
     Session {
         ask: SessionAsk,
         timeout: Duration,
@@ -103,7 +109,7 @@ impl Request {
                 ask: SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. },
                 ..
             } => command.len() + Entry::OVERHEAD,
-            Self::Session { .. } => Entry::OVERHEAD,
+            Self::Session { .. } | Self::Hold { .. } => Entry::OVERHEAD,
             Self::Read { .. }
             | Self::Admin { .. }
             | Self::Entries { .. }
@@ -127,6 +133,7 @@ pub(crate) enum Message {
     LastResort(bool),
     Available(bool),
     LeaderTaskFailed,
+    FeedHolds(Vec<FeedHold>),
     /// Dropped when the driver has handled all earlier messages.
     Barrier(oneshot::Sender<()>),
 }

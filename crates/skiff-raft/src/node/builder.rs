@@ -232,6 +232,14 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// The most disk space that this node's log takes for a [feed hold](Node::hold_feed). Beyond it,
+    /// the node compacts as if the hold did not exist. Default: 1 GiB. It never exceeds half of the
+    /// disk space available to the log, and is zero while the disk is full.
+    pub const fn max_feed_hold_bytes(mut self, bytes: u64) -> Self {
+        self.options.max_feed_hold_bytes = bytes;
+        self
+    }
+
     /// The most log that is retained for a slow member. Beyond it, the member starts over with a
     /// newer snapshot. Default: 128 MiB or twice the snapshot, whichever is more. It never exceeds
     /// half of the disk space available to the log.

@@ -1,6 +1,7 @@
 //! Follows the commands that a node applies.
 
 mod cursor;
+mod holds;
 mod item;
 mod reader;
 
@@ -85,7 +86,8 @@ impl<M: Snapshots> Node<M> {
 /// retried in a session appears once.
 ///
 /// A feed reads from the node's log, at most 256 KiB or one entry ahead. A slow consumer therefore
-/// does not delay the node, but compaction can overtake it.
+/// does not delay the node, but compaction can overtake it unless it has a
+/// [hold](Node::hold_feed).
 pub struct Feed<M> {
     reader: Reader,
     typed: PhantomData<fn() -> M>,

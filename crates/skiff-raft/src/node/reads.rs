@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use skiff_replica::{Consistency, Index, MachineError, ReadError, Snapshots};
+use skiff_replica::{Applier, Consistency, Index, MachineError, ReadError, Snapshots};
 use tokio::time::{Instant, timeout_at};
 
 use super::Node;
@@ -56,6 +56,15 @@ impl<M: Snapshots> Node<M> {
         timeout: Duration,
         read: impl FnOnce(&M) -> T,
     ) -> Result<T, ReadError> {
+        self.read_applier(consistency, timeout, |applier| read(applier.machine())).await
+    }
+
+    pub(super) async fn read_applier<T>(
+        &self,
+        consistency: Consistency,
+        timeout: Duration,
+        read: impl FnOnce(&Applier<M>) -> T,
+    ) -> Result<T, ReadError> {
         // The deadline also limits the wait for a slow state machine.
         let until = deadline_after(timeout);
         self.shared.await_consistency(consistency, timeout, until).await?;
@@ -67,7 +76,7 @@ impl<M: Snapshots> Node<M> {
         let machine = machine.map_err(|_| ReadError::Timeout)?;
         let machine = machine.typed::<M>();
         match machine.failed() {
-            None => match catch_unwind(AssertUnwindSafe(|| read(machine.machine()))) {
+            None => match catch_unwind(AssertUnwindSafe(|| read(machine))) {
                 Ok(value) => Ok(value),
                 // The engine found corruption and is stopping the node.
                 Err(payload) if payload.is::<MachineError>() => Err(ReadError::Stopped),

@@ -70,6 +70,11 @@ pub(crate) fn log(event: &Event) {
             error!(target: TARGET, description, "two instances of the cluster are running");
         }
         Event::Detached { reason, .. } => error!(target: TARGET, "refusing writes: {reason}"),
+        Event::FeedHoldExceeded { name, index, limit, .. } => warn!(
+            target: TARGET,
+            "compacted the log past the feed hold `{name}` at index {index}, which needed more than \
+             {limit} bytes: release the hold, or raise max_feed_hold_bytes and the free disk space"
+        ),
         Event::Remark(remark) => warn!(target: TARGET, "{remark}"),
         Event::Hole(hole) => warn!(
             target: TARGET,

@@ -1,6 +1,7 @@
 //! The application API, on in-process clusters with a paused clock.
 
 mod feed;
+mod holds;
 mod leadership;
 mod placement;
 mod reads;

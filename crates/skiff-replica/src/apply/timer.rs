@@ -102,7 +102,7 @@ impl Timer {
         let refused = validation::check_payload(Token::ZERO, &proposal, &cx.local)
             .or_else(|| validation::check_space(&proposal, raft, cx.space(), cx.links(), &cx.local))
             .or_else(|| {
-                validation::check_versions(&command, raft.membership(), &cx.peers, &cx.local)
+                validation::check_versions(&proposal, raft.membership(), &cx.peers, &cx.local)
             });
         if let Some(refused) = refused {
             self.report(CommandError::from(refused).to_string(), &mut cx.local);

@@ -125,6 +125,11 @@ impl Space {
         self.appended
     }
 
+    /// The estimated disk space of the last submitted write, until it completes.
+    pub(crate) const fn writing(&self) -> u64 {
+        self.writing
+    }
+
     pub(crate) const fn is_low(&self) -> bool {
         self.low.is_some()
     }

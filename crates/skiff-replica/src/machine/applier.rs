@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     error::{CommandError, Outcome, Refused},
-    sessions::{SessionEntry, Sessions},
+    sessions::{HoldChange, SessionEntry, Sessions},
     types::{GENESIS, MachineError, Malformed, catch},
 };
 
@@ -297,6 +297,11 @@ impl<M: Snapshots> Applier<M> {
             let index = entry.index;
             self.emitted.extend(self.stored_items.remove_entry(&index));
             if let Payload::Session(bytes) = &entry.payload {
+                if let Some(change) = HoldChange::decode(bytes) {
+                    let _refused = self.sessions.change_hold(index, change);
+                    self.unexecuted.push(index);
+                    continue;
+                }
                 let session_entry = SessionEntry::decode(bytes)
                     .map_err(|error| ApplyError { index, reason: error.reason })?;
                 let answer = self.stored.remove(&index);

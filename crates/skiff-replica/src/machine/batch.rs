@@ -9,7 +9,7 @@ use skiff_storage::InstanceId;
 use super::{At, Emitted, Emitter, Encoded, StateMachine, Stored, emit::ItemWriter};
 use crate::{
     error::{Outcome, Refused},
-    sessions::{SessionEntry, SessionId, Sessions, Verdict},
+    sessions::{HoldChange, SessionEntry, SessionId, Sessions, Verdict},
     types::MachineError,
 };
 
@@ -263,6 +263,10 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         entry: &Entry,
         bytes: &Bytes,
     ) -> Result<Option<Bytes>, MachineError> {
+        if let Some(change) = HoldChange::decode(bytes) {
+            let changed = self.sessions.change_hold(entry.index, change);
+            return Ok(self.answer_unexecuted(changed.map(|()| Bytes::new())));
+        }
         let time = entry.time;
         let (session, number, command, verdict) = match SessionEntry::decode(bytes)? {
             SessionEntry::Begin { timeout, limits } => {

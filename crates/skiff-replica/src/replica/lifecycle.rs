@@ -175,7 +175,8 @@ impl Replica {
         self.roster = Roster::of(&raft);
         self.cx.peers.dial_members(raft.membership(), local);
         let members = raft.committed_membership().1.clone();
-        let member = Box::new(Member::new(raft, machine, local));
+        let mut member = Box::new(Member::new(raft, machine, local));
+        self.retention.start(&mut member, &mut self.cx);
         self.transition(Phase::Member(member));
         self.reject_misnamed();
         let waiting = self

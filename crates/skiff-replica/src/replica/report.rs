@@ -8,6 +8,7 @@ use skiff_transport::{self as wire, Hello};
 
 use super::phase::{Exit, Phase};
 use crate::{
+    apply::Retention,
     bootstrap::Bootstrap,
     context::Context,
     membership::{self, admission, fitness::Application},
@@ -68,6 +69,7 @@ pub(super) fn health(
     phase: &Phase,
     replaying: bool,
     application: &Application,
+    retention: &Retention,
     cx: &Context,
 ) -> Health {
     let view = phase.view();
@@ -97,6 +99,7 @@ pub(super) fn health(
         detached: cx.space().detached().map(str::to_owned),
         conflicts: superseded.into_iter().chain(cx.peers.conflicts(cx.local.now)).collect(),
         quota_bytes: cx.local.policy.quota_bytes,
+        feed_holds: view.raft.map(|raft| retention.status(raft, cx)).unwrap_or_default(),
         superseded_by: phase.superseded_by(),
         admission: admission::policy(&cx.local),
         machine_versions: versions.collect(),

@@ -238,7 +238,7 @@ impl Replica {
                 }
                 return;
             }
-            Some(_) if !cx.requests.may_forward(token, &cx.local) => {
+            Some(_) if !cx.requests.may_forward_proposal(token, &proposal, &cx.local) => {
                 return cx.refuse(token, Refused::NotLeader { leader: self.phase.view().leader() });
             }
             Some(leader) => {
@@ -260,7 +260,9 @@ impl Replica {
     fn check_command(&self, token: Token, proposal: &Proposal) -> Option<Refused> {
         let (raft, cx) = (self.raft()?, &self.cx);
         if !raft.is_leader() {
-            let leader = raft.leader().filter(|_| cx.requests.may_forward(token, &cx.local))?;
+            let leader = raft
+                .leader()
+                .filter(|_| cx.requests.may_forward_proposal(token, proposal, &cx.local))?;
             if cx.requests.is_indexed(token)
                 && let Some(reason) = validation::lacks_application_api(
                     leader,
@@ -282,7 +284,7 @@ impl Replica {
         {
             return Some(full);
         }
-        validation::check_versions(proposal.command()?, raft.membership(), &cx.peers, &cx.local)
+        validation::check_versions(proposal, raft.membership(), &cx.peers, &cx.local)
     }
 
     /// Refuses a command, unless a full leader can pass it on with its leadership.
@@ -371,7 +373,9 @@ impl Replica {
     }
 
     fn hold_or_refuse(&mut self, token: Token, operation: Operation) {
-        let may_wait = matches!(operation, Operation::Change(_)) || self.may_await_leader(token);
+        let may_wait =
+            matches!(operation, Operation::Change(_) | Operation::Command(Proposal::Hold(_)))
+                || self.may_await_leader(token);
         if !may_wait || matches!(self.phase, Phase::New | Phase::Exiting(..)) {
             return self.cx.refuse(token, Refused::NotLeader { leader: None });
         }

@@ -27,6 +27,17 @@ impl Requests {
         local.settings.forward && self.has_hops_left(token, local)
     }
 
+    /// Like [`may_forward`](Self::may_forward), but changes of feed holds are always forwarded.
+    pub(crate) fn may_forward_proposal(
+        &self,
+        token: Token,
+        proposal: &Proposal,
+        local: &Local,
+    ) -> bool {
+        (local.settings.forward || matches!(proposal, Proposal::Hold(_)))
+            && self.has_hops_left(token, local)
+    }
+
     fn hops(&self, token: Token) -> u32 {
         self.origins.get(&token).map_or(0, |origin| origin.hops)
     }

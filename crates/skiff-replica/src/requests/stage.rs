@@ -9,7 +9,7 @@ use crate::{
     error::EntryPosition,
     input::{Call, LocalRequest},
     local::Local,
-    sessions::Proposal,
+    sessions::{HoldChange, Proposal},
     settings::DIGESTS,
     types::LinkId,
 };
@@ -48,6 +48,7 @@ impl Operation {
             LocalRequest::OrderedCommand(command) | LocalRequest::IndexedCommand(command) => {
                 Self::Command(Proposal::Command(command))
             }
+            LocalRequest::Hold(change) => Self::Command(Proposal::Hold(change)),
             LocalRequest::Demote(name) => Self::Change(ChangeRequest::Demote { name }),
         }
     }
@@ -113,6 +114,7 @@ impl LocalRequest {
         Some(Self::Call(match ask {
             Ask::IndexedCommand(command) => return Some(Self::IndexedCommand(command)),
             Ask::Demote { name } => return Some(Self::Demote(name)),
+            Ask::Hold(change) => return Some(Self::Hold(Box::new(HoldChange::decode(&change)?))),
             Ask::Command(command) => Call::Command(command),
             Ask::Session(ask) => Call::Session(ask),
             Ask::Transfer { to } => Call::Transfer(to),

@@ -10,7 +10,7 @@ use crate::{
     log_io::Space,
     peers::{Links, Peers},
     sessions::Proposal,
-    settings::{APPLICATION_API, EXTENDED_ENCODING},
+    settings::{APPLICATION_API, EXTENDED_ENCODING, FEED_HOLDS},
     types::is_remote,
     view::View,
 };
@@ -20,6 +20,10 @@ pub(crate) fn check_payload(token: Token, proposal: &Proposal, local: &Local) ->
     let (size, limit) = (proposal.size(), local.settings.core.command_bytes);
     if size > limit {
         return Some(Refused::TooLarge { size, limit });
+    }
+    if matches!(proposal, Proposal::Hold(change) if !change.has_valid_name()) {
+        let reason = "the feed hold has an invalid name".to_owned();
+        return Some(Refused::Undecodable { reason, outcome: Outcome::NotApplied });
     }
     if local.policy.local_commands_checked && !is_remote(token) {
         return None;
@@ -40,13 +44,15 @@ pub(crate) fn lacks_application_api(node: NodeId, action: &str, links: &Links) -
 /// Refuses a command that a member is too old to decode or apply. A follower checks before it
 /// forwards, because an older leader cannot tell what the command requires.
 pub(crate) fn check_versions(
-    command: &Bytes,
+    proposal: &Proposal,
     members: &Membership,
     peers: &Peers,
     local: &Local,
 ) -> Option<Refused> {
-    let reason = old_state_machine(command, members, peers, local)
-        .or_else(|| old_release(command, members, peers, local))?;
+    let reason = proposal
+        .command()
+        .and_then(|command| old_state_machine(command, members, peers, local))
+        .or_else(|| old_release(proposal, members, peers, local))?;
     Some(Refused::UpgradeRequired { reason })
 }
 
@@ -71,37 +77,38 @@ fn old_state_machine(
 }
 
 fn old_release(
-    command: &Bytes,
+    proposal: &Proposal,
     members: &Membership,
     peers: &Peers,
     local: &Local,
 ) -> Option<String> {
-    if !needs_higher_level(command, members, local) {
-        return None;
-    }
-    let is_old =
-        |(id, node): &(&NodeId, &Node)| peers.feature_level(**id, node, local) < EXTENDED_ENCODING;
+    let level = missing_level(proposal, members, local)?;
+    let action = if level == FEED_HOLDS { "hold the feed" } else { "decode this command" };
+    let is_old = |(id, node): &(&NodeId, &Node)| peers.feature_level(**id, node, local) < level;
     let (_, Node { name, .. }) = members.nodes.iter().find(is_old)?;
     Some(format!(
-        "member `{name}` runs a release of Skiff that cannot decode this command: upgrade and \
-         start that member, or remove it"
+        "member `{name}` runs a release of Skiff that cannot {action}: upgrade and start that \
+         member, or remove it"
     ))
 }
 
-fn needs_higher_level(command: &Bytes, members: &Membership, local: &Local) -> bool {
-    members.level < EXTENDED_ENCODING && local.policy.is_extended(command)
+/// The feature level that a proposal needs, if the cluster does not use it yet.
+fn missing_level(proposal: &Proposal, members: &Membership, local: &Local) -> Option<u32> {
+    if let Proposal::Hold(_) = proposal {
+        return (members.level < FEED_HOLDS).then_some(FEED_HOLDS);
+    }
+    (members.level < EXTENDED_ENCODING && local.policy.is_extended(proposal.command()?))
+        .then_some(EXTENDED_ENCODING)
 }
 
-/// On the leader, raises the cluster's feature level ahead of the first extended command, so that
-/// no older node can join and receive it. Returns whether the command must wait for that.
+/// On the leader, raises the cluster's feature level ahead of the first entry that needs it, so
+/// that no older node can join and receive it. Returns whether the proposal must wait for that.
 pub(crate) fn awaits_feature_level(proposal: &Proposal, raft: &mut Raft, local: &Local) -> bool {
-    let Some(command) = proposal.command() else { return false };
     let may_raise = raft.is_leader() && !local.settings.core.options.fixed_membership;
-    if !may_raise || !needs_higher_level(command, raft.membership(), local) {
-        return false;
-    }
-    raise_feature_level(EXTENDED_ENCODING, raft, local);
-    needs_higher_level(command, raft.membership(), local)
+    let missing = may_raise.then(|| missing_level(proposal, raft.membership(), local));
+    let Some(level) = missing.flatten() else { return false };
+    raise_feature_level(level, raft, local);
+    raft.membership().level < level
 }
 
 /// Raises the cluster's feature level, once the membership records it for every member.

@@ -6,20 +6,23 @@ use bytes::{Buf, BufMut, Bytes};
 use skiff_core::LogTime;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{CachedResponse, Limits, Session, SessionId, Sessions};
+use super::{CachedResponse, Holds, Limits, Session, SessionId, Sessions};
 use crate::types::Malformed;
 
 /// The version of the encoding.
 const VERSION: u8 = 1;
+/// The version with feed holds after the sessions. It is used only while there are any.
+const WITH_HOLDS: u8 = 2;
 const LOST: u8 = 0;
 const RESPONSE: u8 = 1;
 
 impl Sessions {
-    /// Encodes the version, the limits, the count and each session in ID order, all little-endian.
+    /// Encodes the version, the limits, the count, each session in ID order and any feed holds, all
+    /// little-endian.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
-        out.put_u8(VERSION);
+        out.put_u8(if self.feed_holds().is_empty() { VERSION } else { WITH_HOLDS });
         out.put_u64_le(self.limits.sessions);
         out.put_u64_le(self.limits.bytes);
         out.put_u64_le(self.sessions.len() as u64);
@@ -36,6 +39,7 @@ impl Sessions {
                 }
             }
         }
+        out.extend(self.holds.encode());
         out.into()
     }
 
@@ -50,12 +54,13 @@ impl Sessions {
         }
         let mut from = bytes;
         let version = from.try_get_u8().unwrap_or_default();
-        if version != VERSION {
+        if !matches!(version, VERSION | WITH_HOLDS) {
             return Err(Malformed::new(format!(
-                "the session table has version {version}, but this release supports {VERSION}"
+                "the session table has version {version}, but this release supports up to \
+                 {WITH_HOLDS}"
             )));
         }
-        let all = Self::take(&mut from).filter(|_| from.is_empty());
+        let all = Self::take(&mut from, version).filter(|_| from.is_empty());
         all.ok_or_else(|| Malformed::new("the session table is truncated, too long or unsorted"))
     }
 
@@ -82,7 +87,7 @@ impl Sessions {
         Self::decode(&sessions)
     }
 
-    /// Hashes the sessions, without their cached responses, using `seed`.
+    /// Hashes the holds and the sessions, without their cached responses, using `seed`.
     pub(crate) fn digest(&self, seed: u64) -> u64 {
         let mut all = Xxh3::with_seed(seed);
         for (id, session) in &self.sessions {
@@ -90,10 +95,11 @@ impl Sessions {
                 all.update(&number.to_le_bytes());
             }
         }
+        all.update(&self.holds.encode());
         all.digest()
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
+    fn take(from: &mut &[u8], version: u8) -> Option<Self> {
         let mut number = || from.try_get_u64_le().ok();
         let limits = Limits { sessions: number()?, bytes: number()? };
         let count = number()?;
@@ -106,6 +112,9 @@ impl Sessions {
             all.by_expiry.insert((session.expires_at(), id));
             all.bytes += session.response.size();
             all.sessions.insert(id, session);
+        }
+        if version == WITH_HOLDS {
+            all.holds = Holds::take(from)?;
         }
         Some(all)
     }

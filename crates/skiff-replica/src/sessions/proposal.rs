@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use skiff_core::{LogTime, Payload};
 use skiff_transport::{Ask, SessionAsk};
 
-use super::SessionId;
+use super::{HoldChange, SessionId};
 use crate::types::Malformed;
 
 const MILLISECOND: u64 = 1_000_000;
@@ -13,19 +13,19 @@ pub(super) const IDLE_TIMEOUT_MAX: u64 = 24 * 3_600_000 * MILLISECOND;
 
 /// An entry that a caller asks the leader to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Proposal {
+pub(crate) enum Proposal {
     /// A command outside any session. A retry executes it again.
     Command(Bytes),
     /// A session operation.
     Session(SessionAsk),
     /// A marker at which all members compare their states.
     Digest,
+    Hold(Box<HoldChange>),
 }
 
 impl Proposal {
     /// The approximate size in bytes.
-    #[must_use]
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         match self {
             Self::Command(command) => command.len(),
             Self::Session(
@@ -35,18 +35,20 @@ impl Proposal {
                 COMMAND_HEADER_BYTES
             }
             Self::Digest => 0,
+            Self::Hold(change) => change.encode().len(),
         }
     }
 
     /// The state machine command that it contains, if any.
-    #[must_use]
-    pub const fn command(&self) -> Option<&Bytes> {
+    pub(crate) const fn command(&self) -> Option<&Bytes> {
         match self {
             Self::Command(command)
             | Self::Session(
                 SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. },
             ) => Some(command),
-            Self::Session(SessionAsk::Begin { .. } | SessionAsk::End { .. }) | Self::Digest => None,
+            Self::Session(SessionAsk::Begin { .. } | SessionAsk::End { .. })
+            | Self::Digest
+            | Self::Hold(_) => None,
         }
     }
 
@@ -56,6 +58,7 @@ impl Proposal {
             Self::Command(command) => return Payload::Command(command),
             Self::Session(ask) => ask,
             Self::Digest => return Payload::Digest,
+            Self::Hold(change) => return Payload::Session(change.encode()),
         };
         let entry = match ask {
             SessionAsk::Begin { timeout_ms } => SessionEntry::Begin {
@@ -85,6 +88,7 @@ impl From<Proposal> for Ask {
             Proposal::Command(command) => Self::Command(command),
             Proposal::Session(ask) => Self::Session(ask),
             Proposal::Digest => Self::Compare,
+            Proposal::Hold(change) => Self::Hold(change.encode()),
         }
     }
 }

@@ -75,6 +75,8 @@ pub enum Ask {
     /// Like [`Command`](Self::Command), but the response starts with the command's log index, as a
     /// little-endian `u64`.
     IndexedCommand(Bytes),
+    /// Changes a feed hold. The bytes are those of its log entry. The response is empty.
+    Hold(Bytes),
 }
 
 impl Ask {

@@ -301,6 +301,7 @@ fn request(part: Bytes) -> Result<Request, WireError> {
     let it = pb::Request::decode(part.clone())?;
     let ask = match it.ask {
         Some(pb::request::Ask::Command(command)) => Ask::Command(detached(command)),
+        Some(pb::request::Ask::Hold(change)) => Ask::Hold(detached(change)),
         Some(pb::request::Ask::IndexedCommand(command)) => Ask::IndexedCommand(detached(command)),
         Some(pb::request::Ask::Demote(name)) => Ask::Demote { name },
         Some(pb::request::Ask::Query(it)) => {

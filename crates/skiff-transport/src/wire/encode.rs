@@ -212,6 +212,7 @@ fn request(request: &Request) -> pb::Request {
         }
         Ask::Change(it) => pb::request::Ask::Change(change(it)),
         Ask::Demote { name } => pb::request::Ask::Demote(name.clone()),
+        Ask::Hold(change) => pb::request::Ask::Hold(change.clone()),
         Ask::IndexedCommand(command) => pb::request::Ask::IndexedCommand(command.clone()),
     };
     pb::Request {

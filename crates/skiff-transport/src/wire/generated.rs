@@ -272,7 +272,7 @@ pub struct Request {
     pub hops: u32,
     #[prost(
         oneof = "request::Ask",
-        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33"
+        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36"
     )]
     pub ask: ::core::option::Option<request::Ask>,
 }
@@ -308,6 +308,9 @@ pub mod request {
         /// A command whose response starts with its index, as a little-endian 64-bit number.
         #[prost(bytes, tag = "33")]
         IndexedCommand(::prost::bytes::Bytes),
+        /// A change of a feed hold, encoded as in its log entry.
+        #[prost(bytes, tag = "36")]
+        Hold(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

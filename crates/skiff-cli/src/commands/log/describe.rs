@@ -28,7 +28,10 @@ pub(super) fn content(payload: &Payload) -> String {
             Ok(SessionEntry::Single { command: bytes, .. }) => {
                 format!("{}, in a single-command session", command(&bytes))
             }
-            Err(_) => format!("undecodable session entry, {} bytes", bytes.len()),
+            Err(_) => match skiff::HoldChange::decode(bytes) {
+                Some(change) => format!("change feed hold {:?}", change.name()),
+                None => format!("undecodable session entry, {} bytes", bytes.len()),
+            },
         },
         Payload::Unknown { kind, body } => format!("unknown kind {kind}, {} bytes", body.len()),
     }

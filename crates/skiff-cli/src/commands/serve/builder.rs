@@ -22,6 +22,7 @@ pub(super) fn builder<M: Snapshots>(
         .insecure(args.insecure)
         .on_lost_data(args.on_lost_data.into())
         .snapshot_after(args.snapshot_after.entries, args.snapshot_after.bytes)
+        .timers(!args.no_timers)
         .log_keep(
             args.log_keep.entries.unwrap_or(u64::MAX),
             args.log_keep.bytes.map_or(usize::MAX, |b| usize::try_from(b).unwrap_or(usize::MAX)),

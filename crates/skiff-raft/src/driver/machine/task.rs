@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
-    Apply, ApplyError, Checkpoint, CommandError, Event, Index, Input, MachineError,
+    Apply, ApplyError, Checkpoint, CommandError, Event, FeedHold, Index, Input, MachineError,
     MachineErrorKind, NotKept, Outcome, Position, Refused, SessionEntry, Sessions, StartedQuery,
     Token,
     core::{Entry, NodeId, Payload},
@@ -92,6 +92,8 @@ pub(crate) struct MachineTask {
     /// The timer that the driver has been given.
     pub(super) timer: Timer,
     pub(super) runs_timers: bool,
+    /// The feed holds that the driver has been given.
+    pub(super) holds: Option<Vec<FeedHold>>,
     pub(super) queries: DeferredQueries,
     /// Set when the node has ended. The remaining jobs are then dropped.
     pub(super) is_abandoned: Arc<AtomicBool>,
@@ -256,6 +258,7 @@ impl MachineTask {
                 machine.emitted(),
             );
         }
+        self.report_holds(machine.sessions().feed_holds());
         let timer = self.timer_of(&*machine);
         drop(machine);
         self.report_timer(timer);
@@ -342,7 +345,7 @@ impl MachineTask {
         {
             error.reason.push_str(
                 " (the entry came from the state machine's timer, which fires again after a skip \
-                 unless the node is started with `Builder::timers(false)`)",
+                 unless the node is started with `Builder::timers(false)` or --no-timers)",
             );
         }
         error
@@ -356,6 +359,18 @@ impl MachineTask {
         }
     }
 
+    /// Passes changed holds on. The result of the job may start a compaction, so they precede it.
+    fn report_holds(&mut self, holds: &[FeedHold]) {
+        if self.holds.as_deref() != Some(holds) {
+            self.holds = Some(holds.to_vec());
+            if !holds.is_empty() {
+                // The consumer may resume on this node.
+                self.applied.history.require();
+            }
+            self.mailbox.put(Message::FeedHolds(holds.to_vec()));
+        }
+    }
+
     /// Publishes a state that was opened or restored. The state machine is locked for writing.
     fn state_replaced(&mut self, machine: &dyn Machine) {
         self.applied.record_usage(machine.quota_usage());
@@ -363,6 +378,7 @@ impl MachineTask {
         self.applied.history.record_state(machine.sessions_at());
         self.applied.notify();
         self.report_timer(self.timer_of(machine));
+        self.report_holds(machine.sessions().feed_holds());
     }
 
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]

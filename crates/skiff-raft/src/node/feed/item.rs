@@ -1,6 +1,8 @@
 //! The items and errors of a feed.
 
-use skiff_replica::{At, Emitted, Encoded, Index, InstanceId, storage::StoreError};
+use skiff_replica::{
+    At, CommandError, Emitted, Encoded, Index, InstanceId, ReadError, storage::StoreError,
+};
 use thiserror::Error;
 
 use super::cursor::Cursor;
@@ -59,7 +61,7 @@ impl<C> FeedItem<C> {
     }
 }
 
-/// Why a [`Feed`](crate::Feed) could not be opened or read.
+/// Why a [`Feed`](crate::Feed) could not be opened, read or held.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum FeedError {
@@ -123,6 +125,19 @@ pub enum FeedError {
         /// The error message.
         reason: String,
     },
+    /// A [hold](crate::Node::hold_feed) has an invalid name or position, or there are too many.
+    #[error("cannot hold the feed: {reason}")]
+    #[non_exhaustive]
+    InvalidHold {
+        /// The problem and its remedy.
+        reason: String,
+    },
+    /// The holds could not be read.
+    #[error("cannot read the feed holds: {0}")]
+    Read(#[source] ReadError),
+    /// A hold could not be changed, or the outcome is unknown.
+    #[error("cannot change the feed hold: {0}")]
+    Write(#[source] CommandError),
 }
 
 impl FeedError {
@@ -135,6 +150,9 @@ impl FeedError {
             Self::Store(_) => "ESTORE",
             Self::ForeignCursor { .. } => "EFOREIGNCURSOR",
             Self::HistoryLost { .. } => "EHISTORYLOST",
+            Self::InvalidHold { .. } => "EINVALIDHOLD",
+            Self::Write(CommandError::UpgradeRequired { .. }) => "EUPGRADE",
+            Self::Read(_) | Self::Write(_) => "EUNAVAILABLE",
         }
     }
 }

@@ -277,6 +277,7 @@ fn any_request() -> BoxedStrategy<Request> {
         Just(Ask::Time),
         "[a-z]{0,9}".prop_map(|name| Ask::Demote { name }),
         any::<Vec<u8>>().prop_map(|command| Ask::IndexedCommand(command.into())),
+        any::<Vec<u8>>().prop_map(|change| Ask::Hold(change.into())),
         option::of("[a-z]{1,9}").prop_map(|to| Ask::Transfer { to }),
         (any::<u128>(), position())
             .prop_map(|(instance, position)| Ask::Fate { instance, position }),

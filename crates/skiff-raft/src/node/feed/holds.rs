@@ -1,0 +1,104 @@
+//! Lets a feed's consumer hold back compaction on all nodes.
+
+use std::collections::BTreeMap;
+
+use skiff_replica::{
+    CommandError, Consistency, FeedHold, HoldChange, Outcome, Sessions, Snapshots,
+};
+
+use super::{Cursor, FeedError, reader::GENESIS};
+use crate::{
+    Node,
+    driver::{mailbox::Request, reply},
+};
+
+impl<M: Snapshots> Node<M> {
+    /// Makes every node keep its log after `cursor`, up to
+    /// [`max_feed_hold_bytes`](crate::Builder::max_feed_hold_bytes). It creates or advances the hold
+    /// called `name`, which is replicated and lasts until it is [released](Self::release_feed).
+    /// It works on any member, costs a linearizable read and a log entry, and is safe to retry.
+    ///
+    /// A hold never moves back. It also stays, without an entry, if only changes of holds lie
+    /// before `cursor`. After the first hold, the cluster needs [feature level](crate::FEATURE_LEVEL) 5.
+    ///
+    /// # Errors
+    ///
+    /// [`FeedError::ForeignCursor`], and [`FeedError::Compacted`] for a new hold that this node
+    /// cannot serve. [`FeedError::InvalidHold`] for a 257th hold, a cursor beyond the log, or a
+    /// name that is empty, over 128 bytes long or has a control character. [`FeedError::Read`] or
+    /// [`FeedError::Write`] without a quorum; the latter also while a member is too old.
+    pub async fn hold_feed(&self, name: &str, cursor: Cursor) -> Result<(), FeedError> {
+        let (hold, is_new, is_covered) = self
+            .read_holds(|table| {
+                let index = cursor.index().max(GENESIS);
+                let hold = FeedHold::new(name.to_owned(), self.cursor().instance(), index);
+                let is_same = |one: &FeedHold| one.name == name && one.instance == hold.instance;
+                let is_new = !table.feed_holds().iter().any(is_same);
+                let is_covered = table.covers_hold(&hold);
+                (hold, is_new, is_covered)
+            })
+            .await?;
+        if cursor != Cursor::START && cursor.instance() != hold.instance {
+            return Err(FeedError::ForeignCursor { cursor, instance: hold.instance });
+        } else if is_covered {
+            return Ok(());
+        } else if hold.index > self.applied() {
+            let reason = format!("cursor {cursor} is beyond the log: use the cursor of a feed");
+            return Err(FeedError::InvalidHold { reason });
+        } else if is_new {
+            self.feed_from(cursor).await?;
+        }
+        self.change_hold(HoldChange::Hold(hold)).await
+    }
+
+    /// Removes a [hold](Self::hold_feed), if it exists. It works on any member.
+    ///
+    /// # Errors
+    ///
+    /// [`FeedError::Read`] or [`FeedError::Write`] without a quorum. It is safe to retry.
+    pub async fn release_feed(&self, name: &str) -> Result<(), FeedError> {
+        if !self.feed_holds().await?.contains_key(name) {
+            return Ok(());
+        }
+        self.change_hold(HoldChange::Release(name.to_owned())).await
+    }
+
+    /// The cursors of all [holds](Self::hold_feed) by name, from a linearizable read. A hold from
+    /// before a restore or a recovery keeps no log, and its cursor is
+    /// [foreign](FeedError::ForeignCursor).
+    ///
+    /// # Errors
+    ///
+    /// [`FeedError::Read`] without a quorum.
+    pub async fn feed_holds(&self) -> Result<BTreeMap<String, Cursor>, FeedError> {
+        let named = |hold: &FeedHold| (hold.name.clone(), Cursor::new(hold.instance, hold.index));
+        self.read_holds(|table| table.feed_holds().iter().map(named).collect()).await
+    }
+
+    async fn read_holds<T>(&self, read: impl FnOnce(&Sessions) -> T) -> Result<T, FeedError> {
+        let timeout = self.options().command_timeout;
+        self.read_applier(Consistency::Linearizable, timeout, |applier| read(applier.sessions()))
+            .await
+            .map_err(FeedError::Read)
+    }
+
+    async fn change_hold(&self, change: HoldChange) -> Result<(), FeedError> {
+        if !change.has_valid_name() {
+            let (length, limit) = (change.name().len(), FeedHold::NAME_MAX);
+            let reason = format!(
+                "invalid name of {length} bytes: use 1 to {limit} bytes without control characters"
+            );
+            return Err(FeedError::InvalidHold { reason });
+        }
+        let ((reply, answer), timeout) = (reply::channel(), self.options().command_timeout);
+        let request = Request::Hold { change: Box::new(change), timeout, reply };
+        self.shared.mailbox.request(request).map_err(FeedError::Write)?;
+        let gone = CommandError::Stopped { outcome: Outcome::Unknown, position: None };
+        answer.await.unwrap_or(Err(gone)).map(drop).map_err(|error| match error {
+            CommandError::SessionsFull { .. } => FeedError::InvalidHold {
+                reason: format!("there are {} holds already: release one", FeedHold::COUNT_MAX),
+            },
+            error => FeedError::Write(error),
+        })
+    }
+}
