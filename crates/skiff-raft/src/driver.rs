@@ -261,6 +261,7 @@ impl Driver {
             self.callers.wake_overdue();
         }
         self.storage.check_space_if_due(self.now);
+        self.storage.remove_initial_if_obsolete(&self.replica);
         self.ticked_at.after(nanos(TICK_INTERVAL))
     }
 

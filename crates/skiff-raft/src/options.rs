@@ -104,6 +104,8 @@ pub struct Options {
     pub snapshot_after_entries: Option<u64>,
     /// Bytes of entries between snapshots; `None` for no limit. Default: 64 MiB.
     pub snapshot_after_bytes: Option<u64>,
+    /// Whether a full snapshot is stored only while one is needed. Default: `false`.
+    pub snapshots_on_demand: bool,
     /// The snapshot transfer limit, in bytes per second and member. Default: no limit.
     pub snapshot_rate: Option<u64>,
     /// The most entries to keep before the newest snapshot. Default: 100,000.
@@ -176,6 +178,7 @@ impl Default for Options {
             peers: None,
             bootstrap: false,
             adopt_state: false,
+            snapshots_on_demand: false,
             on_lost_data: OnLostData::default(),
             max_command_bytes: 8 << 20,
             max_queue_bytes: 64 << 20,
@@ -261,6 +264,12 @@ pub enum OptionsError {
     /// [`init`](crate::Builder::init) was called on a node that keeps its data in memory.
     #[error("`init` stores the new cluster, so it needs `data_dir` or `persistence`")]
     InitWithoutStorage,
+    /// [`snapshots_on_demand`](crate::Builder::snapshots_on_demand) was set for a state machine
+    /// that makes no checkpoints.
+    #[error(
+        "`snapshots_on_demand` needs a durable state machine, but this one makes no checkpoints: implement `Snapshots::checkpoint`, or turn the option off"
+    )]
+    OnDemandWithoutCheckpoints,
     /// An address of a node that uses TCP is invalid.
     #[error("{option}: {error}")]
     #[non_exhaustive]

@@ -322,6 +322,8 @@ impl Parts {
 /// envelope.
 fn configure(settings: &mut Settings, policy: &mut Policy, options: &Options, payload_max: usize) {
     policy.stream_backups = true;
+    policy.stream_genesis = true;
+    policy.snapshots_on_demand = options.snapshots_on_demand;
     policy.stall_timeout = options.stall_timeout.map(nanos);
     policy.commit_interval = COMMIT_INTERVAL.min(settings.core.heartbeat_interval / 4);
     policy.admission = options.admission;

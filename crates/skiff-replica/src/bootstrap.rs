@@ -16,7 +16,9 @@ use self::{
     agreement::{Agreement, Survey},
     rejoin::Lost,
 };
-use crate::{context::Context, event::Event, local::Local, status::Waiting, types::GENESIS};
+use crate::{
+    context::Context, event::Event, local::Local, peers::Peer, status::Waiting, types::GENESIS,
+};
 
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
@@ -53,6 +55,17 @@ impl Bootstrap {
 
     pub(crate) const fn founders(&self) -> Option<&Membership> {
         self.founders.as_ref()
+    }
+
+    /// Whether the stored genesis is of no use to new nodes: it is not sent from memory, and no
+    /// founder still needs its membership to be admitted.
+    pub(crate) fn is_genesis_unused(&self, members: &Membership, cx: &Context) -> bool {
+        let has_joined = |node: NodeId| {
+            let peer = cx.links().path(node).and_then(|link| cx.links().peer(link));
+            node == cx.local.id() || !members.contains(node) || peer.is_some_and(Peer::is_member)
+        };
+        self.genesis.as_ref().is_some_and(|genesis| genesis.position != GENESIS)
+            && self.founders.as_ref().is_some_and(|founders| founders.members().all(has_joined))
     }
 
     pub(crate) const fn peer_added(&mut self, now: Instant) {

@@ -50,6 +50,14 @@ pub struct Policy {
     /// The driver can serve a backup without a snapshot file; see
     /// [`Task::is_stream`](crate::Task::is_stream).
     pub stream_backups: bool,
+    /// The node compacts its log after storing a [stub](skiff_storage::SnapshotMeta::is_stub), and
+    /// stores a full snapshot only while one is needed. The state machine must be durable, and the
+    /// driver must take its views with [`Applier::view_for`](crate::Applier::view_for).
+    pub snapshots_on_demand: bool,
+    /// An initial state above [`genesis_bytes`](crate::Settings::genesis_bytes) is stored by a
+    /// [`Job::TakeSnapshot`](crate::Job::TakeSnapshot), so the driver may truncate a capture beyond
+    /// that size. It must take its views with [`Applier::view_for`](crate::Applier::view_for).
+    pub stream_genesis: bool,
     /// The driver guarantees that the commands of local calls decode, so the replica checks only
     /// those that arrive over a connection.
     pub local_commands_checked: bool,

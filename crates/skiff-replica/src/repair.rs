@@ -9,6 +9,9 @@
 //! prove that the rest was never committed: terms only grow along a log, so no committed entry of
 //! an earlier term follows the snapshot. Entries after the snapshot stay only if the log agrees
 //! with the snapshot's last entry.
+//!
+//! A node whose snapshot is a stub, and whose state machine has lost its data, first fetches a full
+//! snapshot. Its log and vote are intact, so it keeps its identity.
 
 mod server;
 
@@ -28,6 +31,7 @@ use crate::{
     log_io::store_failed,
     status::Waiting,
     stored::{Durable, Stored},
+    types::GENESIS,
 };
 
 /// The most entries before a gap that one request asks for.
@@ -49,6 +53,8 @@ pub(crate) enum Next {
 #[derive(Debug)]
 pub(crate) struct Repair {
     stored: Stored,
+    /// Only a snapshot from a peer can restore the state machine.
+    lacks_state: bool,
     /// The newest membership that is still readable.
     members: Membership,
     /// The request in flight: its peer and its deadline.
@@ -82,6 +88,14 @@ impl Repair {
         // The lost entries may have added the peers that the user lists.
         let is_alone =
             members.voters.iter().all(|id| *id == local.id()) && !local.settings.has_peers;
+        let lacks_state = stored.lacks_state(local.id());
+        if lacks_state {
+            let index = snapshot.meta.position.index;
+            if is_alone || local.policy.forbid_replacement {
+                return Err(StartError::StateLost { index });
+            }
+            local.emit(Event::Remark(Waiting::State { index }.to_string()));
+        }
         let is_covered = |gap: &Hole| gap.last.index <= snapshot.meta.position.index;
         if let Some(gap) = log.holes.first().filter(|_| is_alone)
             && !log.holes.last().is_none_or(is_covered)
@@ -91,6 +105,7 @@ impl Repair {
         log.holes.iter().for_each(|gap| local.emit(Event::Hole(gap.clone())));
         Ok(Self {
             stored,
+            lacks_state,
             members,
             pending: None,
             request_id: 0,
@@ -130,7 +145,9 @@ impl Repair {
     pub(crate) fn waits(&self) -> Vec<Waiting> {
         let lost = self.is_unrepairable;
         let waits = |gap: &Hole| Waiting::Entries { first: gap.first, last: gap.last.index, lost };
-        self.stored.log.holes.iter().map(waits).collect()
+        let index = self.stored.snapshot.meta.position.index;
+        let state = self.lacks_state.then_some(Waiting::State { index });
+        self.stored.log.holes.iter().map(waits).chain(state).collect()
     }
 
     /// Asks the next peer for the newest gap, if it is time to. `snapshot_heard_at` is the time of
@@ -159,12 +176,20 @@ impl Repair {
         let next = unasked.min_by_key(|(_, peer)| (peer.node <= self.last_asked, peer.node));
         let is_receiving = snapshot_heard_at.is_some_and(|at| now.since(at) <= timeout);
         let Some((link, peer)) = next.filter(|_| !is_receiving) else { return self.end_round(cx) };
-        let Some(gap) = self.stored.log.holes.last() else { return };
-        let from =
-            Index(gap.first.0.saturating_sub(self.overlap)).max(self.stored.log.base.index.next());
+        let Some((from, last)) = self.next_range() else { return };
         self.request_id += 1;
         (self.pending, self.last_asked) = (Some((peer.node, now.after(timeout))), peer.node);
-        cx.send(link, Body::Fetch(Box::new(Fetch { id: self.request_id, from, last: gap.last })));
+        cx.send(link, Body::Fetch(Box::new(Fetch { id: self.request_id, from, last })));
+    }
+
+    fn next_range(&self) -> Option<(Index, Position)> {
+        let Stored { log, snapshot, .. } = &self.stored;
+        if self.lacks_state {
+            // No log holds the first entry, so every release answers with its snapshot.
+            return Some((snapshot.meta.position.index.next(), GENESIS));
+        }
+        let gap = log.holes.last()?;
+        Some((Index(gap.first.0.saturating_sub(self.overlap)).max(log.base.index.next()), gap.last))
     }
 
     /// Schedules the next round, and reports a gap that no other voter can fill.
@@ -190,6 +215,9 @@ impl Repair {
 
     /// Handles a peer's answer.
     pub(crate) fn fetched(&mut self, from: NodeId, fetched: Fetched, cx: &mut Context) -> Next {
+        if self.lacks_state {
+            return Next::Wait; // The peer has until the request's deadline to offer a snapshot.
+        }
         let is_current = fetched.id == self.request_id;
         let pending = self.pending.take_if(|(node, _)| is_current && *node == from);
         let Some(gap) = pending.and_then(|_| self.stored.log.holes.last()) else {
@@ -269,13 +297,22 @@ impl Repair {
     }
 
     /// Whether every lost entry is in a snapshot that ends at `position`, or was never committed.
-    pub(crate) fn is_covered_by(&self, position: Position) -> bool {
+    fn is_covered_by(&self, position: Position) -> bool {
         let last = self.stored.log.holes.last();
         last.is_none_or(|gap| gap.last.index <= position.index || gap.last.term < position.term)
     }
 
+    /// Whether a peer's snapshot that ends at `position` advances the repair.
+    pub(crate) fn accepts(&self, position: Position) -> bool {
+        match self.lacks_state {
+            true => position.index >= self.stored.snapshot.meta.position.index,
+            false => self.is_covered_by(position),
+        }
+    }
+
     pub(crate) fn snapshot_received(&mut self, info: SnapshotInfo) {
-        if info.meta.position.index > self.stored.snapshot.meta.position.index {
+        let is_newer = info.meta.position.index > self.stored.snapshot.meta.position.index;
+        if mem::take(&mut self.lacks_state) || is_newer {
             self.stored.snapshot = info;
             // Entries may have been repaired since the log was read.
             (self.needs_reload, self.retry_at) = (true, None);
@@ -285,7 +322,7 @@ impl Repair {
     /// Replaces the lost entries with the newest snapshot. `None` if it does not cover them.
     pub(crate) fn use_snapshot(&mut self, local: &mut Local) -> Option<Next> {
         let position = self.stored.snapshot.meta.position;
-        if !self.is_covered_by(position) {
+        if self.lacks_state || !self.is_covered_by(position) {
             return None;
         }
         if !self.stored.log_follows_snapshot() {

@@ -336,6 +336,14 @@ impl Replica {
         matches!(self.phase, Phase::Repairing(_))
     }
 
+    /// Whether the driver should [delete](skiff_storage::SnapshotStore::remove_initial) the initial
+    /// snapshot, because it is large and no longer needed.
+    #[must_use]
+    pub fn is_initial_snapshot_obsolete(&self) -> bool {
+        let is_unused = |raft: &Raft| self.bootstrap.is_genesis_unused(raft.membership(), &self.cx);
+        self.raft().is_some_and(is_unused) && self.snapshots.is_genesis_covered()
+    }
+
     /// Whether the state machine may lack committed entries that the log held at start-up.
     #[must_use]
     pub const fn is_replaying(&self) -> bool {

@@ -10,7 +10,7 @@ use skiff_storage::{
 use crate::{
     error::StartError,
     machine::{Encoded, Opened, Snapshots},
-    types::catch,
+    types::{GENESIS_BYTES, catch},
 };
 
 /// Checks that bytes are a valid command for the state machine, before they enter the log.
@@ -207,9 +207,6 @@ impl MachineFormat {
         Self { version: M::VERSION, codec: M::CODEC.to_owned() }
     }
 }
-
-/// The default of [`Settings::genesis_bytes`].
-const GENESIS_BYTES: usize = 4 << 20;
 
 /// The contents of the store and the state machine at startup.
 #[derive(Clone, Debug, Default)]

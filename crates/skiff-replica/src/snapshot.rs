@@ -4,6 +4,7 @@
 //! files that a transfer or a backup may still read.
 
 mod backups;
+mod demand;
 mod install;
 mod receiver;
 mod schedule;
@@ -20,6 +21,7 @@ use skiff_transport::Got;
 
 use self::{
     backups::Backups,
+    demand::{Demand, is_alive},
     receiver::Receiver,
     schedule::Schedule,
     sender::{Ended, Sender},
@@ -31,6 +33,7 @@ use crate::{
     event::Event,
     job::Job,
     log_io::store_failed,
+    machine::Checkpoint,
     requests::{BackupRead, Stage},
     status::TransferStatus,
     types::GENESIS,
@@ -43,6 +46,7 @@ pub(crate) struct Snapshots {
     schedule: Schedule,
     sender: Sender,
     backups: Backups,
+    demand: Demand,
     pub(crate) receiver: Receiver,
     /// The snapshots that the state machine is loading, in order.
     restoring: VecDeque<Position>,
@@ -73,12 +77,26 @@ impl Snapshots {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.sender.deadline().into_iter().chain(self.backups.deadline()).min()
+        let all = [self.sender.deadline(), self.backups.deadline(), self.demand.held_until()];
+        all.into_iter().flatten().min()
+    }
+
+    /// Whether a newer snapshot covers the initial one, and nothing reads that.
+    pub(crate) fn is_genesis_covered(&self) -> bool {
+        self.newest().meta.position.index > GENESIS.index
+            && self.being_read().all(|position| position != GENESIS)
+    }
+
+    fn being_read(&self) -> impl Iterator<Item = Position> {
+        self.sender.positions().chain(self.backups.positions())
     }
 
     pub(crate) fn tick(&mut self, mut member: Option<&mut Member>, cx: &mut Context) {
         if let Some(member) = &mut member {
+            self.demand.tick(self.newest().meta.position.index, member.raft.committed(), cx);
             self.limit_retained_log(member, cx);
+        } else {
+            self.demand.release();
         }
         self.tick_transfers(member.as_deref_mut(), cx);
         self.tick_backups(member.as_deref_mut(), cx);
@@ -106,7 +124,12 @@ impl Snapshots {
     /// Also called on every tick and after every snapshot: a due snapshot may have had to wait, and
     /// an idle node applies no entry that would trigger it.
     fn take_if_due(&mut self, member: &mut Member, cx: &mut Context) {
-        if self.schedule.is_due(member.submitted(), cx) {
+        if cx.local.policy.snapshots_on_demand {
+            return self.take_on_demand(member, cx);
+        }
+        // A stub is left from a run with snapshots on demand.
+        let is_wanted = self.demand.is_wanted() || self.newest().meta.is_stub();
+        if is_wanted || self.schedule.is_due(member.submitted(), cx) {
             self.take(false, member, cx);
         }
         if self.schedule.should_reclaim_space(member.submitted(), cx) {
@@ -114,12 +137,47 @@ impl Snapshots {
         }
     }
 
+    /// Starts a full snapshot if a peer waits for one, or a stub if that frees space.
+    fn take_on_demand(&mut self, member: &mut Member, cx: &mut Context) {
+        let submitted = member.submitted();
+        let frees_space = self.schedule.should_reclaim_space(submitted, cx)
+            || self.schedule.is_due(submitted, cx)
+            || self.schedule.has_full_copy(&cx.local);
+        let is_held = self.demand.held_until().is_some() || self.being_read().next().is_some();
+        // Full snapshots that keep failing must not prevent compaction.
+        if frees_space && !is_held && (!self.demand.is_wanted() || self.schedule.has_failed()) {
+            self.take_stub(member, cx);
+        } else if self.demand.is_wanted() {
+            self.take(false, member, cx);
+        }
+    }
+
+    /// Makes the state machine durable, and then records that in place of a snapshot.
+    fn take_stub(&mut self, member: &mut Member, cx: &mut Context) {
+        if !self.schedule.may_start(false, cx.local.now) || !member.is_at_apply_position() {
+            return;
+        }
+        let Some(meta) = next_meta(member, cx) else { return };
+        self.schedule.stub_started(meta.position, cx.local.now);
+        // Always a new checkpoint: one that was restored, or found at start-up, may not be synced.
+        let stub = Box::new(meta.to_stub());
+        let mark = Checkpoint::new(meta.instance, cx.local.id(), meta.position, meta.membership);
+        member.start_checkpoint(Box::new(mark), &mut cx.local);
+        cx.local.push(Job::TakeSnapshot { meta: stub });
+    }
+
+    /// A peer needs a full snapshot of the current state, and will ask again.
+    pub(crate) fn want(&mut self, member: &mut Member, cx: &mut Context) {
+        self.demand.set_wanted(true);
+        self.take_if_due(member, cx);
+    }
+
     /// Starts a snapshot of the submitted entries, unless the schedule forbids it or it would
     /// displace a file that is being read.
     fn take(&mut self, is_requested: bool, member: &mut Member, cx: &mut Context) {
         let newest = self.newest().meta.position.index;
         let is_older = |position: Position| position.index < newest;
-        let displaces = self.sender.positions().chain(self.backups.positions()).any(is_older);
+        let displaces = self.being_read().any(is_older);
         let streams = cx.local.policy.stream_backups
             && self.backups.awaits_backup()
             && !self.schedule.can_store(cx.space());
@@ -127,29 +185,13 @@ impl Snapshots {
         if !may_start || (displaces && !streams) || !member.is_at_apply_position() {
             return;
         }
-        let Some(time) = member.state_time() else {
-            // The next entry tells the time, but without a leader there will be none.
-            if is_requested && member.raft.leader().is_none() {
-                let reason = "the log time of the state is unknown until a leader is elected";
-                self.backups.refuse_waiters(reason, false, cx);
-            }
-            return;
-        };
-        // A snapshot at the genesis position would be read in the genesis format.
-        let Some(point) = member.raft.snapshot_point().filter(|point| point.position != GENESIS)
-        else {
-            return;
-        };
-        let (position, format) = (point.position, &cx.local.settings.machine);
-        let meta = Box::new(SnapshotMeta {
-            instance: cx.local.instance(),
-            position,
-            time,
-            membership: point.membership,
-            terms: point.terms,
-            machine_version: format.version,
-            codec: format.codec.clone(),
-        });
+        // The next entry tells the time, but without a leader there will be none.
+        if is_requested && member.state_time().is_none() && member.raft.leader().is_none() {
+            let reason = "the log time of the state is unknown until a leader is elected";
+            return self.backups.refuse_waiters(reason, false, cx);
+        }
+        let Some(meta) = next_meta(member, cx).map(Box::new) else { return };
+        let position = meta.position;
         self.schedule.started(position, !streams, cx.local.now);
         self.backups.set_streaming(streams);
         if streams {
@@ -169,7 +211,10 @@ impl Snapshots {
         cx: &mut Context,
     ) -> Result<(), ReplicaError> {
         let Some(bytes) = self.schedule.finish(position) else { return Ok(()) };
-        let now = cx.local.now;
+        let (now, is_stub) = (cx.local.now, self.schedule.is_stubbing());
+        if !is_stub {
+            self.demand.set_wanted(false);
+        }
         match result {
             result if self.backups.is_streaming() => {
                 self.backups.stream_ready(result, cx);
@@ -178,9 +223,13 @@ impl Snapshots {
             Ok(info) => {
                 let (size, has_shrunk) = (info.size, info.size < self.newest().size / 2);
                 member.raft.set_keep_entries(self.schedule.succeeded(*info, bytes, cx));
-                cx.local.emit(Event::SnapshotTaken { position, size });
+                if !is_stub {
+                    cx.local.emit(Event::SnapshotTaken { position, size });
+                    self.demand.hold(cx);
+                    retry_transfers(member, cx);
+                }
                 member.raft.step(now, core::Input::SnapshotTaken { position });
-                if has_shrunk && cx.space().is_low() {
+                if has_shrunk && !is_stub && cx.space().is_low() {
                     // The store keeps two snapshots. A further entry allows a second small one,
                     // which displaces the large one. Only a leader appends it.
                     let (token, payload, time) = (Token::ZERO, Payload::Noop, LogTime::ZERO);
@@ -215,9 +264,14 @@ impl Snapshots {
     fn limit_retained_log(&mut self, member: &mut Member, cx: &mut Context) {
         let limit = self.schedule.retained_log_limit(cx);
         let entries = cx.space().without_padding(limit).try_into().unwrap_or(usize::MAX);
-        // The log after the newest snapshot stays in any case.
-        let released =
-            member.raft.limit_retained_log(entries).min(self.newest().meta.position.index);
+        let newest = self.newest().meta.position.index;
+        let mut released = member.raft.limit_retained_log(entries);
+        if !cx.local.policy.snapshots_on_demand || !self.schedule.is_due(member.submitted(), cx) {
+            // The log after the newest snapshot stays in any case.
+            released = released.min(newest);
+        } else if released > newest {
+            self.demand.release();
+        }
         if cx.space().is_low() {
             self.backups.release_before(released);
         }
@@ -306,7 +360,13 @@ impl Snapshots {
         member: &mut Member,
         cx: &mut Context,
     ) {
-        if self.newest().meta.position != position {
+        // A follower that is down must neither cause a full snapshot nor keep one.
+        let is_down = cx.local.policy.snapshots_on_demand && !is_alive(to, cx);
+        let is_stub = self.newest().meta.is_stub();
+        if is_stub && !is_down {
+            self.want(member, cx);
+        }
+        if is_stub || is_down || self.newest().meta.position != position {
             return self.transfer_ended(Some(Ended::failed(to, position)), Some(member), cx);
         }
         self.last_id += 1;
@@ -323,6 +383,17 @@ impl Snapshots {
         member: Option<&mut Member>,
         cx: &mut Context,
     ) {
+        if info.meta.is_stub() {
+            // Every member supplies a new node, but the leader's copy is enough.
+            let is_follower = |raft: &core::Raft| raft.leader().is_some() && !raft.is_leader();
+            if let Some(member) = member.filter(|it| admits.is_none() || !is_follower(&it.raft)) {
+                self.want(member, cx);
+            }
+            return;
+        }
+        if let Some(member) = &member {
+            self.demand.supplied(to, member.raft.committed());
+        }
         if self.sender.supply(&mut self.last_id, to, info, admits, &mut cx.local) {
             self.tick_transfers(member, cx);
         }
@@ -330,6 +401,8 @@ impl Snapshots {
 
     fn tick_transfers(&mut self, mut member: Option<&mut Member>, cx: &mut Context) {
         for TransferStatus { node, .. } in self.transfers() {
+            // An interrupted transfer resumes only if the snapshot is still there.
+            self.demand.hold(cx);
             let ended = self.sender.tick(node, cx);
             self.transfer_ended(ended, member.as_deref_mut(), cx);
         }
@@ -340,9 +413,12 @@ impl Snapshots {
         &mut self,
         node: NodeId,
         is_new: bool,
-        member: Option<&mut Member>,
+        mut member: Option<&mut Member>,
         cx: &mut Context,
     ) {
+        if let Some(member) = member.as_mut().filter(|_| is_new) {
+            retry_transfers(member, cx);
+        }
         let ended = self.sender.offer_again(node, is_new, cx);
         self.transfer_ended(ended, member, cx);
     }
@@ -397,5 +473,29 @@ impl Snapshots {
         }
         member.raft.step(cx.local.now, core::Input::SnapshotSent { node, position, arrived });
         self.serve_waiters(false, member, cx);
+    }
+}
+
+/// The metadata of a snapshot of the submitted entries, if one can be taken.
+fn next_meta(member: &Member, cx: &Context) -> Option<SnapshotMeta> {
+    let time = member.state_time()?;
+    // A snapshot at the genesis position would be read in the genesis format.
+    let point = member.raft.snapshot_point().filter(|point| point.position != GENESIS)?;
+    let format = &cx.local.settings.machine;
+    Some(SnapshotMeta {
+        instance: cx.local.instance(),
+        position: point.position,
+        time,
+        membership: point.membership,
+        terms: point.terms,
+        machine_version: format.version,
+        codec: format.codec.clone(),
+    })
+}
+
+/// With snapshots on demand, a transfer fails until its follower is up and a full snapshot exists.
+fn retry_transfers(member: &mut Member, cx: &Context) {
+    if cx.local.policy.snapshots_on_demand {
+        member.raft.retry_snapshots();
     }
 }

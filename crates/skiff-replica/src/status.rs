@@ -312,6 +312,13 @@ pub enum Waiting {
         /// The problem and its remedy.
         reason: String,
     },
+    /// The state machine has lost its data and the node stores no full snapshot, so it neither votes
+    /// nor serves until a member has sent one.
+    #[non_exhaustive]
+    State {
+        /// The entry that the snapshot must include.
+        index: Index,
+    },
     /// This node was removed from its cluster and stays out until it is told to rejoin.
     Removed,
     /// This node's data is beyond repair. It is kept until the cluster commits a replacement.
@@ -393,6 +400,11 @@ impl fmt::Display for Waiting {
                      it, or run `skiff member remove {one}` or `skiff member replace {one} ADDRESS`"
                 )
             }
+            Self::State { index } => write!(
+                f,
+                "the state machine's data is missing or outdated, and this node stores no full \
+                 snapshot: waiting for a member to send one that includes entry {index}"
+            ),
             Self::Snapshot { reason } => {
                 write!(f, "this node needs a snapshot that it cannot read: {reason}")
             }

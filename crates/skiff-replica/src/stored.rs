@@ -1,6 +1,6 @@
 //! The data that a member finds in its store at start-up.
 
-use skiff_core::{Index, Position, Raft, Term};
+use skiff_core::{Index, NodeId, Position, Raft, Term};
 use skiff_storage::{Recovered, SnapshotInfo};
 use skiff_transport::Genesis;
 
@@ -16,6 +16,16 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
+    /// Whether the snapshot is a stub, and the state machine lacks the state that it stands for.
+    pub(crate) fn lacks_state(&self, node: NodeId) -> bool {
+        // An intact log brings an older checkpoint up to date.
+        let is_intact = self.log.holes.is_empty() && self.log_follows_snapshot();
+        let needed = if is_intact { self.log.base } else { self.snapshot.meta.position };
+        let has_state = matches!(&self.machine, Opened::At { mark, .. }
+            if mark.node == node && mark.position.index >= needed.index);
+        self.snapshot.meta.is_stub() && !has_state
+    }
+
     /// Whether the log contains the snapshot's last entry or starts after it. Before a gap this is
     /// unknown until the repair, since the lost entries may have replaced earlier ones; but no
     /// entry there has a later term than the last lost one.

@@ -14,6 +14,8 @@ use thiserror::Error;
 
 /// The position of every cluster's initial snapshot (its genesis), after which the log starts.
 pub(crate) const GENESIS: Position = Position::new(1, 1);
+/// The default of [`Settings::genesis_bytes`](crate::Settings::genesis_bytes).
+pub(crate) const GENESIS_BYTES: usize = 4 << 20;
 
 /// A unique connection ID. The replica numbers outbound connections, the driver inbound ones.
 #[doc(alias = "connection")]

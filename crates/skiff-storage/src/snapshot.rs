@@ -14,6 +14,8 @@ use crate::{error::StoreError, identity::InstanceId};
 
 /// How much of a snapshot is read at once.
 const PIECE: usize = 256 << 10;
+/// Starts the codec of a stub. Earlier releases refuse a codec that they do not know.
+const STUB_CODEC: &str = "on-demand-stub/";
 
 /// The metadata of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +34,27 @@ pub struct SnapshotMeta {
     pub machine_version: u32,
     /// The name of the codec that encoded the state machine's data.
     pub codec: String,
+}
+
+impl SnapshotMeta {
+    /// Whether the snapshot is a stub: it has no content, because the node's durable state machine
+    /// has a checkpoint at or after its position. A store treats it like any other snapshot.
+    #[must_use]
+    pub fn is_stub(&self) -> bool {
+        self.codec.starts_with(STUB_CODEC)
+    }
+
+    /// The metadata of the [stub](Self::is_stub) that replaces this snapshot.
+    #[must_use]
+    pub fn to_stub(&self) -> Self {
+        Self { codec: format!("{STUB_CODEC}{}", self.machine_codec()), ..self.clone() }
+    }
+
+    /// The codec of the state machine, also for a [stub](Self::is_stub).
+    #[must_use]
+    pub fn machine_codec(&self) -> &str {
+        self.codec.strip_prefix(STUB_CODEC).unwrap_or(&self.codec)
+    }
 }
 
 /// The metadata, size and checksum of a complete snapshot.
@@ -82,6 +105,16 @@ pub trait SnapshotStore: Send + Sync {
         let mut sink = self.create(meta)?;
         sink.write(content)?;
         sink.finish(None).map(drop)
+    }
+
+    /// Deletes the snapshot at index 1, if it exists. Called for a large one that a newer snapshot
+    /// covers. It need not be durable, and by default the snapshot stays. May block.
+    ///
+    /// # Errors
+    ///
+    /// If the storage fails.
+    fn remove_initial(&self) -> Result<(), StoreError> {
+        Ok(())
     }
 
     /// Reads and verifies the newest snapshot. Returns `None` if there is none. May block.

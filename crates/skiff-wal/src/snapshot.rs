@@ -82,6 +82,15 @@ impl<D: Disk> SnapshotStore for Snapshots<D> {
         Ok(Box::new(source.map_err(|error| self.directory.watch().explain(error))?))
     }
 
+    fn remove_initial(&self) -> Result<(), StoreError> {
+        self.directory.check()?;
+        let disk = self.directory.disk();
+        let initial = names(disk)?.into_iter().filter(|name| name.index == Index(1));
+        initial.map(Name::file).try_for_each(|file| {
+            disk.remove(&file).map_err(|error| StoreError::io("remove", disk.path(&file), error))
+        })
+    }
+
     fn positions(&self) -> Result<Vec<Position>, StoreError> {
         Ok(names(self.directory.disk())?.into_iter().map(Name::position).collect())
     }

@@ -78,6 +78,21 @@ impl Raft {
         }
     }
 
+    /// Ends the delay after failed snapshot transfers, because another attempt can now succeed.
+    pub fn retry_snapshots(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            for peer in leader.peers.values_mut() {
+                peer.snapshot.retry_at = None;
+            }
+        }
+    }
+
+    /// Commits the entries up to `index` without a leader. Call it only before the first input, and
+    /// only for entries that this node applied in an earlier run.
+    pub fn restore_commit_index(&mut self, index: Index) {
+        self.local.log.commit(index);
+    }
+
     /// Records a durable local snapshot and compacts the log.
     pub(crate) fn snapshot_taken(&mut self, position: Position) {
         let local = &mut self.local;

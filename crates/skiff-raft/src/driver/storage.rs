@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Histogram};
 use skiff_replica::{
-    Index, Input, Instant, Piece, Position, ReplicaError,
+    Index, Input, Instant, Piece, Position, Replica, ReplicaError,
     core::{LoadError, LoadId, Write, WriteId},
     read_piece,
     storage::{
@@ -59,6 +59,7 @@ pub(crate) struct Storage {
     space_checked_at: Option<Instant>,
     /// Whether a check is in flight. It can take long on a network file system.
     is_checking_space: bool,
+    is_initial_removed: bool,
     data_size: DataSize,
     write_times: WriteTimes,
     mailbox: Mailbox,
@@ -90,6 +91,7 @@ impl Storage {
             streams: BackupStreams::default(),
             space_checked_at: None,
             is_checking_space: false,
+            is_initial_removed: false,
             data_size: DataSize::default(),
             write_times: WriteTimes::default(),
             mailbox,
@@ -246,6 +248,20 @@ impl Storage {
                 .unwrap_or_else(|_| Err("the store panicked".to_owned()));
             sent.increment(result.as_ref().map_or(0, |chunk| chunk.len() as u64));
             mailbox.input(Input::PieceRead { transfer, offset, result });
+        });
+    }
+
+    /// Deletes a large initial snapshot that is no longer needed. Tries once in each run.
+    pub(super) fn remove_initial_if_obsolete(&mut self, replica: &Replica) {
+        if self.is_initial_removed || !replica.is_initial_snapshot_obsolete() {
+            return;
+        }
+        self.is_initial_removed = true;
+        let store = Arc::clone(&self.snapshots);
+        self.workers.spawn_blocking(move || {
+            if let Err(error) = store.remove_initial() {
+                warn!(target: "skiff::driver", %error, "cannot delete the initial snapshot");
+            }
         });
     }
 

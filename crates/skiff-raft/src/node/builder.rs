@@ -278,6 +278,18 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// Compacts the log at a checkpoint of the durable state machine, instead of copying its state
+    /// into a snapshot. A full snapshot exists only while a peer, a backup or
+    /// [`Node::snapshot`] needs one. Default: `false`.
+    ///
+    /// The state machine's files are then this node's only copy of the state. If they are lost, the
+    /// node fetches a snapshot from another member; without one, it does not start. The option can
+    /// differ between members and between runs.
+    pub const fn snapshots_on_demand(mut self, enabled: bool) -> Self {
+        self.options.snapshots_on_demand = enabled;
+        self
+    }
+
     /// What the node does when it has lost data.
     ///
     /// By default it stops voting and repairs corrupt log entries from the other members. If more
@@ -517,6 +529,9 @@ impl<M: Snapshots> Builder<M> {
             }
         }
         self.options.validate()?;
+        if self.options.snapshots_on_demand && !M::KEEPS_MARKS {
+            return Err(OptionsError::OnDemandWithoutCheckpoints);
+        }
         self.options.normalize_addresses()?;
         if self.persistence.is_some() && self.options.data_dir.is_some() {
             return Err(OptionsError::Both("persistence", "data_dir"));

@@ -74,11 +74,16 @@ impl Member {
         if self.checkpoints.running.is_none()
             && let Some(mark) = self.next_checkpoint(local)
         {
-            let state = &mut self.checkpoints;
-            (state.running, state.running_bytes) = (Some(mark.position.index), state.bytes);
-            (state.bytes, state.idle_at) = (0, None);
-            local.push(Job::Checkpoint { mark });
+            self.start_checkpoint(mark, local);
         }
+    }
+
+    /// Starts a checkpoint at the apply position, even if one exists or is in progress.
+    pub(crate) fn start_checkpoint(&mut self, mark: Box<Checkpoint>, local: &mut Local) {
+        let (bytes, state) = (self.uncheckpointed_bytes(), &mut self.checkpoints);
+        (state.running, state.running_bytes) = (Some(mark.position.index), bytes);
+        (state.bytes, state.idle_at) = (0, None);
+        local.push(Job::Checkpoint { mark });
     }
 
     /// Makes all submitted entries durable before a clean stop.

@@ -124,9 +124,9 @@ pub(super) fn from_meta(meta: SnapshotMeta, content: Bytes, local: &Local) -> Ge
         cluster: local.identity.cluster.clone(),
         instance: meta.instance.0,
         position: meta.position,
+        codec: meta.machine_codec().to_owned(),
         membership: meta.membership,
         machine_version: meta.machine_version,
-        codec: meta.codec,
         content,
     }
 }

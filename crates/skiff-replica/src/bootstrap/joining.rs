@@ -17,7 +17,7 @@ use skiff_transport::Genesis;
 use super::genesis;
 use crate::{
     apply::MachineStart,
-    error::{ReplicaError, StartError},
+    error::{NotKept, ReplicaError, StartError},
     event::Event,
     job::Job,
     local::Local,
@@ -145,8 +145,31 @@ impl Joining {
         self.step = Step::SaveSnapshot;
         let (meta, content) =
             (Box::new(genesis::meta_of(&self.genesis)), self.genesis.content.clone());
-        local.push(Job::SaveSnapshot { meta, content });
+        if is_creator && local.policy.stream_genesis && content.len() > local.settings.genesis_bytes
+        {
+            self.genesis.content = Bytes::new();
+            local.push(Job::TakeSnapshot { meta });
+        } else {
+            local.push(Job::SaveSnapshot { meta, content });
+        }
         Ok(())
+    }
+
+    /// A large initial state was streamed to the store.
+    pub(crate) fn snapshot_taken(
+        &mut self,
+        result: Result<Box<SnapshotInfo>, NotKept>,
+        local: &mut Local,
+    ) -> Result<(), ReplicaError> {
+        if self.step != Step::SaveSnapshot {
+            return Ok(());
+        }
+        self.newest =
+            Some(*result.map_err(|NotKept { recoverable, reason }| match recoverable {
+                true => ReplicaError::MachineState { action: "give", reason },
+                false => store_failed(reason),
+            })?);
+        self.snapshot_saved(Ok(()), local)
     }
 
     pub(crate) fn snapshot_saved(

@@ -32,8 +32,12 @@ pub(crate) fn open(
         snapshot.ok_or_else(|| StartError::NoSnapshot { name: local.identity.name.clone() })?;
     let meta = &snapshot.meta;
     local
-        .check_format(meta.machine_version, &meta.codec)
+        .check_format(meta.machine_version, meta.machine_codec())
         .map_err(|reason| StartError::Format { reason })?;
+    if meta.is_stub() {
+        // A foreign state machine is an error, which a repair must not hide.
+        machine_position(&machine, meta.instance, local.id())?;
+    }
     let genesis = match genesis {
         Some((meta, content)) => genesis::from_meta(meta, content, local),
         None => genesis::without_content(genesis::from_meta(meta.clone(), Bytes::new(), local)),
@@ -56,11 +60,20 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
     let base = if follows { log.base } else { meta.position };
     // Entries stored after the checkpoint are replayed for the sessions, but not applied again.
     let usable = position.filter(|(checkpoint, _)| checkpoint.index >= base.index);
-    let recovered = recovered(log, meta, follows, usable.map(|(checkpoint, _)| checkpoint.index));
+    // A quorum may depend on a snapshot from this node, so taking one must not need a quorum. The
+    // node replays what it had applied, including the checkpoint's entry, which has the log time.
+    let replays_alone = local.policy.snapshots_on_demand || meta.is_stub();
+    let applied =
+        usable.map(
+            |(Position { index, .. }, _)| {
+                if replays_alone && index > meta.position.index { index.prev() } else { index }
+            },
+        );
+    let recovered = recovered(log, meta, follows, applied);
     if let Some((checkpoint, stored)) = position {
         check_in_log(&recovered, checkpoint, stored)?;
     }
-    let raft = create_core(recovered, local)?;
+    let mut raft = create_core(recovered, local)?;
     let (knows, needs) = (local.settings.feature_level, raft.membership().level);
     if knows < needs {
         return Err(StartError::TooOld { knows, needs });
@@ -69,7 +82,11 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
     let Some((checkpoint, stored)) = usable else {
         return Ok(Resumed::Restoring(Joining::restart(raft, genesis, newest, local)));
     };
-    let machine = MachineStart { checkpoint: checkpoint.index, stored, time: None };
+    if replays_alone {
+        raft.restore_commit_index(stored);
+    }
+    let time = (replays_alone && checkpoint == meta.position).then_some(meta.time);
+    let machine = MachineStart { checkpoint: checkpoint.index, stored, time };
     Ok(Resumed::Started(Box::new(Started { raft, genesis, newest, machine, is_new: false })))
 }
 

@@ -38,6 +38,16 @@ pub enum StartError {
         /// The gap in the log.
         hole: Hole,
     },
+    /// The state machine has lost its data, the store has only a stub in place of a snapshot, and
+    /// the node has no other voter or may not repair itself.
+    #[error(
+        "the state machine's data is missing or older than entry {index}, and with snapshots on demand the data directory has no copy of it: put the state machine's files back, let the node repair itself from another member, or restore a backup"
+    )]
+    #[non_exhaustive]
+    StateLost {
+        /// The last entry that the stub covers.
+        index: Index,
+    },
     /// A member's data is beyond repair, and it knows no peer to rejoin through.
     #[error(
         "{reason}. If other members have all of this node's data, configure them as its peers: it then quarantines its files and rejoins as a new node. Otherwise `skiff recover` keeps the data that is still readable"

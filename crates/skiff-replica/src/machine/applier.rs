@@ -4,17 +4,18 @@ use std::{collections::BTreeMap, io::Read, mem};
 
 use bytes::Bytes;
 use skiff_core::{Apply, Entry, Index, LogTime, Payload, Token};
-use skiff_storage::InstanceId;
+use skiff_storage::{InstanceId, SnapshotMeta};
 use thiserror::Error;
 
 use super::{
     Answer, Batch, Checkpoint, DeferredAnswer, Emitted, Encoded, Opened, Progress, Queries,
-    SnapshotWriter, Snapshots, Stored, encode_command,
+    SnapshotWriter, Snapshots, Stored, chunks::prefix, encode_command,
+    snapshots::CHECKPOINT_IGNORED,
 };
 use crate::{
     error::{CommandError, Outcome, Refused},
     sessions::{HoldChange, SessionEntry, Sessions},
-    types::{GENESIS, MachineError, Malformed, catch},
+    types::{GENESIS, GENESIS_BYTES, MachineError, Malformed, catch},
 };
 
 /// Owns a state machine and runs the machine lane of [`Job`](crate::Job) on it.
@@ -39,6 +40,8 @@ pub struct Applier<M> {
     unexecuted: Vec<Index>,
     emitted: Vec<(Index, Emitted)>,
     failed: Option<ApplyError>,
+    /// The last checkpoint that the state machine made durable in this run.
+    checkpointed: Option<Index>,
 }
 
 /// The state machine failed to apply an entry. It may be partly updated and must not be used.
@@ -68,6 +71,7 @@ impl<M: Snapshots> Applier<M> {
             unexecuted: Vec::new(),
             emitted: Vec::new(),
             failed: None,
+            checkpointed: None,
         };
         if let Err(error) = applier.resume(&opened) {
             let (index, reason) = (applier.applied, error.reason);
@@ -100,7 +104,9 @@ impl<M: Snapshots> Applier<M> {
     pub fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         self.ensure_applied(mark.position.index)?;
         let mark = mark.with_sessions(self.sessions.encode()).with_version(M::VERSION);
+        CHECKPOINT_IGNORED.set(false);
         let result = catch(|| self.machine.checkpoint(mark));
+        self.checkpointed = (result.is_ok() && !CHECKPOINT_IGNORED.get()).then_some(self.applied);
         if let Err(error) = &result {
             let (index, reason) = (self.applied, error.reason.clone());
             self.failed = Some(ApplyError { index, reason });
@@ -342,6 +348,12 @@ impl<M: Snapshots> Applier<M> {
         })
     }
 
+    /// Like [`capture`](Self::capture), but truncates a state that is too large for one message.
+    pub(super) fn capture_prefix(&self) -> Result<Bytes, MachineError> {
+        self.ensure_usable()?;
+        catch(|| Ok(prefix(self.machine.snapshot()?, GENESIS_BYTES + 1)?))
+    }
+
     /// Returns a point-in-time view that writes the sessions and then the state, on any thread.
     ///
     /// # Errors
@@ -355,6 +367,29 @@ impl<M: Snapshots> Applier<M> {
             to.write_all(&head)?;
             view(to)
         }))
+    }
+
+    /// Like [`view`](Self::view), but also for the initial snapshot, which has no sessions, and for
+    /// a [stub](SnapshotMeta::is_stub), which has no content.
+    ///
+    /// # Errors
+    ///
+    /// As for `view`, or if a stub does not follow a checkpoint at its position.
+    pub fn view_for(&self, meta: &SnapshotMeta) -> Result<SnapshotWriter, MachineError> {
+        self.ensure_usable()?;
+        let index = meta.position.index;
+        if meta.position == GENESIS {
+            catch(|| self.machine.snapshot())
+        } else if !meta.is_stub() {
+            self.view(index)
+        } else if self.checkpointed == Some(index) {
+            Ok(Box::new(|_| Ok(())))
+        } else {
+            Err(MachineError::new(format!(
+                "the state machine made no checkpoint at index {index}, so the log is not \
+                 compacted: implement `Snapshots::checkpoint`, or turn `snapshots_on_demand` off"
+            )))
+        }
     }
 
     /// Replaces the state with `content`, written by version `mark.version`, and resumes after the

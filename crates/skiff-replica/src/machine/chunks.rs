@@ -1,5 +1,7 @@
 //! Blocking snapshot I/O for drivers: writing, restoring, and storing or reading chunks.
 
+use std::io;
+
 use bytes::Bytes;
 use skiff_core::{NodeId, Position};
 use skiff_storage::{
@@ -10,7 +12,7 @@ use skiff_storage::{
 use super::{Applier, Checkpoint, SnapshotWriter, Snapshots};
 use crate::{
     error::NotKept,
-    types::{MachineError, Piece, catch},
+    types::{GENESIS, MachineError, Piece, catch},
 };
 
 /// Assembles an incoming snapshot from its chunks.
@@ -64,6 +66,7 @@ impl Incoming {
 }
 
 /// Writes a state machine's view to the store as a snapshot. Aborts if `is_wanted` returns `false`.
+/// A [stub](SnapshotMeta::is_stub) also turns the older snapshots into stubs, except the initial one.
 ///
 /// # Errors
 ///
@@ -74,6 +77,9 @@ pub fn write_snapshot(
     view: SnapshotWriter,
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<Box<SnapshotInfo>, NotKept> {
+    if meta.is_stub() {
+        replace_older_with_stubs(store, meta.position)?;
+    }
     let mut sink = store.create(meta)?;
     let mut content = SnapshotContent::new(&mut *sink, is_wanted);
     let written = catch(|| Ok(view(&mut content)?));
@@ -82,6 +88,39 @@ pub fn write_snapshot(
     }
     content.end()?;
     Ok(Box::new(sink.finish(None)?))
+}
+
+fn replace_older_with_stubs(store: &dyn SnapshotStore, newest: Position) -> Result<(), StoreError> {
+    let is_older = |at: &Position| GENESIS.index < at.index && at.index < newest.index;
+    for position in store.positions()?.into_iter().filter(is_older) {
+        // An unreadable snapshot stays until newer ones displace it.
+        let meta = store.open(position).ok().map(|source| source.info().meta.clone());
+        if let Some(meta) = meta.filter(|meta| !meta.is_stub()) {
+            store.save(&meta.to_stub(), &[])?;
+        }
+    }
+    Ok(())
+}
+
+/// The first `limit` bytes of a view. The writer runs to its end, so it sees no error.
+pub(super) fn prefix(view: SnapshotWriter, limit: usize) -> io::Result<Bytes> {
+    struct Prefix(Vec<u8>, usize);
+
+    impl io::Write for Prefix {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            let Self(content, limit) = self;
+            content.extend_from_slice(&bytes[..bytes.len().min(*limit - content.len())]);
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let mut prefix = Prefix(Vec::new(), limit);
+    view(&mut prefix)?;
+    Ok(prefix.0.into())
 }
 
 /// Reads a chunk of a stored snapshot.

@@ -4,7 +4,7 @@ use std::any::Any;
 
 use bytes::Bytes;
 use skiff_core::{Index, LogTime, NodeId, Position};
-use skiff_storage::SnapshotStore;
+use skiff_storage::{SnapshotMeta, SnapshotStore};
 
 use super::{Answer, Applier, Checkpoint, Emitted, SnapshotWriter, Snapshots, restore_snapshot};
 use crate::{sessions::Sessions, types::MachineError};
@@ -52,8 +52,10 @@ erased_applier! {
     fn take_answers(self: &mut Self) -> Vec<Answer>;
     fn timer(self: &Self) -> Result<Option<(LogTime, Bytes)>, MachineError>;
     fn quota_usage(self: &Self) -> u64;
+    fn capture_prefix(self: &Self) -> Result<Bytes, MachineError>;
     fn capture(self: &Self) -> Result<Bytes, MachineError>;
     fn view(self: &Self, upto: Index) -> Result<SnapshotWriter, MachineError>;
+    fn view_for(self: &Self, meta: &SnapshotMeta) -> Result<SnapshotWriter, MachineError>;
     fn digest(self: &Self, index: Index) -> Result<Option<u64>, MachineError>;
     fn on_corruption(self: &mut Self, report: Box<dyn FnOnce(MachineError) + Send>);
     fn checkpoint(self: &mut Self, mark: Checkpoint) -> Result<(), MachineError>;

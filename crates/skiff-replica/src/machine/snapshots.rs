@@ -1,6 +1,7 @@
 //! Snapshots and persistence of a state machine.
 
 use std::{
+    cell::Cell,
     io::{self, Read, Write},
     mem,
 };
@@ -14,6 +15,11 @@ use crate::types::MachineError;
 pub(crate) const SERDE_CODEC: &str = "msgpack-named";
 /// An encoded state is written in chunks of this size, because the destination may copy each one.
 const CHUNK_BYTES: usize = 64 << 10;
+
+thread_local! {
+    /// Set by the default [`Snapshots::checkpoint`], whose result cannot say that it stored nothing.
+    pub(super) static CHECKPOINT_IGNORED: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Writes a point-in-time view of a state machine's state.
 pub type SnapshotWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
@@ -90,6 +96,7 @@ pub trait Snapshots: StateMachine {
     /// If the data cannot be made durable. The node stops.
     fn checkpoint(&mut self, mark: Checkpoint) -> Result<(), MachineError> {
         let _ = mark;
+        CHECKPOINT_IGNORED.set(true);
         Ok(())
     }
 

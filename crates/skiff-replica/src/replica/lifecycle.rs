@@ -104,6 +104,7 @@ impl Replica {
         match input {
             Input::Captured { result } => joining.captured(result, local)?,
             Input::SnapshotSaved { result } => joining.snapshot_saved(result, local)?,
+            Input::SnapshotTaken { result, .. } => joining.snapshot_taken(result, local)?,
             Input::Persisted { .. } => joining.log_started(local),
             Input::WriteFailed { reason, .. } => return Err(store_failed(reason)),
             Input::Identified { result } => {
@@ -129,7 +130,7 @@ impl Replica {
     pub(super) fn restart(&mut self, stored: Stored) -> Result<(), StartError> {
         // A node with gaps must not vote or acknowledge entries as if it held its whole log.
         let is_intact = stored.log.holes.is_empty() || !stored.log_follows_snapshot();
-        if is_intact {
+        if is_intact && !stored.lacks_state(self.cx.local.id()) {
             return self.resume(stored);
         }
         let local = &mut self.cx.local;

@@ -122,7 +122,20 @@ impl Replica {
                         Phase::Repairing(repair) => repair.stored().snapshot.clone(),
                         _ => self.snapshots.newest().clone(),
                     };
-                    self.snapshots.supply(from, (newest, None), self.phase.member(), &mut self.cx);
+                    // An empty range asks for a snapshot that includes the entries before it.
+                    let needed = (fetch.from > fetch.last.index).then(|| fetch.from.prev());
+                    if needed.is_none_or(|index| index <= newest.meta.position.index) {
+                        self.snapshots.supply(
+                            from,
+                            (newest, None),
+                            self.phase.member(),
+                            &mut self.cx,
+                        );
+                    } else if let Some(member) =
+                        self.phase.member().filter(|it| Some(it.submitted()) >= needed)
+                    {
+                        self.snapshots.want(member, &mut self.cx);
+                    }
                 }
             }
             Body::Fetched(fetched) if is_ours => {
@@ -151,7 +164,7 @@ impl Replica {
         }
         let is_needed = match &self.phase {
             Phase::Member(member) => self.snapshots.is_needed(offer.position, member),
-            Phase::Repairing(repair) => repair.is_covered_by(offer.position),
+            Phase::Repairing(repair) => repair.accepts(offer.position),
             Phase::New => admits,
             Phase::Joining(_) | Phase::Exiting(..) | Phase::Stopped => false,
         };

@@ -110,7 +110,10 @@ impl Backups {
             let is_deleted = cx.local.policy.stream_backups && cx.space().detached().is_some();
             if !is_waiting(waiter.token, cx) {
                 continue;
-            } else if waiter.index > position.index || (waiter.is_backup && is_deleted) {
+            } else if waiter.index > position.index
+                || newest.meta.is_stub()
+                || (waiter.is_backup && is_deleted)
+            {
                 self.waiters.push(waiter);
             } else if waiter.is_backup {
                 self.start_backup(waiter.token, newest.clone(), false, cx);
@@ -202,7 +205,7 @@ impl Backups {
         let (position, offset) = (read.position.unwrap_or_default(), read.offset);
         let pinned = self.pins.get(&position.index);
         // The newest snapshot needs no pin, so a backup can resume after a pause or a restart.
-        let known = [pinned.map(|pin| &pin.info), Some(newest)];
+        let known = [pinned.map(|pin| &pin.info), Some(newest).filter(|it| !it.meta.is_stub())];
         let Some(info) =
             known.into_iter().flatten().find(|info| info.meta.position == position).cloned()
         else {

@@ -3,7 +3,7 @@
 use skiff_core::{Entry, Index, Instant, Position};
 use skiff_storage::SnapshotInfo;
 
-use crate::{context::Context, local::Local, log_io::Space};
+use crate::{context::Context, local::Local, log_io::Space, types::GENESIS};
 
 /// The delay after a failed snapshot doubles at most this often.
 const DOUBLINGS_MAX: u32 = 6;
@@ -11,6 +11,8 @@ const DOUBLINGS_MAX: u32 = 6;
 /// padding, or after padding has taken this fraction of the available space.
 const PADDING_MAX: u64 = 256 << 20;
 const PADDING_DIVISOR: u64 = 4;
+/// A stub costs little, so less padding justifies one.
+const STUB_PADDING_MAX: u64 = 64 << 20;
 /// The default limit of the log retained for a slow member, unless the snapshot is large.
 const RETAINED_BYTES: u64 = 128 << 20;
 /// The retained log takes at most this fraction of the space available to the log.
@@ -18,8 +20,12 @@ const RETAINED_DIVISOR: u64 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    /// The newest durable snapshot.
+    /// The newest durable snapshot. It counts as a stub as soon as one may overwrite it.
     newest: SnapshotInfo,
+    /// The size of the last full snapshot.
+    full_size: u64,
+    /// Whether the snapshot in progress is a stub.
+    is_stubbing: bool,
     /// The snapshot in progress, and the value of `bytes` at its start.
     running: Option<(Position, u64)>,
     /// The size of the entries submitted since the newest snapshot, and their padding in the log.
@@ -33,7 +39,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn new(newest: SnapshotInfo) -> Self {
-        Self { newest, ..Self::default() }
+        Self { full_size: newest.size, newest, ..Self::default() }
     }
 
     pub(super) const fn newest(&self) -> &SnapshotInfo {
@@ -58,10 +64,28 @@ impl Schedule {
 
     pub(super) fn is_due(&self, submitted: Index, cx: &Context) -> bool {
         let count = self.entries_until(submitted);
-        let is_padded = is_automatic(&cx.local) && self.is_padded(cx.space());
-        count > 0
-            && (is_padded
-                || cx.local.settings.snapshots.is_due(count, self.bytes, self.newest.size))
+        let is_padded = is_automatic(&cx.local) && self.is_padded(cx);
+        let cost = if cx.local.policy.snapshots_on_demand { 0 } else { self.newest.size };
+        count > 0 && (is_padded || cx.local.settings.snapshots.is_due(count, self.bytes, cost))
+    }
+
+    /// Whether the store holds a full snapshot that a stub would free.
+    pub(super) fn has_full_copy(&self, local: &Local) -> bool {
+        let is_initial = self.newest.meta.position == GENESIS;
+        self.newest.size > if is_initial { local.settings.genesis_bytes as u64 } else { 0 }
+    }
+
+    pub(super) const fn has_failed(&self) -> bool {
+        self.failures > 0
+    }
+
+    pub(super) const fn is_stubbing(&self) -> bool {
+        self.is_stubbing
+    }
+
+    pub(super) fn stub_started(&mut self, position: Position, now: Instant) {
+        self.started(position, true, now);
+        (self.newest.meta, self.is_stubbing) = (self.newest.meta.to_stub(), true);
     }
 
     /// Deleted data leaves the disk only through a snapshot, so a full node tries one at intervals
@@ -87,11 +111,11 @@ impl Schedule {
 
     /// Whether the next snapshot can be expected to fit on the disk.
     pub(super) fn can_store(&self, space: &Space) -> bool {
-        self.failures == 0 && space.holds_snapshot(self.newest.size.saturating_add(self.bytes))
+        self.failures == 0 && space.holds_snapshot(self.full_size.saturating_add(self.bytes))
     }
 
     pub(super) fn started(&mut self, position: Position, is_stored: bool, now: Instant) {
-        self.running = Some((position, self.bytes));
+        (self.running, self.is_stubbing) = (Some((position, self.bytes)), false);
         if is_stored {
             self.reclaimed = self.reclaimed.map(|_| (position.index, now));
         }
@@ -106,7 +130,7 @@ impl Schedule {
     pub(super) fn succeeded(&mut self, info: SnapshotInfo, bytes: u64, cx: &Context) -> u64 {
         // The trailing window is measured in entries, so it could keep all the padding.
         let mut keep = cx.local.settings.core.keep_entries;
-        if self.is_padded(cx.space()) || cx.space().is_low() {
+        if self.is_padded(cx) || cx.space().is_low() {
             keep = keep.min(self.entries_until(info.meta.position.index) / PADDING_DIVISOR);
         }
         (self.bytes, self.padding) = (self.bytes.saturating_sub(bytes), 0);
@@ -124,13 +148,16 @@ impl Schedule {
     /// Records a durable snapshot. It may replace one at the same position.
     pub(super) fn stored(&mut self, info: SnapshotInfo) {
         if info.meta.position.index >= self.newest.meta.position.index {
+            if !info.meta.is_stub() {
+                self.full_size = info.size;
+            }
             self.newest = info;
         }
     }
 
     /// The most log to retain for slow members, in bytes.
     pub(super) fn retained_log_limit(&self, cx: &Context) -> u64 {
-        let default = RETAINED_BYTES.max(self.newest.size.saturating_mul(2));
+        let default = RETAINED_BYTES.max(self.full_size.saturating_mul(2));
         let limit = cx.local.policy.retained_log_bytes.unwrap_or(default);
         limit.min(cx.space().available() / RETAINED_DIVISOR)
     }
@@ -139,8 +166,12 @@ impl Schedule {
         index.0.saturating_sub(self.newest.meta.position.index.0)
     }
 
-    fn is_padded(&self, space: &Space) -> bool {
-        self.padding > PADDING_MAX.max(self.newest.size).min(space.available() / PADDING_DIVISOR)
+    fn is_padded(&self, cx: &Context) -> bool {
+        let limit = match cx.local.policy.snapshots_on_demand {
+            true => STUB_PADDING_MAX,
+            false => PADDING_MAX.max(self.newest.size),
+        };
+        self.padding > limit.min(cx.space().available() / PADDING_DIVISOR)
     }
 }
 

@@ -66,6 +66,11 @@ impl SnapshotStore for MemorySnapshots {
         }
     }
 
+    fn remove_initial(&self) -> Result<(), StoreError> {
+        lock(&self.0.0.snapshots).kept.retain(|(index, _), _| *index != Index(1));
+        Ok(())
+    }
+
     fn positions(&self) -> Result<Vec<Position>, StoreError> {
         let kept = &lock(&self.0.0.snapshots).kept;
         Ok(kept.keys().map(|(index, term)| Position { term: *term, index: *index }).collect())

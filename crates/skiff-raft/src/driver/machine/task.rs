@@ -400,7 +400,7 @@ impl MachineTask {
     }
 
     async fn capture(&self) {
-        let result = self.machine.read().await.capture().map_err(|error| error.to_string());
+        let result = self.machine.read().await.capture_prefix().map_err(|error| error.to_string());
         self.mailbox.input(Input::Captured { result });
     }
 
@@ -448,7 +448,7 @@ impl MachineTask {
     /// Captures a view of the state, and passes it to the snapshot task to be written.
     async fn take_snapshot(&self, meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>) {
         let position = meta.position;
-        let view = self.machine.read().await.view(position.index);
+        let view = self.machine.read().await.view_for(&meta);
         match view {
             Ok(view) => {
                 let Some(save_history) = self.history_saver() else { return };
