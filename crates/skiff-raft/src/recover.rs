@@ -14,9 +14,10 @@
 //! ```
 //!
 //! All calls block. A state machine that stores data outside the directory must start empty
-//! afterwards; the node rebuilds it.
+//! afterwards; the node rebuilds it. With snapshots on demand, use [`Plan::execute_with`].
 
 mod export;
+mod stub;
 
 use std::{
     convert::Infallible,
@@ -25,7 +26,7 @@ use std::{
 };
 
 use skiff_replica::{
-    Index, InstanceId, Lineage, Position, Standing,
+    Index, InstanceId, Lineage, Position, Snapshots, Standing,
     core::{Membership, NodeId, Payload},
     storage::StoreError,
 };
@@ -37,7 +38,7 @@ use skiff_wal::{
 };
 use thiserror::Error;
 
-pub use self::export::backup;
+pub use self::{export::backup, stub::store_snapshot};
 use crate::{
     backup::{BackupError, is_valid_name},
     random::random_u128,
@@ -87,6 +88,18 @@ pub enum RecoverError {
     /// The directory is corrupt, so a backup of it would be incomplete.
     #[error("{0}; `skiff recover` keeps the data that is still readable")]
     Corrupt(String),
+    /// The node uses [snapshots on demand](crate::Builder::snapshots_on_demand), so only its state
+    /// machine has the state.
+    #[error(
+        "{} has no full snapshot, because its node uses snapshots on demand: start the node once with that option off, or pass its state machine to `recover::store_snapshot` or `Plan::execute_with`",
+        .0.display()
+    )]
+    NeedsMachine(PathBuf),
+    /// The given state machine does not hold the directory's state.
+    #[error(
+        "cannot take the state from this state machine: {0}; open the node's own, current files"
+    )]
+    UnusableMachine(String),
     /// The backup file could not be written.
     #[error(transparent)]
     Backup(#[from] BackupError),
@@ -266,13 +279,44 @@ impl Plan {
     /// # Errors
     ///
     /// If a node uses the directory, the directory has changed, or the disk fails.
+    /// [`RecoverError::NeedsMachine`] if the directory has no full snapshot.
     pub fn execute(&self) -> Result<Recovered, RecoverError> {
+        let (locked, survivor) = self.lock()?;
+        require_full_snapshot(&survivor, &self.recovery.dir)?;
+        self.recover(&locked, &survivor)
+    }
+
+    /// Like [`execute`](Self::execute), but also for a node with
+    /// [snapshots on demand](crate::Builder::snapshots_on_demand). `machine` is the node's own state
+    /// machine, and is only read. All that it has applied is kept, even beyond a corrupt log.
+    ///
+    /// # Errors
+    ///
+    /// As for `execute`, or if `machine` lacks the directory's state or has applied an entry to skip.
+    pub fn execute_with<M: Snapshots>(&self, machine: M) -> Result<Recovered, RecoverError> {
+        let (locked, survivor) = self.lock()?;
+        stub::replace(machine, &survivor, &locked, true)?;
+        let survivor = read(&self.recovery.dir)?;
+        require_full_snapshot(&survivor, &self.recovery.dir)?;
+        self.recovery.plan_for(&survivor)?.recover(&locked, &survivor)
+    }
+
+    /// Locks the directory, and checks that it still matches the plan.
+    fn lock(&self) -> Result<(LockedDirectory, Survivor), RecoverError> {
         let dir = &self.recovery.dir;
         let locked = lock(dir)?;
         let survivor = read(dir)?;
         if self.recovery.plan_for(&survivor)? != *self {
             return Err(RecoverError::Changed(dir.clone()));
         }
+        Ok((locked, survivor))
+    }
+
+    fn recover(
+        &self,
+        locked: &LockedDirectory,
+        survivor: &Survivor,
+    ) -> Result<Recovered, RecoverError> {
         let instance = Lineage::of(self.instance).recovered(random_u128()?);
         let member = Restore {
             cluster: self.cluster.clone(),
@@ -286,7 +330,7 @@ impl Plan {
             },
         };
         let report = format!("{self}\nnew instance: {:032x}\n", instance.0);
-        let originals = locked.recover(&survivor, self.last, &self.skipped, &member, &report)?;
+        let originals = locked.recover(survivor, self.last, &self.skipped, &member, &report)?;
         Ok(Recovered { instance, originals })
     }
 }
@@ -363,6 +407,11 @@ pub fn clear_lost_mark(dir: &Path) -> Result<bool, RecoverError> {
 pub fn clear_superseded_mark(dir: &Path) -> Result<bool, RecoverError> {
     read(dir)?;
     Ok(lock(dir)?.clear_superseded_mark()?)
+}
+
+fn require_full_snapshot(survivor: &Survivor, dir: &Path) -> Result<(), RecoverError> {
+    let is_stub = survivor.snapshot().info().meta.is_stub();
+    if is_stub { Err(RecoverError::NeedsMachine(dir.to_owned())) } else { Ok(()) }
 }
 
 /// Locking would create a directory that does not exist.

@@ -234,6 +234,11 @@ pub(crate) fn check_machine_format(
     meta: &SnapshotMeta,
 ) -> Result<(), RestoreError> {
     let (codec, version) = (&meta.codec, meta.machine_version);
+    if meta.is_stub() {
+        let reason = "the file is a stub without content, from a node with snapshots on demand; \
+                      take a backup of that node instead";
+        return Err(RestoreError::OtherMachine { reason: reason.to_owned() });
+    }
     if *codec != known.codec {
         let reason = format!(
             "the backup is encoded as `{codec}`, but this state machine reads `{}`; use the \

@@ -4,12 +4,12 @@ use std::{mem, path::Path};
 
 use skiff_replica::{
     Applier, Apply, Checkpoint, MachineFormat, Snapshots, Standing,
-    core::{NodeId, Payload},
+    core::{Entry, NodeId, Payload},
     storage::{SnapshotInfo, SnapshotMeta, SnapshotStream},
 };
 use skiff_wal::backup::BackupWriter;
 
-use super::{RecoverError, Recovery, read};
+use super::{RecoverError, Recovery, read, require_full_snapshot};
 use crate::{
     backup::{BackedUp, BackupError, check_machine_format, check_target},
     view_stream::ViewStream,
@@ -25,7 +25,8 @@ const BATCH_BYTES: usize = 1 << 20;
 /// # Errors
 ///
 /// If the directory is corrupt, `machine` cannot replay it, or the file cannot be written or
-/// exists and `replaces` is false.
+/// exists and `replaces` is false. With snapshots on demand, call
+/// [`store_snapshot`](super::store_snapshot) first.
 pub fn backup<M: Snapshots>(
     machine: M,
     dir: &Path,
@@ -34,6 +35,7 @@ pub fn backup<M: Snapshots>(
 ) -> Result<BackedUp, RecoverError> {
     check_target(to, replaces)?;
     let survivor = read(dir)?;
+    require_full_snapshot(&survivor, dir)?;
     let plan = Recovery::new(dir).plan_for(&survivor)?;
     if survivor.identity().is_some_and(|identity| identity.standing == Standing::Differs) {
         return Err(replay("its state diverged from the majority; back up another node"));
@@ -47,13 +49,7 @@ pub fn backup<M: Snapshots>(
     applier.restore_from(&mut content, mark.with_version(meta.machine_version)).map_err(replay)?;
     let (mut entries, mut bytes) = (Vec::new(), 0);
     let corruption = survivor.entries(|entry| {
-        if entry.term != meta.position.term {
-            meta.terms.push((entry.index, entry.term));
-        }
-        (meta.position, meta.time) = (entry.position(), entry.time);
-        if let Payload::Membership(members) = &entry.payload {
-            meta.membership.clone_from(members);
-        }
+        advance(&mut meta, &entry);
         bytes += entry.size();
         entries.push(entry);
         if bytes >= BATCH_BYTES || meta.position == plan.last {
@@ -84,6 +80,17 @@ pub fn backup<M: Snapshots>(
     let backed_up = BackedUp::of(writer.accept_content());
     writer.complete().and_then(|file| file.place()).map_err(BackupError::from)?;
     Ok(backed_up)
+}
+
+/// Makes `meta` describe the state after `entry`.
+pub(super) fn advance(meta: &mut SnapshotMeta, entry: &Entry) {
+    if entry.term != meta.position.term {
+        meta.terms.push((entry.index, entry.term));
+    }
+    (meta.position, meta.time) = (entry.position(), entry.time);
+    if let Payload::Membership(members) = &entry.payload {
+        meta.membership.clone_from(members);
+    }
 }
 
 fn replay(error: impl ToString) -> RecoverError {

@@ -28,6 +28,7 @@ mod in_process;
 mod isolation;
 mod machine_faults;
 mod membership;
+mod on_demand;
 mod options;
 mod original;
 mod outcomes;

@@ -135,7 +135,7 @@ impl Links {
         self.seen.get(&node)
     }
 
-    pub(super) fn last_heard(&self, node: NodeId) -> Option<Instant> {
+    pub(crate) fn last_heard(&self, node: NodeId) -> Option<Instant> {
         let linked = self.paths.get(&node).and_then(|link| self.links.get(link));
         linked.map(|link| link.heard_at).max(self.seen(node).map(|seen| seen.heard_at))
     }

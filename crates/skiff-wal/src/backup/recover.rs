@@ -6,7 +6,7 @@
 //! 3. The original files are quarantined. Moving the report to join them records that.
 //! 4. The staged files get their real names, `IDENTITY` last.
 
-use std::{fmt, io, mem};
+use std::{fmt, io, mem, sync::Arc};
 
 use skiff_core::{HardState, Index, Payload, Position, Write};
 use skiff_storage::{Identity, Standing, StoreError};
@@ -18,6 +18,7 @@ use crate::{
     identity::{self, IdentityFile},
     log::Log,
     quarantine::{self, QUARANTINE},
+    snapshot::Snapshots,
     successor,
 };
 
@@ -27,7 +28,7 @@ const REPORT: &str = "RECOVERY";
 const WRITE_BYTES: usize = 1 << 20;
 
 /// A locked data directory, which no node can open while this value exists.
-pub struct LockedDirectory<D: Disk = FileDisk>(Directory<D>);
+pub struct LockedDirectory<D: Disk = FileDisk>(Arc<Directory<D>>);
 
 impl<D: Disk> fmt::Debug for LockedDirectory<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -42,7 +43,13 @@ impl<D: Disk> LockedDirectory<D> {
     ///
     /// If a node uses it.
     pub fn lock(disk: D) -> Result<Self, StoreError> {
-        Directory::lock(disk).map(Self)
+        Directory::lock(disk).map(Arc::new).map(Self)
+    }
+
+    /// The directory's snapshot store, which shares the lock.
+    #[must_use]
+    pub fn snapshots(&self) -> Snapshots<D> {
+        Snapshots::new(Arc::clone(&self.0))
     }
 
     /// Makes `member` the only member of a new instance with the survivor's data. Membership

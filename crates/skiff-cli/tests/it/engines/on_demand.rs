@@ -1,0 +1,61 @@
+//! `skiff serve --engine redb --snapshots-on-demand`.
+
+use std::fs;
+
+use super::{FILE, ask, holds, put};
+use crate::common::{Cluster, Server, eventually, free_address, path, said, skiff};
+
+const OPTIONS: [&str; 4] =
+    ["--engine=redb", "--snapshots-on-demand", "--snapshot-after=5", "--log-keep=1"];
+
+fn until_stub(nodes: &Cluster, node: usize) {
+    eventually("a stub", || {
+        let all = said(&skiff(&["snapshot", "inspect", "--json", path(&nodes.dir(node))]));
+        all.lines().last().is_some_and(|newest| newest.contains(r#""stub":true"#))
+    });
+}
+
+#[test]
+fn the_flag_needs_the_on_disk_engine() {
+    let refused = skiff(&["serve", "--dev", "--snapshots-on-demand"]);
+    assert_eq!(refused.status.code(), Some(2));
+    assert!(said(&refused).contains("--engine redb"));
+}
+
+#[test]
+fn a_lost_database_is_fetched_from_a_peer() {
+    let mut nodes = Cluster::formed_with(|_| OPTIONS.to_vec());
+    put(&nodes, 0..12);
+    until_stub(&nodes, 2);
+    nodes.kill(2);
+    fs::remove_file(nodes.dir(2).join(FILE)).unwrap();
+    nodes.start_with(2, &OPTIONS);
+    nodes.server(2).hear("missing or outdated");
+    assert_eq!(holds(&nodes, 2).lines().count(), 12);
+    nodes.ok(&["backup", path(&nodes.folder.path().join("backup"))]);
+}
+
+#[test]
+fn recovery_and_offline_backup_read_the_database() {
+    let mut nodes = Cluster::formed_with(|_| OPTIONS.to_vec());
+    put(&nodes, 0..12);
+    for node in 0..2 {
+        holds(&nodes, node);
+    }
+    nodes.kill_at_once(&[0, 1, 2]);
+    let [file, restored] = ["backup", "restored"].map(|name| nodes.folder.path().join(name));
+    for args in [
+        &["recover", "--yes", "--force", path(&nodes.dir(0))][..],
+        &["backup", "--data-dir", path(&nodes.dir(1)), path(&file)],
+        &["restore", path(&file), "--data-dir", path(&restored), "--id", "r"],
+    ] {
+        let done = skiff(args);
+        assert!(done.status.success(), "{}", said(&done));
+    }
+    for dir in [nodes.dir(0), restored] {
+        let at = free_address();
+        let mut server = Server::start(&[["--data-dir", path(&dir), "--listen", &at], OPTIONS].concat());
+        server.hear("leads");
+        assert_eq!(ask(&["list"], &at).lines().count(), 12);
+    }
+}
