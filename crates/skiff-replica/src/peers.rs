@@ -266,6 +266,7 @@ impl Peers {
                 | Body::Piece(_)
                 | Body::Got(_)
                 | Body::Progress { .. }
+                | Body::Clock { .. }
                 | Body::Profile(_),
                 None,
             ) => None,

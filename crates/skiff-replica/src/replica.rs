@@ -13,7 +13,7 @@ mod report;
 mod routing;
 
 use bytes::Bytes;
-use skiff_core::{self as core, Fault, Instant, LogTime, Output, Raft, StateName, Token};
+use skiff_core::{self as core, Fault, Instant, LogTime, Message, Output, Raft, StateName, Token};
 use skiff_storage::{Identity, Standing};
 use skiff_transport::Body;
 
@@ -222,7 +222,7 @@ impl Replica {
         self.continue_shutdown();
         self.timer.run(self.phase.member(), &mut self.cx);
         if let Some(member) = self.phase.member() {
-            member.update_log_time(&self.cx.local);
+            member.log_time(&self.cx.local);
         }
         self.cx.requests.trim();
     }
@@ -373,6 +373,9 @@ impl Replica {
         match input {
             Input::Timeout => self.tick()?,
             Input::Leave => {
+                if let Some(member) = self.phase.member() {
+                    self.timer.record_before_stop(member, cx);
+                }
                 self.shutdown = self.shutdown.or_else(|| Some(Shutdown::new(&cx.local)))
             }
             Input::Stop => self.stop(Ok(())),
@@ -565,8 +568,16 @@ impl Replica {
                 return Some(Job::Apply(apply));
             }
             Output::Send { to, term, message } => {
-                let envelope = cx.local.envelope(to, Body::Raft { term, message });
-                return Some(Job::Send { link: cx.links().path(to)?, envelope });
+                let link = cx.links().path(to)?;
+                // A candidate needs the time before it stamps its first entry.
+                let may_elect =
+                    matches!(message, Message::VoteReply { granted: true } | Message::TimeoutNow);
+                let mut envelope = cx.local.envelope(to, Body::Raft { term, message });
+                if may_elect && let Some(clock) = member.share_time(link, cx) {
+                    cx.local.push(Job::Send { link, envelope });
+                    envelope = cx.local.envelope(to, clock);
+                }
+                return Some(Job::Send { link, envelope });
             }
             Output::RestoreSnapshot { position } => {
                 return Some(self.snapshots.restore(position, member, &cx.local));
@@ -605,7 +616,7 @@ impl Replica {
         Some(match event {
             core::Event::State(state @ StateName::Leader) => {
                 self.snapshots.receiver.abort("this node became the leader", &mut cx.local);
-                member.elected(cx.local.now);
+                member.log_time(&cx.local);
                 Event::State(state.into())
             }
             core::Event::State(state) => {

@@ -24,9 +24,11 @@ pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
 /// | 2 | digests |
 /// | 3 | extended serde encodings; members' state machine versions; declining a replacement |
 /// | 4 | leases; priorities; demotion; commands that return their index |
-/// | 5 | feed holds |
+/// | 5 | feed holds; sharing the log time |
 pub const FEATURE_LEVEL: u32 = 5;
 
+/// From this feature level on, members share the log time that has passed since their last entry.
+pub(crate) const SHARED_CLOCK: u32 = 5;
 /// From this feature level on, the log and the session table may contain feed holds.
 pub(crate) const FEED_HOLDS: u32 = 5;
 /// From this feature level on, a node knows profiles, demotions and indexed commands.

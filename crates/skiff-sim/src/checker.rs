@@ -10,6 +10,7 @@ mod durability;
 pub(crate) mod durable_identity;
 pub(crate) mod durable_log;
 mod election_safety;
+mod holds;
 mod leader_append_only;
 mod leader_completeness;
 pub(crate) mod leases;
@@ -36,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, CommitStatus, Index, InstanceId, LogTime, Position, SessionEntry, Term,
+    Answer, CommitStatus, HoldChange, Index, InstanceId, LogTime, Position, SessionEntry, Term,
     core::{Entry, Membership, Message, NodeId, Payload, Raft, Write},
     storage::Recovered,
 };
@@ -110,6 +111,7 @@ pub(crate) struct Checkers {
     pub(crate) sessions: sessions::Sessions,
     pub(crate) log_times: LogTimes,
     pub(crate) timers: Timers,
+    pub(crate) holds: holds::Holds,
 }
 
 /// The checkers whose state ends with a process.
@@ -410,6 +412,10 @@ impl Checkers {
         let outcome = (answer.executed, &answer.result);
         let outcome = Bytes::from(format!("{outcome:?}"));
         self.applied(node, entry, Some(&outcome))?;
+        if let Some(change) = HoldChange::decode(bytes) {
+            self.holds.applied(entry.index, &change);
+            return Ok(());
+        }
         let verdict = match SessionEntry::decode(bytes) {
             Ok(operation) => self.sessions.applied(entry, &operation, answer),
             Err(error) => Err(error.to_string()),

@@ -22,6 +22,8 @@ const BULK_BYTES: usize = (16 << 10) + 1;
 
 /// The top three bytes of the seed of a command that also sets the timer.
 const TIMER: u64 = 0x71_3e12;
+/// The same for a delay of a minute or more, which is counted in seconds.
+const DISTANT_TIMER: u64 = 0x71_3e13;
 /// The start of the timer's command, which is followed by the timer's time.
 const FIRE: &[u8; 4] = b"fire";
 
@@ -31,7 +33,9 @@ pub(crate) fn command_seed(seed: u64, kind: CommandKind) -> u64 {
         CommandKind::Plain => seed,
         CommandKind::Bulk => BULK << 32 | seed & 0xffff_ffff,
         CommandKind::Timer { delay, times } => {
-            TIMER << 40 | times.min(0xf) << 36 | (delay / MS).min(0xfff) << 24 | seed & 0xff_ffff
+            let (tag, unit) =
+                if delay < 60_000 * MS { (TIMER, MS) } else { (DISTANT_TIMER, 1_000 * MS) };
+            tag << 40 | times.min(0xf) << 36 | (delay / unit).min(0xfff) << 24 | seed & 0xff_ffff
         }
     }
 }
@@ -42,6 +46,9 @@ pub(crate) const fn split_seed(seed: u64) -> (u64, CommandKind) {
     match (seed >> 32, seed >> 40) {
         (BULK, _) => (seed & 0xffff_ffff, CommandKind::Bulk),
         (_, TIMER) => (seed & 0xff_ffff, CommandKind::Timer { delay, times }),
+        (_, DISTANT_TIMER) => {
+            (seed & 0xff_ffff, CommandKind::Timer { delay: delay * 1_000, times })
+        }
         _ => (seed, CommandKind::Plain),
     }
 }

@@ -134,6 +134,13 @@ pub enum Body {
     /// The sender's settings for leases and leader placement. Sent after the handshake and then
     /// periodically.
     Profile(Profile),
+    /// The log time on an idle member, for a peer that was down or cut off and may lead next.
+    Clock {
+        /// The sender's last entry.
+        last: Position,
+        /// That entry's time, plus the time under a leader since.
+        time: LogTime,
+    },
 }
 
 /// The body of [`Body::Profile`].

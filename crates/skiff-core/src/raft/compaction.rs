@@ -70,6 +70,12 @@ impl Raft {
         self.local.hold = after;
     }
 
+    /// Whether a [hold](Self::hold_log) limited the last compaction.
+    #[must_use]
+    pub const fn is_log_held(&self) -> bool {
+        self.local.blocking_hold.is_some()
+    }
+
     /// Continues a compaction that a [hold](Self::hold_log) has limited, if the hold has changed.
     pub fn resume_compaction(&mut self) {
         let has_changed = |hold| self.local.hold != Some(hold);

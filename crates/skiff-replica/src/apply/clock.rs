@@ -1,26 +1,34 @@
 //! The log time, which a leader stamps on its entries.
 //!
-//! A leader's no-op has the time of the previous entry, plus the time for which that node has known a
-//! leader since it received the entry. From there the log time follows the leader's clock. So it
-//! never goes back, never runs ahead of real time, and stands still while there is no leader.
+//! Each member counts on from the time of its last entry while it runs and knows a leader. Members
+//! with the same last entry share their counts, and a new leader continues from its own. So the log
+//! time never goes back, never runs ahead of real time, and stands still during an outage.
 
 use skiff_core::{self as core, Instant, LogTime, Payload, Position, Term, Token};
+use skiff_transport::Body;
 
 use super::Member;
-use crate::local::Local;
+use crate::{
+    context::Context,
+    local::{Local, MILLISECOND},
+    settings::SHARED_CLOCK,
+    types::LinkId,
+};
+
+/// The log time that a change of leader may lose. Less is neither shared nor recorded.
+pub(super) const NEGLIGIBLE: u64 = 500 * MILLISECOND;
 
 #[derive(Debug)]
 pub(super) struct Clock {
     /// The time of the last entry or snapshot submitted to the state machine, if known.
     state_time: Option<LogTime>,
-    /// The last term that this node led, with the log time and local time of its election.
+    /// The last term that this node led, and the local time of its election.
     term: Term,
-    base: LogTime,
     elected_at: Instant,
-    /// The last entry, and the nanoseconds spent under a leader since it arrived.
+    /// The last entry and the log time at the previous reading.
     last: Position,
-    idle: u64,
-    /// The previous step, if a leader was known then.
+    time: LogTime,
+    /// The previous reading, if a leader was known then.
     led_at: Option<Instant>,
 }
 
@@ -29,10 +37,9 @@ impl Clock {
         Self {
             state_time,
             term: Term(0),
-            base: LogTime::ZERO,
             elected_at: now,
             last: Position::ZERO,
-            idle: 0,
+            time: LogTime::ZERO,
             led_at: None,
         }
     }
@@ -43,42 +50,45 @@ impl Clock {
 }
 
 impl Member {
-    /// Gives the core the log time for its own entries. Called after every step.
+    /// Advances the log time, and gives it to the core for its own entries. Called after every step.
     #[inline]
-    pub(crate) fn update_log_time(&mut self, local: &Local) {
-        let (clock, last) = (&mut self.clock, self.raft.last());
-        if clock.last != last {
-            (clock.last, clock.idle) = (last, 0);
+    pub(crate) fn log_time(&mut self, local: &Local) -> LogTime {
+        let (clock, raft) = (&mut self.clock, &mut self.raft);
+        if raft.is_leader() && clock.term != raft.term() {
+            // Not the time of the state: unapplied entries may be much later.
+            (clock.term, clock.elected_at, clock.time) = (raft.term(), local.now, raft.last_time());
+        } else if !raft.is_leader() && clock.last != raft.last() {
+            // Even if that is earlier: time that the leader has lost would expire its leases early.
+            clock.time = raft.last_time();
         } else if let Some(at) = clock.led_at {
-            // After a longer gap this node was paused, and the leader may have been gone.
-            clock.idle += local.now.since(at).min(local.timeouts.election);
+            // Even an idle sole voter steps at each heartbeat, so a longer gap was a pause.
+            let gap = local.now.since(at).min(local.timeouts.election);
+            clock.time = LogTime(clock.time.0.saturating_add(gap));
         }
-        clock.led_at = self.raft.leader().map(|_| local.now);
-        let time = match self.raft.is_leader() {
-            true => self.log_time(local.now),
-            false => LogTime(self.raft.last_time().0.saturating_add(self.clock.idle)),
-        };
-        self.raft.set_log_time(time);
+        (clock.last, clock.led_at) = (raft.last(), raft.leader().map(|_| local.now));
+        raft.set_log_time(clock.time);
+        clock.time
     }
 
-    /// Starts the clock of a new leader. A request can reach the core before the election's event
-    /// is polled, so this may be called more than once.
-    pub(crate) fn elected(&mut self, now: Instant) {
-        if self.clock.term != self.raft.term() {
-            // Not the time of the state: unapplied entries may be much later.
-            let (term, base) = (self.raft.term(), self.raft.last_time());
-            self.clock = Clock { term, base, elected_at: now, ..self.clock };
+    /// The message that gives a peer the time since the last entry, unless that is negligible.
+    pub(crate) fn share_time(&mut self, link: LinkId, cx: &Context) -> Option<Body> {
+        let (peer, time) = (cx.links().peer(link)?, self.log_time(&cx.local));
+        let idle = time.0.saturating_sub(self.raft.last_time().0);
+        let is_known =
+            peer.hello.feature_level.min(cx.local.settings.feature_level) >= SHARED_CLOCK;
+        (peer.is_member() && is_known && idle > NEGLIGIBLE)
+            .then(|| Body::Clock { last: self.raft.last(), time })
+    }
+
+    /// Adopts a peer's count. One from another entry could run ahead of the time since this one.
+    pub(crate) fn time_shared(&mut self, last: Position, time: LogTime, local: &Local) {
+        if last == self.raft.last() && !self.raft.is_leader() {
+            self.clock.time = self.log_time(local).max(time);
         }
     }
 
     pub(crate) fn leads_since(&self, now: Instant) -> Instant {
         if self.clock.term == self.raft.term() { self.clock.elected_at } else { now }
-    }
-
-    /// The log time on this leader.
-    pub(crate) fn log_time(&mut self, now: Instant) -> LogTime {
-        self.elected(now);
-        LogTime(self.clock.base.0.saturating_add(now.since(self.clock.elected_at)))
     }
 
     /// The time of the last entry submitted to the state machine, if known.
@@ -102,7 +112,7 @@ impl Member {
         payload: Payload,
         local: &Local,
     ) -> Option<Position> {
-        let (before, time) = (self.raft.last(), self.log_time(local.now));
+        let (before, time) = (self.raft.last(), self.log_time(local));
         self.raft.step(local.now, core::Input::Propose { token, payload, time });
         Some(self.raft.last()).filter(|last| *last != before)
     }

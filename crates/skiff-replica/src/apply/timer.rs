@@ -4,9 +4,9 @@
 //! command is an ordinary entry.
 
 use bytes::Bytes;
-use skiff_core::{Instant, LogTime, Payload, Position, Token};
+use skiff_core::{Index, Instant, LogTime, Payload, Position, Raft, Token};
 
-use super::Member;
+use super::{Member, clock::NEGLIGIBLE};
 use crate::{
     context::Context,
     error::CommandError,
@@ -14,11 +14,15 @@ use crate::{
     local::{Local, MILLISECOND},
     requests::validation,
     sessions::Proposal,
+    settings::SHARED_CLOCK,
 };
 
-/// While a timer is set, the leader records the log time at least this often. A node that restarts
-/// knows only the time of its last entry, and may become the leader.
-const RECORD_INTERVAL: u64 = 500 * MILLISECOND;
+/// After a crash of all nodes, only the log knows the time. So while a timer is set, the leader
+/// records it after this fraction of the time left, and at least this often.
+const RECORD_DIVISOR: u64 = 10;
+const RECORD_INTERVAL_MAX: u64 = 20_000 * MILLISECOND;
+/// The interval is at most this multiple of the leader's tenure, so time passes in a crash loop.
+const TENURE_FACTOR: u64 = 3;
 
 /// A timer that stays the same pauses after this many firings. The state machine may be working
 /// through a backlog, or it may never clear the timer, so the pauses start short and grow.
@@ -34,6 +38,8 @@ pub(crate) struct Timer {
     /// How often the current timer has fired.
     repeats: u64,
     retry_at: Instant,
+    /// The entry that records the time at a graceful shutdown.
+    final_record: Index,
     deadline: Option<Instant>,
     /// The failure that was last reported, so that it is reported once.
     failure: Option<String>,
@@ -58,6 +64,24 @@ impl Timer {
         self.deadline
     }
 
+    pub(crate) const fn is_set(&self) -> bool {
+        self.wanted.is_some()
+    }
+
+    /// Records the log time on a leader that shuts down, since all other nodes may do so too.
+    pub(crate) fn record_before_stop(&mut self, member: &mut Member, cx: &Context) {
+        let idle = member.log_time(&cx.local).0.saturating_sub(member.raft.last_time().0);
+        // Only a leader that runs a timer has a deadline.
+        if self.deadline.is_some() && idle > NEGLIGIBLE && record(member, cx) {
+            self.final_record = member.raft.last().index;
+        }
+    }
+
+    /// Whether that record is still being written.
+    pub(crate) fn delays_stop(&self, raft: &Raft) -> bool {
+        raft.is_leader() && raft.durable() < self.final_record
+    }
+
     /// Appends the entry that is due, if any. Called after every step.
     #[inline]
     pub(crate) fn run(&mut self, member: Option<&mut Member>, cx: &mut Context) {
@@ -78,19 +102,19 @@ impl Timer {
         if now < self.retry_at {
             return self.retry_at;
         }
-        let time = member.log_time(now);
+        let time = member.log_time(&cx.local);
         let is_in_flight = self
             .fired
             .is_some_and(|at| at.term == member.raft.term() && at.index > member.applied());
-        let record_at = |member: &Member| member.raft.last_time().0.saturating_add(RECORD_INTERVAL);
         let is_due = due <= time && !is_in_flight;
         if (is_due && !self.fire(member, cx))
-            || (record_at(member) <= time.0 && !record(member, cx))
+            || (record_at(time, due, member, cx) <= time.0 && !record(member, cx))
         {
             self.retry_at = now.after(cx.local.settings.core.heartbeat_interval);
             return self.retry_at;
         }
-        let next = if due > time { record_at(member).min(due.0) } else { record_at(member) };
+        let record_at = record_at(time, due, member, cx);
+        let next = if due > time { record_at.min(due.0) } else { record_at };
         now.after(next.saturating_sub(time.0))
     }
 
@@ -137,6 +161,22 @@ impl Timer {
             local.emit(Event::TimerFailed { reason });
         }
     }
+}
+
+/// The log time before which no empty entry is needed.
+fn record_at(time: LogTime, due: LogTime, member: &Member, cx: &Context) -> u64 {
+    let (last, now) = (member.raft.last_time().0, cx.local.now);
+    let (idle, mut nodes) = (time.0.saturating_sub(last), member.raft.membership().nodes.iter());
+    // An older member learns the time only from the log.
+    if idle < NEGLIGIBLE
+        || nodes.any(|(id, node)| cx.peers.feature_level(*id, node, &cx.local) < SHARED_CLOCK)
+    {
+        return last.saturating_add(NEGLIGIBLE);
+    }
+    let tenure = now.since(member.leads_since(now)).saturating_sub(idle);
+    let interval =
+        (due.0.saturating_sub(last) / RECORD_DIVISOR).min(tenure.saturating_mul(TENURE_FACTOR));
+    last.saturating_add(interval.clamp(NEGLIGIBLE, RECORD_INTERVAL_MAX))
 }
 
 /// Appends an empty entry with the current log time. Returns whether it did.

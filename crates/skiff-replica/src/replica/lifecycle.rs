@@ -329,6 +329,7 @@ impl Replica {
                     self.release_held();
                 }
                 Shutdown::is_drained(&self.cx)
+                    && !self.raft().is_some_and(|raft| self.timer.delays_stop(raft))
             }
             // An exiting node first records its reason.
             phase => phase.pending_error().is_none(),

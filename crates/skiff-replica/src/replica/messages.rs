@@ -69,6 +69,11 @@ impl Replica {
                     .step_core(self.cx.local.now, core::Input::Message { from, term, message });
             }
             Body::Profile(profile) => self.cx.peers.set_profile(link, profile),
+            Body::Clock { last, time } if is_ours => {
+                if let Some(member) = self.phase.member() {
+                    member.time_shared(last, time, &self.cx.local);
+                }
+            }
             Body::Request(request) => self.remote_request(link, *request),
             Body::Answer(answer) => self.answered(link, *answer),
             Body::Genesis(shown) if is_member && !is_ours && self.bootstrapped_alone() => {
@@ -207,6 +212,11 @@ impl Replica {
         let before = self.cx.links().peer(link).map(|before| before.hello.leaving);
         let starts_shutdown = peer.hello.leaving && before != Some(true);
         self.cx.peers.accept(link, peer, self.phase.view(), &mut self.cx.local);
+        if let Some(member) = self.phase.member().filter(|_| self.timer.is_set())
+            && let Some(clock) = member.share_time(link, &self.cx)
+        {
+            self.cx.send(link, clock);
+        }
         if let Some(raft) = self.raft().filter(|_| is_new_node) {
             let members = raft.committed_membership().1.clone();
             if members.contains(node) {

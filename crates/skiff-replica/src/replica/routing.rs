@@ -143,7 +143,7 @@ impl Replica {
                 self.seek_successor();
             }
             (Operation::Time, Phase::Member(member)) if member.raft.is_leader() => {
-                let time = member.log_time(cx.local.now);
+                let time = member.log_time(&cx.local);
                 if member.is_time_committed(time, cx.local.timeouts.election) {
                     return cx.respond(token, Bytes::copy_from_slice(&time.0.to_le_bytes()));
                 }

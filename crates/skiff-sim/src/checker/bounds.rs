@@ -52,12 +52,13 @@ pub(crate) fn check_apply_queue<'j>(
 
 /// Checks log retention after a new snapshot. At most `limit` entries that are both applied and in
 /// the snapshot may remain; a leader may retain more for peers that are catching up. The byte limit
-/// is not checked: the core tracks sizes in steps larger than simulated entries can fill.
+/// is not checked: the core tracks sizes in steps larger than simulated entries can fill. A
+/// feed hold also keeps more.
 pub(crate) fn check_retention(raft: &Raft, limit: u64) -> Verdict {
     let status = raft.status();
     let done = status.applied.min(status.snapshot.index);
     let retained = done.0.saturating_sub(status.base.index.0);
-    must(raft.is_leader() || retained <= limit, || {
+    must(raft.is_leader() || raft.is_log_held() || retained <= limit, || {
         format!("the log retains {retained} entries up to index {done}, the limit is {limit}")
     })
 }

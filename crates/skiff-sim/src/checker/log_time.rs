@@ -1,10 +1,11 @@
-//! Between any two committed entries, the log time advances no further than the fastest clock.
+//! Between any two committed entries, the log time advances no further than the fastest clock. A
+//! pause of the leader counts for at most `max_election_timeout`.
 
 use std::collections::BTreeMap;
 
 use skiff_replica::{
-    Index, Position, Term,
-    core::{Entry, Payload},
+    Index, Instant, Position, Term,
+    core::{Entry, Payload, Raft},
 };
 
 use crate::failure::{Verdict, must};
@@ -19,6 +20,8 @@ pub(crate) struct LogTimes {
     /// The lowest lead of the log time over the fastest clock so far, and its entry.
     lowest: (i128, Index),
     checked: Index,
+    /// For each term, when its leader last ran, and the highest log time that it could have then.
+    running: BTreeMap<Term, (Instant, u64)>,
 }
 
 impl LogTimes {
@@ -28,6 +31,16 @@ impl LogTimes {
         if appended.last().is_none_or(|(index, _)| *index < last.index) {
             appended.push((last.index, fastest()));
         }
+    }
+
+    /// A leader has handled an event at `now` on its own clock.
+    pub(crate) fn runs(&mut self, raft: &Raft, now: Instant, gap_max: u64) -> Verdict {
+        let time = raft.last_time().0;
+        let (at, limit) = self.running.entry(raft.term()).or_insert((now, time));
+        (*at, *limit) = (now, *limit + now.since(*at).min(gap_max));
+        must(time <= *limit, || {
+            format!("a leader counted {} ns too much of a pause", time - *limit)
+        })
     }
 
     /// An entry is applied.

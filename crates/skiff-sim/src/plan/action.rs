@@ -18,6 +18,15 @@ pub enum Action {
         /// The duration.
         nanos: u64,
     },
+    /// A feed's consumer changes its hold.
+    HoldFeed {
+        /// The node that receives the request.
+        receiver: Who,
+        /// The consumer's number.
+        consumer: u8,
+        /// How many applied entries the consumer still needs; `None` releases the hold.
+        lag: Option<u64>,
+    },
     /// A voter is demoted to a learner.
     Demote {
         /// The node that receives the request.

@@ -89,7 +89,12 @@ impl Clients {
     }
 
     /// Sends a request that is not part of the history.
-    pub(crate) fn request(&mut self, cluster: &mut Cluster<'_>, node: usize, call: Call) -> Sent {
+    pub(crate) fn request(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        node: usize,
+        call: impl Into<LocalRequest>,
+    ) -> Sent {
         self.send(cluster, node, call.into(), SECOND, Purpose::Other)
     }
 

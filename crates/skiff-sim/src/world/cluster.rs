@@ -6,7 +6,7 @@ use skiff_replica::{Position, Standing, core::Raft, transport::Envelope};
 
 use super::{
     clock::Clock,
-    context::{Context, Step},
+    context::{Context, ELECTION_TIMEOUT, Step},
     node::Node,
 };
 use crate::{
@@ -127,7 +127,7 @@ impl<'w> Cluster<'w> {
     pub(crate) fn observe(&mut self, number: usize) -> Step {
         let (node, cx) = (&self.nodes[number], &mut self.cx);
         let (Some(replica), Some(raft)) = (node.replica(), node.raft()) else { return Ok(()) };
-        let now = cx.now();
+        let (now, local_now) = (cx.now(), node.now(cx));
         if raft.transferring().is_some() && now > node.inbox.resumed_at() + transfers::SLACK {
             cx.check("transfers", transfers::observe(raft.transferring(), node.now(cx)))?;
         }
@@ -136,9 +136,15 @@ impl<'w> Cluster<'w> {
             cx.checkers.commit_delay.iter_mut().for_each(|checker| checker.observe(raft, now));
             if raft.last().term == raft.term() {
                 cx.checkers.log_times.leads(raft.last(), || self.fastest_clock.read(now).0);
+                let verdict = cx.checkers.log_times.runs(raft, local_now, ELECTION_TIMEOUT);
+                cx.checkers.strict("log_time", verdict)?;
             }
         }
         let instance = replica.identity().instance.unwrap_or_default();
+        let is_exempt = node.disk.may_fail() || cx.plan.mode != Mode::Crash;
+        let verdict =
+            cx.checkers.holds.observe(raft, node.applied().unwrap_or_default(), is_exempt);
+        cx.checkers.strict("holds", verdict)?;
         let changed = cx.checkers.observe(number, instance, raft)?;
         cx.reached.commits += changed.newly_committed;
         if changed.elected {

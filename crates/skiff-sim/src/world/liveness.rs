@@ -1,6 +1,7 @@
 //! After the fault phase, a healthy majority must recover, stay stable, and pass the trials.
 
 mod conditions;
+mod distant_timer_trial;
 mod progress;
 mod stability;
 mod stall_trial;

@@ -57,6 +57,7 @@ pub(super) fn body(body: &Body) -> String {
         }
         Body::Answer(answer) => format!("Answer {}, ok: {}", answer.id, answer.result.is_ok()),
         Body::Progress { applied, is_reply } => format!("Progress {applied}, reply: {is_reply}"),
+        Body::Clock { last, time } => format!("Clock {} after {last}", time.0),
         Body::Profile(profile) => format!("{profile:?}"),
         _ => "other message".to_owned(),
     }

@@ -20,6 +20,7 @@ pub(super) mod body {
     pub(in crate::wire) const OLD_COPY: u32 = 26;
     pub(in crate::wire) const PROGRESS: u32 = 27;
     pub(in crate::wire) const PROFILE: u32 = 28;
+    pub(in crate::wire) const CLOCK: u32 = 29;
     pub(in crate::wire) const PIECE: u32 = 30;
     pub(in crate::wire) const GOT: u32 = 31;
     pub(in crate::wire) const PRE_VOTE: u32 = 32;

@@ -96,6 +96,10 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
             let pb::Progress { applied, is_reply } = pb::Progress::decode(part)?;
             return Ok(Body::Progress { applied: Index(applied), is_reply });
         }
+        body::CLOCK => {
+            let pb::Clock { last, time } = pb::Clock::decode(part)?;
+            return Ok(Body::Clock { last: core_position(last), time: LogTime(time) });
+        }
         body::PROFILE => {
             let pb::Profile { lease_promise, priority, fitness, last_resort } =
                 pb::Profile::decode(part)?;

@@ -44,6 +44,13 @@ pub fn encode(envelope: &Envelope, out: &mut BytesMut) {
             let it = pb::Progress { applied: applied.0, is_reply: *is_reply };
             message::encode(body::PROGRESS, &it, out);
         }
+        Body::Clock { last, time } => {
+            message::encode(
+                body::CLOCK,
+                &pb::Clock { last: Some(position(*last)), time: time.0 },
+                out,
+            );
+        }
         Body::Profile(it) => message::encode(body::PROFILE, &profile(it), out),
         Body::Fetched(it) => entries::encode(body::FETCHED, &fetched(it), out),
         Body::Offer(it) => message::encode(body::OFFER, &offer(it), out),

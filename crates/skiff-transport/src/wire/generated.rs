@@ -32,7 +32,7 @@ pub struct Envelope {
     /// Fields numbered 16 and above are bodies. Exactly one must be present.
     #[prost(
         oneof = "envelope::Body",
-        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
+        tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -67,6 +67,8 @@ pub mod envelope {
         Progress(super::Progress),
         #[prost(message, tag = "28")]
         Profile(super::Profile),
+        #[prost(message, tag = "29")]
+        Clock(super::Clock),
         #[prost(message, tag = "30")]
         Piece(super::Piece),
         #[prost(message, tag = "31")]
@@ -261,6 +263,14 @@ pub struct Profile {
     /// The sender leads only while no other voter can.
     #[prost(bool, tag = "4")]
     pub last_resort: bool,
+}
+/// The log time that the sender has counted up to since its last entry. From feature level 5 on.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Clock {
+    #[prost(message, optional, tag = "1")]
+    pub last: ::core::option::Option<Position>,
+    #[prost(uint64, tag = "2")]
+    pub time: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Request {

@@ -1,13 +1,13 @@
 //! Timers, and the log time across changes of leader.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
-use skiff::{At, Consistency, Event, LogTime, Node, StateMachine};
+use skiff::{At, Consistency, Event, LogTime, Node, StateMachine, storage::MemoryPersistence};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Clockwork, Cluster, Op, ms};
-use crate::common::soon;
+use crate::common::{eventually, soon};
 
 /// Waits for the alarm, which must have rung once and not early.
 async fn rung(node: &Node<Clockwork>) {
@@ -152,4 +152,67 @@ async fn a_faulty_timer_is_reported_once_and_the_node_continues() {
         assert!(timeout(ms(5_000), timer_failure(node.events())).await.is_err());
     }
     node.command("333").await.unwrap();
+}
+
+const MONTH: u64 = 30 * 24 * 3_600_000;
+
+/// The log time that has passed on this node's leader since `before`.
+async fn passed(node: &Node<Clockwork>, before: u64) -> Duration {
+    Duration::from_nanos(node.command(Op::Add(1)).await.unwrap().1 - before)
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_time_counts_an_idle_leader_but_not_a_frozen_one() {
+    let node = Node::builder().state_machine(Clockwork::default()).start().await.unwrap();
+    let (_, before) = node.command(Op::Add(1)).await.unwrap();
+    sleep(ms(60_000)).await;
+    assert_eq!(passed(&node, before).await, ms(60_000));
+    tokio::time::advance(ms(6_000)).await;
+    assert_eq!(passed(&node, before).await, ms(60_300));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_timer_costs_three_entries_a_minute() {
+    let cluster = Cluster::start(|_, builder| builder).await;
+    let [leader, ..] = cluster.by_role().await;
+    sleep(ms(10_000)).await;
+    let (index, _) = leader.command(Op::Alarm(MONTH)).await.unwrap();
+    sleep(ms(61_000)).await;
+    assert_eq!(leader.applied().0 - index, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_had_restarted_or_was_cut_off_keeps_the_time_of_a_distant_timer() {
+    for restarts in [true, false] {
+        let mut cluster = Cluster::start(|_, builder| builder).await;
+        let [first, next, _] = cluster.roles().await;
+        sleep(ms(10_000)).await;
+        let (_, before) = cluster.nodes[first].command(Op::Alarm(MONTH)).await.unwrap();
+        sleep(ms(1_000)).await;
+        cluster.isolate(&cluster.nodes[next]);
+        sleep(ms(12_000)).await;
+        if restarts {
+            cluster.restart(&[next]).await;
+        }
+        let (first, next) = (&cluster.nodes[first], &cluster.nodes[next]);
+        cluster.heal(next);
+        eventually("a transfer", async || first.transfer_leadership(Some(next.id())).await.ok())
+            .await;
+        assert!(passed(next, before).await >= ms(13_000));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_node_records_the_time_of_a_distant_timer_when_it_stops() {
+    let store = Arc::new(MemoryPersistence::default());
+    let builder = || Node::builder().state_machine(Clockwork::default()).id("a").bootstrap();
+    let start = async || builder().persistence(Arc::clone(&store)).start().await.unwrap();
+    let node = start().await;
+    node.ready().await.unwrap();
+    let (_, before) = node.command(Op::Alarm(MONTH)).await.unwrap();
+    sleep(ms(25_000)).await;
+    node.stop().await.unwrap();
+    let node = start().await;
+    node.ready().await.unwrap();
+    assert!(passed(&node, before).await >= ms(24_500));
 }

@@ -16,6 +16,9 @@ pub(super) fn add_to(plan: &mut SimPlan) {
     Generator::new(plan, 19).repeat(&[100 * MS, 400 * MS, 2 * SECOND], Generator::leader_change);
     Generator::new(plan, 25).repeat(&[100 * MS, 500 * MS, 2 * SECOND], Generator::snapshot);
     Generator::new(plan, 27).repeat(&[20 * MS, 100 * MS, 500 * MS], Generator::read);
+    if one_in(&mut stream(plan.seed, 80), 2) {
+        Generator::new(plan, 81).repeat(&[200 * MS, SECOND], Generator::hold_feed);
+    }
     let mut members = Generator::new(plan, 22);
     members.plan.knobs.learner = members.churn();
     if members.wipe() || members.diverge() {
@@ -256,6 +259,11 @@ impl<'p> Generator<'p> {
     }
 
     /// A snapshot or backup request, on any node.
+    fn hold_feed(&mut self) -> Action {
+        let lag = pick(&mut self.random, &[None, None, Some(0), Some(10), Some(200)]);
+        Action::HoldFeed { receiver: self.target(), consumer: self.random.u8(0..2), lag }
+    }
+
     fn snapshot(&mut self) -> Fault {
         let (who, piece) = (self.target(), pick(&mut self.random, &[1 << 20, 400, 60]));
         let is_backup = one_in(&mut self.random, 3);

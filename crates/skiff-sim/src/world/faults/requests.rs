@@ -1,6 +1,6 @@
 //! Operators' requests that leave the membership unchanged.
 
-use skiff_replica::Call;
+use skiff_replica::{Call, FeedHold, HoldChange, Index, LocalRequest};
 
 use crate::{
     plan::{Action, Fault},
@@ -30,6 +30,18 @@ pub(super) fn inject(
             let is_deposed = cluster.nodes[node].is_leader() && cluster.leader() != Some(node);
             cluster.cx.reached.reads_at_deposed += u64::from(is_deposed);
             clients.request(cluster, node, Call::Read(how.into()))?;
+        }
+        Action::HoldFeed { receiver, consumer, lag } => {
+            let (number, name) = (cluster.find(receiver), consumer.to_string());
+            let node = &cluster.nodes[number];
+            let instance = node.replica().and_then(|replica| replica.identity().instance);
+            let change = match (lag, instance, node.applied()) {
+                (Some(lag), Some(instance), Some(Index(applied))) => HoldChange::Hold(
+                    FeedHold::new(name, instance, Index(applied.saturating_sub(lag))),
+                ),
+                _ => HoldChange::Release(name),
+            };
+            clients.request(cluster, number, LocalRequest::Hold(Box::new(change)))?;
         }
         _ => return Ok(false),
     }

@@ -1,9 +1,12 @@
 //! A timer is set, the cluster is idle, and then all nodes restart, so that only the log knows the
-//! time. The timer must fire on time.
+//! time. The timer must fire on time. Once the cluster has recovered, a distant timer is tried.
 
 use skiff_replica::{LogTime, core::Raft};
 
-use super::conditions::{PROBE_INTERVAL, Subject};
+use super::{
+    conditions::{PROBE_INTERVAL, Subject},
+    distant_timer_trial::DistantTimerTrial,
+};
 use crate::{
     plan::{ClientCall, CommandKind, MS, Request, SECOND},
     world::{
@@ -39,6 +42,8 @@ pub(super) enum TimerTrial {
         timer: Timer,
         leaderless: u64,
     },
+    Fired,
+    Distant(DistantTimerTrial),
     Done,
 }
 
@@ -51,7 +56,7 @@ pub(super) struct Timer {
 
 impl TimerTrial {
     pub(super) const fn is_running(&self) -> bool {
-        !matches!(self, Self::Pending | Self::Done)
+        !matches!(self, Self::Pending | Self::Fired | Self::Done)
     }
 
     /// Starts the trial once, if the plan has timers and no permanent fault.
@@ -65,6 +70,8 @@ impl TimerTrial {
             call.kind = CommandKind::Timer { delay: DELAY, times: 1 };
             let attempt = subject.clients.call(subject.cluster, leader, call, None)?;
             *self = attempt.map_or(Self::Pending, Self::Setting);
+        } else if let Self::Fired = self {
+            *self = DistantTimerTrial::begin(subject, leader)?.map_or(Self::Done, Self::Distant);
         }
         Ok(())
     }
@@ -83,6 +90,7 @@ impl TimerTrial {
                 Self::Restarted { timer, leaderless: 0 }
             }
             Self::Restarted { timer, leaderless } => Self::await_timer(cluster, timer, leaderless)?,
+            Self::Distant(trial) => trial.advance(subject)?.map_or(Self::Done, Self::Distant),
             unchanged => unchanged,
         };
         Ok(())
@@ -112,7 +120,7 @@ impl TimerTrial {
         match cluster.leader().filter(is_ready) {
             Some(leader) if cluster.nodes[leader].timer() != Some(timer.due) => {
                 cluster.cx.coverage.timer_trials += 1;
-                return Ok(Self::Done);
+                return Ok(Self::Fired);
             }
             Some(_) => {}
             None => leaderless += PROBE_INTERVAL,

@@ -140,8 +140,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Gives the replica the timer, as the real driver does after the state machine was opened,
-    /// applied a batch or was restored. `is_valid` is `false` after a failed restore.
+    /// Gives the replica the timer and the holds, as the real driver does after the state machine was
+    /// opened, applied a batch or was restored. `is_valid` is `false` after a failed restore.
     pub(super) fn report_timer(
         &mut self,
         cx: &mut Context<'_>,
@@ -153,6 +153,7 @@ impl Machine {
             let verdict = cx.checkers.timers.reported(self.applier.applied(), &timer);
             cx.checkers.strict("timers", verdict)?;
         }
+        replica.set_feed_holds(self.applier.sessions().feed_holds().to_vec());
         if timer != self.timer {
             self.timer.clone_from(&timer);
             replica.set_timer(Ok(timer));

@@ -61,7 +61,8 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => any::<(u64, bool)>()
             .prop_map(|(index, is_reply)| Body::Progress { applied: Index(index), is_reply }),
         1 => any::<(u64, u32)>().prop_map(|(lease_promise, priority)| profile(lease_promise, priority)),
-1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
+        1 => (position(), number()).prop_map(|(last, time)| Body::Clock { last, time: LogTime(time) }),
+        1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
         1 => any_offer().prop_map(|it| Body::Offer(Box::new(it))),
         1 => any_chunk().prop_map(|it| Body::Piece(Box::new(it))),
         1 => any_snapshot_ack().prop_map(|it| Body::Got(Box::new(it))),
