@@ -155,7 +155,28 @@ impl LogSize {
 
 #[cfg(test)]
 mod tests {
+    use skiff_storage::{InstanceId, Room};
+
     use super::*;
+    use crate::testing::{context, member};
+
+    #[test]
+    fn a_hold_keeps_nothing_in_another_instance_or_on_a_full_disk() {
+        for (other, free, keeps) in [(0, 1 << 29, true), (1, 1 << 29, false), (0, 0, false)] {
+            let (mut cx, mut member, mut retention) = (context(), member(), Retention::default());
+            cx.local.policy.feed_hold_bytes = u64::MAX;
+            let room = Room { path: "d".into(), free, own: 0, total: 1 << 30, step: 1, log: 100 };
+            cx.log.space_measured(Some(room), 0, &mut cx.local);
+            let instance = InstanceId(cx.local.instance().0 ^ other);
+            retention.set_holds(vec![FeedHold::new(
+                "a".into(),
+                instance,
+                member.raft.last().index,
+            )]);
+            retention.start(&mut member, &mut cx);
+            assert_eq!(retention.kept.is_some(), keeps);
+        }
+    }
 
     #[test]
     fn the_size_includes_the_log_of_earlier_runs() {

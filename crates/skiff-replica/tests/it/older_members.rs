@@ -1,6 +1,6 @@
 //! Leases, demotion and indexed commands in a cluster with members of feature level 2.
 
-use skiff_replica::{Call, CommandError, Encoded, Refused, Why};
+use skiff_replica::{Call, CommandError, Encoded, HoldChange, Refused, Why};
 use skiff_transport::Ask;
 
 use crate::world::{Answer, SECOND, Spec, World, refused};
@@ -51,4 +51,13 @@ fn older_members_give_no_lease_and_cannot_be_demoted_but_accept_a_demotion() {
     let call = world.command("a", 5);
     assert!(matches!(world.wait(&call), Answer::Response(5)));
     assert!(!world.status("a").voter);
+}
+
+#[test]
+fn feed_holds_are_refused_while_a_member_is_older() {
+    for leader in ["a", "b"] {
+        let mut world = led_by(leader);
+        let call = world.ask("a", Ask::Hold(HoldChange::Release("outbox".into()).encode()));
+        assert!(matches!(refused(&mut world, &call), CommandError::UpgradeRequired { .. }));
+    }
 }
