@@ -33,6 +33,11 @@ impl Encoded for Command {
         let command = <Self as Message>::decode(bytes.slice(1..)).map_err(Malformed::new)?;
         // Skipping a command of a newer release would make this node diverge.
         match command.kind {
+            // Protobuf drops unknown fields, such as a new operation of a transaction. A client's
+            // never reach the log, because its member decodes the request and encodes it again.
+            Some(_) if 1 + command.encoded_len() < bytes.len() => Err(Malformed::new(
+                "the command has an unknown field or operation; upgrade this node",
+            )),
             Some(_) => Ok(command),
             None => Err(Malformed::new("the command is of an unknown kind; upgrade this node")),
         }
@@ -46,5 +51,19 @@ impl Encoded for Outcome {
 
     fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
         <Self as Message>::decode(&bytes[..]).map_err(Malformed::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_operations_and_fields_do_not_decode() {
+        let decodes = |bytes| <Command as Encoded>::decode(&Bytes::from_static(bytes)).is_ok();
+        assert!(decodes(b"\xE7\x1a\x02\x12\x00"), "an empty operation, which `apply` rejects");
+        assert!(!decodes(b"\xE7\x1a\x04\x12\x02\x7a\x00"), "operation 15 of a transaction");
+        assert!(decodes(b"\xE7\x0a\x03\x0a\x01k"), "a put");
+        assert!(!decodes(b"\xE7\x0a\x05\x0a\x01k\x78\x01"), "field 15 of a put");
     }
 }
