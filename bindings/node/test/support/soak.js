@@ -1,7 +1,7 @@
 'use strict';
 
 const assert = require('node:assert');
-const { monitorEventLoopDelay } = require('node:perf_hooks');
+const { setImmediate: nextTurn } = require('node:timers/promises');
 const { setFlagsFromString } = require('node:v8');
 const { runInNewContext } = require('node:vm');
 
@@ -10,13 +10,32 @@ const collect = runInNewContext('gc');
 
 const handles = () => process.getActiveResourcesInfo().filter((kind) => kind !== 'Immediate').length;
 
-const memory = () => {
+const memory = async () => {
+  // The test runner tracks every promise, and forgets the collected ones only in the next turn.
+  collect();
+  await nextTurn();
   collect();
   return process.memoryUsage();
 };
 
-// A machine that is busy delays a turn as well; a turn that grows with the log takes longer than that.
+// A turn that grows with the log takes more milliseconds than this.
 const TURN = 250;
+
+// Returns a function that yields the longest turn. Time that the process waited for a CPU does not count.
+const watchTurns = () => {
+  let [longest, began, usage] = [0, performance.now(), process.cpuUsage()];
+  const measure = () => {
+    const { user, system } = process.cpuUsage(usage);
+    longest = Math.max(longest, Math.min(performance.now() - began, (user + system) / 1000));
+    [began, usage] = [performance.now(), process.cpuUsage()];
+  };
+  const timer = setInterval(measure, 5).unref();
+  return () => {
+    clearInterval(timer);
+    measure();
+    return longest;
+  };
+};
 
 // Has so many commands agreed on, and asserts that nothing is left of them in JavaScript, and `bytes` for each in all
 // logs together.
@@ -29,17 +48,16 @@ module.exports = async (leader, commands, bytes) => {
     await Promise.all(Array.from({ length: 256 }, caller));
   };
   await round(commands / 10);
-  const [before, used] = [handles(), memory()];
-  const delay = monitorEventLoopDelay({ resolution: 5 });
-  delay.enable();
+  const [before, used] = [handles(), await memory()];
+  const longestTurn = watchTurns();
   await round(commands);
-  delay.disable();
+  const turn = longestTurn();
   assert(handles() <= before + 2, `${handles()} handles, ${before} before`);
-  const now = memory();
+  const now = await memory();
   const [kept, grown] = [now.heapUsed - used.heapUsed, (now.rss - used.rss) / commands];
   assert(kept < 1e6, `${kept} bytes in JavaScript`);
   assert(grown < bytes, `${grown.toFixed()} bytes for each entry`);
-  assert(delay.max / 1e6 < TURN, `a turn of ${(delay.max / 1e6).toFixed()} ms`);
+  assert(turn < TURN, `a turn of ${turn.toFixed()} ms`);
 };
 
 // Options for a machine that is busy: nobody loses patience, and with it the office of the leader.
