@@ -24,6 +24,11 @@ declare namespace Node {
     readonly time: number;
   }
 
+  interface EmittingContext extends Context {
+    /** Adds an item, which `feedFrom` delivers with the command unless `apply` throws. Never throws. */
+    readonly emit: (item: unknown) => void;
+  }
+
   /** A command that the leader proposes once the log time has reached `time`. */
   interface Timer<Command = any> {
     time: number;
@@ -54,7 +59,16 @@ declare namespace Node {
      * restore. Its command must clear or move the timer. Not available with custom providers.
      */
     timer?: (() => Timer<NoInferred<Command>> | null | undefined) | null;
-    /** Answers a `Client`'s query, between two commands. It must not change the state. */
+    /** With `false`, `timer` is ignored, so that a command can clear a faulty one. Locks still expire. */
+    timers?: boolean | null;
+    /** Records the items that `apply` emits. Set it on every member. Not available with custom providers. */
+    emits?: boolean | null;
+    /** The most log that this node keeps for a feed hold, in bytes. Default: 1 GiB. */
+    maxFeedHoldBytes?: number | null;
+    /**
+     * Answers a `Client`'s query, between two commands. It must not change the state. If it returns a
+     * function, that function's result is the answer, and commands do not wait for it.
+     */
     query?: ((query: any) => unknown) | null;
     /** Enables `lock`, and implies `forwardCommands`. Set it on every member. */
     locks?: boolean | null;
@@ -65,6 +79,8 @@ declare namespace Node {
     leaseReads?: { maxDrift: number } | null;
     /** A leader transfers leadership to a healthy voter with a higher priority. Default: 0. */
     priority?: number | null;
+    /** Leads only while no other voter can, as suits a tie-breaker at a distant site. */
+    lastResort?: boolean | null;
     /** Joins an existing cluster as a learner, which receives the log but does not vote. */
     learner?: boolean | null;
     /** Whether a node with corrupt or lost data repairs it or refuses to start. Default: `repair`. */
@@ -99,8 +115,8 @@ declare namespace Node {
      */
     snapshotAfter?: number | null;
     /**
-     * Milliseconds for which `apply` may make no progress. The node then emits an `ESTALLED`
-     * warning and, if it leads, transfers leadership to a voter that is ahead. 0 disables this.
+     * Milliseconds for which `apply` may make no progress, or the event loop may be blocked. A leader
+     * then emits an `ESTALLED` warning and transfers leadership to a healthy voter. 0 disables this.
      * Needs `listen` or `dataDir`. Default: 5,000.
      */
     stallTimeout?: number | null;
@@ -150,6 +166,11 @@ declare namespace Node {
     commandTimeout?: number | null;
     /** The maximum number of outstanding calls per `transport` connection. Default: 1. */
     callsAtOnce?: number | null;
+  }
+
+  interface EmittingOptions<Command = any, Result = any> extends Omit<Options<Command, Result>, 'apply'> {
+    emits: true;
+    apply: (command: Command, index: number, context: EmittingContext) => Result | Promise<Result>;
   }
 
   /** Text in PEM format. The elements of an array are concatenated. */
@@ -355,6 +376,21 @@ declare namespace Node {
     memory_bytes?: number | null;
     /** The leader's mean time to commit a batch in the last second, in microseconds. */
     recent_commit_us?: number | null;
+    last_resort?: boolean;
+    /** Whether the event loop is blocked, or `setAvailable(false)` is in effect. */
+    unavailable?: boolean;
+    feed_holds?: FeedHoldStatus[];
+  }
+
+  interface FeedHoldStatus {
+    name: string;
+    /** The last entry that the consumer no longer needs. */
+    index: number;
+    /** The estimated size of the log after that entry. */
+    bytes: number;
+    limit_bytes: number;
+    /** Whether a feed can resume from the hold on this node. */
+    available: boolean;
   }
 
   interface Condition {
@@ -442,6 +478,8 @@ declare namespace Node {
     position?: Position;
     /** With `ECOMPACTED`: the first index from which a feed can start. */
     first?: number;
+    /** With `EUNDECODABLE` of `feedFrom`: the position after the command whose items were dropped. */
+    cursor?: Cursor;
     /** With `ETIMEOUT` of a lock: `true` if the latest request found it held, `false` if it got no answer. */
     held?: boolean;
     /** With `EDIVERGED`: the members that differ. */
@@ -501,6 +539,15 @@ declare namespace Node {
     /** The commands in this range cannot be delivered. The node's state includes them. */
     | { type: 'skipped'; from: number; through: number };
 
+  /** A position in the feed. It is valid on all nodes of one cluster instance. */
+  type Cursor = string;
+
+  /** Resume at `cursor` once the item is handled. */
+  type CursorItem<Command = any, Item = any> =
+    | { type: 'command'; command: Command; index: number; term: number; time: number; emitted: Item[]; cursor: Cursor }
+    /** The cursor has passed entries without a command. `emitted` is empty. */
+    | { type: 'progress'; emitted: Item[]; cursor: Cursor };
+
   interface LockOptions extends Limits {
     /** The milliseconds after which the lock expires if it is not renewed. From 100; default: 10,000. */
     ttl?: number | null;
@@ -542,7 +589,7 @@ declare namespace Node {
     remove(id: string): Promise<void>;
     /** Replaces a member with the new node at this address, in one step. */
     replace(id: string, address: string): Promise<void>;
-    /** Transfers leadership to this member, or to the most up-to-date one. A node must be the leader. */
+    /** Transfers leadership to this member, or to the best voter. A node must be the leader. */
     transferLeadership(id?: string | null): Promise<void>;
     /** Tells what became of a command whose outcome was unknown. */
     outcome(position: Position): Promise<CommitStatus>;
@@ -825,6 +872,7 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   /**
    * Runs `task` each time this node leads, once its state has caught up, and never before the
    * previous run has settled. Settles like the first run that ends while the node still leads.
+   * If that run throws, the node first transfers leadership to another voter, if it can.
    * If the node is stopped first, resolves with `undefined` once the current run has settled.
    */
   whileLeader<T>(
@@ -836,6 +884,28 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
    * `ECOMPACTED` if that index is no longer in the log.
    */
   feed(from: number, options?: Node.Abortable | null): AsyncGenerator<Node.FeedItem<Command>, void, void>;
+  /**
+   * Yields every command after `cursor` with its emitted items, until the node stops. Without a cursor
+   * it starts at the first. A gap is an error: `ECOMPACTED`, `EFOREIGNCURSOR` or `EHISTORYLOST`.
+   */
+  feedFrom<Item = any>(
+    cursor?: Node.Cursor | null,
+    options?: Node.Abortable | null,
+  ): AsyncGenerator<Node.CursorItem<Command, Item>, void, void>;
+  /** The position up to which the state includes the feed. It is exact inside a `read` function. */
+  cursor(): Node.Cursor;
+  /** Creates or advances a hold: all nodes keep their log after `cursor`, up to `maxFeedHoldBytes`. */
+  holdFeed(name: string, cursor?: Node.Cursor | null): Promise<void>;
+  /** Removes a hold, if it exists. */
+  releaseFeed(name: string): Promise<void>;
+  /** The cursors of all holds by name, from a linearizable read. */
+  feedHolds(): Promise<Map<string, Node.Cursor>>;
+  /** Overrides the option `priority` until the node stops. Needs `listen` or `dataDir`. */
+  setPriority(priority: number): Promise<void>;
+  /** Overrides the option `lastResort` until the node stops. Needs `listen` or `dataDir`. */
+  setLastResort(lastResort: boolean): Promise<void>;
+  /** Reports whether your program can serve. If not, leadership avoids the node. Needs `listen` or `dataDir`. */
+  setAvailable(available: boolean): Promise<void>;
   /** Yields `applied` at once, and then whenever it has advanced. A slow consumer skips to the newest. */
   changes(options?: Node.Abortable | null): AsyncGenerator<number, void, void>;
   /** Waits for a distributed lock, in order of arrival. Needs the option `locks`. */
@@ -860,6 +930,7 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   leave(): Promise<void>;
   /** Yields the node's events from this call until the node stops. */
   watch(): AsyncGenerator<Node.Event, void, void>;
+  /** Completes once the data directory is free. */
   stop(callback: () => void): void;
   stop(): Promise<void>;
   /** Stops the node at the end of its block: `await using node = new Node()`. */
@@ -872,13 +943,15 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
 }
 
 interface NodeConstructor {
+  new <Command = any, Result = any>(options: Node.EmittingOptions<Command, Result>): Node<Command, Result>;
+  <Command = any, Result = any>(options: Node.EmittingOptions<Command, Result>): Node<Command, Result>;
   new <Command = any, Result = any>(options?: Node.Options<Command, Result> | null): Node<Command, Result>;
   <Command = any, Result = any>(options?: Node.Options<Command, Result> | null): Node<Command, Result>;
   readonly Node: NodeConstructor;
   readonly ApplyFailure: new (message?: string, options?: { cause?: unknown }) => Node.ApplyFailure;
   readonly Client: new <Command = any, Result = any>(options: Node.ClientOptions) => Node.Client<Command, Result>;
   /** Restores a backup into the data directory of the only member of a new cluster instance. */
-  restore(file: string, options: Node.Options & { dataDir: string }): Promise<Node.Restored>;
+  restore(file: string, options: (Node.Options | Node.EmittingOptions) & { dataDir: string }): Promise<Node.Restored>;
   /**
    * Makes a stopped node the only member of a new cluster instance, after the quorum is permanently
    * lost.

@@ -5,6 +5,7 @@
 
 const adminMethods = require('./admin');
 const check = require('./arguments');
+const cursors = require('./cursor');
 const { encodeCommand, encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { changes, feed } = require('./feed');
@@ -18,7 +19,12 @@ const { promised, wait } = require('./wait');
 
 /** @import { Lifetime, Progress } from './wait' */
 
-/** @typedef {{ type: 'command', command: any, index: number, term: number, time: number } | { type: 'skipped' }} FeedItem */
+/**
+ * @typedef {{
+ *   type: 'command', command: any, index: number, term: number, time: number,
+ *   cursor: string | null, emitted: import('./items').Item[]
+ * } | { type: 'progress', cursor: string } | { type: 'skipped' }} FeedItem
+ */
 
 /**
  * @typedef {object} FeedSource
@@ -44,10 +50,13 @@ const { promised, wait } = require('./wait');
  * @property {() => string} role
  * @property {() => void} watchLeadership Keeps `leadership` current from now on.
  * @property {(token: number) => Promise<boolean>} leads Whether the node still leads in this term.
+ * @property {(token: number) => Promise<void>} resign Transfers leadership after a task has failed.
  * @property {(consistency: check.Consistency, timeout: number) => import('./wait').Start<void>} barrier
  * @property {(look: () => unknown) => Promise<unknown>} look Runs a function between two commands.
  * @property {() => Promise<void>} replayed
- * @property {(from: number) => FeedSource} openFeed
+ * @property {(from: number | string) => FeedSource} openFeed Takes an index or a cursor.
+ * @property {() => string} cursor
+ * @property {(method: 'holdFeed' | 'releaseFeed' | 'feedHolds', request?: any) => Promise<any>} holds
  * @property {() => Promise<SessionChannel>} openSession
  * @property {(method: string, request: object) => Promise<any>} admin
  */
@@ -71,6 +80,18 @@ const methods = {
 
   async snapshot() {
     return this.engine.backend.admin('snapshot', { do: 'snapshot' });
+  },
+
+  async setPriority(priority) {
+    await this.engine.backend.admin('setPriority', { do: 'setPriority', priority: check.integer('priority', priority, 0, 2 ** 32 - 1) });
+  },
+
+  async setLastResort(value) {
+    await this.engine.backend.admin('setLastResort', { do: 'setLastResort', value: check.boolean('lastResort', value) });
+  },
+
+  async setAvailable(value) {
+    await this.engine.backend.admin('setAvailable', { do: 'setAvailable', value: check.boolean('available', value) });
   },
 
   async commandIndexed(command, options) {
@@ -109,6 +130,30 @@ const methods = {
     const { backend } = this.engine;
     const { signal } = check.options(options, ['signal']);
     return feed(backend, backend.openFeed(check.integer('from', from, 0)), signal);
+  },
+
+  feedFrom(cursor, options) {
+    const { backend } = this.engine;
+    const { signal } = check.options(options, ['signal']);
+    return feed(backend, backend.openFeed(cursors.check(cursor)), signal);
+  },
+
+  cursor() {
+    const { backend } = this.engine;
+    if (backend.lifetime.ended) throw backend.lifetime.error();
+    return backend.cursor();
+  },
+
+  async holdFeed(name, cursor) {
+    await this.engine.backend.holds('holdFeed', { name: check.holdName(name), cursor: cursors.check(cursor) });
+  },
+
+  async releaseFeed(name) {
+    await this.engine.backend.holds('releaseFeed', { name: check.holdName(name) });
+  },
+
+  async feedHolds() {
+    return new Map(Object.entries(await this.engine.backend.holds('feedHolds')));
   },
 
   changes(options) {

@@ -11,6 +11,7 @@ const addon = require('./addon');
 
 const TTL = { default: 10_000, min: 100, max: 86_400_000 };
 const MAX_LOCK_NAME = 1024;
+const MAX_HOLD_NAME = 128;
 
 /**
  * @param {string} name
@@ -132,4 +133,33 @@ const lockRequest = (name, given) => {
   return { name, ttl: integer('ttl', ttl, TTL.min, TTL.max), ...rest };
 };
 
-module.exports = { address, callable, consistency, integer, invalid, limits, lockRequest, options, position, signal, text };
+/** @param {any} name */
+const holdName = (name) => {
+  if (Buffer.byteLength(text('name', name)) <= MAX_HOLD_NAME && !/[\p{Cc}\p{Cs}]/u.test(name)) return name;
+  throw invalid('name', `at most ${MAX_HOLD_NAME} bytes of text without control characters`, name);
+};
+
+/**
+ * @param {string} name
+ * @param {unknown} value
+ */
+const boolean = (name, value) => {
+  if (typeof value === 'boolean') return value;
+  throw invalid(name, 'true or false', value);
+};
+
+module.exports = {
+  address,
+  boolean,
+  callable,
+  consistency,
+  holdName,
+  integer,
+  invalid,
+  limits,
+  lockRequest,
+  options,
+  position,
+  signal,
+  text,
+};

@@ -11,6 +11,7 @@ const explain = (message) => {
   }
   return message
     .replace(/with `?--rejoin`?/g, 'with the option rejoin: true')
+    .replace('`Builder::timers(false)`', 'the option timers: false')
     .replace('lease_reads', 'leaseReads')
     .replace('max_command_bytes', 'maxCommandBytes')
     .replace('max_queue_bytes', 'maxQueueBytes')

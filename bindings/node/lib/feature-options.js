@@ -10,6 +10,10 @@ const { inspect } = require('node:util');
  * @property {() => any} [timer]
  * @property {(query: any) => unknown} [query]
  * @property {boolean} [locks]
+ * @property {boolean} [timers]
+ * @property {boolean} [emits]
+ * @property {boolean} [lastResort]
+ * @property {number} [maxFeedHoldBytes]
  * @property {{ maxDrift: number }} [leaseReads]
  * @property {boolean} [learner]
  * @property {number} [priority]
@@ -39,6 +43,10 @@ const KINDS = {
   timer: FUNCTION,
   query: FUNCTION,
   locks: BOOLEAN,
+  timers: BOOLEAN,
+  emits: BOOLEAN,
+  lastResort: BOOLEAN,
+  maxFeedHoldBytes: BYTES,
   leaseReads: ['{ maxDrift }, with a number from 0 to 1', ({ maxDrift }) => isBetween(maxDrift, 0, 1)],
   learner: BOOLEAN,
   priority: ['a whole number from 0 to 4294967295', (value) => Number.isInteger(value) && value >= 0 && value < 2 ** 32],
@@ -50,7 +58,7 @@ const KINDS = {
 };
 
 /** The features that also work on an in-memory node without peers. */
-const STANDALONE = ['timer', 'locks', 'leaseReads'];
+const STANDALONE = ['timer', 'timers', 'emits', 'locks', 'leaseReads'];
 
 const OTHERS = ['encoding', 'digest', 'tls', 'rejoin', 'admission', 'noopCommand'];
 
@@ -109,6 +117,7 @@ const featureOptions = (options, released) => {
   if (!options.transport && (options.noopCommand ?? null) !== null) {
     warnings.push('options.noopCommand is ignored: only a node with a transport needs it');
   }
+  if (features.timer && features.timers === false) warnings.push('options.timers is false, so no timer fires while this node leads');
   if (features.locks && options.forwardCommands === false) {
     const message = 'options.locks needs followers to forward commands: remove forwardCommands: false';
     throw Object.assign(new TypeError(message), { code: 'EOPTIONS' });
@@ -129,6 +138,9 @@ const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   answersQueries: Boolean(features.query || features.locks),
   learner: features.learner,
   priority: features.priority,
+  lastResort: Boolean(features.lastResort),
+  emits: Boolean(features.emits),
+  maxFeedHoldBytes: features.maxFeedHoldBytes,
   maxClockDrift: features.leaseReads?.maxDrift,
   refusesLostData: features.onLostData === 'refuse',
   maxCommandBytes: features.maxCommandBytes,

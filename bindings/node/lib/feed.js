@@ -5,10 +5,30 @@
 const { setImmediate: nextTurn } = require('node:timers/promises');
 
 const { decode, hasLockMarker } = require('./encoding');
+const { failure } = require('./failure');
 const spent = require('./turn');
 const { Lifetime, aborted, wait } = require('./wait');
 
-/** @import { Backend, FeedSource } from './application' */
+/** @import { Backend, FeedItem, FeedSource } from './application' */
+
+/**
+ * @param {FeedItem} item
+ * @returns {object | null} The item as a consumer gets it, if at all.
+ */
+const present = (item) => {
+  if (item.type === 'skipped') return item;
+  const { cursor } = item;
+  if (item.type === 'progress' || hasLockMarker(item.command)) return cursor ? { type: 'progress', emitted: [], cursor } : null;
+  const { type, index, term, time } = item;
+  const plain = { type, command: decode(item.command), index, term, time };
+  if (!cursor) return plain;
+  const emitted = item.emitted.map((one) => {
+    if ('json' in one) return decode(JSON.parse(one.json));
+    const problem = `the items of the command at index ${index} are unavailable (${one.dropped})`;
+    throw failure(`${problem}: to skip them, resume at this error's cursor`, 'EUNDECODABLE', { index, cursor });
+  });
+  return { ...plain, emitted, cursor };
+};
 
 /**
  * Fetches a batch only when the previous one is consumed.
@@ -25,8 +45,8 @@ async function* commands(lifetime, source, signal) {
         if (spent()) await nextTurn();
         if (signal?.aborted) throw aborted(signal);
         if (lifetime.ended) throw lifetime.error();
-        if (item.type === 'skipped') yield item;
-        else if (!hasLockMarker(item.command)) yield { ...item, command: decode(item.command) };
+        const presented = present(item);
+        if (presented) yield presented;
       }
     }
   } catch (error) {

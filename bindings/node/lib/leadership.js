@@ -50,7 +50,11 @@ const run = async (backend, task, period, signal) => {
   } catch (error) {
     // A command can fail for the loss of leadership before the news of it arrives.
     if (!controller.signal.aborted && !(await backend.leads(period.token))) lose();
-    if (!controller.signal.aborted) throw error;
+    if (!controller.signal.aborted) {
+      controller.abort();
+      await backend.resign(period.token);
+      throw error;
+    }
     if (!isInterruption(error, controller.signal)) node.report(error);
     return undefined;
   } finally {

@@ -1,5 +1,7 @@
 'use strict';
 
+const { NO_INSTANCE, START } = require('./cursor');
+const { failure } = require('./failure');
 const { Leadership } = require('./leadership');
 const { Responses } = require('./results');
 const StateMachine = require('./state-machine');
@@ -68,6 +70,11 @@ class NativeBackend {
     return status?.state === 'leader' && status.term === token;
   }
 
+  /** @param {number} term */
+  async resign(term) {
+    await wait(this.#call({ do: 'resign', term })).catch(() => {});
+  }
+
   /** @type {Backend['barrier']} */
   barrier(consistency, timeout) {
     return (done) =>
@@ -85,6 +92,19 @@ class NativeBackend {
 
   replayed() {
     return (this.#replayed ??= wait(this.#call({ do: 'replayed' })));
+  }
+
+  cursor() {
+    const instance = this.#engine.core.instance() ?? NO_INSTANCE;
+    if (instance !== NO_INSTANCE) return `${instance}:${this.progress.index}`;
+    // Index 1 is the initial state.
+    if (this.progress.index <= 1) return START;
+    throw failure('the node is still starting: take the cursor inside read', 'ENOTREPLAYED');
+  }
+
+  /** @type {Backend['holds']} */
+  holds(method, request) {
+    return wait(this.#call({ do: method, ...request }));
   }
 
   /** @type {Backend['openFeed']} */

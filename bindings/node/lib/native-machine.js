@@ -70,7 +70,7 @@ class NativeMachine {
       this.#host.applied(batch.indices[at]);
       this.lock.endWrite();
     }
-    return `[${answers}]`;
+    return `[[${answers}],${JSON.stringify(this.#host.machine.items.take())}]`;
   }
 
   async snapshot() {
@@ -94,13 +94,21 @@ class NativeMachine {
     return JSON.stringify(this.#closed ? null : this.#host.machine.timer());
   }
 
-  /** @param {{ query: any }} job */
-  async query({ query }) {
+  /**
+   * @param {{ query: any }} job
+   * @param {(text: string) => void} answerLater
+   * @returns {Promise<string>} `null` if the answer is deferred.
+   */
+  async query({ query }, answerLater) {
     try {
       if (this.#closed) throw failure('the node has stopped', 'ESTOPPED');
       if (hasLockMarker(query)) return JSON.stringify({ lockOwner: this.#host.machine.locks?.ownerOf(query.name) });
       if (!this.#host.query) throw failure('the node answers no queries: set the option query', 'EUNSUPPORTED');
-      return encodeAnswer(await this.#host.query.call(this.#options, decode(query)), encodingOf(this.#options));
+      const answer = await this.#host.query.call(this.#options, decode(query));
+      if (typeof answer !== 'function') return encodeAnswer(answer, encodingOf(this.#options));
+      const finish = async () => encodeAnswer(await answer(), encodingOf(this.#options));
+      finish().catch(encodeRefusal).then(answerLater);
+      return 'null';
     } catch (error) {
       return encodeRefusal(error);
     }

@@ -205,7 +205,7 @@ class Native {
   }
 
   query(job) {
-    this.answer(this.machine.query(job));
+    this.answer(this.machine.query(job, (text) => this.core.answer(text, job.ticket)));
   }
 
   timer() {
@@ -315,6 +315,10 @@ class Native {
     if (this.node.loaded) this.node.enterStopped(true);
     this.node.end();
     if (!this.stopped) this.node.report(this.broken);
+  }
+
+  slowStop() {
+    this.node.warn('the node cannot stop until its files are closed: check the disk', 'ESLOWSTOP');
   }
 
   ended() {

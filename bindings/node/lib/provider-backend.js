@@ -2,6 +2,7 @@
 
 const { failure } = require('./failure');
 const { Leadership } = require('./leadership');
+const LocalFeed = require('./local-feed');
 const LocalTimer = require('./local-timer');
 const StateLock = require('./state-lock');
 const StateMachine = require('./state-machine');
@@ -28,6 +29,7 @@ class ProviderBackend {
   leadership = new Leadership();
   #engine;
   #features;
+  #feed;
   #stateLock;
   #timer;
   /** Notifies when the role changes or a batch is applied. */
@@ -50,6 +52,7 @@ class ProviderBackend {
     this.node = node;
     this.isStandalone = !node.options.transport && !node.options.persistence;
     this.machine = new StateMachine(node.options, features, node);
+    this.#feed = new LocalFeed((from, through) => engine.core.history(from, through), this.progress, this.machine.items);
     this.#stateLock = StateLock.of(node.options.commandTimeout, (message, code) => node.warn(message, code));
     if (features.timer || features.locks) {
       const propose = (/** @type {string} */ text) => submit(engine, text, MAX_DELAY);
@@ -111,6 +114,9 @@ class ProviderBackend {
     return !this.lifetime.ended;
   }
 
+  /** A node without peers has no successor. */
+  async resign() {}
+
   releaseCurrentRead() {
     this.#stateLock.releaseCurrentRead();
   }
@@ -148,21 +154,19 @@ class ProviderBackend {
   /** @type {Backend['openFeed']} */
   openFeed(from) {
     this.#refuse('feed', 'transport', 'persistence');
-    const { progress } = this;
-    let next = Math.max(from, 1);
-    return {
-      next: (done) => {
-        const deliver = () => {
-          if (progress.index < next) return;
-          /** @type {[{ command: unknown, term: number }, number][]} */
-          const entries = JSON.parse(this.#engine.core.history(next, progress.index));
-          done(undefined, entries.map(([{ command, term }, time]) => ({ type: 'command', command, index: next++, term, time })));
-        };
-        deliver();
-        return progress.subscribe(deliver);
-      },
-      close: () => {},
-    };
+    return this.#feed.open(from);
+  }
+
+  cursor() {
+    this.#refuse('cursor', 'transport', 'persistence');
+    return this.#feed.cursor();
+  }
+
+  /** @type {Backend['holds']} */
+  async holds(method, request) {
+    this.#refuse(method, 'transport', 'persistence');
+    if (this.lifetime.ended) throw this.lifetime.error();
+    return this.#feed[method](request);
   }
 
   /** A local command has no timeout of its own, so its outcome is unknown only if the node stops. */

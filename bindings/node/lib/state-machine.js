@@ -4,6 +4,7 @@ const { ApplyFailure } = require('./apply-failure');
 const { invalid } = require('./arguments');
 const { LOCK_MARKER, encodeCommand, encodeLockCommand, encodingOf, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
+const Items = require('./items');
 const LockTable = require('./lock-table');
 
 /** @import { Features } from './feature-options' */
@@ -31,12 +32,13 @@ class StateMachine {
   /**
    * @param {Options} options
    * @param {Features} features
-   * @param {{ report(error: Error): void, warn(message: string, code: string): void }} node
+   * @param {import('./items').Reporter} node
    */
-  constructor(options, { timer, locks }, node) {
+  constructor(options, { timer, timers, locks, emits }, node) {
     this.#options = options;
-    this.#timer = timer;
+    this.#timer = timers === false ? undefined : timer;
     this.#node = node;
+    this.items = new Items(options, emits, node);
     this.locks = locks ? new LockTable() : undefined;
   }
 
@@ -48,7 +50,7 @@ class StateMachine {
   apply(command, index, context) {
     if (!hasLockMarker(command)) {
       this.hasApplied = true;
-      return this.#options.apply?.(command, index, context);
+      return this.items.apply(this.#options, command, index, context);
     }
     // Skipping the command would make this node's table differ from the others'.
     if (!this.locks) throw new ApplyFailure(NEEDS_LOCKS);

@@ -5,6 +5,7 @@ const { test } = require('node:test');
 const { types } = require('node:util');
 const vm = require('node:vm');
 
+const Node = require('..');
 const { FAST, backup, directory, machine, modes, ready, single, warningsOf } = require('./support/native');
 const Store = require('./support/store');
 
@@ -201,4 +202,11 @@ test('a mixed cluster takes plain commands, and refuses those that need v8', asy
   const v8 = await ready(t, { ...shared, peers: [json.address], encoding: 'v8' });
   assert.deepStrictEqual(await v8.command({ a: [1] }), { a: [1] });
   await assert.rejects(v8.command(new Set()), { code: 'EUPGRADE', outcome: 'not applied', message: /encoding: 'v8'/ });
+});
+
+test('a cluster of JSON nodes applies the commands of a v8 client', async (t) => {
+  const node = await single(t, { apply: (set) => set.size });
+  const client = new Node.Client({ peers: [node.address], encoding: 'v8', commandTimeout: 60_000 });
+  t.after(() => client.close());
+  assert.strictEqual(await client.command(new Set('ab')), 2);
 });

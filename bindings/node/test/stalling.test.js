@@ -21,7 +21,7 @@ test('a leader whose apply does not settle transfers leadership, and says why', 
     const next = await until(() => nodes.find((node) => node !== leader && node.state.name === 'leader'));
     assert.strictEqual(await next.command(2), 2);
     assert((await leader.status()).stalled_ms >= 200);
-    assert.match(warnings()[0], /no progress after index \d+/);
+    assert.match(warnings().join(), /no progress after index \d+/);
     resume();
     assert.strictEqual(await pending, 1);
     await eventually(async () => (await leader.status()).stalled_ms === null);

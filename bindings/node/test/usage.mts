@@ -43,3 +43,6 @@ await client.command({ add: lock.token }).catch(({ position }: Failure) => posit
 await client.command('add');
 // @ts-expect-error: the lock may be held
 (await client.tryLock('name')).token;
+
+const outbox = new Node({ emits: true, apply: (count: number, index, { emit }) => emit(`ship ${count}`) });
+for await (const { emitted, cursor } of outbox.feedFrom<string>(outbox.cursor())) await outbox.holdFeed(emitted[0], cursor);

@@ -9,11 +9,13 @@ mod link;
 mod machine;
 mod mirror;
 mod offline;
+mod profile;
 mod recovery;
 mod refusal;
 mod request;
 mod tls;
 mod values;
+mod watchdog;
 
 use std::{
     error::Error as StdError,
@@ -24,7 +26,8 @@ use std::{
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use skiff::{
-    Admission, Builder, Event, Events, Idle, Node, OnLostData, Options, StartError, State, Tls,
+    Admission, Builder, Event, Events, Idle, Node, NodeError, OnLostData, Options, StartError,
+    State, Tls,
 };
 use tokio::{
     runtime::{Builder as RuntimeBuilder, Runtime},
@@ -34,12 +37,16 @@ use tokio::{
 use self::{
     job::Job,
     link::{Link, Wake},
-    machine::{JSON, Json, Machine, V8},
+    machine::{Json, Machine},
     mirror::Mirror,
+    profile::{Emitting, JSON, Plain, Profile, V8},
     request::{Request, Requests, serve},
     tls::Credentials,
     values::{from_json, settle},
 };
+
+/// How many deferred queries a node awaits at once, each on a blocking thread.
+const DEFERRED_QUERIES: usize = 32;
 
 /// All nodes of the process share their threads.
 fn runtime() -> Result<&'static Runtime> {
@@ -115,6 +122,12 @@ pub struct NativeOptions {
     pub learner: Option<bool>,
     /// The node's priority for leadership.
     pub priority: Option<u32>,
+    /// Whether the node leads only while no other voter can.
+    pub last_resort: bool,
+    /// Whether the node records the items that `apply` emits.
+    pub emits: bool,
+    /// The bytes of log that a feed hold may keep.
+    pub max_feed_hold_bytes: Option<i64>,
     /// The clock drift that leases allow for. Enables lease reads.
     pub max_clock_drift: Option<f64>,
     /// Whether a node that has lost data refuses to start.
@@ -149,7 +162,12 @@ impl Native {
     pub fn new(options: NativeOptions, wake: Wake, tls: Option<&Credentials>) -> Result<Self> {
         let link = Arc::new(Link::new(wake));
         let (requests, received) = mpsc::unbounded_channel();
-        let start = if options.structured { start::<V8> } else { start::<JSON> };
+        let start = match (options.structured, options.emits) {
+            (false, false) => start::<Plain<JSON>>,
+            (false, true) => start::<Emitting<JSON>>,
+            (true, false) => start::<Plain<V8>>,
+            (true, true) => start::<Emitting<V8>>,
+        };
         start(options, tls.map(|credentials| credentials.tls.clone()), &link, received)?;
         Ok(Self { link, requests })
     }
@@ -161,10 +179,18 @@ impl Native {
         self.link.take()
     }
 
-    /// Delivers the result of the pending state machine job.
+    /// Delivers the result of the pending state machine job, or of the deferred query with this
+    /// ticket.
     #[napi]
-    pub fn answer(&self, text: String) {
-        self.link.answer(text);
+    pub fn answer(&self, text: String, ticket: Option<u32>) {
+        self.link.answer(ticket, text);
+    }
+
+    /// The instance that the node's cursors name, or `None` unless the node runs.
+    #[napi]
+    #[must_use]
+    pub fn instance(&self) -> Option<String> {
+        self.link.cursor().map(|cursor| values::hex(cursor.instance().0))
     }
 
     /// Adds a peer's address.
@@ -214,13 +240,13 @@ impl Drop for Native {
     }
 }
 
-fn start<const V: u32>(
+fn start<P: Profile>(
     options: NativeOptions,
     tls: Option<Tls>,
     link: &Arc<Link>,
     requests: Requests,
 ) -> Result<()> {
-    let mut builder = builder::<V>(options, link);
+    let mut builder = builder::<P>(options, link);
     if let Some(tls) = tls {
         builder = builder.tls(tls);
     }
@@ -229,7 +255,7 @@ fn start<const V: u32>(
     Ok(())
 }
 
-fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Machine<V>> {
+fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Machine<P>> {
     let machine = Machine::new(Arc::clone(link), &options);
     let NativeOptions { keeps, fresh_id, .. } = options;
     let mut builder = Node::builder()
@@ -238,6 +264,7 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
         .isolated(false)
         .id_generator(move || fresh_id.clone())
         .insecure(options.insecure)
+        .last_resort(options.last_resort)
         .forward_commands(options.forward_commands)
         .heartbeat_interval(span(options.heartbeat_interval))
         .min_election_timeout(span(options.min_election_timeout))
@@ -286,7 +313,7 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
         builder = builder.admission(admission);
     }
     if options.answers_queries {
-        builder = builder.answer_queries();
+        builder = builder.answer_queries().max_deferred_queries(DEFERRED_QUERIES);
     }
     if options.learner == Some(true) {
         builder = builder.learner();
@@ -306,6 +333,9 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
     if let Some(bytes) = options.max_queue_bytes {
         builder = builder.max_queue_bytes(bytes.try_into().unwrap_or(usize::MAX));
     }
+    if let Some(bytes) = options.max_feed_hold_bytes {
+        builder = builder.max_feed_hold_bytes(bytes.unsigned_abs());
+    }
     if let Some(timeout) = options.session_timeout {
         builder = builder.session_timeout(span(timeout));
     }
@@ -316,7 +346,7 @@ fn builder<const V: u32>(options: NativeOptions, link: &Arc<Link>) -> Builder<Ma
 }
 
 /// Runs a node and forwards its events to JavaScript.
-async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Requests) {
+async fn run<P: Profile>(idle: Idle<Machine<P>>, link: Arc<Link>, requests: Requests) {
     let mut events = idle.events();
     let node = match idle.start().await {
         Ok(node) => node,
@@ -325,6 +355,8 @@ async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Re
             return link.put(Job::Ended);
         }
     };
+    let running = node.clone();
+    link.set_cursor(Arc::new(move || running.cursor()));
     let (id, cluster) = (node.id().to_owned(), node.cluster().to_owned());
     let (mut watch, mut mirror) = (node.watch(), Mirror::default());
     if let Some(status) = watch.next().await {
@@ -359,6 +391,12 @@ async fn run<const V: u32>(idle: Idle<Machine<V>>, link: Arc<Link>, requests: Re
         link.put(failed("ESTOPPED", &error));
     }
     ending.abort();
+    // A promise that never settles must not keep the state machine's threads.
+    link.abandon();
+    // Only `stop` waits until the data directory is free.
+    while let Err(NodeError::StopTimeout(_)) = node.stop().await {
+        link.put(Job::SlowStop);
+    }
     link.put(Job::Ended);
 }
 

@@ -11,7 +11,8 @@ use tokio::task::JoinSet;
 
 use super::{
     link::{Link, Wake},
-    machine::{Json, Machine, V8},
+    machine::{Json, Machine},
+    profile::{Plain, V8},
     refusal::Refusal,
     runtime, span,
     tls::Credentials,
@@ -19,7 +20,7 @@ use super::{
 };
 
 /// The newest state machine version reads both encodings.
-type JsonClient = Client<Machine<V8>>;
+type JsonClient = Client<Machine<Plain<V8>>>;
 
 /// The options of a [`NativeClient`].
 #[napi(object)]

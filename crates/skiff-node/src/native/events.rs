@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 use skiff::{Event, Node, Waiting, core::NodeId, storage::Hole};
 
-use super::{job::Job, machine::Machine, mirror::Mirror, values::hex};
+use super::{job::Job, machine::Machine, mirror::Mirror, profile::Profile, values::hex};
 
 /// The jobs for an event. The membership in `mirror` must be current.
-pub(crate) fn jobs<const V: u32>(
+pub(crate) fn jobs<P: Profile>(
     event: Event,
-    node: &Node<Machine<V>>,
+    node: &Node<Machine<P>>,
     mirror: &Mirror,
 ) -> impl Iterator<Item = Job> {
     let notice = notice(&event, mirror).map(|(event, details)| Job::Notify { event, details });

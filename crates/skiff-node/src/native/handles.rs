@@ -13,13 +13,14 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use skiff::{CommandError, FeedItem, Index, Node, Outcome};
+use skiff::{CommandError, Cursor, FeedItem, Index, Node, Outcome};
 use tokio::{sync::mpsc, task::JoinHandle};
 
 use super::{
     job::Job,
     link::Link,
     machine::{Json, Machine, raw},
+    profile::{self, Profile},
     refusal::Refusal,
     values::{done, milliseconds, settle, to_json},
 };
@@ -33,9 +34,16 @@ const FEED_BATCH_BYTES: usize = 256 << 10;
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Open {
     Session,
-    /// A feed from this index. The request that opens it gets the first items.
-    Feed(u64),
+    /// A feed from this position. The request that opens it gets the first items.
+    Feed(Start),
     Leadership,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Start {
+    Index(u64),
+    Cursor(Cursor),
 }
 
 /// A request to an open handle.
@@ -67,18 +75,18 @@ impl Drop for Handle {
 }
 
 impl Handles {
-    pub(crate) fn open<const V: u32>(
+    pub(crate) fn open<P: Profile>(
         &mut self,
         handle: u64,
         what: Open,
-        node: Node<Machine<V>>,
+        node: Node<Machine<P>>,
         link: Arc<Link>,
         token: u32,
     ) {
         let (steps, received) = mpsc::unbounded_channel();
         let task = match what {
             Open::Session => tokio::spawn(session(node, link, token, received)),
-            Open::Feed(from) => tokio::spawn(feed(node, Index(from), link, token, received)),
+            Open::Feed(from) => tokio::spawn(feed(node, from, link, token, received)),
             Open::Leadership => tokio::spawn(leadership(node, link, token)),
         };
         self.0.insert(handle, Handle { steps, task });
@@ -97,8 +105,8 @@ impl Handles {
     }
 }
 
-async fn session<const V: u32>(
-    node: Node<Machine<V>>,
+async fn session<P: Profile>(
+    node: Node<Machine<P>>,
     link: Arc<Link>,
     token: u32,
     mut steps: Steps,
@@ -121,44 +129,71 @@ async fn session<const V: u32>(
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "camelCase")]
 enum Item {
-    Command { command: Box<RawValue>, index: u64, term: u64, time: u64 },
-    Skipped { from: u64, through: u64 },
+    Command {
+        command: Box<RawValue>,
+        index: u64,
+        term: u64,
+        time: u64,
+        cursor: Option<Cursor>,
+        emitted: Vec<profile::Item>,
+    },
+    Progress {
+        cursor: Cursor,
+    },
+    Skipped {
+        from: u64,
+        through: u64,
+    },
 }
 
 /// Reads only while JavaScript waits for items, so a slow consumer costs one batch of memory.
-async fn feed<const V: u32>(
-    node: Node<Machine<V>>,
-    from: Index,
+async fn feed<P: Profile>(
+    node: Node<Machine<P>>,
+    from: Start,
     link: Arc<Link>,
     mut token: u32,
     mut steps: Steps,
 ) {
-    let mut feed = match node.feed(from).await {
+    let (feed, has_cursor) = match from {
+        Start::Index(index) => (node.feed(Index(index)).await, false),
+        Start::Cursor(cursor) => (node.feed_from(cursor).await, true),
+    };
+    let mut feed = match feed {
         Ok(feed) => feed,
         Err(error) => return settle(&link, token, Err(error.into())),
     };
     let (mut items, mut bytes) = (Vec::new(), 0);
     loop {
-        let mut next = pin!(feed.next());
-        let mut polled = Poll::Pending;
-        if items.len() < FEED_BATCH_ITEMS && bytes < FEED_BATCH_BYTES {
-            polled = poll_fn(|context| Poll::Ready(next.as_mut().poll(context))).await;
-        }
-        if !items.is_empty() && !matches!(polled, Poll::Ready(Ok(Some(_)))) {
-            settle(&link, token, Ok(to_json(&mem::take(&mut items))));
-            let Some((next_token, _)) = steps.recv().await else { return };
-            (token, bytes) = (next_token, 0);
-        }
-        let item = match polled {
-            Poll::Ready(item) => item,
-            Poll::Pending => next.await,
+        let item = {
+            let mut next = pin!(feed.next());
+            let mut polled = Poll::Pending;
+            if items.len() < FEED_BATCH_ITEMS && bytes < FEED_BATCH_BYTES {
+                polled = poll_fn(|context| Poll::Ready(next.as_mut().poll(context))).await;
+            }
+            if !items.is_empty() && !matches!(polled, Poll::Ready(Ok(Some(_)))) {
+                settle(&link, token, Ok(to_json(&mem::take(&mut items))));
+                let Some((next_token, _)) = steps.recv().await else { return };
+                (token, bytes) = (next_token, 0);
+            }
+            match polled {
+                Poll::Ready(item) => item,
+                Poll::Pending => next.await,
+            }
         };
         match item {
-            Ok(Some(FeedItem::Command { command, at, .. })) => {
-                bytes += command.0.len();
+            Ok(Some(FeedItem::Command { command, at, emitted, .. })) => {
+                let cursor = has_cursor.then(|| feed.cursor());
+                let emitted = emitted.filter(|_| has_cursor).unwrap_or_default();
+                bytes += command.0.len() + emitted.0.len();
+                let emitted = match emitted.decode::<profile::Stored>() {
+                    Ok(all) => all.into_iter().map(|item| item.0).collect(),
+                    Err(error) => vec![profile::Item::Dropped(error.reason)],
+                };
                 let (index, term, time) = (at.index.0, at.term.0, milliseconds(at.time));
                 match raw(&command.0) {
-                    Ok(command) => items.push(Item::Command { command, index, term, time }),
+                    Ok(command) => {
+                        items.push(Item::Command { command, index, term, time, cursor, emitted })
+                    }
                     Err(error) => {
                         let refusal = Refusal::new(&error, "EUNDECODABLE", None);
                         return settle(&link, token, Err(refusal));
@@ -168,6 +203,7 @@ async fn feed<const V: u32>(
             Ok(Some(FeedItem::Skipped { from, through, .. })) => {
                 items.push(Item::Skipped { from: from.0, through: through.0 });
             }
+            Ok(Some(FeedItem::Progress)) => items.push(Item::Progress { cursor: feed.cursor() }),
             Ok(Some(_)) => {}
             Ok(None) => return settle(&link, token, Ok(Bytes::new())),
             Err(error) => return settle(&link, token, Err(error.into())),
@@ -176,7 +212,7 @@ async fn feed<const V: u32>(
 }
 
 /// Reports when this node starts to lead with a current state machine, and when that ends.
-async fn leadership<const V: u32>(node: Node<Machine<V>>, link: Arc<Link>, token: u32) {
+async fn leadership<P: Profile>(node: Node<Machine<P>>, link: Arc<Link>, token: u32) {
     struct Leading(Arc<Link>);
 
     impl Drop for Leading {

@@ -49,6 +49,8 @@ pub(crate) enum Job {
         message: String,
         cause: Option<String>,
     },
+    /// The shutdown is overdue, and still waits for the disk.
+    SlowStop,
     /// The node has ended.
     Ended,
     /// A command, a read or another request was answered, by a value or by an error.
@@ -57,7 +59,7 @@ pub(crate) enum Job {
         result: Option<Box<RawValue>>,
         error: Option<Refusal>,
     },
-    /// Apply these commands and return their responses.
+    /// Apply these commands and return their responses and items.
     Apply {
         commands: Vec<Box<RawValue>>,
         indices: Vec<u64>,
@@ -79,9 +81,10 @@ pub(crate) enum Job {
         state: Box<RawValue>,
         index: u64,
     },
-    /// Answer a client's query.
+    /// Answer a client's query, or return `null` and answer it later under `ticket`.
     Query {
         query: Box<RawValue>,
+        ticket: u32,
     },
     /// Return the state machine's timer as `[time, command]`, or `null`.
     Timer,

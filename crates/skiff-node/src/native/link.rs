@@ -1,16 +1,16 @@
 //! The way to JavaScript: jobs wait here until its thread takes them, all at once.
 
 use std::{
-    collections::VecDeque,
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError, mpsc},
+    collections::{HashMap, VecDeque},
+    fmt, mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
 };
 
 use napi::{
     Status,
     threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode},
 };
-use skiff::MachineError;
+use skiff::{Cursor, MachineError};
 
 use super::job::Job;
 
@@ -20,14 +20,30 @@ const AT_ONCE: usize = 1_000;
 /// Notifies JavaScript of queued jobs, and keeps its process alive.
 pub(crate) type Wake = ThreadsafeFunction<(), (), (), Status, false>;
 
+type CursorSource = Arc<dyn Fn() -> Cursor + Send + Sync>;
+
 pub(crate) struct Link(Mutex<State>);
 
 struct State {
     jobs: VecDeque<Job>,
     /// `None` once JavaScript wants to hear nothing more.
     wake: Option<Wake>,
-    /// Where the answer to the machine's question goes.
-    answer: Option<mpsc::Sender<String>>,
+    /// The recipients of answers: `None` is the state machine, and a ticket a deferred query.
+    answers: HashMap<Option<u32>, mpsc::Sender<String>>,
+    /// Whether answers are no longer awaited.
+    is_abandoned: bool,
+    /// Whether JavaScript has looked for jobs since the last probe.
+    has_turned: bool,
+    cursor: Option<CursorSource>,
+}
+
+/// An answer that JavaScript has yet to give.
+pub(crate) struct Awaited(mpsc::Receiver<String>);
+
+impl Awaited {
+    pub(crate) fn wait(self) -> Result<String, MachineError> {
+        self.0.recv().map_err(|_| MachineError::new("the JavaScript state machine is closed"))
+    }
 }
 
 impl fmt::Debug for Link {
@@ -37,8 +53,15 @@ impl fmt::Debug for Link {
 }
 
 impl Link {
-    pub(crate) const fn new(wake: Wake) -> Self {
-        Self(Mutex::new(State { jobs: VecDeque::new(), wake: Some(wake), answer: None }))
+    pub(crate) fn new(wake: Wake) -> Self {
+        Self(Mutex::new(State {
+            jobs: VecDeque::new(),
+            wake: Some(wake),
+            answers: HashMap::new(),
+            is_abandoned: false,
+            has_turned: true,
+            cursor: None,
+        }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -66,6 +89,7 @@ impl Link {
     /// The next jobs, as JSON. JavaScript is not woken again until this finds the queue empty.
     pub(crate) fn take(&self) -> Option<String> {
         let mut state = self.state();
+        state.has_turned = true;
         let count = state.jobs.len().min(AT_ONCE);
         let jobs: Vec<Job> = state.jobs.drain(..count).collect();
         drop(state);
@@ -77,29 +101,63 @@ impl Link {
 
     /// Has JavaScript do something for the machine, and waits for its answer.
     pub(crate) fn ask(&self, job: Job) -> Result<String, MachineError> {
-        let (sender, answer) = mpsc::channel();
-        let mut state = self.state();
-        // After `close` no answer can come, so the sender is dropped.
-        state.answer = state.wake.is_some().then_some(sender);
-        drop(state);
+        let answer = self.expect(None);
         self.put(job);
-        answer.recv().map_err(|_| MachineError::new("the JavaScript state machine is closed"))
+        answer.wait()
     }
 
-    /// Delivers the result of the pending state machine job.
-    pub(crate) fn answer(&self, text: String) {
-        if let Some(answer) = self.state().answer.take() {
+    pub(crate) fn expect(&self, ticket: Option<u32>) -> Awaited {
+        let (sender, answer) = mpsc::channel();
+        let mut state = self.state();
+        if !state.is_abandoned {
+            state.answers.insert(ticket, sender);
+        }
+        Awaited(answer)
+    }
+
+    pub(crate) fn answer(&self, ticket: Option<u32>, text: String) {
+        if let Some(answer) = self.state().answers.remove(&ticket) {
             let _gone = answer.send(text);
         }
     }
 
+    /// Fails all present and future waits for an answer.
+    pub(crate) fn abandon(&self) {
+        let mut state = self.state();
+        state.is_abandoned = true;
+        state.answers.clear();
+    }
+
+    /// Returns whether the event loop has turned since the last probe, and makes it turn again.
+    pub(crate) fn probe(&self) -> bool {
+        let mut state = self.state();
+        let has_turned = mem::take(&mut state.has_turned);
+        if has_turned && let Some(wake) = &state.wake {
+            wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
+        }
+        has_turned
+    }
+
+    pub(crate) fn set_cursor(&self, source: CursorSource) {
+        let mut state = self.state();
+        // The source refers to this link, and only `close` breaks that cycle.
+        if state.wake.is_some() {
+            state.cursor = Some(source);
+        }
+    }
+
+    pub(crate) fn cursor(&self) -> Option<Cursor> {
+        let source = self.state().cursor.clone()?;
+        Some(source())
+    }
+
     /// Stops delivering jobs, and fails the pending state machine job.
     pub(crate) fn close(&self) {
+        self.abandon();
         let mut state = self.state();
-        state.answer = None;
         state.jobs.clear();
-        let wake = state.wake.take();
+        let callbacks = (state.wake.take(), state.cursor.take());
         drop(state);
-        drop(wake);
+        drop(callbacks);
     }
 }

@@ -3,32 +3,33 @@
 use std::{
     io::{Read, Write},
     iter::{self, Peekable},
+    marker::PhantomData,
     panic::resume_unwind,
-    sync::Arc,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU32, Ordering},
+    },
 };
 
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use skiff::{
-    At, Batch, Checkpoint, Encoded, Index, LogTime, MachineError, Malformed, Queries,
-    SnapshotWriter, Snapshots, StateMachine,
+    At, Batch, Checkpoint, DeferredAnswer, Encoded, Index, LogTime, MachineError, Malformed,
+    Queries, SnapshotWriter, Snapshots, StateMachine,
 };
 
 use super::{
     NativeOptions,
     job::Job,
     link::Link,
+    profile::{Item, JSON, Profile, V8},
     values::{log_time, milliseconds},
 };
 
 /// The bytes of commands per job. Parsing them blocks the event loop.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The state machine version of a node with the JSON encoding.
-pub(crate) const JSON: u32 = 0;
-/// The version with the `v8` encoding. It keeps such values from members that read only JSON.
-pub(crate) const V8: u32 = 1;
 /// The start of a value in the `v8` encoding; see `lib/encoding.js`.
 const V8_PREFIX: &[u8] = br#"{"$skiff.v8":"#;
 
@@ -56,7 +57,7 @@ pub(crate) fn raw(text: &Bytes) -> serde_json::Result<Box<RawValue>> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Machine<const V: u32> {
+pub(crate) struct Machine<P: Profile> {
     link: Arc<Link>,
     /// Whether there is a function that applies commands.
     applies: bool,
@@ -71,10 +72,14 @@ pub(crate) struct Machine<const V: u32> {
     /// Whether the state may have changed since JavaScript was asked for its timer.
     is_timer_stale: bool,
     timer: Option<(LogTime, Json)>,
+    tickets: AtomicU32,
+    /// The answer that `defer_query` got at once, for the call of `query` that follows it.
+    answer: Mutex<Json>,
+    profile: PhantomData<P>,
 }
 
-impl<const V: u32> Machine<V> {
-    pub(crate) const fn new(link: Arc<Link>, options: &NativeOptions) -> Self {
+impl<P: Profile> Machine<P> {
+    pub(crate) fn new(link: Arc<Link>, options: &NativeOptions) -> Self {
         Self {
             link,
             applies: options.applies,
@@ -84,6 +89,9 @@ impl<const V: u32> Machine<V> {
             has_timer: options.has_timer,
             is_timer_stale: true,
             timer: None,
+            tickets: AtomicU32::new(0),
+            answer: Mutex::default(),
+            profile: PhantomData,
         }
     }
 
@@ -96,15 +104,19 @@ impl<const V: u32> Machine<V> {
         Ok(())
     }
 
-    fn ask(&self, commands: Vec<(Json, At)>) -> Result<Vec<(Index, Json)>, MachineError> {
+    fn run(
+        &self,
+        commands: &[(Json, At)],
+        batch: &mut Batch<'_, Self>,
+    ) -> Result<(), MachineError> {
         let indices: Vec<Index> = commands.iter().map(|(_, at)| at.index).collect();
         let numbers: Vec<u64> = indices.iter().map(|index| index.0).collect();
         if !self.applies {
             for index in numbers {
                 self.link.put(Job::Applied { from: index, to: index });
+                batch.respond_to(Index(index), Json(format!(r#"{{"index":{index}}}"#).into()));
             }
-            let response = |index: Index| Json(format!(r#"{{"index":{index}}}"#).into());
-            return Ok(indices.into_iter().map(|index| (index, response(index))).collect());
+            return Ok(());
         }
         let terms = commands.iter().map(|(_, at)| at.term.0).collect();
         let times = commands.iter().map(|(_, at)| milliseconds(at.time)).collect();
@@ -112,15 +124,19 @@ impl<const V: u32> Machine<V> {
             commands.iter().map(|(command, _)| raw(&command.0)).collect();
         let commands = commands.map_err(MachineError::new)?;
         let text = self.link.ask(Job::Apply { commands, indices: numbers, terms, times })?;
-        let answers: Vec<Box<RawValue>> = read(&text)?;
+        let (answers, items): (Vec<Box<RawValue>>, Vec<(u64, Item)>) = read(&text)?;
         if answers.len() != indices.len() {
             return Err(MachineError::new(
                 "the number of results from JavaScript differs from the number of commands",
             ));
         }
-        let answers =
-            answers.into_iter().map(|answer| Json(Box::<str>::from(answer).into_string().into()));
-        Ok(indices.into_iter().zip(answers).collect())
+        for (index, item) in items {
+            P::emit(batch, Index(index), item);
+        }
+        for (index, answer) in indices.into_iter().zip(answers) {
+            batch.respond_to(index, Json(Box::<str>::from(answer).into_string().into()));
+        }
+        Ok(())
     }
 }
 
@@ -147,11 +163,12 @@ fn read<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, MachineError> {
     })
 }
 
-impl<const V: u32> StateMachine for Machine<V> {
+impl<P: Profile> StateMachine for Machine<P> {
     type Command = Json;
     type Response = Json;
 
-    const VERSION: u32 = V;
+    const VERSION: u32 = P::VERSION;
+    const EMITS: bool = P::EMITS;
 
     fn required_version(command: &Json) -> u32 {
         if command.0.starts_with(V8_PREFIX) { V8 } else { JSON }
@@ -165,32 +182,45 @@ impl<const V: u32> StateMachine for Machine<V> {
         })
     }
 
-    fn apply(&mut self, command: Json, at: At) -> Json {
-        let answers = self.ask(vec![(command, at)]).unwrap_or_default();
-        answers.into_iter().next().map(|(_, answer)| answer).unwrap_or_default()
-    }
-
     fn timer(&self) -> Option<(LogTime, Json)> {
         self.timer.clone()
     }
 }
 
-impl<const V: u32> Queries for Machine<V> {
+impl<P: Profile> Queries for Machine<P> {
     type Query = Json;
     type Answer = Json;
 
-    fn query(&self, query: Json) -> Json {
+    fn query(&self, _: Json) -> Json {
+        std::mem::take(&mut self.answer.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Only the result of `options.query` shows whether it defers its answer.
+    fn defer_query(&self, query: &Json) -> Option<DeferredAnswer<Json>> {
+        let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
+        let deferred = self.link.expect(Some(ticket));
         let query = raw(&query.0).map_err(MachineError::new);
-        let answer = query.and_then(|query| self.link.ask(Job::Query { query })).and_then(|text| {
-            read::<&RawValue>(&text)?;
-            Ok(Json(text.into()))
-        });
-        // Unwinding fails only this query.
-        answer.unwrap_or_else(|error| resume_unwind(Box::new(error.reason)))
+        let text = query.and_then(|query| self.link.ask(Job::Query { query, ticket }));
+        if text.as_ref().is_ok_and(|text| text == "null") {
+            return Some(Box::new(|| answer_of(deferred.wait())));
+        }
+        // Frees the ticket.
+        self.link.answer(Some(ticket), String::new());
+        *self.answer.lock().unwrap_or_else(PoisonError::into_inner) = answer_of(text);
+        None
     }
 }
 
-impl<const V: u32> Snapshots for Machine<V> {
+fn answer_of(text: Result<String, MachineError>) -> Json {
+    let answer = text.and_then(|text| {
+        read::<&RawValue>(&text)?;
+        Ok(Json(text.into()))
+    });
+    // Unwinding fails only this query.
+    answer.unwrap_or_else(|error| resume_unwind(Box::new(error.reason)))
+}
+
+impl<P: Profile> Snapshots for Machine<P> {
     const CODEC: &'static str = "json";
     const KEEPS_MARKS: bool = false;
 
@@ -202,9 +232,7 @@ impl<const V: u32> Snapshots for Machine<V> {
             }
             (self.has_applied, self.is_timer_stale) = (true, true);
             while commands.peek().is_some() {
-                for (index, answer) in self.ask(piece(&mut commands))? {
-                    batch.respond_to(index, answer);
-                }
+                self.run(&piece(&mut commands), &mut batch)?;
             }
         }
     }

@@ -10,7 +10,8 @@ use skiff::backup::{Restore, RestoreError, restore};
 
 use super::{
     link::{Link, Wake},
-    machine::{Machine, V8},
+    machine::Machine,
+    profile::{Plain, V8},
     recovery::{RecoverOptions, recover},
     refusal::Refusal,
     runtime,
@@ -57,7 +58,8 @@ impl Offline {
         self.spawn(move || {
             let FirstMember { data_dir, id, address, cluster } = member;
             let target = Restore { name: id, address, cluster };
-            let restored = restore::<Machine<V8>>(Path::new(&file), Path::new(&data_dir), &target)?;
+            let restored =
+                restore::<Machine<Plain<V8>>>(Path::new(&file), Path::new(&data_dir), &target)?;
             Ok(to_json(&json!({
                 "id": target.name,
                 "cluster": restored.cluster,

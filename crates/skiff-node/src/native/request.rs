@@ -4,16 +4,18 @@ use std::{future::poll_fn, path::PathBuf, sync::Arc, task::Poll, time::Duration}
 
 use bytes::Bytes;
 use serde::Deserialize;
-use skiff::Node;
+use skiff::{Cursor, Node, Term};
 use tokio::sync::mpsc;
 
 use super::{
     handles::{Handles, Open, Step},
     link::Link,
     machine::{Json, Machine},
+    profile::Profile,
     refusal::Refusal,
     span,
     values::{self, Position, ReadConsistency, done, settle, to_json},
+    watchdog::Watchdog,
 };
 
 #[derive(Debug)]
@@ -43,6 +45,13 @@ pub(crate) enum Call {
     Remove { name: String },
     Replace { name: String, address: String },
     Leave,
+    SetPriority { priority: u32 },
+    SetLastResort { value: bool },
+    SetAvailable { value: bool },
+    Resign { term: u64 },
+    HoldFeed { name: String, cursor: Cursor },
+    ReleaseFeed { name: String },
+    FeedHolds,
     Open { handle: u64, what: Open },
     Step { handle: u64, step: Step },
     Close { handle: u64 },
@@ -52,13 +61,20 @@ pub(crate) enum Call {
 pub(crate) type Requests = mpsc::UnboundedReceiver<(Option<u32>, Request)>;
 
 /// Starts requests in order, so that commands enter the log in the order of their submission.
-pub(crate) async fn serve<const V: u32>(
-    node: Node<Machine<V>>,
+pub(crate) async fn serve<P: Profile>(
+    node: Node<Machine<P>>,
     link: Arc<Link>,
     mut requests: Requests,
 ) {
     let mut handles = Handles::default();
-    while let Some((token, request)) = requests.recv().await {
+    let mut watchdog = Watchdog::new(node.clone());
+    loop {
+        let next = tokio::select! {
+            biased;
+            next = requests.recv() => next,
+            () = watchdog.probe(&link) => continue,
+        };
+        let Some((token, request)) = next else { return };
         let (node, link) = (node.clone(), Arc::clone(&link));
         let request = match (token, request) {
             (Some(token), Request::Call(call)) => match *call {
@@ -72,6 +88,11 @@ pub(crate) async fn serve<const V: u32>(
                 }
                 Call::Close { handle } => {
                     handles.close(handle);
+                    settle(&link, token, Ok(Bytes::new()));
+                    continue;
+                }
+                Call::SetAvailable { value } => {
+                    watchdog.set_available(value);
                     settle(&link, token, Ok(Bytes::new()));
                     continue;
                 }
@@ -92,10 +113,7 @@ pub(crate) async fn serve<const V: u32>(
 }
 
 /// Returns the result as JSON, or no bytes for `undefined`.
-async fn execute<const V: u32>(
-    node: &Node<Machine<V>>,
-    request: Request,
-) -> Result<Bytes, Refusal> {
+async fn execute<P: Profile>(node: &Node<Machine<P>>, request: Request) -> Result<Bytes, Refusal> {
     match request {
         Request::Command(command, timeout) => {
             return Ok(node.command_within(command, timeout).await?.0);
@@ -109,7 +127,7 @@ async fn execute<const V: u32>(
     Ok(Bytes::new())
 }
 
-async fn execute_call<const V: u32>(node: &Node<Machine<V>>, call: Call) -> Result<Bytes, Refusal> {
+async fn execute_call<P: Profile>(node: &Node<Machine<P>>, call: Call) -> Result<Bytes, Refusal> {
     match call {
         Call::Read { consistency, timeout } => {
             let applied = node.read_within(consistency.into(), span(timeout), |_| node.applied());
@@ -131,7 +149,24 @@ async fn execute_call<const V: u32>(node: &Node<Machine<V>>, call: Call) -> Resu
         Call::Remove { name } => done(node.remove(name).await),
         Call::Replace { name, address } => done(node.replace(name, address).await),
         Call::Leave => done(node.leave().await),
-        // `serve` has passed these to the handles.
-        Call::Open { .. } | Call::Step { .. } | Call::Close { .. } => Ok(Bytes::new()),
+        Call::SetPriority { priority } => {
+            node.set_priority(priority);
+            Ok(Bytes::new())
+        }
+        Call::SetLastResort { value } => {
+            node.set_last_resort(value);
+            Ok(Bytes::new())
+        }
+        Call::Resign { term } => {
+            node.resign(Term(term)).await;
+            Ok(Bytes::new())
+        }
+        Call::HoldFeed { name, cursor } => done(node.hold_feed(&name, cursor).await),
+        Call::ReleaseFeed { name } => done(node.release_feed(&name).await),
+        Call::FeedHolds => Ok(to_json(&node.feed_holds().await?)),
+        // `serve` has handled these.
+        Call::SetAvailable { .. } | Call::Open { .. } | Call::Step { .. } | Call::Close { .. } => {
+            Ok(Bytes::new())
+        }
     }
 }

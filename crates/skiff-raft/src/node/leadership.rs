@@ -119,7 +119,10 @@ impl<M: Snapshots> Node<M> {
         self.shared.mailbox.put(Message::Available(available));
     }
 
-    async fn resign(&self, term: Term) {
+    /// Reacts to the failure of a leader task in `term`. Shared with the Node.js addon; not a stable
+    /// API.
+    #[doc(hidden)]
+    pub async fn resign(&self, term: Term) {
         self.shared.mailbox.put(Message::LeaderTaskFailed);
         for _ in 0..TRANSFER_ATTEMPTS {
             if *self.shared.leadership.borrow() != Some(term) {
