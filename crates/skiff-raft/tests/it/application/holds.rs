@@ -47,11 +47,10 @@ async fn every_node_keeps_the_held_log_across_restarts_until_the_release() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_node_compacts_nothing_until_it_has_replayed_its_holds() {
+async fn a_hold_that_is_newer_than_the_snapshot_survives_a_restart() {
     let mut cluster = Cluster::start(|_, it| it).await;
     write_and_compact(&cluster, 10).await;
     cluster.nodes[0].hold_feed("outbox", Cursor::START).await.unwrap();
-    // The replay triggers a snapshot before it reaches the hold.
     cluster.configure = |_, it| it.log_keep(0, 0).snapshot_after(Some(1), None);
     cluster.restart(&[0, 1, 2]).await;
     write_and_compact(&cluster, 1).await;
