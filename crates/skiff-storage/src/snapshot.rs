@@ -282,9 +282,7 @@ impl Write for SnapshotContent<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.waiting.extend_from_slice(bytes);
         if self.waiting.len() >= PIECE {
-            if !(self.is_wanted)() {
-                return Err(io::Error::other("the snapshot was cancelled"));
-            }
+            self.flush()?;
             let written = self.sink.write(&self.waiting);
             self.waiting.clear();
             if let Err(error) = written {
@@ -295,7 +293,12 @@ impl Write for SnapshotContent<'_> {
         Ok(bytes.len())
     }
 
+    /// Only checks for cancellation, which a writer can thus notice before it has any output.
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        if (self.is_wanted)() {
+            Ok(())
+        } else {
+            Err(io::Error::other("the snapshot was cancelled"))
+        }
     }
 }
