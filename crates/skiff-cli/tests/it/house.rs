@@ -37,6 +37,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("skiff-redb", &["skiff-raft", "skiff-kv"]),
     ("skiff-etcd", &["skiff-raft"]),
     ("skiff-kv", &["skiff-raft"]),
+    ("skiff-sqlite", &["skiff-raft"]),
     ("skiff-raft", &["skiff-replica", "skiff-tcp", "skiff-wal"]),
     ("skiff-sim", &["skiff-replica", "skiff-transport", "skiff-wal"]),
     ("skiff-replica", &["skiff-core", "skiff-storage", "skiff-transport"]),
@@ -52,7 +53,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("skiff-test-support", &[]),
 ];
 
-/// The crates that may name tokio in a manifest. `skiff-kv` and `skiff-redb` only run it in tests.
+/// The crates that may name tokio in a manifest. The state machines only run it in tests.
 const TOKIO: &[(&str, DependencyKind)] = &[
     ("skiff-raft", DependencyKind::Normal),
     ("skiff-raft", DependencyKind::Development),
@@ -64,6 +65,7 @@ const TOKIO: &[(&str, DependencyKind)] = &[
     ("skiff-kv", DependencyKind::Development),
     ("skiff-node", DependencyKind::Normal),
     ("skiff-redb", DependencyKind::Development),
+    ("skiff-sqlite", DependencyKind::Development),
     ("skiff-tcp", DependencyKind::Normal),
     ("skiff-tcp", DependencyKind::Development),
     ("skiff-test-support", DependencyKind::Normal),

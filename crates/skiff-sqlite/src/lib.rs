@@ -1,0 +1,12 @@
+#![doc = include_str!("../README.md")]
+
+mod application;
+mod file;
+mod machine;
+mod snapshot;
+mod writer;
+
+pub use application::{Application, Rejection, Transaction};
+pub use file::View;
+pub use machine::Sqlite;
+pub use rusqlite;
