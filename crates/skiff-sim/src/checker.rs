@@ -10,6 +10,7 @@ mod durability;
 pub(crate) mod durable_identity;
 pub(crate) mod durable_log;
 mod election_safety;
+mod feed;
 mod holds;
 mod leader_append_only;
 mod leader_completeness;
@@ -112,6 +113,7 @@ pub(crate) struct Checkers {
     pub(crate) log_times: LogTimes,
     pub(crate) timers: Timers,
     pub(crate) holds: holds::Holds,
+    pub(crate) feed: feed::Feed,
 }
 
 /// The checkers whose state ends with a process.

@@ -11,8 +11,8 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    At, Batch, Checkpoint, Index, LogTime, MachineError, Opened, Position, SnapshotWriter,
-    Snapshots, StateMachine,
+    Batch, Checkpoint, Index, LogTime, MachineError, Opened, Position, SnapshotWriter, Snapshots,
+    StateMachine,
 };
 
 /// The state machine's storage, which survives a process restart.
@@ -113,10 +113,6 @@ impl<M: Snapshots> StateMachine for SimMachine<M> {
     type Response = M::Response;
     const EMITS: bool = M::EMITS;
     const VERSION: u32 = M::VERSION;
-
-    fn apply(&mut self, command: M::Command, at: At) -> M::Response {
-        self.machine.apply(command, at)
-    }
 
     fn timer(&self) -> Option<(LogTime, M::Command)> {
         self.machine.timer()

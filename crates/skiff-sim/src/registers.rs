@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
-use skiff_replica::{At, LogTime, Raw, StateMachine};
+use skiff_replica::{At, Emitter, LogTime, Raw, StateMachine};
 
 use crate::{
     linearizability::{self, Observed, Register, RegisterOp, RegisterOutput, Verdict},
@@ -134,6 +134,7 @@ impl Cells {
 impl StateMachine for Cells {
     type Command = Raw;
     type Response = Raw;
+    const EMITS: bool = true;
 
     /// The response includes the fields of `at`, which must be the same on every node.
     fn apply(&mut self, command: Raw, at: At) -> Raw {
@@ -157,6 +158,15 @@ impl StateMachine for Cells {
             response.put_u64_le(number);
         }
         Raw(response.freeze())
+    }
+
+    /// Every fourth command emits its response.
+    fn apply_and_emit(&mut self, command: Raw, at: At, feed: &mut Emitter<Self>) -> Raw {
+        let response = self.apply(command, at);
+        if self.count.is_multiple_of(4) {
+            feed.emit(&response);
+        }
+        response
     }
 
     fn timer(&self) -> Option<(LogTime, Raw)> {

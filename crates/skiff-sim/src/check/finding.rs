@@ -43,7 +43,7 @@ pub enum Finding {
     SnapshotForgets {
         /// The number of the last command in the snapshot, starting at 1.
         restored: u64,
-        /// The first command whose responses differ.
+        /// The first command whose responses, or else items, differ.
         number: u64,
         /// The original instance's response.
         first: String,
@@ -102,6 +102,18 @@ pub enum Finding {
         restored: u64,
         /// The number of the last command applied.
         number: u64,
+    },
+    /// Two instances [emitted](skiff_replica::StateMachine::EMITS) different items for a command.
+    #[error(
+        "the state machine is not deterministic: two instances emitted different items for \
+         command {number}; {cause}"
+    )]
+    #[non_exhaustive]
+    ItemsDiffer {
+        /// The number of the command, starting at 1.
+        number: u64,
+        /// The likely cause.
+        cause: Cause,
     },
 }
 

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Applier, Apply, Encoded, Index, LogTime, Malformed, Mark, Position, Sessions, SnapshotWriter,
-    Snapshots, Term, Token,
+    Applier, Apply, Encoded, Index, LogTime, Malformed, Mark, Position, Raw, Sessions,
+    SnapshotWriter, Snapshots, Term, Token,
     core::{Entry, Membership, NodeId, Payload},
     storage::InstanceId,
 };
@@ -48,6 +48,7 @@ pub(super) fn check<M: Snapshots>(
             let (first, second) = (preview(&first), preview(&third));
             return Err(Finding::SnapshotForgets { restored, number, first, second });
         }
+        compare_items([&original, &duplicate, &from_snapshot], restored, number)?;
         let timer = original.timer(number)?;
         if duplicate.timer(number)? != timer {
             return Err(Finding::TimersDiffer { number });
@@ -71,6 +72,28 @@ pub(super) fn check<M: Snapshots>(
         }
     }
     Ok(())
+}
+
+/// Compares the last command's items between the original, its duplicate and a restored instance.
+fn compare_items<M: Snapshots>(
+    instances: [&Instance<M>; 3],
+    restored: u64,
+    number: u64,
+) -> Result<(), Finding> {
+    let [first, second, third] = instances
+        .map(|one| one.0.emitted().first().map(|(_, items)| items.clone()).unwrap_or_default());
+    if let Err(Malformed { reason }) = first.decode::<Raw>() {
+        return Err(Finding::Fails { number, reason: format!("its items are lost: {reason}") });
+    }
+    let Some(other) = [&second, &third].into_iter().find(|other| **other != first) else {
+        return Ok(());
+    };
+    let cause = Cause::of(&first.0, &other.0);
+    if first != second || restored == 0 || cause == Cause::Order {
+        return Err(Finding::ItemsDiffer { number, cause });
+    }
+    let [first, second] = [first, third].map(|items| format!("the items {}", preview(&items.0)));
+    Err(Finding::SnapshotForgets { restored, number, first, second })
 }
 
 /// Formats the first 40 bytes of a response for an error message.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use skiff_replica::{At, LogTime, StateMachine};
+use skiff_replica::{At, Emitter, LogTime, StateMachine};
 use skiff_sim::{Cause, Check, Finding, Rng};
 
 fn number(rng: &mut Rng) -> u64 {
@@ -336,4 +336,35 @@ fn the_line_in_the_readme_runs() -> Result<(), Finding> {
     assert!(readme.contains(line));
     Check::new(Counter::default, |rng| rng.below(100) as i64).run()?;
     Ok(())
+}
+
+/// Emits one item for each command. `BUG` selects what the item wrongly depends on.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Announcer<const BUG: u8> {
+    #[serde(skip)]
+    count: u64,
+}
+
+impl<const BUG: u8> StateMachine for Announcer<BUG> {
+    type Command = u64;
+    type Response = ();
+    const EMITS: bool = true;
+
+    fn apply_and_emit(&mut self, command: u64, at: At, feed: &mut Emitter<Self>) {
+        self.count += 1;
+        feed.emit(&match BUG {
+            READS_A_SKIPPED_FIELD => self.count,
+            READS_ITS_ADDRESS => std::ptr::from_ref(self).addr() as u64,
+            _ => command ^ at.random,
+        });
+    }
+}
+
+#[test]
+fn only_nondeterministic_items_are_found() {
+    Check::new(Announcer::<CORRECT>::default, number).seeds(5).run().unwrap();
+    let found = Check::new(Announcer::<READS_ITS_ADDRESS>::default, number).run().unwrap_err();
+    assert!(matches!(found, Finding::ItemsDiffer { number: 1, .. }), "{found}");
+    let found = Check::new(Announcer::<READS_A_SKIPPED_FIELD>::default, number).run().unwrap_err();
+    assert!(matches!(found, Finding::SnapshotForgets { restored: 25, .. }), "{found}");
 }

@@ -186,7 +186,7 @@ impl Machine {
             waiting.next_if(|(index, _)| *index == entry.index).or(fallback)
         });
         let apply = Apply { tokens: tokens.collect(), entries: apply.entries };
-        let mut responses = Vec::new();
+        let (mut responses, replayed) = (Vec::new(), self.applier.sessions_at());
         let index = cx.check("state_machine", self.applier.apply(&apply, &mut responses))?;
         let answers = self.applier.take_answers();
         if !self.applier.sessions().is_empty() || !answers.is_empty() {
@@ -219,6 +219,8 @@ impl Machine {
                 cx.replies.push_back((node, Reply::Applied(token, entry.index, result)));
             }
         }
+        let verdict = cx.checkers.feed.applied(replayed, index, self.applier.emitted());
+        cx.checkers.strict("feed", verdict)?;
         Ok(index)
     }
 
