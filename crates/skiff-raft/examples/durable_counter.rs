@@ -15,8 +15,7 @@ use std::{
 use bytes::Bytes;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use skiff::{
-    At, Batch, Checkpoint, MachineError, Node, Opened, Queries, SnapshotWriter, Snapshots,
-    StateMachine,
+    Batch, Checkpoint, MachineError, Node, Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
 };
 
 /// The counter itself.
@@ -93,10 +92,6 @@ impl Counter {
 impl StateMachine for Counter {
     type Command = i64;
     type Response = i64;
-
-    fn apply(&mut self, _: i64, _: At) -> i64 {
-        unreachable!("commands come in batches, see below")
-    }
 }
 
 impl Snapshots for Counter {

@@ -9,11 +9,13 @@
 //! conformance::check_all(|| Box::new(MemoryPersistence::new()));
 //! ```
 
+mod feed;
 mod identity;
 mod log;
 mod snapshots;
 mod steps;
 
+pub use feed::feed_segments_are_appended_replaced_and_removed;
 pub use identity::{
     a_fresh_place_becomes_a_new_store, a_second_opening_is_refused_while_the_first_lives,
     identity_is_replaced_and_kept, somebody_elses_store_is_refused,
@@ -71,6 +73,10 @@ pub const PROPERTIES: &[(&str, Property)] = &[
     ("a_snapshot_is_read_piece_by_piece", a_snapshot_is_read_piece_by_piece),
     ("old_snapshots_are_given_up", old_snapshots_are_given_up),
     ("snapshots_survive_reopening", snapshots_survive_reopening),
+    (
+        "feed_segments_are_appended_replaced_and_removed",
+        feed_segments_are_appended_replaced_and_removed,
+    ),
 ];
 
 /// Checks all properties, each on a new provider returned by `empty`.

@@ -62,6 +62,7 @@ struct State {
     is_needed: bool,
     /// Whether a segment is complete, or the log was compacted, since the last save.
     is_save_due: bool,
+    has_save_failed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -72,7 +73,6 @@ struct Writer {
     trimmed_for: Index,
     /// The last entry saved, if `offset` is not zero.
     saved: Index,
-    is_failing: bool,
 }
 
 impl History {
@@ -88,8 +88,8 @@ impl History {
     /// Records the start of the log, before the store drops anything below it.
     pub(super) fn record_log(&self, (instance, node): Owner, first: Index) {
         let mut state = self.state();
+        state.is_save_due |= state.is_needed && state.bounds.first > Index::ZERO;
         (state.bounds.instance, state.node, state.bounds.first) = (instance, node, first);
-        state.is_save_due |= state.is_needed;
     }
 
     /// Records a state that was opened or restored, and includes the entries up to `last`.
@@ -159,18 +159,22 @@ impl History {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         self.state().is_save_due = false;
         let result = self.trim(store, &mut writer).and(self.write(store, &mut writer));
-        let was_failing = mem::replace(&mut writer.is_failing, result.is_err());
+        let was_failing = mem::replace(&mut self.state().has_save_failed, result.is_err());
         let Err(error) = result else { return };
         if !was_failing {
             tracing::warn!(target: "skiff::feed", %error,
                 "cannot save the feed history; until that succeeds, a restart leaves a gap in \
                  this node's feed");
         }
-        let segments = &mut self.state().segments;
-        while segments.iter().map(|segment| segment.bytes).sum::<u64>() > UNSAVED_BYTES_MAX {
-            segments.pop_front();
+        let mut state = self.state();
+        while state.bytes() > UNSAVED_BYTES_MAX {
+            state.segments.pop_front();
             writer.offset = 0;
         }
+    }
+
+    pub(super) fn has_save_failed(&self) -> bool {
+        self.state().has_save_failed
     }
 
     /// Keeps the segment of the last compacted entry, which shows whether a cursor can resume.
@@ -252,6 +256,10 @@ impl State {
         (self.bounds.instance, self.node)
     }
 
+    fn bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.bytes).sum()
+    }
+
     /// Extends the history to `index`, and returns the segment that ends there.
     fn advance(&mut self, index: Index) -> &mut Segment {
         let last = mem::replace(&mut self.bounds.last, index);
@@ -262,5 +270,56 @@ impl State {
         let segment = self.segments.back_mut().expect("one was just added if there was none");
         segment.last = index;
         segment
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use skiff_replica::{LogTime, Term};
+
+    use super::*;
+
+    /// Stores nothing, and fails to append if it is full.
+    struct Sink {
+        is_full: bool,
+    }
+
+    impl FeedStore for Sink {
+        fn list(&self) -> Result<Vec<Index>, StoreError> {
+            Ok(Vec::new())
+        }
+
+        fn read(&self, _: Index) -> Result<Vec<Bytes>, StoreError> {
+            Ok(Vec::new())
+        }
+
+        fn append(&self, _: Index, offset: u64, frame: &[u8]) -> Result<u64, StoreError> {
+            let size = (!self.is_full).then_some(offset + frame.len() as u64);
+            size.ok_or_else(|| StoreError::Full { path: "".into() })
+        }
+
+        fn remove(&self, _: Index) -> Result<(), StoreError> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn memory_is_bounded_also_while_the_store_fails() {
+        let items = Emitted(vec![0; 300 << 10].into());
+        for (is_full, bound) in [(false, SEGMENT_BYTES), (true, UNSAVED_BYTES_MAX)] {
+            let (history, store) = (History::default(), Sink { is_full });
+            history.require();
+            for index in (1..200).map(Index) {
+                let payload = Payload::Command(Bytes::new());
+                let entry = Entry { term: Term(1), index, time: LogTime(0), payload };
+                if history.record_batch(&[entry], &[], &[(index, items.clone())]) {
+                    history.save(&store);
+                }
+                assert!(history.state().bytes() <= bound + SEGMENT_BYTES);
+            }
+            assert_eq!(history.recent(Index(150), Index(150)).is_some(), is_full);
+            assert!(history.read(&store, Index(1)).unwrap().segment.is_none());
+        }
     }
 }

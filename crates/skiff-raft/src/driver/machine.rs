@@ -70,7 +70,7 @@ struct Teardown {
     is_durable: bool,
     is_abandoned: Arc<AtomicBool>,
     applied: Arc<AppliedLog>,
-    /// Keeps the store open for the final checkpoint.
+    /// Keeps the store open until the history is saved for the last time.
     _feed: Option<Arc<dyn FeedStore>>,
 }
 
@@ -178,7 +178,7 @@ impl MachineLane {
             is_durable: machine_type.is_durable,
             is_abandoned,
             applied,
-            _feed: machine_type.is_durable.then(|| storage.feed()),
+            _feed: Some(storage.feed()),
         };
         let batches = VecDeque::new();
         Self {

@@ -1,5 +1,6 @@
 //! The application API, on in-process clusters with a paused clock.
 
+mod cursors;
 mod feed;
 mod holds;
 mod leadership;

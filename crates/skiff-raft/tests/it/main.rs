@@ -31,6 +31,7 @@ mod membership;
 mod on_demand;
 mod options;
 mod original;
+mod outbox;
 mod outcomes;
 mod paused_clock;
 mod pipelining;

@@ -264,7 +264,7 @@ impl<M: Snapshots> Applier<M> {
         let batch = Batch::new(self.instance, entries, waiting, sessions, &mut progress, responses);
         let done = catch(|| machine.apply_batch(batch));
         let emitted = mem::take(progress.seal_items());
-        let Progress { current, pending, answers, failed, emitting, .. } = progress;
+        let Progress { current, pending, answers, failed, .. } = progress;
         if let Some((index, MachineError { reason })) = failed {
             return Err(ApplyError { index, reason });
         }
@@ -279,22 +279,10 @@ impl<M: Snapshots> Applier<M> {
             return Err(ApplyError { index: current, reason });
         }
         self.unexecuted.extend(answers.iter().filter(|one| !one.executed).map(|one| one.index));
-        if emitted.iter().any(|(index, _)| !self.executed(entries, *index)) || !emitting.is_empty()
-        {
-            let reason = "the state machine emitted an item outside a command".to_owned();
-            return Err(ApplyError { index: current, reason });
-        }
         self.emitted.extend(emitted);
         self.answers.extend(answers);
         (self.applied, self.sessions_at) = (last.index, last.index);
         Ok(self.applied)
-    }
-
-    /// Whether the batch of `entries` executed a command at `index`.
-    fn executed(&self, entries: &[Entry], index: Index) -> bool {
-        let found = entries.binary_search_by_key(&index, |entry| entry.index);
-        found.is_ok_and(|at| last_command(&entries[at..=at]) == index)
-            && self.unexecuted.binary_search(&index).is_err()
     }
 
     /// Replays into the session table the entries that the state machine has already persisted.

@@ -67,6 +67,8 @@ pub(crate) struct Progress {
     pub(crate) executed: Vec<(Index, Bytes)>,
     /// The entry that could not be taken. It fails the batch even if the engine ignores the error.
     pub(crate) failed: Option<(Index, MachineError)>,
+    /// The commands taken so far, if the state machine emits items.
+    pub(crate) taken: Vec<Index>,
     /// The items so far, by command.
     pub(crate) emitting: BTreeMap<Index, ItemWriter>,
     /// The items, once the state machine has seen the end of the batch.
@@ -74,7 +76,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Returns the batch's items. Later ones stay in `emitting`, and fail the batch.
+    /// Returns the batch's items. No more may follow.
     pub(crate) fn seal_items(&mut self) -> &mut Vec<(Index, Emitted)> {
         self.emitted.get_or_insert_with(|| {
             let all = mem::take(&mut self.emitting).into_iter();
@@ -177,6 +179,9 @@ impl<'a, M: StateMachine> Batch<'a, M> {
                 | Payload::Digest
                 | Payload::Unknown { .. } => continue,
             };
+            if M::EMITS {
+                self.progress.taken.push(entry.index);
+            }
             return Ok(Some((command, At::new(self.instance, entry.position(), entry.time))));
         }
         self.progress.seal_items();
@@ -207,7 +212,13 @@ impl<'a, M: StateMachine> Batch<'a, M> {
 
     /// Like [`emit`](Self::emit), for the one of [several commands](Self::next_commands) at `index`.
     pub fn emit_for(&mut self, index: Index, item: &impl Encoded) {
-        self.progress.emitting.entry(index).or_default().push::<M>(item);
+        let Progress { taken, emitting, emitted, failed, current, .. } = &mut *self.progress;
+        if emitted.is_none() && taken.binary_search(&index).is_ok() {
+            emitting.entry(index).or_default().push::<M>(item);
+        } else {
+            let error = MachineError::new("the state machine emitted an item outside a command");
+            failed.get_or_insert((*current, error));
+        }
     }
 
     pub(super) fn take_items(&mut self, emitter: Emitter<M>) {

@@ -42,7 +42,8 @@ pub trait Snapshots: StateMachine {
     /// Whether the state machine is persistent and needs calls to [`checkpoint`](Self::checkpoint).
     const KEEPS_MARKS: bool = true;
 
-    /// Calls [`StateMachine::apply`] for each command. An engine can use one transaction instead.
+    /// Calls [`StateMachine::apply_and_emit`] for each command. An engine can use one transaction
+    /// instead, and then needs no `apply`.
     ///
     /// # Errors
     ///

@@ -200,6 +200,9 @@ impl MachineTask {
                 tokio::task::yield_now().await;
             }
         }
+        if self.applied.history.has_save_failed() {
+            self.save_history().await;
+        }
         last
     }
 
@@ -304,7 +307,13 @@ impl MachineTask {
             }
             self.results.push(Message::Input(Input::MachineFailed { index, reason }));
         }
-        if is_save_due && let Some(save) = self.history_saver() {
+        if is_save_due {
+            self.save_history().await;
+        }
+    }
+
+    async fn save_history(&mut self) {
+        if let Some(save) = self.history_saver() {
             self.flush();
             let _cancelled = tokio::task::spawn_blocking(self.workers.track(save)).await;
         }
