@@ -204,9 +204,10 @@ test('a mixed cluster takes plain commands, and refuses those that need v8', asy
   await assert.rejects(v8.command(new Set()), { code: 'EUPGRADE', outcome: 'not applied', message: /encoding: 'v8'/ });
 });
 
-test('a cluster of JSON nodes applies the commands of a v8 client', async (t) => {
+test('a cluster of JSON nodes takes only the plain commands of a v8 client', async (t) => {
   const node = await single(t, { apply: (set) => set.size });
   const client = new Node.Client({ peers: [node.address], encoding: 'v8', commandTimeout: 60_000 });
   t.after(() => client.close());
-  assert.strictEqual(await client.command(new Set('ab')), 2);
+  assert.strictEqual(await client.command({ size: 2 }), 2);
+  await assert.rejects(client.command(new Set('ab')), { code: 'EUPGRADE', outcome: 'not applied', message: /encoding: 'v8'/ });
 });

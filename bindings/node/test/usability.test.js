@@ -120,6 +120,6 @@ test('the response to a result that has no JSON form is an error, not undefined'
   const node = await single(t, { apply: () => 1n });
   const { mock } = t.mock.method(node.engine.core, 'answer');
   assert.strictEqual(await node.command(1), 1n);
-  const [{ refusal }] = JSON.parse(mock.calls.at(-1).arguments[0]);
+  const [[{ refusal }]] = JSON.parse(mock.calls.at(-1).arguments[0]);
   assert.deepStrictEqual([refusal?.name, refusal?.code], ['TypeError', 'EUNDECODABLE']);
 });
