@@ -113,7 +113,7 @@ Example:
 
     /// Transfer leadership to another node
     #[command(after_help = "\
-Without --to, the most up-to-date voter becomes leader. Writes wait during the transfer, and none is
+Without --to, the leader chooses the fittest voter. Writes wait during the transfer, and none is
 lost. Exit code 1 if the transfer fails; the current leader then continues. Leadership moves on if
 another voter has a higher `skiff serve --priority`.
 

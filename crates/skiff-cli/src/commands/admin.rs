@@ -72,10 +72,15 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Warns if the new leader will pass leadership on to a voter with a higher priority.
+/// Warns if the new leader will pass leadership on to a preferred voter.
 async fn note_priority(client: Client<Kv>, nodes: &Nodes, leader: &str) {
     let survey = survey(&client.with_timeout(STATUS_TIMEOUT), &nodes.nodes).await;
     let Some(leader) = survey.statuses().find(|status| status.id == leader) else { return };
+    if leader.last_resort {
+        return output::note(
+            "note: that node is a last resort, so it leads only while no other can",
+        );
+    }
     let Some(preferred) = preferred_over(&survey, leader) else { return };
     output::note(output::escaped(&format!(
         "note: leadership will move to `{}`, whose priority is higher ({} > {}); to prevent that, \

@@ -70,7 +70,9 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
     }
     let _owner = config.args.data_dir.as_deref().map(filesystem::KeepOwner::of);
     let config = Arc::new(config);
-    let reloader = Reloader { flags, started: Arc::clone(&config), filter, tls: tls.clone() };
+    let (latest, reloaded) = watch::channel(Arc::clone(&config));
+    let reloader =
+        Reloader { flags, latest, started: Arc::clone(&config), filter, tls: tls.clone() };
     reloads.handle(move || reloader.reload())?;
     match (etcd, config.args.engine, &config.args.data_dir) {
         (Some(etcd), ..) => {
@@ -81,14 +83,24 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
                 }
                 Ok(server.serve_until(node, async { drain.await.unwrap_or(()) }).await?)
             };
-            serve(&config, tls.as_ref(), engine::etcd, front_end, Some(Arc::clone(&server))).await
+            serve(
+                &config,
+                reloaded,
+                tls.as_ref(),
+                engine::etcd,
+                front_end,
+                Some(Arc::clone(&server)),
+            )
+            .await
         }
         (None, Engine::Redb, Some(dir)) => {
             let cache = usize::try_from(config.args.engine_cache).unwrap_or(usize::MAX);
             let machine = || engine::redb(dir, cache);
-            serve(&config, tls.as_ref(), machine, async |_, _| Ok(()), None).await
+            serve(&config, reloaded, tls.as_ref(), machine, async |_, _| Ok(()), None).await
         }
-        _ => serve(&config, tls.as_ref(), engine::memory, async |_, _| Ok(()), None).await,
+        _ => {
+            serve(&config, reloaded, tls.as_ref(), engine::memory, async |_, _| Ok(()), None).await
+        }
     }
 }
 
@@ -98,6 +110,7 @@ type Drain = oneshot::Receiver<()>;
 /// `front_end` serves further clients of each node that is started, until that node stops.
 async fn serve<M: Snapshots>(
     config: &Config,
+    reloaded: watch::Receiver<Arc<Config>>,
     tls: Option<&Tls>,
     machine: impl Fn() -> Builder<M>,
     front_end: impl AsyncFn(Node<M>, Drain) -> Result<(), Failure>,
@@ -150,6 +163,7 @@ async fn serve<M: Snapshots>(
     };
     tokio::select! {
         done = supervisor => done,
+        never = reload::apply(reloaded, node.clone()) => match never {},
         never = process::monitor(node.clone()) => match never {},
         never = process::monitor_backups(args.backup_dir.as_deref(), node.clone()) => match never {},
         never = serve_http(http_server, node) => match never {},

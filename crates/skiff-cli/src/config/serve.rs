@@ -17,7 +17,8 @@ use crate::{
 #[derive(Args, Debug)]
 #[command(after_help = "\
 A flag overrides its environment variable, which overrides the file. The file's keys are the flags
-without the leading dashes, as in `data-dir = \"n1\"`. SIGHUP reloads the log level and the TLS files.
+without the leading dashes, as in `data-dir = \"n1\"`. SIGHUP reloads the log level, the TLS files,
+`priority` and `last-resort`.
 
 Example, three nodes on one machine, each in its own terminal:
   skiff serve --data-dir n1 --listen 127.0.0.1:7001 --peers 127.0.0.1:7002,127.0.0.1:7003
@@ -164,6 +165,9 @@ pub(crate) struct Serve {
     /// Priority as a leader: leadership moves to the healthy, up-to-date voter with the highest
     #[arg(long, default_value_t = 0, allow_negative_numbers = true, value_name = "NUMBER")]
     pub(crate) priority: u32,
+    /// Lead only while no other voter can, as suits a tie-breaker at a distant site
+    #[arg(long)]
+    pub(crate) last_resort: bool,
     /// Enable lease reads, given the most that one node's clock runs faster than another's, as in
     /// 0.1 or 10%. Set it on every node. Failover after a crash becomes slower
     #[arg(long, value_parser = fraction, allow_negative_numbers = true, value_name = "DRIFT")]

@@ -35,6 +35,7 @@ pub(super) fn builder<M: Snapshots>(
         .max_client_queue_bytes(args.max_client_queue.try_into().unwrap_or(usize::MAX))
         .compare_after(args.compare_after.entries)
         .priority(args.priority)
+        .last_resort(args.last_resort)
         .heartbeat_interval(millis(args.heartbeat_ms))
         .min_election_timeout(millis(args.min_election_timeout_ms))
         .max_election_timeout(millis(args.max_election_timeout_ms));

@@ -1,8 +1,9 @@
 //! Applies a changed configuration on SIGHUP.
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc};
 
-use skiff::Tls;
+use skiff::{Node, Snapshots, Tls};
+use tokio::sync::watch;
 use tracing::error;
 
 use super::check::check_options;
@@ -16,6 +17,8 @@ pub(super) struct Reloader {
     pub(super) flags: Flags,
     /// The configuration that the node started with.
     pub(super) started: Arc<Config>,
+    /// The latest valid configuration.
+    pub(super) latest: watch::Sender<Arc<Config>>,
     pub(super) filter: FilterHandle,
     pub(super) tls: Option<Tls>,
 }
@@ -57,10 +60,30 @@ impl Reloader {
             config.log
         ));
         let mut changes = self.started.changes(&config);
-        changes.retain(|key| key != "log");
+        changes.retain(|key| !["log", "priority", "last-resort"].contains(&key.as_str()));
+        self.latest.send_replace(Arc::new(config));
         if !changes.is_empty() {
             logging::status(format_args!("restart the node to apply: {}", changes.join(", ")));
         }
         Ok(())
+    }
+}
+
+/// Applies the latest configuration to the running node, and to each one that replaces it.
+pub(super) async fn apply<M: Snapshots>(
+    mut config: watch::Receiver<Arc<Config>>,
+    mut node: watch::Receiver<Option<Node<M>>>,
+) -> Infallible {
+    loop {
+        tokio::select! {
+            Ok(()) = config.changed() => {}
+            Ok(()) = node.changed() => {}
+            else => return std::future::pending().await,
+        }
+        if let Some(node) = &*node.borrow() {
+            let config = config.borrow();
+            node.set_priority(config.args.priority);
+            node.set_last_resort(config.args.last_resort);
+        }
     }
 }

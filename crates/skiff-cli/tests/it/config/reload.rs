@@ -73,3 +73,23 @@ fn a_reload_reads_the_tls_files_even_if_the_configuration_is_broken() {
     server.signal(Signal::HUP);
     server.hear("reloaded the TLS files; mode accept");
 }
+
+#[test]
+fn reload_applies_the_priority_and_the_last_resort() {
+    let listen = free_address();
+    let base = format!("dev = true\nid = 'n'\nlisten = '{listen}'\n");
+    let setup = Setup::new(&format!("{base}last-resort = true"));
+    let mut server = Server::spawn(setup.serve(&[], &[]));
+    server.hear("leads in term");
+    let shows = |text: &str| {
+        let status = skiff(&["status", "--nodes", &listen, "--timeout", "30s"]);
+        succeeded(&status).contains(&format!("leader priorities: `n` {text}"))
+    };
+    assert!(shows("last resort"));
+    for (setting, text) in [("priority = 7", "7"), ("last-resort = true", "last resort")] {
+        fs::write(&setup.file, format!("{base}{setting}")).unwrap();
+        server.signal(Signal::HUP);
+        skiff_test_support::eventually("the new setting", || shows(text));
+    }
+    assert!(!server.all_said().concat().contains("restart the node"));
+}
