@@ -126,7 +126,7 @@ impl<M> Client<M> {
         }
     }
 
-    /// Transfers leadership to the named member, or to the most up-to-date one, and returns once it
+    /// Transfers leadership to the named member, or to the fittest voter, and returns once it
     /// leads.
     ///
     /// # Errors
