@@ -73,4 +73,6 @@ coverage! {
     demotions_of_two,
     /// Runs with priorities in which the highest one led after the fault phase.
     leaders_placed,
+    /// Completed trials of a leader's choice of its successor.
+    succession_trials,
 }

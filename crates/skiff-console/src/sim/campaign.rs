@@ -95,6 +95,7 @@ fn states(totals: &Totals, coverage: Coverage) -> impl Iterator<Item = (&'static
         ("voters demoted", coverage.demotions),
         ("leaders demoted", coverage.leader_demotions),
         ("leaders placed by priority", coverage.leaders_placed),
+        ("choices of a successor checked", coverage.succession_trials),
     ])
 }
 

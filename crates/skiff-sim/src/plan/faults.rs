@@ -234,7 +234,7 @@ pub enum Fault {
 /// The target of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Successor {
-    /// The most up-to-date voter.
+    /// The voter that the leader chooses.
     Anybody,
     /// This node, regardless of its state.
     Node(Who),

@@ -5,6 +5,7 @@ mod distant_timer_trial;
 mod progress;
 mod stability;
 mod stall_trial;
+mod succession_trial;
 mod successors;
 mod timer_trial;
 mod transfer_trial;
@@ -15,6 +16,7 @@ use self::{
     progress::Progress,
     stability::{Stability, Status},
     stall_trial::StallTrial,
+    succession_trial::SuccessionTrial,
     timer_trial::TimerTrial,
     transfer_trial::TransferTrial,
 };
@@ -37,13 +39,14 @@ pub(crate) struct Liveness {
     identities_lost: u64,
 }
 
-/// The stages of the check, in their order. Each of the last three exists once it has begun.
+/// The stages of the check, in their order. Each of the last four exists once it has begun.
 struct Stages {
     progress: Progress,
     timer_trial: TimerTrial,
     stability: Option<Stability>,
     stall_trial: Option<StallTrial>,
     transfer_trial: Option<TransferTrial>,
+    succession_trial: Option<SuccessionTrial>,
 }
 
 impl Liveness {
@@ -52,7 +55,14 @@ impl Liveness {
         let conditions = Conditions::establish(cluster, clients)?;
         let (progress, timer_trial) = (Progress::new(cluster, &conditions), TimerTrial::Pending);
         let (stability, stall_trial, transfer_trial) = (None, None, None);
-        let stages = Stages { progress, timer_trial, stability, stall_trial, transfer_trial };
+        let stages = Stages {
+            progress,
+            timer_trial,
+            stability,
+            stall_trial,
+            transfer_trial,
+            succession_trial: None,
+        };
         cluster.cx.queue.after(PROBE_INTERVAL, 0, Event::Probe);
         Ok(Self { conditions, stages, identities_lost: cluster.cx.activity.identities_lost })
     }
@@ -107,6 +117,9 @@ impl Stages {
 
     /// Returns the time until the next step, or `None` once all stages have passed.
     fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<Option<u64>> {
+        if let Some(trial) = &mut self.succession_trial {
+            return Ok((!trial.advance(subject)?).then_some(PROBE_INTERVAL));
+        }
         match (&mut self.stability, &mut self.stall_trial, &mut self.transfer_trial) {
             (None, ..) => self.recover(subject)?,
             (Some(stability), None, None) => match stability.check(subject)? {
@@ -120,7 +133,14 @@ impl Stages {
                     (delay, _) => Ok(delay),
                 };
             }
-            (.., Some(trial)) => return Ok((!trial.advance(subject)?).then_some(PROBE_INTERVAL)),
+            (.., Some(trial)) => {
+                if trial.advance(subject)? {
+                    // The last trial may leave no running node for the final checks.
+                    check_equal_states(subject.cluster, &subject.conditions.healthy)?;
+                    self.succession_trial = SuccessionTrial::begin(subject);
+                    return Ok(self.succession_trial.as_ref().map(|_| PROBE_INTERVAL));
+                }
+            }
         }
         Ok(Some(PROBE_INTERVAL))
     }

@@ -55,6 +55,8 @@ pub(crate) struct Node {
     store: Store,
     /// The state machine finishes no job before this time.
     stalled_until: u64,
+    /// If set, the state machine completes jobs only at multiples of this time.
+    machine_period: Option<u64>,
     /// The pending graceful shutdown, if any.
     shutdown: Option<Shutdown>,
     durable_identity: DurableIdentity,
@@ -115,6 +117,7 @@ impl Node {
             process: None,
             store: Store::default(),
             stalled_until: 0,
+            machine_period: None,
             shutdown: None,
             durable_identity: DurableIdentity::default(),
             history: History { gaps: Some(Vec::new()), ..History::default() },
@@ -231,6 +234,11 @@ impl Node {
     pub(crate) fn stall_machine(&mut self, cx: &mut Context<'_>, until: u64) {
         cx.trace(self.number, || "state machine is stuck".to_owned());
         self.stalled_until = until;
+    }
+
+    /// From now on, the state machine completes one job per `period`, in step with other slow ones.
+    pub(crate) const fn slow_machine(&mut self, period: u64) {
+        self.machine_period = Some(period);
     }
 
     /// Erases the data directory and the state machine's store.

@@ -22,6 +22,10 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
             cx.checkers.in_flight.reset_in_flight((node, *to));
             Ok(())
         }
+        Event::TransferStarted { .. } => {
+            cx.coverage.stall_transfers += u64::from(replica.health().stalled.is_some());
+            Ok(())
+        }
         Event::LogCompacted { base } => {
             let checkpoint = nodes[node].checkpoint().unwrap_or(*base);
             cx.require("marks", base.index <= checkpoint.index, || {

@@ -9,12 +9,13 @@ use crate::{
     world::{
         clients::State,
         context::{ELECTION_TIMEOUT, Step},
-        node::FOREVER,
     },
 };
 
 /// Timeout of a transfer: an election timeout, plus time to observe the result.
 const TIMEOUT: u64 = ELECTION_TIMEOUT + 100 * MS;
+/// The node returns for the next trial, after this one has seen it stopped.
+const DOWNTIME: u64 = 50 * MS;
 
 pub(super) struct TransferTrial {
     successor: usize,
@@ -64,6 +65,6 @@ impl TransferTrial {
         }
         self.attempt = subject.send(node, Request::Command, SECOND)?.expect("a leader is running");
         self.is_shutting_down = true;
-        subject.clients.shut_down(subject.cluster, node, FOREVER).map(|()| false)
+        subject.clients.shut_down(subject.cluster, node, DOWNTIME).map(|()| false)
     }
 }

@@ -199,8 +199,10 @@ impl Node {
     }
 
     pub(crate) fn finish_machine_job(&mut self, cx: &mut Context<'_>) -> Step {
-        if cx.now() < self.stalled_until {
-            cx.queue.at(self.stalled_until, self.number, ProcessEvent::MachineJobDone);
+        let due = self.machine_period.and_then(|period| cx.now().checked_next_multiple_of(period));
+        let due = due.unwrap_or_default().max(self.stalled_until);
+        if cx.now() < due {
+            cx.queue.at(due, self.number, ProcessEvent::MachineJobDone);
             return Ok(());
         }
         let (now, Some(process)) = (self.now(cx), &mut self.process) else { return Ok(()) };

@@ -60,9 +60,9 @@ fn any_body() -> BoxedStrategy<Body> {
         1 => text().prop_map(|reason| Body::OldCopy { reason }),
         1 => any::<(u64, bool)>()
             .prop_map(|(index, is_reply)| Body::Progress { applied: Index(index), is_reply }),
-        1 => any::<(u64, u32)>().prop_map(|(lease_promise, priority)| profile(lease_promise, priority)),
         1 => (position(), number()).prop_map(|(last, time)| Body::Clock { last, time: LogTime(time) }),
         1 => any_fetched().prop_map(|it| Body::Fetched(Box::new(it))),
+        1 => any_profile(),
         1 => any_offer().prop_map(|it| Body::Offer(Box::new(it))),
         1 => any_chunk().prop_map(|it| Body::Piece(Box::new(it))),
         1 => any_snapshot_ack().prop_map(|it| Body::Got(Box::new(it))),
@@ -372,6 +372,16 @@ fn any_refusal() -> BoxedStrategy<Refusal> {
             position,
         })
         .boxed()
+}
+
+fn any_profile() -> impl Strategy<Value = Body> {
+    use skiff_transport::Fitness::{Fit, Impaired, Stopping, Unable, Unknown};
+    let fitness = proptest::sample::select(vec![Stopping, Unable, Impaired, Unknown, Fit]);
+    (any::<(u64, u32, bool)>(), fitness).prop_map(|(fields, fitness)| {
+        let mut it = skiff_transport::Profile::default();
+        ((it.lease_promise, it.priority, it.last_resort), it.fitness) = (fields, fitness);
+        Body::Profile(it)
+    })
 }
 
 pub(super) fn profile(lease_promise: u64, priority: u32) -> Body {

@@ -1,0 +1,312 @@
+//! The leader gets a cause to transfer leadership, and one voter, the decoy, gets a handicap. Another
+//! voter must lead the very next term. The seed selects both, and the trial ends the run.
+
+use std::collections::VecDeque;
+
+use skiff_replica::{Index, Instant, LocalRequest, Replica, Term, core::Raft};
+
+use super::conditions::Subject;
+use crate::{
+    plan::{MS, Request, SECOND, Successor},
+    random::{pick, stream},
+    world::{
+        cluster::Cluster,
+        context::{ELECTION_TIMEOUT, Step},
+        driver::Driver,
+        node::{Crash, FOREVER},
+    },
+};
+
+/// The time for a stopped node to return, and for new priorities to spread.
+const SETTLE: u64 = 3 * ELECTION_TIMEOUT;
+/// The time between the handicap and the cause. It allows for two slow writes.
+const LEAD_TIME: u64 = ELECTION_TIMEOUT;
+/// Slow enough to impair a node, but not to fail its election.
+const SLOW_WRITE: u64 = 120 * MS;
+const COMMAND_INTERVAL: u64 = 30 * MS;
+const HANG: u64 = 3_600 * SECOND;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    Request,
+    Shutdown,
+    Demotion,
+    Unavailable,
+    LastResort,
+    HungDisk,
+    /// The leader's state machine makes progress, but too slowly.
+    Backlog,
+    /// All state machines do. Only a node that gets ahead may take over.
+    BacklogOfAll,
+    /// The leader shuts down, and its first choice crashes during the transfer.
+    LostSuccessor,
+    /// All nodes shut down, so the leader must not wait for a successor.
+    ShutdownOfAll,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Handicap {
+    None,
+    LowPriority,
+    SlowMachine,
+    SlowDisk,
+    Unavailable,
+    LastResort,
+    FailedTask,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Settling,
+    Handicapped,
+    Transferring,
+}
+
+pub(super) struct SuccessionTrial {
+    cause: Cause,
+    handicap: Handicap,
+    leader: usize,
+    decoy: usize,
+    term: Term,
+    stage: Stage,
+    since: u64,
+    command_at: u64,
+    /// When each of the leader's unapplied commit indexes was seen.
+    backlog: VecDeque<(Index, u64)>,
+    /// Since when that backlog has been longer than the stall timeout.
+    overdue_since: Option<u64>,
+    /// Whether any node has applied more than the leader.
+    was_overtaken: bool,
+}
+
+impl SuccessionTrial {
+    /// Returns `None` unless all voters are healthy and the leader has a choice.
+    pub(super) fn begin(subject: &mut Subject<'_, '_>) -> Option<Self> {
+        let (since, Subject { cluster, conditions, .. }) = (subject.now(), subject);
+        let leader = cluster.leader()?;
+        let (raft, others) =
+            (cluster.raft(leader)?, Vec::from_iter(conditions.successors(cluster, leader)));
+        if others.len() < 2 || others.len() + 1 < raft.membership().voters.len() {
+            return None;
+        }
+        let (term, random) = (raft.term(), &mut stream(cluster.cx.plan.seed, 60));
+        let cause = Cause::sample(random, cluster.cx.plan.stall_timeout.is_some());
+        let (handicap, decoy) = (Handicap::sample(random, cause), pick(random, &others));
+        cluster.cx.checkers.commit_delay = None;
+        cluster.cx.trace(leader, || format!("succession trial: {cause:?}, n{decoy}: {handicap:?}"));
+        Some(Self {
+            cause,
+            handicap,
+            leader,
+            decoy,
+            term,
+            stage: Stage::Settling,
+            since,
+            command_at: 0,
+            backlog: VecDeque::new(),
+            overdue_since: None,
+            was_overtaken: false,
+        })
+    }
+
+    /// Returns whether the trial is over.
+    pub(super) fn advance(&mut self, subject: &mut Subject<'_, '_>) -> Step<bool> {
+        let (now, waited, stage) = (subject.now(), subject.now() - self.since, self.stage);
+        match stage {
+            Stage::Settling if waited < SETTLE => self.set_priorities(subject)?,
+            Stage::Settling if !self.is_settled(subject) => return Ok(true),
+            Stage::Settling => {
+                self.inject_handicap(subject)?;
+                (self.stage, self.since) = (Stage::Handicapped, now);
+            }
+            Stage::Handicapped if waited < LEAD_TIME => self.send_command(subject)?,
+            Stage::Handicapped => {
+                self.inject_cause(subject)?;
+                (self.stage, self.since) = (Stage::Transferring, now);
+            }
+            Stage::Transferring if self.check(subject.cluster, waited)? => {
+                subject.cluster.cx.coverage.succession_trials += 1;
+                return Ok(true);
+            }
+            Stage::Transferring if self.cause == Cause::LostSuccessor => {
+                let (decoy, cx) = subject.cluster.node(self.decoy);
+                decoy.crash(cx, Crash::Kill, FOREVER);
+            }
+            Stage::Transferring => self.send_command(subject)?,
+        }
+        Ok(false)
+    }
+
+    /// Only the handicap counts against the decoy. The leader stays until it has a cause.
+    fn set_priorities(&self, subject: &mut Subject<'_, '_>) -> Step {
+        let is_low = self.handicap == Handicap::LowPriority;
+        subject.cluster.all().try_for_each(|node| {
+            let priority = u32::from(node == self.leader || (node == self.decoy) != is_low);
+            configure(subject, node, |replica, now| replica.set_priority(now, priority))
+        })
+    }
+
+    /// The transfer trial stopped a node, whose return can cause an election without pre-votes.
+    fn is_settled(&self, Subject { cluster, conditions, .. }: &Subject<'_, '_>) -> bool {
+        let follows = |raft: &Raft| raft.term() == self.term && raft.leader().is_some();
+        conditions.healthy.iter().all(|node| cluster.raft(*node).is_some_and(follows))
+    }
+
+    fn inject_handicap(&self, subject: &mut Subject<'_, '_>) -> Step {
+        let decoy = self.decoy;
+        match self.handicap {
+            Handicap::None | Handicap::LowPriority => {}
+            Handicap::SlowMachine => subject.cluster.nodes[decoy].slow_machine(HANG),
+            Handicap::SlowDisk => subject.cluster.nodes[decoy].disk.slow_down(SLOW_WRITE, u64::MAX),
+            Handicap::Unavailable => {
+                configure(subject, decoy, |it, now| it.set_available(now, false))?
+            }
+            Handicap::LastResort => {
+                configure(subject, decoy, |it, now| it.set_last_resort(now, true))?
+            }
+            Handicap::FailedTask => configure(subject, decoy, Replica::leader_task_failed)?,
+        }
+        Ok(())
+    }
+
+    fn inject_cause(&self, subject: &mut Subject<'_, '_>) -> Step {
+        let (leader, Subject { cluster, clients, .. }) = (self.leader, &mut *subject);
+        let period = cluster.cx.plan.stall_timeout.unwrap_or_default() * 3 / 4;
+        match self.cause {
+            Cause::Request => drop(clients.transfer(cluster, leader, Successor::Anybody)?),
+            Cause::Shutdown => clients.shut_down(cluster, leader, FOREVER)?,
+            Cause::Demotion => {
+                clients.change(cluster, leader, LocalRequest::Demote(format!("n{leader}")))?
+            }
+            Cause::Unavailable => {
+                configure(subject, leader, |it, now| it.set_available(now, false))?
+            }
+            Cause::LastResort => {
+                configure(subject, leader, |it, now| it.set_last_resort(now, true))?
+            }
+            Cause::HungDisk => cluster.nodes[leader].disk.slow_down(HANG, u64::MAX),
+            Cause::Backlog => cluster.nodes[leader].slow_machine(period),
+            Cause::BacklogOfAll => {
+                cluster.nodes.iter_mut().for_each(|node| node.slow_machine(period))
+            }
+            Cause::LostSuccessor => {
+                cluster.nodes[self.decoy].disk.slow_down(HANG, u64::MAX);
+                clients.shut_down(cluster, leader, FOREVER)?;
+            }
+            Cause::ShutdownOfAll => {
+                cluster.all().try_for_each(|node| clients.shut_down(cluster, node, FOREVER))?
+            }
+        }
+        Ok(())
+    }
+
+    fn send_command(&mut self, subject: &mut Subject<'_, '_>) -> Step {
+        let is_idle = matches!(self.cause, Cause::LostSuccessor | Cause::ShutdownOfAll);
+        if !is_idle && subject.now() >= self.command_at {
+            self.command_at = subject.now() + COMMAND_INTERVAL;
+            subject.send(self.leader, Request::Command, 10 * SECOND)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the trial has passed.
+    fn check(&mut self, cluster: &Cluster<'_>, waited: u64) -> Step<bool> {
+        let Self { cause, handicap, leader, decoy, .. } = *self;
+        let require = |holds, text: &str| {
+            cluster.require("succession", holds, || {
+                format!("n{leader} {text} (cause: {cause:?}, handicap of n{decoy}: {handicap:?})")
+            })
+        };
+        let stall_timeout = cluster.cx.plan.stall_timeout.unwrap_or_default();
+        let overdue = self.observe_backlog(cluster, stall_timeout);
+        let has_run_out = waited > 3 * stall_timeout + SECOND;
+        match (cause, cluster.leader().filter(|next| *next != leader)) {
+            (Cause::ShutdownOfAll, _) => {
+                require(waited <= ELECTION_TIMEOUT / 2, "waits although all nodes shut down")?;
+                Ok(!cluster.nodes[leader].is_running())
+            }
+            (Cause::BacklogOfAll, None) => Ok(has_run_out),
+            (Cause::BacklogOfAll, Some(_)) => {
+                require(self.was_overtaken, "chose a voter that is just as slow").map(|()| true)
+            }
+            (_, Some(next)) => {
+                let is_direct = cluster.raft(next).map(Raft::term) == Some(self.term.next());
+                require(next != decoy && is_direct, "did not choose the best voter").map(|()| true)
+            }
+            // Backpressure can keep the backlog short.
+            (Cause::Backlog, None) => {
+                require(overdue <= ELECTION_TIMEOUT, "leads despite its backlog")
+                    .map(|()| has_run_out)
+            }
+            (_, None) => {
+                let detection = if cause == Cause::HungDisk { 3 * ELECTION_TIMEOUT } else { 0 };
+                require(waited <= detection + ELECTION_TIMEOUT * 3 / 4, "has no successor")
+                    .map(|()| false)
+            }
+        }
+    }
+
+    /// Returns how long the leader has had a backlog that it must notice.
+    fn observe_backlog(&mut self, cluster: &Cluster<'_>, timeout: u64) -> u64 {
+        let (now, applied) = (cluster.cx.now(), cluster.nodes[self.leader].applied());
+        self.was_overtaken |= cluster.nodes.iter().any(|node| node.applied() > applied);
+        self.backlog.extend(cluster.raft(self.leader).map(|raft| (raft.committed(), now)));
+        self.backlog.retain(|(index, _)| Some(*index) > applied);
+        // Clocks drift, and the leader samples its backlog with each heartbeat.
+        let limit = timeout + timeout / 10 + ELECTION_TIMEOUT / 3;
+        let is_overdue = self.backlog.front().is_some_and(|(_, at)| now - at > limit);
+        self.overdue_since = is_overdue.then(|| self.overdue_since.unwrap_or(now));
+        self.overdue_since.map_or(0, |since| now - since)
+    }
+}
+
+impl Cause {
+    fn sample(random: &mut fastrand::Rng, has_stall_timeout: bool) -> Self {
+        if has_stall_timeout && random.bool() {
+            return pick(random, &[Self::Backlog, Self::BacklogOfAll]);
+        }
+        pick(
+            random,
+            &[
+                Self::Request,
+                Self::Shutdown,
+                Self::Demotion,
+                Self::Unavailable,
+                Self::LastResort,
+                Self::HungDisk,
+                Self::LostSuccessor,
+                Self::ShutdownOfAll,
+            ],
+        )
+    }
+}
+
+impl Handicap {
+    fn sample(random: &mut fastrand::Rng, cause: Cause) -> Self {
+        let all = [
+            Self::SlowDisk,
+            Self::LowPriority,
+            Self::SlowMachine,
+            Self::Unavailable,
+            Self::LastResort,
+            Self::FailedTask,
+        ];
+        match cause {
+            Cause::BacklogOfAll | Cause::LostSuccessor | Cause::ShutdownOfAll => Self::None,
+            // Without the leader's disk or vote, the quorum may need the decoy's disk.
+            Cause::Demotion | Cause::HungDisk => pick(random, &all[1..]),
+            _ => pick(random, &all),
+        }
+    }
+}
+
+fn configure(
+    subject: &mut Subject<'_, '_>,
+    node: usize,
+    change: impl FnOnce(&mut Replica, Instant),
+) -> Step {
+    let now = subject.cluster.nodes[node].now(&subject.cluster.cx);
+    let Some(replica) = subject.cluster.nodes[node].replica_mut() else { return Ok(()) };
+    change(replica, now);
+    Driver::new(subject.cluster, subject.clients, node).run_jobs()
+}
