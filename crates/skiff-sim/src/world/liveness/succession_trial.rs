@@ -120,6 +120,9 @@ impl SuccessionTrial {
                 (self.stage, self.since) = (Stage::Handicapped, now);
             }
             Stage::Handicapped if waited < LEAD_TIME => self.send_command(subject)?,
+            // The decoy catches up, so that only its latency counts against it.
+            Stage::Handicapped if self.handicap == Handicap::SlowDisk && waited < 2 * LEAD_TIME => {
+            }
             Stage::Handicapped => {
                 self.inject_cause(subject)?;
                 (self.stage, self.since) = (Stage::Transferring, now);
