@@ -78,7 +78,7 @@ fn a_reload_reads_the_tls_files_even_if_the_configuration_is_broken() {
 fn reload_applies_the_priority_and_the_last_resort() {
     let listen = free_address();
     let base = format!("dev = true\nid = 'n'\nlisten = '{listen}'\n");
-    let setup = Setup::new(&format!("{base}last-resort = true"));
+    let setup = Setup::new(format!("{base}last-resort = true"));
     let mut server = Server::spawn(setup.serve(&[], &[]));
     server.hear("leads in term");
     let shows = |text: &str| {
