@@ -44,7 +44,8 @@ impl Health {
         let error = state.corruption.get_or_insert_with(|| {
             let remedy = format!(
                 "check the disk, rename the file to {}.corrupt and restart the node, which rebuilds \
-                 the file from its snapshot and log; keep the renamed file until that has succeeded",
+                 the file from its snapshot and log, or with snapshots on demand from another \
+                 member; keep the renamed file until that has succeeded",
                 self.path.display()
             );
             MachineError::corruption(self.path.display(), problem, remedy)
