@@ -215,11 +215,13 @@ impl Repair {
 
     /// Handles a peer's answer.
     pub(crate) fn fetched(&mut self, from: NodeId, fetched: Fetched, cx: &mut Context) -> Next {
-        if self.lacks_state {
-            return Next::Wait; // The peer has until the request's deadline to offer a snapshot.
-        }
         let is_current = fetched.id == self.request_id;
         let pending = self.pending.take_if(|(node, _)| is_current && *node == from);
+        if self.lacks_state {
+            // The answer has no entries. The peer offers its snapshot once it has one.
+            self.asked.extend(pending.map(|(node, _)| node));
+            return Next::Request;
+        }
         let Some(gap) = pending.and_then(|_| self.stored.log.holes.last()) else {
             return Next::Wait;
         };

@@ -30,6 +30,7 @@ pub(crate) mod snapshot_transfers;
 pub(crate) mod snapshots;
 pub(crate) mod stalls;
 mod state_machine_safety;
+pub(crate) mod stubs;
 pub(crate) mod submission_order;
 pub(crate) mod timers;
 pub(crate) mod transfers;

@@ -5,7 +5,11 @@ use skiff_replica::{Position, storage::SnapshotStore};
 use crate::failure::{Verdict, must};
 
 /// Checks a stub that has just become durable against the state machine's durable checkpoint.
-pub(crate) fn check(stub: Position, checkpoint: Option<Position>, store: &dyn SnapshotStore) -> Verdict {
+pub(crate) fn check(
+    stub: Position,
+    checkpoint: Option<Position>,
+    store: &dyn SnapshotStore,
+) -> Verdict {
     must(checkpoint.is_some_and(|checkpoint| checkpoint.index >= stub.index), || {
         format!("the stub at {stub} is ahead of the checkpoint {checkpoint:?}")
     })?;

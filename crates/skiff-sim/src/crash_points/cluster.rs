@@ -25,7 +25,7 @@ const SCRIPT: &str = "script";
 /// A script for a cluster.
 #[derive(Debug)]
 pub(crate) struct ClusterScript {
-    plan: SimPlan,
+    pub(super) plan: SimPlan,
     /// The time from which power cuts are injected.
     since: u64,
     /// The events that must occur in a run without a power cut.

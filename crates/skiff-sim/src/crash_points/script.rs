@@ -23,6 +23,8 @@ const SCRIPTS: &[(&str, Build)] = &[
     ("install", || cluster(ClusterScript::install())),
     ("resume", || cluster(ClusterScript::resume())),
     ("mark", || cluster(ClusterScript::checkpoint())),
+    ("stub", || cluster(ClusterScript::on_demand())),
+    ("refetch", || cluster(ClusterScript::lost_machine())),
     ("joint", || cluster(ClusterScript::joint())),
     ("remove", || cluster(ClusterScript::remove())),
     ("leave", || cluster(ClusterScript::remove_leader())),

@@ -1,7 +1,7 @@
 //! Scripts that take, send and install snapshots, and compact the log.
 
 use super::cluster::{BOOTSTRAPPED_BY, ClusterScript, Expected};
-use crate::plan::{Cut, Fault, Knobs, MS, MarkKnobs, SECOND, SnapshotKnobs, Who};
+use crate::plan::{Action, Cut, Fault, Feature, Knobs, MS, MarkKnobs, SECOND, SnapshotKnobs, Who};
 
 /// Takes a snapshot every `entries` entries and retains no log entries before it.
 pub(super) fn snapshot_every(entries: u64) -> impl FnOnce(&mut Knobs) {
@@ -104,6 +104,29 @@ impl ClusterScript {
             .fault(BOOTSTRAPPED_BY + 10 * MS, isolate(Who::Follower(0), 150 * MS))
             .calls(BOOTSTRAPPED_BY + 15 * MS, 4 * MS, 8)
             .fault(BOOTSTRAPPED_BY + 300 * MS, isolate(Who::Follower(0), 100 * MS))
+    }
+
+    /// Like `install`, but the leader has only stubs, and the follower replaces its copy with one.
+    pub(crate) fn on_demand() -> Self {
+        Self::install().with_stubs()
+    }
+
+    /// A follower that has only stubs loses its state machine's data, and fetches a snapshot.
+    pub(crate) fn lost_machine() -> Self {
+        let expects: &[Expected] = &[("a repair", |reached| reached.mends, 1)];
+        let lost_at = BOOTSTRAPPED_BY + 50 * MS;
+        let mut script = Self::new(3, lost_at, lost_at + 500 * MS, expects)
+            .with(snapshot_every(3))
+            .with_stubs()
+            .calls(BOOTSTRAPPED_BY + 2 * MS, 4 * MS, 8);
+        script.plan.add(lost_at, Action::LoseMachine { target: Who::Follower(0), down: 10 * MS });
+        script
+    }
+
+    fn with_stubs(mut self) -> Self {
+        self.plan.features.insert(Feature::SnapshotsOnDemand);
+        let marks = MarkKnobs { entries: 5, bytes: 1 << 30, idle: 3600 * SECOND };
+        self.with(|knobs| knobs.marks = Some(marks))
     }
 
     /// Durable state machines take checkpoints, including a final one at graceful shutdown.

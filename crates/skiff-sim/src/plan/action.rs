@@ -27,6 +27,13 @@ pub enum Action {
         /// How many applied entries the consumer still needs; `None` releases the hold.
         lag: Option<u64>,
     },
+    /// A process is killed, and its durable state machine loses all data. Its log stays intact.
+    LoseMachine {
+        /// The target node.
+        target: Who,
+        /// The time until the restart.
+        down: u64,
+    },
     /// A voter is demoted to a learner.
     Demote {
         /// The node that receives the request.

@@ -17,4 +17,9 @@ pub enum Feature {
     UnevenTimeouts,
     /// Each node draws its priority from the seed.
     Priorities,
+    /// Every node takes snapshots on demand and streams a large initial state, if the state
+    /// machines are [durable](super::Knobs::marks).
+    SnapshotsOnDemand,
+    /// Like `SnapshotsOnDemand`, but each start of a node draws the setting from the seed.
+    SomeSnapshotsOnDemand,
 }

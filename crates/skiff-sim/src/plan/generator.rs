@@ -3,6 +3,7 @@
 
 mod extras;
 mod faults;
+mod on_demand;
 
 use fastrand::Rng;
 

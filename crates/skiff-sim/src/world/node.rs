@@ -241,6 +241,12 @@ impl Node {
         self.machine_period = Some(period);
     }
 
+    /// Erases only the state machine's store.
+    pub(crate) fn lose_machine(&self, cx: &mut Context<'_>) {
+        cx.trace(self.number, || "state machine loses its data".to_owned());
+        self.store.wipe();
+    }
+
     /// Erases the data directory and the state machine's store.
     pub(crate) fn wipe(&mut self, cx: &mut Context<'_>) {
         self.disk.replace(SimDisk::new());

@@ -41,6 +41,7 @@ impl SimPlan {
         if has_pipelines {
             self.add_pipelines(&mut stream(self.seed, 43));
         }
+        self.add_snapshots_on_demand();
         self.calls.sort_by_key(|it| it.at);
     }
 

@@ -11,7 +11,8 @@ impl SimPlan {
         if self.knobs.marks.is_none() || random.bool() {
             return;
         }
-        self.features.insert(pick(random, &[Feature::SnapshotsOnDemand, Feature::SomeSnapshotsOnDemand]));
+        self.features
+            .insert(pick(random, &[Feature::SnapshotsOnDemand, Feature::SomeSnapshotsOnDemand]));
         // A node without its state does not vote, so the others must be a healthy majority.
         let can_spare_one = self.nodes > 2
             && self.mode == Mode::Crash

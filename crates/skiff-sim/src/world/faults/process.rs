@@ -56,6 +56,11 @@ pub(super) fn inject(
                 cx.trace(number, || "state machine diverges".to_owned());
             }
         }
+        Action::LoseMachine { target, down } => {
+            let (node, cx) = cluster.target(target);
+            node.crash(cx, Crash::Kill, down);
+            node.lose_machine(cx);
+        }
         Action::StallMachine { target, nanos } => {
             let until = cluster.cx.now().saturating_add(nanos).min(cluster.cx.plan.nanos);
             let target = target.map(|target| cluster.find(target));

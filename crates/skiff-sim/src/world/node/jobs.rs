@@ -13,7 +13,7 @@ use super::{
     snapshots::{ChunkRead, SnapshotJob},
 };
 use crate::{
-    checker::{bounds, durable_identity::DurableIdentity},
+    checker::{bounds, durable_identity::DurableIdentity, stubs},
     plan::{MS, Point, SECOND},
     world::{
         context::{Context, Step},
@@ -175,6 +175,13 @@ impl Node {
         let (None, Some(process)) = (self.poll_tripwire(cx), &self.process) else { return Ok(()) };
         process.snapshots.schedule_next_write(cx, &self.disk);
         let Some(result) = result else { return Ok(()) };
+        if let Input::SnapshotTaken { position, result: Ok(info) } = &result
+            && info.meta.is_stub()
+            && !self.disk.is_faulty()
+        {
+            let verdict = stubs::check(*position, self.store.checkpoint(), process.log.snapshots());
+            cx.checkers.strict("snapshots", verdict)?;
+        }
         if let Some(position) = job.made_durable(&result) {
             self.durable_identity.snapshot_saved(position.index);
             cx.checkers.logs[node].snapshot_saved(position);

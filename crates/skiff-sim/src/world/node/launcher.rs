@@ -9,7 +9,7 @@ use skiff_wal::{Log, LogId, Opened, Options, disk::sim::SimDisk};
 
 use crate::{
     erased::AnyWorkload,
-    plan::{NodeSettings, SimPlan},
+    plan::{Feature, NodeSettings, SimPlan},
     random::{mix, wide},
 };
 
@@ -48,7 +48,7 @@ impl Launcher<'_> {
 
     pub(super) fn replica(&self, start: Start) -> Result<Replica, String> {
         let seed = mix(self.plan.seed ^ mix((self.node as u64) << 32 ^ self.starts));
-        let NodeSettings { policy, min_election_timeout } = self.settings;
+        let NodeSettings { mut policy, min_election_timeout } = self.settings;
         let knobs = &self.plan.knobs;
         let mut config = knobs.config(seed);
         config.min_election_timeout = min_election_timeout.unwrap_or(config.min_election_timeout);
@@ -66,6 +66,10 @@ impl Launcher<'_> {
         settings.compare_every = knobs.compare_every;
         settings.genesis_bytes = knobs.genesis_bytes.unwrap_or(settings.genesis_bytes);
         settings.reserve_bytes = knobs.reserve_bytes.unwrap_or_default();
+        let is_drawn = self.plan.has(Feature::SomeSnapshotsOnDemand) && mix(seed ^ 71) & 1 == 0;
+        policy.snapshots_on_demand =
+            settings.marks.kept && (is_drawn || self.plan.has(Feature::SnapshotsOnDemand));
+        policy.stream_genesis = policy.snapshots_on_demand;
         let start = start.or_lost(OnLostData::Mend);
         Replica::with_policy(self.now, settings, policy, start).map_err(|error| error.to_string())
     }

@@ -6,7 +6,7 @@ use skiff_replica::{
     Apply, Index, Input, Instant, Job, LogTime, MachineError, Position, Refused, Replica, Token,
     core::{Entry, NodeId, Payload},
     is_remote,
-    storage::SnapshotStore,
+    storage::{SnapshotMeta, SnapshotStore},
 };
 
 use super::{
@@ -68,6 +68,13 @@ impl Machine {
         Ok(content)
     }
 
+    /// The content of the snapshot that a job asks for.
+    pub(super) fn content(&self, meta: &SnapshotMeta) -> Result<Vec<u8>, MachineError> {
+        let mut content = Vec::new();
+        self.applier.view_for(meta)?(&mut content)?;
+        Ok(content)
+    }
+
     /// Gives unchecked access, for a process outside the cluster.
     pub(super) fn applier_mut(&mut self) -> &mut dyn AnyApplier {
         &mut *self.applier
@@ -102,10 +109,14 @@ impl Machine {
             }
             Job::RestoreSnapshot { position, node } => self.restore(cx, host, position, node)?,
             Job::TakeSnapshot { meta } => {
-                let content = cx.check("snapshots", self.snapshot(meta.position.index))?;
-                check_state(cx, meta.position, &content)?;
-                cx.checkers.snapshot_members(meta.position.index, &meta.membership)?;
-                cx.checkers.snapshot_time(meta.position, meta.time)?;
+                let content = cx.check("snapshots", self.content(&meta))?;
+                if meta.position.index.0 > 1 {
+                    if !meta.is_stub() {
+                        check_state(cx, meta.position, &content)?;
+                    }
+                    cx.checkers.snapshot_members(meta.position.index, &meta.membership)?;
+                    cx.checkers.snapshot_time(meta.position, meta.time)?;
+                }
                 host.snapshots.enqueue(cx, host.disk, SnapshotJob::Write { meta, content });
                 return Ok(());
             }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use skiff_replica::{
     Incoming, Input, NotKept, Piece, Position, read_piece,
     storage::{SnapshotMeta, SnapshotStore},
+    write_snapshot,
 };
 
 use super::disk::Disk;
@@ -99,6 +100,10 @@ impl SnapshotIo {
             SnapshotJob::DiscardChunks => {
                 self.incoming.forget();
                 None
+            }
+            SnapshotJob::Write { meta, .. } if meta.is_stub() => {
+                let result = write_snapshot(store, meta, Box::new(|_| Ok(())), &|| true);
+                Some(Input::SnapshotTaken { position: meta.position, result })
             }
             SnapshotJob::Write { meta, content } => {
                 let written = store.create(meta).and_then(|mut sink| {

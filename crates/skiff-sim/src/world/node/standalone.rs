@@ -63,7 +63,7 @@ impl Standalone {
                 Input::Checkpointed { position, result: Ok(()) }
             }
             Job::TakeSnapshot { meta } => {
-                let content = process.machine.snapshot(meta.position.index)?;
+                let content = process.machine.content(&meta)?;
                 return Ok(process.run_snapshot_job(&SnapshotJob::Write { meta, content }));
             }
             job => return Ok(process.run_log_job(&job)),
