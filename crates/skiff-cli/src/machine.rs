@@ -2,7 +2,7 @@
 
 use std::{fs::File, path::Path};
 
-use skiff::Snapshots;
+use skiff::{Snapshots, storage::SnapshotMeta};
 use skiff_kv::Kv;
 use skiff_wal::{backup::BackupReader, inspect::inspect};
 
@@ -24,11 +24,15 @@ impl Machine {
     /// Reads the header of a snapshot, and changes nothing. `None` if the directory has no readable
     /// snapshot, or belongs to another program.
     pub(crate) fn of_directory(dir: &Path) -> Option<Self> {
-        let codec = |path: &Path| {
-            let reader = BackupReader::new(File::open(path).ok()?, path).ok()?;
-            Some(reader.info().meta.codec.clone())
-        };
-        let files = inspect(dir).ok()?.snapshot_files();
-        Self::of_codec(&files.iter().rev().find_map(|path| codec(path))?)
+        Self::of_codec(newest_snapshot(dir)?.machine_codec())
     }
+}
+
+/// The newest snapshot whose header is readable.
+pub(crate) fn newest_snapshot(dir: &Path) -> Option<SnapshotMeta> {
+    let meta = |path: &Path| {
+        let reader = BackupReader::new(File::open(path).ok()?, path).ok()?;
+        Some(reader.info().meta.clone())
+    };
+    inspect(dir).ok()?.snapshot_files().iter().rev().find_map(|path| meta(path))
 }

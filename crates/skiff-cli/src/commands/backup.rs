@@ -34,8 +34,10 @@ pub(crate) use self::{
 };
 use crate::{
     clock,
+    commands::serve::engine,
     connect::Nodes,
     error::{Exit, Failure},
+    filesystem::KeepOwner,
     machine::Machine,
     output::{self, Progress},
     parse::size,
@@ -141,7 +143,13 @@ impl Job<'_> {
             let to = to.to_owned();
             let backup = move || match Machine::of_directory(&dir) {
                 Some(Machine::Etcd) => recover::backup(skiff_etcd::Store::new(), &dir, &to, force),
-                _ => recover::backup(Kv::new(), &dir, &to, force),
+                _ => {
+                    if let Some(database) = engine::only_copy(&dir)? {
+                        let _owner = KeepOwner::of(&dir);
+                        recover::store_snapshot(database, &dir)?;
+                    }
+                    recover::backup(Kv::new(), &dir, &to, force)
+                }
             };
             return match on_thread(backup).await? {
                 Err(RecoverError::Backup(error)) => Err(self.error(&error)),

@@ -15,7 +15,10 @@ use skiff::{
 use skiff_kv::Kv;
 
 use crate::{
-    commands::init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
+    commands::{
+        init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
+        serve::engine,
+    },
     connect,
     error::Failure,
     filesystem::KeepOwner,
@@ -106,7 +109,13 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
         )));
     }
     confirm(&args, "The old members must never run again with their current data.")?;
-    let recovered = with_progress("copying the snapshot and the log", || plan.execute())?;
+    let recovered =
+        with_progress("copying the snapshot and the log", || {
+            match engine::only_copy(&args.dir)? {
+                Some(database) => plan.execute_with(database),
+                None => plan.execute(),
+            }
+        })?;
     report(&plan, Some(&recovered))
 }
 

@@ -95,7 +95,8 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
         }
         (None, Engine::Redb, Some(dir)) => {
             let cache = usize::try_from(config.args.engine_cache).unwrap_or(usize::MAX);
-            let machine = || engine::redb(dir, cache);
+            let machine =
+                || engine::redb(dir, cache).snapshots_on_demand(config.args.snapshots_on_demand);
             serve(&config, reloaded, tls.as_ref(), machine, async |_, _| Ok(()), None).await
         }
         _ => {

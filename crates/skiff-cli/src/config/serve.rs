@@ -142,6 +142,10 @@ pub(crate) struct Serve {
     /// Cache size of the on-disk engine
     #[arg(long, default_value = "64MiB", value_parser = size::parse, value_name = "SIZE")]
     pub(crate) engine_cache: u64,
+    /// With the on-disk engine, keep no second copy of the data: store a full snapshot only while a
+    /// member or a backup needs one
+    #[arg(long)]
+    pub(crate) snapshots_on_demand: bool,
     /// Checkpoint the on-disk engine after this much log: an entry count, a size, or both. Up to
     /// this much is reapplied after a crash
     #[arg(long, default_value = "65536,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]

@@ -1,6 +1,7 @@
 //! `skiff serve --engine`: nodes that keep their store in memory and in a database, in one cluster.
 
 mod corruption;
+mod on_demand;
 
 use std::{fs, ops::Range};
 

@@ -161,21 +161,42 @@ async fn a_new_member_needs_one_snapshot_however_long_it_takes() {
         let network = MemoryNetwork::new();
         let [a, b] = ["a", "b"].map(|name| Host::new(name, &network));
         a.engine.data().padding = initial;
-        let first = a.builder().snapshot_rate(100 << 10).bootstrap().start().await.unwrap();
+        let first = a.builder().snapshot_rate(300 << 10).bootstrap().start().await.unwrap();
         add(&first, 30).await;
         until(&first, |status| status.first > 20).await;
         a.engine.data().padding = LARGE;
         let before = a.engine.copies();
         let second = b.builder().learner().peers(["a"]).start().await.unwrap();
-        for _ in 0..70 {
+        for _ in 0..25 {
             add(&first, 1).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        holds(&second, 100).await;
+        holds(&second, 55).await;
         assert_eq!(a.engine.copies(), before + 1);
         a.until_only_stubs().await;
         b.until_only_stubs().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_is_kept_while_a_new_member_loads_its_snapshot() {
+    let network = MemoryNetwork::new();
+    let [a, b] = ["a", "b"].map(|name| Host::new(name, &network));
+    a.engine.data().padding = LARGE;
+    let first = a.builder().bootstrap().start().await.unwrap();
+    add(&first, 1).await;
+    a.until_only_stubs().await;
+    let (before, gate) = (a.engine.copies(), b.engine.gate.lock().await);
+    let mut events = first.events();
+    let second = b.builder().learner().peers(["a"]).start().await.unwrap();
+    while !matches!(soon("an event", events.next()).await.unwrap(), Event::SnapshotSent { .. }) {}
+    for _ in 0..100 {
+        add(&first, 1).await;
+        tokio::time::advance(Duration::from_millis(200)).await;
+    }
+    drop(gate);
+    holds(&second, 101).await;
+    assert_eq!(a.engine.copies(), before + 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -58,10 +58,16 @@ fn report_log_start(diagnosis: &Diagnosis, base: Index) {
         return;
     }
     let covers = diagnosis.snapshots.iter().rev().find_map(|(path, meta)| {
-        meta.as_ref().ok().filter(|meta| meta.position.index >= base).map(|_| path.display())
+        meta.as_ref()
+            .ok()
+            .filter(|meta| meta.position.index >= base)
+            .map(|meta| (path.display(), meta.is_stub()))
     });
     match covers {
-        Some(path) => output::note(format_args!(
+        Some((_, true)) => output::note(format_args!(
+            "the log starts after entry {base}; earlier entries are in the state machine's files"
+        )),
+        Some((path, false)) => output::note(format_args!(
             "the log starts after entry {base}; earlier entries are in the snapshot {path}"
         )),
         None => output::note(format_args!(

@@ -56,6 +56,9 @@ pub(super) fn check_options(config: &Config, tls: Option<&Tls>) -> Result<(), Fa
     if args.quota.is_some() && args.engine == Engine::Redb {
         return Err(Failure::usage("--engine redb keeps its data on disk; remove --quota"));
     }
+    if args.snapshots_on_demand && args.engine != Engine::Redb {
+        return Err(Failure::usage("--snapshots-on-demand requires --engine redb"));
+    }
     if args.engine == Engine::Redb && args.data_dir.is_none() {
         return Err(Failure::usage("--engine redb requires --data-dir"));
     }

@@ -5,9 +5,11 @@ use std::{
     time::Duration,
 };
 
-use skiff::{Builder, Node};
+use skiff::{Builder, Node, recover::RecoverError};
 use skiff_kv::Kv;
 use skiff_redb::RedbKv;
+
+use crate::machine::newest_snapshot;
 
 /// The database file. It is inside the data directory, so the two are quarantined together.
 const FILE: &str = "machine-kv.redb";
@@ -19,6 +21,13 @@ const ETCD_PEER_CONNECTIONS: usize = 256;
 /// The path of the database in the data directory `dir`.
 pub(crate) fn file(dir: &Path) -> PathBuf {
     dir.join(FILE)
+}
+
+/// Opens the database of a stopped node, if no snapshot in `dir` has a copy of its data.
+pub(crate) fn only_copy(dir: &Path) -> Result<Option<RedbKv>, RecoverError> {
+    let is_needed = file(dir).exists() && newest_snapshot(dir).is_some_and(|meta| meta.is_stub());
+    let opened = is_needed.then(|| RedbKv::open(file(dir))).transpose();
+    opened.map_err(|error| RecoverError::UnusableMachine(error.reason))
 }
 
 pub(crate) fn memory() -> Builder<Kv> {

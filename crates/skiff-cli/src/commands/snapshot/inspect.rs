@@ -91,7 +91,7 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
             "sessions": sessions, "terms": meta.terms.len(), "time_ns": meta.time.0,
             "machine_version": meta.machine_version, "codec": meta.codec, "size": info.size,
             "checksum": format!("{:08x}", info.checksum), "backup": backup.cluster().is_some(),
-            "whole": corruption.is_none(), "damage": corruption,
+            "whole": corruption.is_none(), "damage": corruption, "stub": meta.is_stub(),
         }));
         return verified;
     }
@@ -116,8 +116,11 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     output::line(format_args!(
         "  machine    version {}, encoded as `{}`",
         meta.machine_version,
-        escaped(&meta.codec)
+        escaped(meta.machine_codec())
     ));
+    if meta.is_stub() {
+        output::line("  content    none: a stub for the state in the state machine's own files");
+    }
     output::line(format_args!("  size       {} ({} bytes)", size::format(info.size), info.size));
     let checksum = match &corruption {
         None => "ok".to_owned(),

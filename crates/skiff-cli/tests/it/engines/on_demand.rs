@@ -54,7 +54,8 @@ fn recovery_and_offline_backup_read_the_database() {
     }
     for dir in [nodes.dir(0), restored] {
         let at = free_address();
-        let mut server = Server::start(&[["--data-dir", path(&dir), "--listen", &at], OPTIONS].concat());
+        let mut server =
+            Server::start(&[["--data-dir", path(&dir), "--listen", &at], OPTIONS].concat());
         server.hear("leads");
         assert_eq!(ask(&["list"], &at).lines().count(), 12);
     }

@@ -37,6 +37,8 @@ pub(super) struct Engine {
     data: Arc<Mutex<Data>>,
     copies: Arc<AtomicUsize>,
     dir: PathBuf,
+    /// A restore waits while this is locked.
+    pub(super) gate: Arc<tokio::sync::Mutex<()>>,
     /// Whether half of a snapshot was in a file before its writer ended.
     pub(super) was_streamed: Arc<AtomicBool>,
 }
@@ -99,6 +101,7 @@ impl Snapshots for Engine {
         _: u32,
         mark: Checkpoint,
     ) -> Result<(), MachineError> {
+        drop(self.gate.blocking_lock());
         let mut value = [0; 8];
         from.read_exact(&mut value)?;
         let padding = io::copy(from, &mut io::sink())?.try_into().unwrap();
