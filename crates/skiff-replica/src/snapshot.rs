@@ -9,6 +9,7 @@ mod install;
 mod receiver;
 mod schedule;
 mod sender;
+mod stubs;
 
 use std::collections::VecDeque;
 
@@ -33,7 +34,6 @@ use crate::{
     event::Event,
     job::Job,
     log_io::store_failed,
-    machine::Checkpoint,
     requests::{BackupRead, Stage},
     status::TransferStatus,
     types::GENESIS,
@@ -135,41 +135,6 @@ impl Snapshots {
         if self.schedule.should_reclaim_space(member.submitted(), cx) {
             self.take(false, member, cx);
         }
-    }
-
-    /// Starts a full snapshot if a peer waits for one, or a stub if that frees space.
-    fn take_on_demand(&mut self, member: &mut Member, cx: &mut Context) {
-        let submitted = member.submitted();
-        let frees_space = self.schedule.should_reclaim_space(submitted, cx)
-            || self.schedule.is_due(submitted, cx)
-            || self.schedule.has_full_copy(&cx.local);
-        let is_held = self.demand.held_until().is_some() || self.being_read().next().is_some();
-        // Full snapshots that keep failing must not prevent compaction.
-        if frees_space && !is_held && (!self.demand.is_wanted() || self.schedule.has_failed()) {
-            self.take_stub(member, cx);
-        } else if self.demand.is_wanted() {
-            self.take(false, member, cx);
-        }
-    }
-
-    /// Makes the state machine durable, and then records that in place of a snapshot.
-    fn take_stub(&mut self, member: &mut Member, cx: &mut Context) {
-        if !self.schedule.may_start(false, cx.local.now) || !member.is_at_apply_position() {
-            return;
-        }
-        let Some(meta) = next_meta(member, cx) else { return };
-        self.schedule.stub_started(meta.position, cx.local.now);
-        // Always a new checkpoint: one that was restored, or found at start-up, may not be synced.
-        let stub = Box::new(meta.to_stub());
-        let mark = Checkpoint::new(meta.instance, cx.local.id(), meta.position, meta.membership);
-        member.start_checkpoint(Box::new(mark), &mut cx.local);
-        cx.local.push(Job::TakeSnapshot { meta: stub });
-    }
-
-    /// A peer needs a full snapshot of the current state, and will ask again.
-    pub(crate) fn want(&mut self, member: &mut Member, cx: &mut Context) {
-        self.demand.set_wanted(true);
-        self.take_if_due(member, cx);
     }
 
     /// Starts a snapshot of the submitted entries, unless the schedule forbids it or it would

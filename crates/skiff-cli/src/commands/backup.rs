@@ -34,11 +34,10 @@ pub(crate) use self::{
 };
 use crate::{
     clock,
-    commands::serve::engine,
     connect::Nodes,
     error::{Exit, Failure},
     filesystem::KeepOwner,
-    machine::Machine,
+    machine::{Machine, only_copy},
     output::{self, Progress},
     parse::size,
     signals,
@@ -144,7 +143,7 @@ impl Job<'_> {
             let backup = move || match Machine::of_directory(&dir) {
                 Some(Machine::Etcd) => recover::backup(skiff_etcd::Store::new(), &dir, &to, force),
                 _ => {
-                    if let Some(database) = engine::only_copy(&dir)? {
+                    if let Some(database) = only_copy(&dir)? {
                         let _owner = KeepOwner::of(&dir);
                         recover::store_snapshot(database, &dir)?;
                     }

@@ -15,14 +15,11 @@ use skiff::{
 use skiff_kv::Kv;
 
 use crate::{
-    commands::{
-        init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
-        serve::engine,
-    },
+    commands::init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
     connect,
     error::Failure,
     filesystem::KeepOwner,
-    machine::Machine,
+    machine::{Machine, only_copy},
     output::{self, NextSteps, Progress},
 };
 
@@ -110,11 +107,9 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     }
     confirm(&args, "The old members must never run again with their current data.")?;
     let recovered =
-        with_progress("copying the snapshot and the log", || {
-            match engine::only_copy(&args.dir)? {
-                Some(database) => plan.execute_with(database),
-                None => plan.execute(),
-            }
+        with_progress("copying the snapshot and the log", || match only_copy(&args.dir)? {
+            Some(database) => plan.execute_with(database),
+            None => plan.execute(),
         })?;
     report(&plan, Some(&recovered))
 }

@@ -33,6 +33,7 @@ use crate::{
     error::Failure,
     filesystem,
     logging::{self, Profile},
+    machine::database_file,
     output, platform,
     signals::{self, ReloadRequests},
 };
@@ -313,7 +314,7 @@ fn start_error(args: &Serve, error: StartError) -> Failure {
     let is_foreign = error.is_of_another_machine();
     let failure = Failure::start(error);
     let Some(dir) = args.data_dir.as_ref().filter(|_| is_foreign) else { return failure };
-    let (file, dir) = (engine::file(dir), dir.display());
+    let (file, dir) = (database_file(dir), dir.display());
     let file = file.display();
     Failure::new(
         failure.exit,
