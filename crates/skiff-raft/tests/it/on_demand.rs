@@ -81,6 +81,8 @@ async fn a_leader_that_needs_the_follower_for_its_quorum_can_send_a_snapshot() {
     nodes[2].stop().await.unwrap();
     add(&nodes[0], 29).await;
     until(&nodes[0], |status| status.first > 20).await;
+    // Paused time passes only once the stub in progress is stored.
+    tokio::time::sleep(Duration::from_millis(100)).await;
     // As after a crash, the state machine is ahead of its checkpoint.
     let crashed = hosts[0].engine.data().clone();
     nodes[1].stop().await.unwrap();

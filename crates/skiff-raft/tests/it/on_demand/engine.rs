@@ -101,7 +101,7 @@ impl Snapshots for Engine {
         _: u32,
         mark: Checkpoint,
     ) -> Result<(), MachineError> {
-        drop(self.gate.blocking_lock());
+        drop(self.gate.try_lock().unwrap_or_else(|_| self.gate.blocking_lock()));
         let mut value = [0; 8];
         from.read_exact(&mut value)?;
         let padding = io::copy(from, &mut io::sink())?.try_into().unwrap();
