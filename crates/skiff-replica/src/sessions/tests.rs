@@ -136,8 +136,8 @@ fn session_tables_round_trip_through_bytes() {
     }
     let long = [&bytes[..], &[0]].concat();
     assert!(Sessions::decode(&long).is_err());
-    let newer = [&[2], &bytes[1..]].concat();
-    assert!(Sessions::decode(&newer).unwrap_err().reason.contains("version 2"));
+    let newer = [&[3], &bytes[1..]].concat();
+    assert!(Sessions::decode(&newer).unwrap_err().reason.contains("version 3"));
 }
 
 #[test]

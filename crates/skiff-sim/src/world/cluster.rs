@@ -136,9 +136,9 @@ impl<'w> Cluster<'w> {
             cx.checkers.commit_delay.iter_mut().for_each(|checker| checker.observe(raft, now));
             if raft.last().term == raft.term() {
                 cx.checkers.log_times.leads(raft.last(), || self.fastest_clock.read(now).0);
-                let verdict = cx.checkers.log_times.runs(raft, local_now, ELECTION_TIMEOUT);
-                cx.checkers.strict("log_time", verdict)?;
             }
+            let verdict = cx.checkers.log_times.runs(raft, local_now, ELECTION_TIMEOUT);
+            cx.checkers.strict("log_time", verdict)?;
         }
         let instance = replica.identity().instance.unwrap_or_default();
         let is_exempt = node.disk.may_fail() || cx.plan.mode != Mode::Crash;
