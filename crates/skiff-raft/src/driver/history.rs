@@ -158,7 +158,8 @@ impl History {
     pub(super) fn save(&self, store: &dyn FeedStore) {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         self.state().is_save_due = false;
-        let result = self.trim(store, &mut writer).and(self.write(store, &mut writer));
+        let trimmed = self.trim(store, &mut writer);
+        let result = self.write(store, &mut writer).and(trimmed);
         let was_failing = mem::replace(&mut self.state().has_save_failed, result.is_err());
         let Err(error) = result else { return };
         if !was_failing {
