@@ -93,17 +93,19 @@ async fn outbox(node: &Node<Sqlite<Queue>>, sink: &str) -> Result {
     let last = "SELECT after FROM effects ORDER BY rowid DESC";
     let last: Option<String> = sink.query_row(last, [], |row| row.get(0)).optional()?;
     let mut cursor = last.map_or(Ok(Cursor::START), |text| text.parse())?;
-    let (mut feed, mut held) = (node.feed_from(cursor).await?, 0);
+    let (mut feed, mut hold_at) = (node.feed_from(cursor).await?, 0);
     while let Some(item) = feed.next().await? {
-        if let Some(effect) = item.emitted::<String>()?.pop() {
-            let row = (effect, cursor.to_string(), feed.cursor().to_string());
+        let (effect, next) = (item.emitted::<String>()?.pop(), feed.cursor());
+        let is_hold_due = next.index().0 >= hold_at;
+        if effect.is_some() || is_hold_due {
+            let row = (effect, cursor.to_string(), next.to_string());
             sink.execute("INSERT INTO effects VALUES (?, ?, ?)", row)?;
-            cursor = feed.cursor();
+            cursor = next;
         }
         // All nodes keep their log from here on, so that any of them can take over.
-        if held == 0 || cursor.index().0 > held + 100 {
+        if is_hold_due {
             node.hold_feed("outbox", cursor).await?;
-            held = feed.cursor().index().0;
+            hold_at = cursor.index().0 + 100;
         }
     }
     Ok(())

@@ -39,7 +39,8 @@ pub trait Application: 'static {
     fn query(db: &Connection, query: Self::Query) -> Result<Self::Answer>;
 
     /// Migrates a database of the older version `from`, in one transaction, when it is opened or
-    /// restored. See [`StateMachine::upgrade`](skiff::StateMachine::upgrade).
+    /// restored. Foreign keys are checked at the end, and their actions do not run. See
+    /// [`StateMachine::upgrade`](skiff::StateMachine::upgrade).
     fn upgrade(db: &Connection, from: u32) -> Result<()> {
         let _ = (db, from);
         Ok(())
@@ -118,7 +119,7 @@ pub enum Rejection {
     /// A statement that must return a row returned none.
     #[error("no row matches")]
     NotFound,
-    /// A value has the wrong type or is too large.
+    /// A value has the wrong type or is too large, or a statement returned several instead of one.
     #[error("invalid value: {0}")]
     InvalidValue(String),
 }
@@ -132,6 +133,9 @@ impl Rejection {
             (
                 Error::ToSqlConversionFailure(_)
                 | Error::IntegralValueOutOfRange(..)
+                | Error::FromSqlConversionFailure(..)
+                | Error::Utf8Error(..)
+                | Error::QueryReturnedMoreThanOneRow
                 | Error::InvalidColumnType(..),
                 _,
             )

@@ -60,6 +60,8 @@ impl<A: Application> Sqlite<A> {
     fn apply_all(db: &Connection, mut batch: Batch<'_, Self>) -> Fallible<Bytes> {
         let run = |sql| db.prepare_cached(sql)?.execute([]);
         while let Some((command, at)) = batch.next_command()? {
+            // `last_insert_rowid()` and `changes()` must not depend on restarts or batches.
+            run("REPLACE INTO temp.skiff_reset (rowid) VALUES (0)")?;
             run("SAVEPOINT skiff_command")?;
             let mut transaction = Transaction { connection: db, items: Vec::new(), bytes: 0 };
             let response = match A::apply(&mut transaction, command, at) {

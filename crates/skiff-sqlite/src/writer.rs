@@ -20,13 +20,14 @@ use crate::{
 const SETTINGS: &str = "
     PRAGMA journal_mode = WAL;
     PRAGMA synchronous = NORMAL;
+    PRAGMA foreign_keys = ON;
     PRAGMA fullfsync = ON;
-    PRAGMA journal_size_limit = 67108864;";
+    PRAGMA journal_size_limit = 67108864;
+    CREATE TEMP TABLE skiff_reset (unused);";
 
-/// Batches differ between nodes, so these tables must not affect `last_insert_rowid()`.
 const TABLES: &str = "
-    CREATE TABLE skiff_state (version INTEGER PRIMARY KEY, checkpoint BLOB) WITHOUT ROWID;
-    CREATE TABLE skiff_batches (last INTEGER PRIMARY KEY, record BLOB NOT NULL) WITHOUT ROWID;";
+    CREATE TABLE skiff_state (version INTEGER PRIMARY KEY, checkpoint BLOB);
+    CREATE TABLE skiff_batches (last INTEGER PRIMARY KEY, record BLOB NOT NULL);";
 
 #[derive(Debug)]
 pub(crate) struct Writer {
@@ -53,7 +54,9 @@ impl Writer {
 
     /// Creates or upgrades the tables, and returns the position of the data.
     pub(crate) fn load<A: Application>(&self) -> Fallible<Opened> {
-        self.durably(|db| {
+        // Otherwise an upgrade that rebuilds a table would delete the rows that refer to it.
+        self.connection.execute_batch("PRAGMA foreign_keys = OFF")?;
+        let opened = self.durably(|db| {
             if !db.table_exists(None::<&str>, "skiff_state")? {
                 // Existing data belongs to no instance, so a node must adopt it or refuse it.
                 let has_data = db.prepare("SELECT 1 FROM sqlite_schema")?.exists([])?;
@@ -74,6 +77,9 @@ impl Writer {
                 ))?;
             } else if version < A::VERSION {
                 A::upgrade(db, version)?;
+                if db.prepare("PRAGMA foreign_key_check")?.exists([])? {
+                    Err(format!("the upgrade from version {version} violates a foreign key"))?;
+                }
                 db.execute("UPDATE skiff_state SET version = ?", [A::VERSION])?;
             }
             let Some(checkpoint) = checkpoint else { return Ok(Opened::Empty) };
@@ -81,7 +87,9 @@ impl Writer {
             let mut batches = db.prepare("SELECT record FROM skiff_batches ORDER BY last")?;
             let stored = batches.query_map([], |row| row.get::<_, Vec<u8>>(0).map(Bytes::from))?;
             Ok(Opened::At { mark, stored: stored.collect::<Result<_, _>>()? })
-        })
+        })?;
+        self.connection.execute_batch("PRAGMA foreign_keys = ON")?;
+        Ok(opened)
     }
 
     /// Runs `apply` in a transaction, and adds the batch record that it returns.

@@ -37,7 +37,10 @@ impl<const VERSION: u32> Application for Script<VERSION> {
     }
 
     fn upgrade(db: &Connection, _: u32) -> Result<()> {
-        db.execute_batch("UPDATE t SET n = n * 10")
+        db.execute_batch(
+            "CREATE TABLE new (n INTEGER PRIMARY KEY); INSERT INTO new SELECT n * 10 FROM t;
+             DROP TABLE t; ALTER TABLE new RENAME TO t",
+        )
     }
 }
 
@@ -194,4 +197,32 @@ fn a_malformed_page_does_not_reach_a_snapshot() {
     fs::write(&file, content).unwrap();
     let error = snapshot(&file).unwrap_err().to_string();
     assert!(error.starts_with("corrupt data in "), "{error}");
+}
+
+#[test]
+fn an_upgrade_keeps_the_rows_that_refer_to_a_rebuilt_table() {
+    for (key, is_valid) in [(0, true), (1, false)] {
+        let dir = tempdir().unwrap();
+        let file = dir.path().join(FILE);
+        let db = Connection::open(existing(&file, key)).unwrap();
+        db.execute_batch("CREATE TABLE child (n REFERENCES t ON DELETE CASCADE)").unwrap();
+        db.execute("INSERT INTO child VALUES (?)", [key]).unwrap();
+        Sqlite::<Script>::open(&file).unwrap();
+        assert_eq!(Sqlite::<Script<1>>::open(&file).is_ok(), is_valid);
+        assert_eq!(
+            db.query_row("SELECT n FROM child JOIN t USING (n)", [], |row| row.get(0)),
+            Ok(key)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_command_does_not_see_the_last_row_id_of_another() {
+    let dir = tempdir().unwrap();
+    let node = builder(dir.path()).start().await.unwrap();
+    for value in ["5", "last_insert_rowid() + 1"] {
+        node.command(format!("INSERT INTO t VALUES ({value})")).await.unwrap().unwrap();
+    }
+    assert_eq!(state(&node).await, [1, 5]);
+    node.stop().await.unwrap();
 }
