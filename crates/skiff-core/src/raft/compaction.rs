@@ -70,10 +70,10 @@ impl Raft {
         self.local.hold = after;
     }
 
-    /// Whether a [hold](Self::hold_log) limited the last compaction.
+    /// The [hold](Self::hold_log) that limited the last compaction, if any.
     #[must_use]
-    pub const fn is_log_held(&self) -> bool {
-        self.local.blocking_hold.is_some()
+    pub const fn blocking_hold(&self) -> Option<Index> {
+        self.local.blocking_hold
     }
 
     /// Continues a compaction that a [hold](Self::hold_log) has limited, if the hold has changed.

@@ -53,12 +53,12 @@ pub(crate) fn check_apply_queue<'j>(
 /// Checks log retention after a new snapshot. At most `limit` entries that are both applied and in
 /// the snapshot may remain; a leader may retain more for peers that are catching up. The byte limit
 /// is not checked: the core tracks sizes in steps larger than simulated entries can fill. A
-/// feed hold also keeps more.
+/// feed hold also keeps more, which `holds` checks.
 pub(crate) fn check_retention(raft: &Raft, limit: u64) -> Verdict {
     let status = raft.status();
     let done = status.applied.min(status.snapshot.index);
     let retained = done.0.saturating_sub(status.base.index.0);
-    must(raft.is_leader() || raft.is_log_held() || retained <= limit, || {
+    must(raft.is_leader() || raft.blocking_hold().is_some() || retained <= limit, || {
         format!("the log retains {retained} entries up to index {done}, the limit is {limit}")
     })
 }

@@ -33,6 +33,13 @@ impl Holds {
         self.lowest.insert(index, self.holds.values().min().copied().unwrap_or(NONE));
     }
 
+    /// Checks that a settled node keeps no log for a hold that has advanced or was released.
+    pub(crate) fn settled(&self, raft: &Raft, applied: Index) -> Verdict {
+        let hold = self.lowest.range(..=applied).next_back().map_or(NONE, |(_, hold)| *hold);
+        let held = raft.blocking_hold().unwrap_or(NONE);
+        must(hold <= held, || format!("the log is held after {held}, but no hold needs it"))
+    }
+
     /// Checks a node after an event. `is_exempt` if its disk may be full or may have lost entries.
     pub(crate) fn observe(&mut self, raft: &Raft, applied: Index, is_exempt: bool) -> Verdict {
         if self.lowest.is_empty() {

@@ -101,6 +101,11 @@ impl Liveness {
     pub(crate) fn finish(&self, cluster: &Cluster<'_>, clients: &Clients) -> Step {
         if self.stages.stability.is_some() {
             check_equal_states(cluster, &self.conditions.healthy)?;
+            for node in self.conditions.healthy.iter().map(|node| &cluster.nodes[*node]) {
+                let Some((raft, applied)) = node.raft().zip(node.applied()) else { continue };
+                let checkers = &cluster.cx.checkers;
+                checkers.strict("holds", checkers.holds.settled(raft, applied))?;
+            }
             clients.check_demotions(&cluster.cx)?;
             successors::check(cluster, &self.conditions.healthy)?;
         }
