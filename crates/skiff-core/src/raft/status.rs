@@ -106,6 +106,12 @@ impl Raft {
         self.role.leader(self.local.id())
     }
 
+    /// When this follower last received an Append from its leader, unless the connection has closed.
+    #[must_use]
+    pub const fn leader_contact(&self) -> Option<Instant> {
+        if let Role::Follower(follower) = &self.role { follower.last_contact } else { None }
+    }
+
     /// The commit index.
     #[must_use]
     pub const fn committed(&self) -> Index {

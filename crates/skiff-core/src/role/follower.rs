@@ -17,7 +17,7 @@ use crate::{
 pub(crate) struct Follower {
     pub(crate) leader: Option<NodeId>,
     /// When the leader's last Append arrived; `None` once its connection has closed.
-    last_contact: Option<Instant>,
+    pub(crate) last_contact: Option<Instant>,
     /// The log is known to match the current leader's up to this index.
     pub(crate) verified: Index,
     /// The highest sequence number and round received in this term.

@@ -30,6 +30,8 @@ pub(super) struct Clock {
     time: LogTime,
     /// The previous reading, if a leader was known then.
     led_at: Option<Instant>,
+    /// The last contact with the leader at that reading; unlimited on the leader itself.
+    contact: Instant,
 }
 
 impl Clock {
@@ -41,6 +43,7 @@ impl Clock {
             last: Position::ZERO,
             time: LogTime::ZERO,
             led_at: None,
+            contact: now,
         }
     }
 
@@ -63,9 +66,17 @@ impl Member {
         } else if let Some(at) = clock.led_at {
             // Even an idle sole voter steps at each heartbeat, so a longer gap was a pause.
             let gap = local.now.since(at).min(local.timeouts.election);
+            // A follower with a long election timeout would otherwise count an outage.
+            let silence = NEGLIGIBLE.max(local.settings.core.heartbeat_interval.saturating_mul(2));
+            let gap = gap.min(clock.contact.after(silence).since(at));
             clock.time = LogTime(clock.time.0.saturating_add(gap));
         }
         (clock.last, clock.led_at) = (raft.last(), raft.leader().map(|_| local.now));
+        clock.contact = if raft.is_leader() {
+            Instant(u64::MAX)
+        } else {
+            raft.leader_contact().unwrap_or_else(|| clock.contact.min(local.now))
+        };
         raft.set_log_time(clock.time);
         clock.time
     }

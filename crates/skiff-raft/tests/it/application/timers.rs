@@ -172,6 +172,30 @@ async fn log_time_counts_an_idle_leader_but_not_a_frozen_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_with_long_timeouts_adds_no_outage_to_the_log_time() {
+    let cluster = Cluster::start(|node, builder| match node {
+        2 => builder
+            .min_election_timeout(ms(6_000))
+            .max_election_timeout(ms(12_000))
+            .last_resort(true),
+        _ => builder,
+    })
+    .await;
+    sleep(ms(10_000)).await;
+    let [leader, ..] = cluster.by_role().await;
+    let (_, before) = leader.command(Op::Alarm(MONTH)).await.unwrap();
+    sleep(ms(100)).await;
+    cluster.nodes.iter().for_each(|node| cluster.isolate(node));
+    sleep(ms(5_000)).await;
+    // The slow member's vote is needed, and carries its count.
+    cluster.heal(&cluster.nodes[2]);
+    cluster.isolate(&cluster.nodes[1]);
+    let first = &cluster.nodes[0];
+    eventually("a leader", async || first.command(Op::Add(1)).await.ok()).await;
+    assert!(passed(first, before).await < ms(2_000));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_distant_timer_costs_three_entries_a_minute() {
     let cluster = Cluster::start(|_, builder| builder).await;
     let [leader, ..] = cluster.by_role().await;
