@@ -3,6 +3,8 @@
 //! Priorities play no part in elections, so they cannot delay one. A leader transfers leadership
 //! once a voter with a higher priority has been fit to lead for a while.
 
+use std::collections::BTreeMap;
+
 use skiff_core::{Index, Instant, NodeId, Raft};
 
 use super::successor::{self, Reason};
@@ -21,7 +23,6 @@ const LASTING_TIMEOUTS: u64 = 20;
 /// This node's recent transfers to one process.
 #[derive(Clone, Copy, Debug)]
 struct Attempts {
-    to: NodeId,
     boot: u64,
     count: u32,
     latest_at: Instant,
@@ -33,15 +34,17 @@ pub(super) struct Placement {
     candidate: Option<(NodeId, Instant)>,
     /// The leader's last index at the previous check. A voter without it is lagging.
     previous_last: Index,
-    attempts: Option<Attempts>,
+    attempts: BTreeMap<NodeId, Attempts>,
 }
 
 impl Placement {
     /// Returns the target of a transfer by priority, if one is due. Called with each round of hellos.
     pub(super) fn check(&mut self, raft: &Raft, cx: &Context) -> Option<NodeId> {
         let (now, timeout) = (cx.local.now, cx.local.timeouts.election);
-        self.attempts.take_if(|one| {
-            raft.leader() == Some(one.to) && now.since(one.latest_at) / LASTING_TIMEOUTS >= timeout
+        self.attempts.retain(|to, one| {
+            let has_lasted = raft.leader() == Some(*to)
+                && now.since(one.latest_at) / LASTING_TIMEOUTS >= timeout;
+            !has_lasted && raft.membership().contains(*to)
         });
         let reason = Reason::Priority { own: cx.local.policy.priority, last: self.previous_last };
         let best = successor::choose(&successor::candidates(raft, cx), reason).map(|best| best.id);
@@ -50,15 +53,12 @@ impl Placement {
         self.candidate =
             best.map(|id| self.candidate.filter(|one| one.0 == id).unwrap_or((id, now)));
         let (to, since) = self.candidate?;
-        (now.since(since) >= self.delay(to, cx)).then(|| {
-            self.record_attempt(to, cx);
-            to
-        })
+        (now.since(since) >= self.delay(to, cx)).then_some(to)
     }
 
     pub(super) fn record_attempt(&mut self, to: NodeId, cx: &Context) {
         let count = DOUBLINGS_MAX.min(self.attempts_at(to, cx).map_or(0, |one| one.count) + 1);
-        self.attempts = Some(Attempts { to, boot: boot(to, cx), count, latest_at: cx.local.now });
+        self.attempts.insert(to, Attempts { boot: boot(to, cx), count, latest_at: cx.local.now });
         self.candidate = None;
     }
 
@@ -74,10 +74,27 @@ impl Placement {
     }
 
     fn attempts_at(&self, to: NodeId, cx: &Context) -> Option<Attempts> {
-        self.attempts.filter(|one| (one.to, one.boot) == (to, boot(to, cx)))
+        self.attempts.get(&to).copied().filter(|one| one.boot == boot(to, cx))
     }
 }
 
 fn boot(node: NodeId, cx: &Context) -> u64 {
     cx.links().seen(node).map_or(0, |seen| seen.boot)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::context;
+
+    #[test]
+    fn each_voter_has_its_own_backoff() {
+        let (cx, mut placement) = (context(), Placement::default());
+        placement.record_attempt(NodeId(2), &cx);
+        placement.record_attempt(NodeId(3), &cx);
+        assert_eq!(
+            [2, 3, 4].map(|id| placement.is_backing_off(NodeId(id), &cx)),
+            [true, true, false]
+        );
+    }
 }

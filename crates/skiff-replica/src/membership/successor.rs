@@ -62,8 +62,8 @@ impl Candidate {
         (
             self.is_able(),
             Reverse(self.failed_at),
-            !self.is_last_resort,
             self.is_current,
+            !self.is_last_resort,
             self.fitness,
             self.priority,
         )
@@ -77,17 +77,19 @@ impl Candidate {
             Reason::Request => true,
             Reason::DiskFull => self.applied.is_some() || self.is_current,
             Reason::Stuck { on } => self.applied >= Some(on),
-            Reason::Unavailable => self.is_current,
-            Reason::LastResort => {
-                let is_doubtful = self.fitness == Fitness::Impaired || self.failed_at.is_some();
-                self.is_current && !self.is_last_resort && !(is_doubtful && self.is_backing_off)
-            }
+            Reason::Unavailable => self.is_current && !self.must_wait(),
+            Reason::LastResort => self.is_current && !self.is_last_resort && !self.must_wait(),
             Reason::Priority { own, last } => {
                 self.priority > own
                     && self.log.state == PeerState::Replicate
                     && self.log.matched >= last
             }
         }
+    }
+
+    /// Whether another transfer so soon would probably fail like the last one.
+    fn must_wait(&self) -> bool {
+        self.is_backing_off && (self.fitness == Fitness::Impaired || self.failed_at.is_some())
     }
 
     pub(super) fn is_able(&self) -> bool {

@@ -81,6 +81,7 @@ impl Transfers {
     /// Starts a transfer by priority if one is due. Called with each round of hellos.
     pub(crate) fn place(&mut self, raft: &mut Raft, cx: &Context) {
         if let Some(to) = self.placement.check(raft, cx).filter(|_| self.search.is_none()) {
+            self.placement.record_attempt(to, cx);
             start(Token::ZERO, to, raft, cx);
         }
     }
@@ -109,7 +110,7 @@ impl Transfers {
             Choice::Voter(to) if reason == Reason::Retirement => member.raft.nominate(now, to),
             Choice::Voter(to) => {
                 self.tried.insert(to, now);
-                if reason == Reason::LastResort {
+                if matches!(reason, Reason::LastResort | Reason::Unavailable) {
                     self.placement.record_attempt(to, cx);
                 }
                 return start(self.request.take().unwrap_or(Token::ZERO), to, &mut member.raft, cx);
