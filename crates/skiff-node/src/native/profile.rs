@@ -2,21 +2,19 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use skiff::{Batch, Encoded, Index, Malformed};
-
-use super::machine::Machine;
+use skiff::{Batch, Encoded, Index, Malformed, StateMachine};
 
 /// The state machine version of a node with the JSON encoding.
 pub(crate) const JSON: u32 = 0;
 /// The version with the `v8` encoding. It keeps such values from members that read only JSON.
 pub(crate) const V8: u32 = 1;
 
-pub(crate) trait Profile: Send + Sync + Sized + 'static {
+pub(crate) trait Profile: Send + Sync + 'static {
     const VERSION: u32;
     const EMITS: bool;
 
     /// A method, because a call to [`Batch::emit_for`] builds only with `EMITS`.
-    fn emit(_: &mut Batch<'_, Machine<Self>>, _: Index, _: Item) {}
+    fn emit(_: &mut Batch<'_, impl StateMachine>, _: Index, _: Item) {}
 }
 
 #[derive(Debug)]
@@ -34,7 +32,7 @@ impl<const V: u32> Profile for Emitting<V> {
     const VERSION: u32 = V;
     const EMITS: bool = true;
 
-    fn emit(batch: &mut Batch<'_, Machine<Self>>, index: Index, item: Item) {
+    fn emit(batch: &mut Batch<'_, impl StateMachine>, index: Index, item: Item) {
         batch.emit_for(index, &Stored(item));
     }
 }
