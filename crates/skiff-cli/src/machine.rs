@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use skiff::{Snapshots, recover::RecoverError, storage::SnapshotMeta};
+use skiff::{MachineError, Snapshots, storage::SnapshotMeta};
 use skiff_kv::Kv;
 use skiff_redb::RedbKv;
 use skiff_wal::{backup::BackupReader, inspect::inspect};
@@ -31,7 +31,7 @@ impl Machine {
     /// Reads the header of a snapshot, and changes nothing. `None` if the directory has no readable
     /// snapshot, or belongs to another program.
     pub(crate) fn of_directory(dir: &Path) -> Option<Self> {
-        Self::of_codec(newest_snapshot(dir)?.machine_codec())
+        Self::of_codec(snapshots(dir).flatten().next()?.machine_codec())
     }
 }
 
@@ -40,19 +40,19 @@ pub(crate) fn database_file(dir: &Path) -> PathBuf {
     dir.join(FILE)
 }
 
-/// Opens the database of a stopped node, if no snapshot in `dir` has a copy of its data.
-pub(crate) fn only_copy(dir: &Path) -> Result<Option<RedbKv>, RecoverError> {
-    let is_needed =
-        database_file(dir).exists() && newest_snapshot(dir).is_some_and(|meta| meta.is_stub());
-    let opened = is_needed.then(|| RedbKv::open(database_file(dir))).transpose();
-    opened.map_err(|error| RecoverError::UnusableMachine(error.reason))
+/// A function that opens the database, if `dir` has a snapshot that is, or may have been, a stub.
+pub(crate) fn only_copy(dir: &Path) -> Option<impl FnOnce() -> Result<RedbKv, MachineError>> {
+    let file = database_file(dir);
+    let is_needed = file.exists() && snapshots(dir).any(|meta| meta.is_none_or(|it| it.is_stub()));
+    is_needed.then_some(move || RedbKv::open(file))
 }
 
-/// The newest snapshot whose header is readable.
-fn newest_snapshot(dir: &Path) -> Option<SnapshotMeta> {
+/// The snapshots from newest to oldest; `None` for an unreadable header.
+fn snapshots(dir: &Path) -> impl Iterator<Item = Option<SnapshotMeta>> {
     let meta = |path: &Path| {
         let reader = BackupReader::new(File::open(path).ok()?, path).ok()?;
         Some(reader.info().meta.clone())
     };
-    inspect(dir).ok()?.snapshot_files().iter().rev().find_map(|path| meta(path))
+    let files = inspect(dir).map(|found| found.snapshot_files()).unwrap_or_default();
+    files.into_iter().rev().map(move |path| meta(&path))
 }

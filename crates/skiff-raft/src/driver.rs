@@ -422,21 +422,25 @@ impl Driver {
                 let callers = self.callers.take_batch(&apply.tokens);
                 self.machine.apply(apply, callers, self.now);
             }
-            Job::Capture => self.submit(Work::Capture),
+            Job::Capture => self.submit(Work::Capture { log: self.storage.reader() }),
             Job::Restore { content, mark } => self.submit(Work::Restore { content, mark }),
             Job::RestoreSnapshot { position, node } => {
                 self.submit(Work::RestoreSnapshot { position, node });
             }
-            Job::Checkpoint { mark } => self.submit(Work::Checkpoint { mark }),
+            Job::Checkpoint { mark } => {
+                self.submit(Work::Checkpoint { mark, is_final: task.is_final });
+            }
             Job::Digest { index } => self.submit(Work::Digest { index }),
             Job::CloseMachine { index, reason } => {
                 self.submit(Work::Close { index, reason });
             }
             Job::TakeSnapshot { meta } if task.is_stream => {
-                self.submit(Work::StreamSnapshot { meta, streams: self.storage.streams().clone() });
+                let (log, streams) = (self.storage.reader(), self.storage.streams().clone());
+                self.submit(Work::StreamSnapshot { meta, log, streams });
             }
             Job::TakeSnapshot { meta } => {
-                self.submit(Work::TakeSnapshot { meta, log: self.storage.reader() })
+                let (log, removes_stubs) = (self.storage.reader(), task.removes_stubs);
+                self.submit(Work::TakeSnapshot { meta, log, removes_stubs });
             }
             Job::Query { token, query, until } => {
                 let until = std::time::Instant::now() + Duration::from_nanos(until.since(self.now));

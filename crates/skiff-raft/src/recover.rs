@@ -21,18 +21,18 @@ mod stub;
 
 use std::{
     convert::Infallible,
-    fmt,
+    fmt, fs,
     path::{Path, PathBuf},
 };
 
 use skiff_replica::{
-    Index, InstanceId, Lineage, Position, Snapshots, Standing,
+    Index, InstanceId, Lineage, MachineError, Position, Snapshots, Standing,
     core::{Membership, NodeId, Payload},
     storage::StoreError,
 };
 use skiff_wal::{
     LogId, Options,
-    backup::{LockedDirectory, Restore, Survivor, is_recovery_interrupted},
+    backup::{Backup, LockedDirectory, Restore, Survivor, is_recovery_interrupted},
     disk::files::FileDisk,
     inspect::Inspection,
 };
@@ -43,6 +43,10 @@ use crate::{
     backup::{BackupError, is_valid_name},
     random::random_u128,
 };
+
+/// The copy of a state machine during a recovery. Its sessions and membership may be stale, so the
+/// old instance must never load it; a node ignores files with this prefix.
+const SALVAGED: &str = "aside-salvaged";
 
 /// Why a directory was not recovered or backed up. No error deletes an original file.
 #[derive(Clone, Debug, Error)]
@@ -287,18 +291,40 @@ impl Plan {
     }
 
     /// Like [`execute`](Self::execute), but also for a node with
-    /// [snapshots on demand](crate::Builder::snapshots_on_demand). `machine` is the node's own state
-    /// machine, and is only read. All that it has applied is kept, even beyond a corrupt log.
+    /// [snapshots on demand](crate::Builder::snapshots_on_demand). Once the directory is locked,
+    /// `open` opens the node's own state machine, which is only read. All that it has applied is
+    /// kept, even beyond a corrupt log.
     ///
     /// # Errors
     ///
-    /// As for `execute`, or if `machine` lacks the directory's state or has applied an entry to skip.
-    pub fn execute_with<M: Snapshots>(&self, machine: M) -> Result<Recovered, RecoverError> {
+    /// As for `execute`, or if the state machine is needed, and lacks the directory's state or has
+    /// applied an entry to skip.
+    pub fn execute_with<M: Snapshots>(
+        &self,
+        open: impl FnOnce() -> Result<M, MachineError>,
+    ) -> Result<Recovered, RecoverError> {
         let (locked, survivor) = self.lock()?;
-        stub::replace(machine, &survivor, &locked, true)?;
-        let survivor = read(&self.recovery.dir)?;
-        require_full_snapshot(&survivor, &self.recovery.dir)?;
-        self.recovery.plan_for(&survivor)?.recover(&locked, &survivor)
+        let base = &survivor.snapshot().info().meta;
+        let mut state = match stub::State::open(open, base) {
+            Ok(state) if base.is_stub() || state.applied() > self.last.index => state,
+            Err(error) if base.is_stub() => return Err(error),
+            _ => return self.recover(&locked, &survivor),
+        };
+        let snapshot = state.applied();
+        if let Some(&index) = self.skipped.first().filter(|index| **index <= snapshot) {
+            let last = self.last.index.max(snapshot);
+            return Err(RecoverError::NotSkippable { index, snapshot, last });
+        }
+        let (meta, view) = state.capture(&survivor, true)?;
+        let copy = self.recovery.dir.join(SALVAGED);
+        let _absent_unless_killed = fs::remove_file(&copy);
+        let recovered = export::write(&copy, &self.cluster, meta, view).and_then(|_| {
+            drop(state);
+            let survivor = survivor.with_snapshot(Backup::open(&copy)?);
+            self.recovery.plan_for(&survivor)?.recover(&locked, &survivor)
+        });
+        let _harmless_if_left = fs::remove_file(&copy);
+        recovered
     }
 
     /// Locks the directory, and checks that it still matches the plan.
@@ -378,6 +404,7 @@ pub struct Recovered {
 pub fn finish(dir: &Path) -> Result<Recovered, RecoverError> {
     let locked = lock(dir)?;
     let originals = locked.finish_recovery()?;
+    let _usually_absent = fs::remove_file(dir.join(SALVAGED));
     Ok(Recovered { instance: read(dir)?.snapshot().info().meta.instance, originals })
 }
 

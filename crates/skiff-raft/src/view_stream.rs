@@ -2,7 +2,10 @@
 
 use std::{
     io::{self, BufWriter, Write},
-    sync::mpsc::{Receiver, SyncSender, sync_channel},
+    sync::{
+        Arc, Weak,
+        mpsc::{Receiver, SyncSender, sync_channel},
+    },
     thread,
 };
 
@@ -20,20 +23,23 @@ pub(crate) struct ViewStream {
     /// The last chunk and its offset. A reader that lost a reply can request it again.
     chunk: Bytes,
     offset: u64,
+    _alive: Arc<()>,
 }
 
 impl ViewStream {
     pub(crate) fn spawn(view: SnapshotWriter) -> Result<Self, String> {
         let (sender, chunks) = sync_channel(0);
+        let alive = Arc::new(());
+        let reader = Arc::downgrade(&alive);
         let encode = move || {
             let mut out = BufWriter::with_capacity(CHUNK, ChunkWriter(sender.clone()));
-            let end = view(&mut out).and_then(|()| out.flush());
+            let end = view(&mut Output { to: &mut out, reader }).and_then(|()| out.flush());
             let _reader_gone =
                 sender.send(end.map(|()| Bytes::new()).map_err(|error| error.to_string()));
         };
         let spawned = thread::Builder::new().name("skiff-backup".to_owned()).spawn(encode);
         spawned.map_err(|error| format!("cannot start a thread: {error}"))?;
-        Ok(Self { chunks, chunk: Bytes::new(), offset: 0 })
+        Ok(Self { chunks, chunk: Bytes::new(), offset: 0, _alive: alive })
     }
 
     /// The next bytes from `offset`, which must not precede the last chunk; none at the end.
@@ -54,6 +60,22 @@ impl ViewStream {
             self.offset += self.chunk.len() as u64;
             self.chunk = next;
         }
+    }
+}
+
+/// Its `flush` only checks for cancellation: sending a chunk would pause a writer that is preparing.
+struct Output<'a> {
+    to: &'a mut BufWriter<ChunkWriter>,
+    reader: Weak<()>,
+}
+
+impl Write for Output<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.to.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.reader.upgrade().map(drop).ok_or_else(|| io::ErrorKind::BrokenPipe.into())
     }
 }
 

@@ -25,6 +25,11 @@ pub struct Task {
     /// stored. The driver reports the snapshot's size and checksum as usual, and produces its
     /// content on demand for each read.
     pub is_stream: bool,
+    /// Whether this is a [`Job::Checkpoint`] of a stopped replica. It only shortens the next start.
+    pub is_final: bool,
+    /// Whether this is a [`Job::TakeSnapshot`] without snapshots on demand. Once it is stored, the
+    /// driver [removes stubs](skiff_storage::SnapshotStore::remove_stubs).
+    pub removes_stubs: bool,
 }
 
 /// Work for the driver, as part of a [`Task`].

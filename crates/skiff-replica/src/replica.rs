@@ -237,7 +237,10 @@ impl Replica {
             Job::ReadPiece { transfer, .. } => self.snapshots.reads_stream(transfer),
             _ => false,
         };
-        Some(Task { job, is_repair, is_stream })
+        let is_final = matches!((&job, &self.phase), (Job::Checkpoint { .. }, Phase::Stopped));
+        let removes_stubs =
+            matches!(job, Job::TakeSnapshot { .. }) && !self.cx.local.policy.snapshots_on_demand;
+        Some(Task { job, is_repair, is_stream, is_final, removes_stubs })
     }
 
     pub(crate) fn next_job(&mut self) -> Option<Job> {

@@ -403,7 +403,9 @@ impl fmt::Display for Waiting {
             Self::State { index } => write!(
                 f,
                 "the state machine's data is missing or outdated, and this node stores no full \
-                 snapshot: waiting for a member to send one that includes entry {index}"
+                 snapshot: waiting for a member to send one that includes entry {index}; this \
+                 node cannot vote, so if the others have no leader, start the missing members, \
+                 or run `skiff recover` on a member that has its data"
             ),
             Self::Snapshot { reason } => {
                 write!(f, "this node needs a snapshot that it cannot read: {reason}")

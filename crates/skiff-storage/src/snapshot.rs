@@ -117,6 +117,16 @@ pub trait SnapshotStore: Send + Sync {
         Ok(())
     }
 
+    /// Deletes the [stubs](SnapshotMeta::is_stub), which a full snapshot now covers. Only a store
+    /// that earlier releases refuse while it has a stub needs this. May block.
+    ///
+    /// # Errors
+    ///
+    /// If the storage fails.
+    fn remove_stubs(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Reads and verifies the newest snapshot. Returns `None` if there is none. May block.
     ///
     /// # Errors

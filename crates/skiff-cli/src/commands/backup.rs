@@ -143,9 +143,9 @@ impl Job<'_> {
             let backup = move || match Machine::of_directory(&dir) {
                 Some(Machine::Etcd) => recover::backup(skiff_etcd::Store::new(), &dir, &to, force),
                 _ => {
-                    if let Some(database) = only_copy(&dir)? {
+                    if let Some(open) = only_copy(&dir) {
                         let _owner = KeepOwner::of(&dir);
-                        recover::store_snapshot(database, &dir)?;
+                        recover::store_snapshot(open, &dir)?;
                     }
                     recover::backup(Kv::new(), &dir, &to, force)
                 }

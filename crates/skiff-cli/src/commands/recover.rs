@@ -107,8 +107,8 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     }
     confirm(&args, "The old members must never run again with their current data.")?;
     let recovered =
-        with_progress("copying the snapshot and the log", || match only_copy(&args.dir)? {
-            Some(database) => plan.execute_with(database),
+        with_progress("copying the snapshot and the log", || match only_copy(&args.dir) {
+            Some(open) => plan.execute_with(open),
             None => plan.execute(),
         })?;
     report(&plan, Some(&recovered))

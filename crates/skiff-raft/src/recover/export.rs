@@ -3,7 +3,7 @@
 use std::{mem, path::Path};
 
 use skiff_replica::{
-    Applier, Apply, Checkpoint, MachineFormat, Snapshots, Standing,
+    Applier, Apply, Checkpoint, MachineFormat, SnapshotWriter, Snapshots, Standing,
     core::{Entry, NodeId, Payload},
     storage::{SnapshotInfo, SnapshotMeta, SnapshotStream},
 };
@@ -66,10 +66,20 @@ pub fn backup<M: Snapshots>(
     let index = meta.position.index;
     // The first state of a cluster has no session table.
     let view = if index.0 > 1 { applier.view(index) } else { applier.machine().snapshot() };
-    let mut content = ViewStream::spawn(view.map_err(replay)?).map_err(replay)?;
     let meta = SnapshotMeta { machine_version: M::VERSION, ..meta };
+    write(to, &plan.cluster, meta, view.map_err(replay)?)
+}
+
+/// Writes a state to a backup file.
+pub(super) fn write(
+    to: &Path,
+    cluster: &str,
+    meta: SnapshotMeta,
+    view: SnapshotWriter,
+) -> Result<BackedUp, RecoverError> {
+    let mut content = ViewStream::spawn(view).map_err(replay)?;
     let info = SnapshotInfo { meta, ..SnapshotInfo::default() };
-    let mut writer = BackupWriter::create(to, &plan.cluster, &info).map_err(BackupError::from)?;
+    let mut writer = BackupWriter::create(to, cluster, &info).map_err(BackupError::from)?;
     loop {
         let chunk = content.read_at(writer.size(), usize::MAX).map_err(replay)?;
         if chunk.is_empty() {

@@ -3,73 +3,102 @@
 use std::path::Path;
 
 use skiff_replica::{
-    Applier, Apply, Index, Opened, Snapshots,
+    Applier, Apply, Index, MachineError, Opened, SnapshotWriter, Snapshots, Term,
     core::{Entry, Payload},
     storage::{SnapshotMeta, StoreError},
     write_snapshot,
 };
-use skiff_wal::backup::{LockedDirectory, Survivor};
+use skiff_wal::backup::Survivor;
 
 use super::{RecoverError, export::advance, lock, read};
 
 /// Copies the state of a stopped node that uses
 /// [snapshots on demand](crate::Builder::snapshots_on_demand) into its data directory, which
-/// [`backup`](super::backup) and earlier releases can then read. `machine` is the node's own state
-/// machine, and is only read. Does nothing if the directory has a full snapshot.
+/// [`backup`](super::backup) can then read. Once the directory is locked, `open` opens the node's
+/// own state machine, which is only read. Does nothing if the directory has a full snapshot.
 ///
 /// # Errors
 ///
-/// If a node uses the directory, its log is corrupt, `machine` does not hold its state, or the
-/// snapshot cannot be written.
-pub fn store_snapshot<M: Snapshots>(machine: M, dir: &Path) -> Result<(), RecoverError> {
-    read(dir)?;
-    let locked = lock(dir)?;
-    replace(machine, &read(dir)?, &locked, false)
-}
-
-/// With `salvages`, the state is stored even if the log lacks entries that it reflects. The
-/// snapshot then lacks their effects on the sessions, so only a new instance may use it.
-pub(super) fn replace<M: Snapshots>(
-    machine: M,
-    survivor: &Survivor,
-    locked: &LockedDirectory,
-    salvages: bool,
+/// If a node uses the directory, its log is corrupt, the state machine does not hold its state, or
+/// the snapshot cannot be written.
+pub fn store_snapshot<M: Snapshots>(
+    open: impl FnOnce() -> Result<M, MachineError>,
+    dir: &Path,
 ) -> Result<(), RecoverError> {
-    let stub = &survivor.snapshot().info().meta;
-    if !stub.is_stub() {
+    if !read(dir)?.snapshot().info().meta.is_stub() {
         return Ok(());
     }
-    let Opened::At { mark, .. } = machine.opened_at() else { return Err(unusable("it is empty")) };
-    if mark.instance != stub.instance || stub.machine_codec() != M::CODEC {
-        return Err(unusable("it belongs to another cluster"));
-    } else if mark.position.index < stub.position.index {
-        let (found, needed) = (mark.position.index, stub.position.index);
-        return Err(unusable(format!("its checkpoint is at entry {found}, before {needed}")));
-    } else if mark.version > M::VERSION {
-        let (found, known) = (mark.version, M::VERSION);
-        return Err(unusable(format!("its data has version {found}, which is above {known}")));
-    }
-    let mut applier = Applier::new(machine);
-    let (applied, codec) = (applier.applied(), M::CODEC.to_owned());
-    let mut meta = SnapshotMeta { machine_version: M::VERSION, codec, ..stub.clone() };
-    // The state machine has these entries already, so they only update the sessions.
-    let mut replay = |entry: Entry, meta: &mut SnapshotMeta| {
-        advance(meta, &entry);
-        let apply = Apply { entries: vec![entry], tokens: Vec::new() };
-        applier.apply(&apply, &mut Vec::new()).map(drop).map_err(unusable)
-    };
-    survivor
-        .entries(|entry| if entry.index <= applied { replay(entry, &mut meta) } else { Ok(()) })?;
-    if meta.position.index < applied {
-        if !salvages {
-            return Err(ends_early(meta.position.index, applied));
-        }
-        let (term, time) = (meta.position.term.max(mark.position.term), meta.time);
-        replay(Entry { term, index: applied, time, payload: Payload::Noop }, &mut meta)?;
-    }
-    let view = applier.view(applied).map_err(unusable)?;
+    let (locked, survivor) = (lock(dir)?, read(dir)?);
+    let mut state = State::open(open, &survivor.snapshot().info().meta)?;
+    let (meta, view) = state.capture(&survivor, false)?;
     let written = write_snapshot(&locked.snapshots(), &meta, view, &|| true);
     written.map(drop).map_err(|error| StoreError::Other(error.reason).into())
+}
+
+/// The state machine of a stopped node.
+pub(super) struct State<M: Snapshots> {
+    applier: Applier<M>,
+    /// The term and the feature level at its checkpoint.
+    term: Term,
+    level: u32,
+}
+
+impl<M: Snapshots> State<M> {
+    /// Opens it, and checks that it continues the snapshot `base`.
+    pub(super) fn open(
+        open: impl FnOnce() -> Result<M, MachineError>,
+        base: &SnapshotMeta,
+    ) -> Result<Self, RecoverError> {
+        let machine = open().map_err(|error| unusable(error.reason))?;
+        let Opened::At { mark, .. } = machine.opened_at() else {
+            return Err(unusable("it is empty"));
+        };
+        if mark.instance != base.instance || base.machine_codec() != M::CODEC {
+            return Err(unusable("it belongs to another cluster"));
+        } else if base.is_stub() && mark.position.index < base.position.index {
+            let (found, needed) = (mark.position.index, base.position.index);
+            return Err(unusable(format!("its checkpoint is at entry {found}, before {needed}")));
+        } else if mark.version > M::VERSION {
+            let (found, known) = (mark.version, M::VERSION);
+            return Err(unusable(format!("its data has version {found}, which is above {known}")));
+        }
+        let (term, level) = (mark.position.term, mark.membership.level);
+        Ok(Self { applier: Applier::new(machine), term, level })
+    }
+
+    pub(super) const fn applied(&self) -> Index {
+        self.applier.applied()
+    }
+
+    /// With `salvages`, the log may lack entries that the state reflects. The snapshot then lacks
+    /// their effects on the sessions and the membership, so only a new instance may use it.
+    pub(super) fn capture(
+        &mut self,
+        survivor: &Survivor,
+        salvages: bool,
+    ) -> Result<(SnapshotMeta, SnapshotWriter), RecoverError> {
+        let (applied, codec) = (self.applied(), M::CODEC.to_owned());
+        let base = survivor.snapshot().info().meta.clone();
+        let mut meta = SnapshotMeta { machine_version: M::VERSION, codec, ..base };
+        // The state machine has these entries already, so they only update the sessions.
+        let mut replay = |entry: Entry, meta: &mut SnapshotMeta| {
+            advance(meta, &entry);
+            let apply = Apply { entries: vec![entry], tokens: Vec::new() };
+            self.applier.apply(&apply, &mut Vec::new()).map(drop).map_err(unusable)
+        };
+        survivor.entries(
+            |entry| if entry.index <= applied { replay(entry, &mut meta) } else { Ok(()) },
+        )?;
+        if meta.position.index < applied {
+            if !salvages {
+                return Err(ends_early(meta.position.index, applied));
+            }
+            let (term, time) = (meta.position.term.max(self.term), meta.time);
+            replay(Entry { term, index: applied, time, payload: Payload::Noop }, &mut meta)?;
+            meta.membership.level = meta.membership.level.max(self.level);
+        }
+        Ok((meta, self.applier.view(applied).map_err(unusable)?))
+    }
 }
 
 fn ends_early(last: Index, applied: Index) -> RecoverError {

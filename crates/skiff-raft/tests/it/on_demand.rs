@@ -2,6 +2,7 @@
 
 mod engine;
 mod recovery;
+mod temporary_copy;
 
 use std::{sync::atomic::Ordering, time::Duration};
 

@@ -259,3 +259,16 @@ async fn the_history_has_its_documented_format() {
     assert_eq!(frame[13..29], end.instance().0.to_le_bytes());
     assert_eq!(frame[45..99], [&index.repeat(4)[..], &14_u64.to_le_bytes(), items].concat());
 }
+
+#[tokio::test]
+async fn a_history_that_cannot_be_saved_at_the_stop_is_rebuilt() {
+    let disk = SimDisk::new();
+    let node = start::<Engine>(&disk).await;
+    send(&node, 1..=4).await.unwrap();
+    disk.limit(Some(0));
+    node.stop().await.unwrap();
+    disk.forget_faults();
+    let node = start::<Engine>(&disk).await;
+    assert_eq!(consume(&node, Cursor::START).await.unwrap(), [1, 2, 3, 4]);
+    node.stop().await.unwrap();
+}

@@ -337,9 +337,12 @@ impl<M: Snapshots> Applier<M> {
     }
 
     /// Like [`capture`](Self::capture), but truncates a state that is too large for one message.
-    pub(super) fn capture_prefix(&self) -> Result<Bytes, MachineError> {
+    pub(super) fn capture_prefix(
+        &self,
+        guard: &dyn Fn(SnapshotWriter) -> SnapshotWriter,
+    ) -> Result<Bytes, MachineError> {
         self.ensure_usable()?;
-        catch(|| Ok(prefix(self.machine.snapshot()?, GENESIS_BYTES + 1)?))
+        catch(|| Ok(prefix(guard(self.machine.snapshot()?), GENESIS_BYTES + 1)?))
     }
 
     /// Returns a point-in-time view that writes the sessions and then the state, on any thread.

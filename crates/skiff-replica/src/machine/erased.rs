@@ -52,7 +52,10 @@ erased_applier! {
     fn take_answers(self: &mut Self) -> Vec<Answer>;
     fn timer(self: &Self) -> Result<Option<(LogTime, Bytes)>, MachineError>;
     fn quota_usage(self: &Self) -> u64;
-    fn capture_prefix(self: &Self) -> Result<Bytes, MachineError>;
+    fn capture_prefix(
+        self: &Self,
+        guard: &dyn Fn(SnapshotWriter) -> SnapshotWriter
+    ) -> Result<Bytes, MachineError>;
     fn capture(self: &Self) -> Result<Bytes, MachineError>;
     fn view(self: &Self, upto: Index) -> Result<SnapshotWriter, MachineError>;
     fn view_for(self: &Self, meta: &SnapshotMeta) -> Result<SnapshotWriter, MachineError>;

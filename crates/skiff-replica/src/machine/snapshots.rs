@@ -22,6 +22,10 @@ thread_local! {
 }
 
 /// Writes a point-in-time view of a state machine's state.
+///
+/// A writer that works for long without output, for example on a temporary copy, should call `flush`
+/// every few MiB. In a running node, that fails once the snapshot is cancelled, or once such files
+/// have nearly filled the disk of the data directory.
 pub type SnapshotWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// Reads and verifies all stored data of a state machine.

@@ -184,8 +184,15 @@ fn stage<D: Disk>(
     member: &Restore,
 ) -> Result<Identity, StoreError> {
     let changed = || StoreError::Other("the directory changed during the recovery".to_owned());
+    let mut level = 0;
+    survivor.entries(|entry| {
+        if let Payload::Membership(members) = entry.payload {
+            level = members.level;
+        }
+        Ok::<(), StoreError>(())
+    })?;
     let mut opened =
-        create_member(staging.clone(), survivor.snapshot(), member)?.ok_or_else(changed)?;
+        create_member(staging.clone(), survivor.snapshot(), level, member)?.ok_or_else(changed)?;
     let hard_state = HardState { term: last.term, vote: None };
     let mut copied = survivor.snapshot().info().meta.position;
     append(&mut opened.log, Write { hard_state, begin_after: Some(copied), ..Write::default() })?;

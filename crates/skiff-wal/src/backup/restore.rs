@@ -19,6 +19,8 @@ use crate::{
 };
 
 const LOCK: &str = "LOCK";
+/// From this feature level on, earlier releases cannot read the sessions, which may have feed holds.
+const INHERITED_LEVEL: u32 = 5;
 
 /// Returns `true` if a directory that contains `name` still counts as empty. This holds for the
 /// lock file and for the entries that file systems put in the root of a new volume.
@@ -90,7 +92,7 @@ pub fn restore<D: Disk>(
 ) -> Result<Identity, RestoreError> {
     list_empty(&disk)?;
     backup.verify()?;
-    close(&disk, create_member(disk.clone(), backup, restore)?)
+    close(&disk, create_member(disk.clone(), backup, 0, restore)?)
 }
 
 /// Like [`restore`], but reads the backup only once. If that fails, the files that were created are
@@ -156,13 +158,16 @@ fn roll_back<D: Disk>(disk: &D, node: NodeId, keeps_lock_file: bool) -> Option<(
 }
 
 /// Creates the directory of a sole member with this snapshot. `None` if another process created a
-/// directory there first.
+/// directory there first. `level` is the feature level of the entries that will follow.
 pub(super) fn create_member<D: Disk>(
     disk: D,
     backup: &dyn SnapshotSource,
+    level: u32,
     restore: &Restore,
 ) -> Result<Option<Opened<D>>, StoreError> {
-    create_from(disk, backup.info(), &mut |offset| backup.read_at(offset, CHUNK), restore)
+    let mut info = backup.info().clone();
+    info.meta.membership.level = info.meta.membership.level.max(level);
+    create_from(disk, &info, &mut |offset| backup.read_at(offset, CHUNK), restore)
 }
 
 /// Like [`create_member`]. `read` returns the content at consecutive offsets, then an empty chunk.
@@ -211,6 +216,9 @@ fn meta(old: &SnapshotMeta, restore: &Restore) -> SnapshotMeta {
     let node = Node { name: restore.name.clone(), address: restore.address.clone(), level: 0 };
     let mut membership = Membership::of([restore.node]);
     membership.nodes.insert(restore.node, node);
+    if old.membership.level >= INHERITED_LEVEL {
+        membership.level = old.membership.level;
+    }
     SnapshotMeta {
         instance: restore.instance,
         membership,

@@ -79,6 +79,12 @@ impl<D: Disk> Survivor<D> {
         &self.snapshot
     }
 
+    /// Uses a later state of the same node in place of the directory's snapshot.
+    #[must_use]
+    pub fn with_snapshot(self, snapshot: Backup<D>) -> Self {
+        Self { snapshot, ..self }
+    }
+
     /// The last entry that the log is known to have held.
     pub const fn log_end(&self) -> Position {
         self.survey.last()

@@ -11,6 +11,8 @@ use crate::disk::{self, DiskFile};
 
 /// The format version of snapshots and backups.
 pub const FORMAT: u32 = 1;
+/// The format version of stubs, which earlier releases must not take for snapshots.
+const STUB_FORMAT: u32 = 2;
 const MAGIC: &[u8; 8] = b"SKIFFSNA";
 /// The size of the fixed fields: magic, header checksum, format, content checksum, content length,
 /// and length of the rest of the header.
@@ -89,9 +91,9 @@ impl Header {
             return corrupt(0, "the checksum of its header is wrong");
         }
         // Checked after the checksum, because the version field may itself be corrupt.
-        if format > FORMAT {
+        if format > STUB_FORMAT {
             let path = path.to_owned();
-            let newer = StoreError::NewerFormat { path, found: format, known: FORMAT };
+            let newer = StoreError::NewerFormat { path, found: format, known: STUB_FORMAT };
             return Err(HeaderError::Failed(newer));
         }
         let Some((meta, cluster)) = decode_meta(&head[FIXED..]) else {
@@ -139,7 +141,7 @@ pub(crate) fn encode(
     let mut fixed = &mut out[..FIXED];
     fixed.put_slice(MAGIC);
     fixed.put_u32_le(0);
-    fixed.put_u32_le(FORMAT);
+    fixed.put_u32_le(if meta.is_stub() { STUB_FORMAT } else { FORMAT });
     fixed.put_u32_le(checksum);
     fixed.put_u64_le(size);
     fixed.put_u32_le(rest);

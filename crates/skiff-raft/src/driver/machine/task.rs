@@ -62,12 +62,12 @@ pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
 /// A job for the state machine. Jobs run in order.
 pub(crate) enum Work {
     Apply { apply: Apply, callers: Option<BatchWaiters> },
-    Capture,
+    Capture { log: Arc<dyn LogReader> },
     Restore { content: Bytes, mark: Box<Checkpoint> },
     RestoreSnapshot { position: Position, node: NodeId },
-    Checkpoint { mark: Box<Checkpoint> },
-    TakeSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader> },
-    StreamSnapshot { meta: Box<SnapshotMeta>, streams: BackupStreams },
+    Checkpoint { mark: Box<Checkpoint>, is_final: bool },
+    TakeSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>, removes_stubs: bool },
+    StreamSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>, streams: BackupStreams },
     Digest { index: Index },
     Close { index: Index, reason: String },
     Query(Query),
@@ -170,17 +170,22 @@ impl MachineTask {
                 matches!(&one, Work::Apply { apply, .. } if size_of(apply) > LARGE_BATCH);
             match one {
                 Work::Apply { apply, callers } => self.apply(apply, callers.as_ref()).await,
-                Work::Capture => self.capture().await,
+                Work::Capture { log } => self.capture(&log).await,
                 Work::Restore { content, mark } => self.restore(&content, *mark).await,
                 Work::RestoreSnapshot { position, node } => {
                     self.restore_snapshot(position, node).await;
                 }
-                Work::Checkpoint { mark } => last = self.checkpoint(*mark).await,
-                Work::TakeSnapshot { meta, log } => self.take_snapshot(meta, log).await,
-                Work::StreamSnapshot { meta, streams } => {
+                Work::Checkpoint { mark, is_final } => {
+                    last = self.checkpoint(*mark, is_final).await;
+                }
+                Work::TakeSnapshot { meta, log, removes_stubs } => {
+                    self.take_snapshot(meta, &log, removes_stubs).await;
+                }
+                Work::StreamSnapshot { meta, log, streams } => {
                     let machine = self.machine.read().await;
                     let index = meta.position.index;
                     let view = || machine.view(index).map_err(|error| error.reason);
+                    let view = || view().map(|view| guarded(view, &log, &self.mailbox, false));
                     let view = || view().map(|view| self.workers.track_view(view));
                     streams.open(view, *meta, self.mailbox.clone());
                 }
@@ -408,8 +413,10 @@ impl MachineTask {
         }
     }
 
-    async fn capture(&self) {
-        let result = self.machine.read().await.capture_prefix().map_err(|error| error.to_string());
+    async fn capture(&self, log: &Arc<dyn LogReader>) {
+        let guard = |view| guarded(view, log, &self.mailbox, false);
+        let result = self.machine.read().await.capture_prefix(&guard);
+        let result = result.map_err(|error| error.to_string());
         self.mailbox.input(Input::Captured { result });
     }
 
@@ -440,10 +447,14 @@ impl MachineTask {
     }
 
     /// Makes the state machine's data durable. Blocks this task or thread.
-    async fn checkpoint(&self, mark: Checkpoint) -> Result<(), String> {
+    async fn checkpoint(&self, mark: Checkpoint, is_final: bool) -> Result<(), String> {
         let position = mark.position;
         let Some(save_history) = self.history_saver() else { return Ok(()) };
         save_history();
+        if is_final && self.applied.history.has_save_failed() {
+            // A restart rebuilds the history from the batch records, which a checkpoint deletes.
+            return Ok(());
+        }
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
         if let Err(reason) = &result {
             // Log it here: during shutdown the replica no longer receives the result.
@@ -455,7 +466,12 @@ impl MachineTask {
     }
 
     /// Captures a view of the state, and passes it to the snapshot task to be written.
-    async fn take_snapshot(&self, meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>) {
+    async fn take_snapshot(
+        &self,
+        meta: Box<SnapshotMeta>,
+        log: &Arc<dyn LogReader>,
+        removes_stubs: bool,
+    ) {
         let position = meta.position;
         let view = self.machine.read().await.view_for(&meta);
         match view {
@@ -467,8 +483,10 @@ impl MachineTask {
                         view(to)
                     }),
                     log,
+                    &self.mailbox,
+                    true,
                 );
-                let _ended = self.snapshots.send(SnapshotWork::Write { meta, view });
+                let _ended = self.snapshots.send(SnapshotWork::Write { meta, view, removes_stubs });
             }
             Err(error) => {
                 let result = Err(NotKept { recoverable: true, reason: error.to_string() });

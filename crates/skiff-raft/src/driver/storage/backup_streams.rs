@@ -60,7 +60,9 @@ impl BackupStreams {
             true => Err("the node stopped".to_owned()),
             false => measured.read_at(offset, usize::MAX),
         })?;
-        let (position, content) = (meta.position, ViewStream::spawn(served)?);
+        let (position, mut content) = (meta.position, ViewStream::spawn(served)?);
+        // A writer may prepare for longer than a client waits for a chunk.
+        content.read_at(0, 1)?;
         let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         streams.sort_by_key(|stream| std::cmp::Reverse(stream.read_at));
         streams.truncate(STREAMS_MAX - 1);

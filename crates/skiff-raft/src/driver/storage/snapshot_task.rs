@@ -25,6 +25,7 @@ pub(crate) enum SnapshotWork {
     Write {
         meta: Box<SnapshotMeta>,
         view: SnapshotWriter,
+        removes_stubs: bool,
     },
     /// Ends the task. Closing the queue would not, because the state machine task holds a sender.
     Stop,
@@ -87,7 +88,7 @@ async fn run(
             }
             SnapshotWork::DiscardChunks => discard(std::mem::take(&mut incoming)).await,
             SnapshotWork::Stop => break,
-            SnapshotWork::Write { meta, view } => {
+            SnapshotWork::Write { meta, view, removes_stubs } => {
                 while writing.try_join_next().is_some() {}
                 let (store, mailbox) = (Arc::clone(&store), mailbox.clone());
                 let aborted = Arc::clone(&aborted);
@@ -95,6 +96,9 @@ async fn run(
                     // Also abort if the runtime is shutting down, because it waits for this thread.
                     let is_wanted = || !aborted.load(Ordering::Relaxed) && !mailbox.is_closed();
                     let result = write_snapshot(&*store, &meta, view, &is_wanted);
+                    if removes_stubs && result.is_ok() {
+                        let _retried_after_the_next_snapshot = store.remove_stubs();
+                    }
                     mailbox.input(Input::SnapshotTaken { position: meta.position, result });
                 });
             }

@@ -3,13 +3,13 @@
 use std::fs;
 
 use skiff::{
-    Node,
+    Cursor, MachineError, Node,
     recover::{self, RecoverError, Recovery},
     transport::MemoryNetwork,
 };
 
 use super::engine::{Data, Engine, Host, POISON, add, holds};
-use crate::common::until;
+use crate::common::{eventually, until};
 
 async fn compacted() -> (Host, Node<Engine>) {
     let host = Host::new("a", &MemoryNetwork::new());
@@ -17,6 +17,13 @@ async fn compacted() -> (Host, Node<Engine>) {
     add(&node, 12).await;
     until(&node, |status| status.first > 10).await;
     (host, node)
+}
+
+fn lose_log(host: &Host) {
+    let files = fs::read_dir(host.dir()).unwrap().flatten();
+    for segment in files.filter(|file| file.metadata().unwrap().len() > 1 << 20) {
+        fs::remove_file(segment.path()).unwrap();
+    }
 }
 
 async fn assert_rebuilds(host: &Host) {
@@ -33,9 +40,9 @@ async fn a_recovery_needs_the_state_machine_and_can_skip_an_entry() {
     let plan = Recovery::new(host.dir()).skip(last).plan().unwrap();
     assert!(matches!(plan.execute(), Err(RecoverError::NeedsMachine(_))));
     for wrong in [Engine::default(), compacted().await.0.engine] {
-        assert!(matches!(plan.execute_with(wrong), Err(RecoverError::UnusableMachine(_))));
+        assert!(matches!(plan.execute_with(|| Ok(wrong)), Err(RecoverError::UnusableMachine(_))));
     }
-    plan.execute_with(host.engine.clone()).unwrap();
+    plan.execute_with(|| Ok(host.engine.clone())).unwrap();
     assert_rebuilds(&host).await;
 }
 
@@ -43,13 +50,10 @@ async fn a_recovery_needs_the_state_machine_and_can_skip_an_entry() {
 async fn only_a_recovery_uses_a_state_whose_log_is_lost() {
     let (host, node) = compacted().await;
     node.stop().await.unwrap();
-    let files = fs::read_dir(host.dir()).unwrap().flatten();
-    for segment in files.filter(|file| file.metadata().unwrap().len() > 1 << 20) {
-        fs::remove_file(segment.path()).unwrap();
-    }
-    let refused = recover::store_snapshot(host.engine.clone(), host.dir());
+    lose_log(&host);
+    let refused = recover::store_snapshot(|| Ok(host.engine.clone()), host.dir());
     assert!(matches!(refused, Err(RecoverError::Corrupt(_))), "{refused:?}");
-    Recovery::new(host.dir()).plan().unwrap().execute_with(host.engine.clone()).unwrap();
+    Recovery::new(host.dir()).plan().unwrap().execute_with(|| Ok(host.engine.clone())).unwrap();
     assert_rebuilds(&host).await;
 }
 
@@ -60,7 +64,85 @@ async fn an_offline_backup_needs_a_stored_snapshot() {
     let to = tempfile::tempdir().unwrap();
     let backup = || recover::backup(Engine::default(), host.dir(), &to.path().join("file"), false);
     assert!(matches!(backup(), Err(RecoverError::NeedsMachine(_))));
-    recover::store_snapshot(host.engine.clone(), host.dir()).unwrap();
+    recover::store_snapshot(|| Ok(host.engine.clone()), host.dir()).unwrap();
     backup().unwrap();
     assert_rebuilds(&host).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_recovery_leaves_the_old_instance_no_snapshot() {
+    let (host, node) = compacted().await;
+    node.stop().await.unwrap();
+    let (before, open) = (host.snapshots(), || Ok(host.engine.clone()));
+    let refused = Recovery::new(host.dir()).skip(node.applied()).plan().unwrap().execute_with(open);
+    assert!(matches!(refused, Err(RecoverError::NotSkippable { .. })), "{refused:?}");
+    assert_eq!(host.snapshots(), before);
+    lose_log(&host);
+    fs::create_dir(host.dir().join("aside-staged-IDENTITY")).unwrap();
+    let failed = Recovery::new(host.dir()).plan().unwrap().execute_with(open);
+    assert!(matches!(failed, Err(RecoverError::Store(_))), "{failed:?}");
+    assert_eq!(host.snapshots(), before);
+    assert!(!host.dir().join("aside-salvaged").exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_keeps_a_state_that_is_ahead_of_a_full_snapshot() {
+    for takes_snapshot in [false, true] {
+        let host = Host::new("a", &MemoryNetwork::new());
+        let builder = host.builder().snapshot_after(Some(100), None);
+        let node = builder.bootstrap().start().await.unwrap();
+        add(&node, 6).await;
+        if takes_snapshot {
+            node.snapshot().await.unwrap();
+        }
+        add(&node, 6).await;
+        node.stop().await.unwrap();
+        assert!(!host.snapshots().pop().unwrap().is_stub());
+        lose_log(&host);
+        Recovery::new(host.dir()).plan().unwrap().execute_with(|| Ok(host.engine.clone())).unwrap();
+        assert_rebuilds(&host).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_state_machine_of_a_running_node_is_not_opened() {
+    let (host, _node) = compacted().await;
+    let open = || -> Result<Engine, MachineError> { panic!("opened without the lock") };
+    recover::store_snapshot(open, host.dir()).unwrap_err();
+    Recovery::new(host.dir()).plan().unwrap().execute_with(open).unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_instance_inherits_the_feature_level_of_feed_holds() {
+    for (has_hold, takes_snapshot, level) in [(false, true, 0), (true, false, 5), (true, true, 5)] {
+        let host = Host::new("a", &MemoryNetwork::new());
+        let node = host.builder().snapshots_on_demand(false).bootstrap().start().await.unwrap();
+        add(&node, 1).await;
+        if has_hold {
+            node.hold_feed("outbox", Cursor::START).await.unwrap();
+        }
+        if takes_snapshot {
+            node.snapshot().await.unwrap();
+        }
+        node.stop().await.unwrap();
+        Recovery::new(host.dir()).plan().unwrap().execute().unwrap();
+        assert_eq!(host.snapshots().pop().unwrap().membership.level, level);
+        *host.engine.data() = Data::default();
+        holds(&host.builder().start().await.unwrap(), 1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stubs_have_a_newer_format_and_go_with_the_option() {
+    let (host, node) = compacted().await;
+    node.stop().await.unwrap();
+    let formats = || -> Vec<u8> {
+        let files = skiff::disk::inspect::inspect(host.dir()).unwrap().snapshot_files();
+        files.iter().map(|file| fs::read(file).unwrap()[12]).collect()
+    };
+    assert_eq!(formats(), [1, 2]);
+    let node = host.builder().snapshots_on_demand(false).start().await.unwrap();
+    eventually("a full snapshot", async || !host.snapshots().pop().unwrap().is_stub()).await;
+    node.stop().await.unwrap();
+    assert_eq!(formats(), [1, 1]);
 }
