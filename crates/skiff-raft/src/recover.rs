@@ -95,7 +95,7 @@ pub enum RecoverError {
     /// The node uses [snapshots on demand](crate::Builder::snapshots_on_demand), so only its state
     /// machine has the state.
     #[error(
-        "{} has no full snapshot, because its node uses snapshots on demand: start the node once with that option off, or pass its state machine to `recover::store_snapshot` or `Plan::execute_with`",
+        "{} has no full snapshot, because its node uses snapshots on demand: start the node once with that option off, or pass its state machine to `recover::store_snapshot` for a backup, or to `Plan::execute_with` for a recovery",
         .0.display()
     )]
     NeedsMachine(PathBuf),

@@ -96,7 +96,8 @@ fn guarantees_page_covers_every_api_method_and_has_no_empty_cells() {
 fn calls_in(source: &str) -> Vec<(&'static str, String)> {
     let mut calls = Vec::new();
     let mut of = None;
-    for line in source.lines() {
+    // A hidden method is not part of the API.
+    for line in source.replace("#[doc(hidden)]\n", "#[doc(hidden)]").lines() {
         if line.starts_with("impl") {
             of = ["Node", "Client"].into_iter().find(|of| {
                 line.ends_with(&format!(" {of} {{")) || line.ends_with(&format!(" {of}<M> {{"))

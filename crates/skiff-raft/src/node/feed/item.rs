@@ -67,8 +67,8 @@ impl<C> FeedItem<C> {
 pub enum FeedError {
     /// The position is no longer in this node's log.
     #[error(
-        "index {requested} is compacted, and this node's log starts at {first}: read the state \
-         together with the applied index, and open the feed after that index"
+        "index {requested} is compacted, and this node's log starts at {first}: resume on another \
+         node, or read the state together with its cursor, and resume there"
     )]
     #[non_exhaustive]
     Compacted {

@@ -81,7 +81,7 @@ async fn a_hold_past_the_limit_is_reported_and_other_holds_stay() {
 #[tokio::test(start_paused = true)]
 async fn consumers_that_hold_after_every_item_let_the_cluster_become_idle() {
     let cluster = Cluster::start(|_, it| it).await;
-    for node in cluster.nodes.iter().cloned() {
+    for node in cluster.nodes.clone() {
         tokio::spawn(async move {
             let mut feed = node.feed_from(Cursor::START).await.unwrap();
             while feed.next().await.unwrap().is_some() {
