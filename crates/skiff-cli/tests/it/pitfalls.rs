@@ -133,6 +133,14 @@ fn wiped_without_a_name() {
         cluster.server(wiped).hear("the node replaces that member");
         put(&cluster, &format!("with-two-{wiped}"));
         cluster.server(wiped).hear("follows");
+        // Until the new node is promoted, the third voter is the member that it replaces.
+        eventually("the replacement", || {
+            such_that(said(&cluster.run(&["status", "--json"])), |status| {
+                ["learner", "joining", "leaving"]
+                    .iter()
+                    .all(|role| !status.contains(&format!("\"role\":\"{role}\"")))
+            })
+        });
         eventually("three voters", || such_that(voters(&cluster), |all| *all == ["3"; 3]));
     }
 }
