@@ -128,6 +128,9 @@ impl SuccessionTrial {
                 (self.stage, self.since) = (Stage::Transferring, now);
             }
             Stage::Transferring if self.check(subject.cluster, waited)? => {
+                let has_successor =
+                    subject.cluster.leader().is_some_and(|next| next != self.leader);
+                subject.cluster.cx.reached.handed_over_in_calm += u64::from(has_successor);
                 subject.cluster.cx.coverage.succession_trials += 1;
                 return Ok(true);
             }
