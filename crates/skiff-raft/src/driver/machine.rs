@@ -123,7 +123,8 @@ impl MachineLane {
         let (runtime, relay) = application.unzip();
         let (own_thread, thread) = runtime.map(own_thread).unzip();
         let (is_abandoned, applied) = (Arc::default(), Arc::<AppliedLog>::default());
-        if machine_type.emits {
+        let emits = machine_type.emits;
+        if emits {
             applied.history.require();
         }
         let spawn = {
@@ -141,6 +142,7 @@ impl MachineLane {
                     timer: Ok(None),
                     holds: None,
                     runs_timers,
+                    emits,
                     queries,
                     wakeups,
                     results: Vec::new(),

@@ -92,6 +92,7 @@ pub(crate) struct MachineTask {
     /// The timer that the driver has been given.
     pub(super) timer: Timer,
     pub(super) runs_timers: bool,
+    pub(super) emits: bool,
     /// The feed holds that the driver has been given.
     pub(super) holds: Option<Vec<FeedHold>>,
     pub(super) queries: DeferredQueries,
@@ -451,8 +452,8 @@ impl MachineTask {
         let position = mark.position;
         let Some(save_history) = self.history_saver() else { return Ok(()) };
         save_history();
-        if is_final && self.applied.history.has_save_failed() {
-            // A restart rebuilds the history from the batch records, which a checkpoint deletes.
+        if is_final && self.emits && self.applied.history.has_save_failed() {
+            // A restart recovers the items from the batch records, which a checkpoint deletes.
             return Ok(());
         }
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
