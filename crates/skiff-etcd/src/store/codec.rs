@@ -33,14 +33,20 @@ impl Encoded for Command {
         let command = <Self as Message>::decode(bytes.slice(1..)).map_err(Malformed::new)?;
         // Skipping a command of a newer release would make this node diverge.
         match command.kind {
-            // Protobuf drops unknown fields, such as a new operation of a transaction. A client's
-            // never reach the log, because its member decodes the request and encodes it again.
-            Some(_) if 1 + command.encoded_len() < bytes.len() => Err(Malformed::new(
-                "the command has an unknown field or operation; upgrade this node",
-            )),
             Some(_) => Ok(command),
             None => Err(Malformed::new("the command is of an unknown kind; upgrade this node")),
         }
+    }
+
+    /// Keeps unknown fields out of the log. `decode` must ignore them, as the second release does
+    /// in the commands that it has stored, so a new field needs a `required_version`.
+    fn check(bytes: &Bytes) -> Result<(), Malformed> {
+        if 1 + <Self as Encoded>::decode(bytes)?.encoded_len() < bytes.len() {
+            return Err(Malformed::new(
+                "the command has an unknown field or operation; upgrade this node",
+            ));
+        }
+        Ok(())
     }
 }
 
@@ -59,11 +65,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_operations_and_fields_do_not_decode() {
-        let decodes = |bytes| <Command as Encoded>::decode(&Bytes::from_static(bytes)).is_ok();
-        assert!(decodes(b"\xE7\x1a\x02\x12\x00"), "an empty operation, which `apply` rejects");
-        assert!(!decodes(b"\xE7\x1a\x04\x12\x02\x7a\x00"), "operation 15 of a transaction");
-        assert!(decodes(b"\xE7\x0a\x03\x0a\x01k"), "a put");
-        assert!(!decodes(b"\xE7\x0a\x05\x0a\x01k\x78\x01"), "field 15 of a put");
+    fn unknown_operations_and_fields_are_refused_but_stored_ones_decode() {
+        let passes = |bytes| Command::check(&Bytes::from_static(bytes)).is_ok();
+        assert!(passes(b"\xE7\x1a\x02\x12\x00"), "an empty operation, which `apply` rejects");
+        assert!(!passes(b"\xE7\x1a\x04\x12\x02\x7a\x00"), "operation 15 of a transaction");
+        assert!(passes(b"\xE7\x0a\x03\x0a\x01k"), "a put");
+        assert!(!passes(b"\xE7\x0a\x05\x0a\x01k\x78\x01"), "field 15 of a put");
+        <Command as Encoded>::decode(&Bytes::from_static(b"\xE7\x0a\x05\x0a\x01k\x78\x01"))
+            .unwrap();
     }
 }
