@@ -305,9 +305,11 @@ impl Plan {
     ) -> Result<Recovered, RecoverError> {
         let (locked, survivor) = self.lock()?;
         let base = &survivor.snapshot().info().meta;
-        let mut state = match stub::State::open(open, base) {
+        let mut state = match stub::State::open(open, &survivor) {
             Ok(state) if base.is_stub() || state.applied() > self.last.index => state,
-            Err(error) if base.is_stub() => return Err(error),
+            Err(error) if base.is_stub() || survivor.log_end().index > self.last.index => {
+                return Err(error);
+            }
             _ => return self.recover(&locked, &survivor),
         };
         let snapshot = state.applied();

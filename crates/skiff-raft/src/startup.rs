@@ -370,7 +370,7 @@ async fn open(
         // A removed founder would otherwise create a second, empty cluster.
         rejoin: options.rejoin && !options.bootstrap,
     };
-    let dir = options.data_dir.clone();
+    let (dir, uses_stubs) = (options.data_dir.clone(), options.snapshots_on_demand);
     let opened = tokio::task::spawn_blocking(move || {
         if let Some(dir) = dir.filter(|dir| is_recovery_interrupted(&FileDisk::new(dir))) {
             return Err(StoreError::Other(RecoverError::Interrupted(dir).to_string()));
@@ -378,6 +378,12 @@ async fn open(
         let mut store = persistence.open(&opening)?;
         let recovered = store.log.load()?;
         let start = Start::of(store.identity.clone(), recovered, &*store.snapshots, Opened::Empty)?;
+        if !uses_stubs
+            && start.snapshot.as_ref().is_some_and(|newest| !newest.meta.is_stub())
+            && start.remarks.is_empty()
+        {
+            let _retried_after_the_next_snapshot = store.snapshots.remove_stubs();
+        }
         let successor = store.log.successor()?;
         Ok::<_, StoreError>((store, start.or_lost(opening.on_lost_data), successor))
     });

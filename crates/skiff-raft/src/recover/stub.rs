@@ -29,7 +29,7 @@ pub fn store_snapshot<M: Snapshots>(
         return Ok(());
     }
     let (locked, survivor) = (lock(dir)?, read(dir)?);
-    let mut state = State::open(open, &survivor.snapshot().info().meta)?;
+    let mut state = State::open(open, &survivor)?;
     let (meta, view) = state.capture(&survivor, false)?;
     let written = write_snapshot(&locked.snapshots(), &meta, view, &|| true);
     written.map(drop).map_err(|error| StoreError::Other(error.reason).into())
@@ -44,17 +44,20 @@ pub(super) struct State<M: Snapshots> {
 }
 
 impl<M: Snapshots> State<M> {
-    /// Opens it, and checks that it continues the snapshot `base`.
+    /// Opens it, and checks that it continues the survivor's snapshot.
     pub(super) fn open(
         open: impl FnOnce() -> Result<M, MachineError>,
-        base: &SnapshotMeta,
+        survivor: &Survivor,
     ) -> Result<Self, RecoverError> {
+        let base = &survivor.snapshot().info().meta;
         let machine = open().map_err(|error| unusable(error.reason))?;
         let Opened::At { mark, .. } = machine.opened_at() else {
             return Err(unusable("it is empty"));
         };
         if mark.instance != base.instance || base.machine_codec() != M::CODEC {
             return Err(unusable("it belongs to another cluster"));
+        } else if survivor.identity().is_some_and(|identity| identity.node != mark.node) {
+            return Err(unusable("it belongs to another node"));
         } else if base.is_stub() && mark.position.index < base.position.index {
             let (found, needed) = (mark.position.index, base.position.index);
             return Err(unusable(format!("its checkpoint is at entry {found}, before {needed}")));
