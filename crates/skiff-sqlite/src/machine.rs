@@ -69,8 +69,14 @@ impl<A: Application> Sqlite<A> {
                 Err(error) => Err(Rejection::of(error)?),
             };
             if db.is_autocommit() {
-                Err("a command ended the transaction: `apply` must return its errors, and use \
-                     neither COMMIT nor ROLLBACK")?;
+                let cause = response
+                    .as_ref()
+                    .err()
+                    .map_or_else(|| "no error returned".into(), ToString::to_string);
+                Err(format!(
+                    "a command ended the transaction ({cause}): `apply` must return its errors, check \
+                     the input of SQL functions, and use neither COMMIT nor ROLLBACK"
+                ))?;
             }
             if response.is_ok() {
                 transaction.items.into_iter().for_each(|item| batch.emit(&Raw(item)));
@@ -143,7 +149,11 @@ impl<A: Application> Snapshots for Sqlite<A> {
     }
 
     fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), MachineError> {
-        lock(&self.writer).checkpoint(&checkpoint).map_err(|error| self.file.error(error))
+        let writer = lock(&self.writer);
+        writer
+            .checkpoint(&checkpoint)
+            .and_then(|()| writer.check_in_place(&self.file))
+            .map_err(|error| self.file.error(error))
     }
 
     fn on_corruption(&mut self, report: Report) {

@@ -1,7 +1,7 @@
 //! The write connection, and the tables that hold the database's position in the log.
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -32,6 +32,8 @@ const TABLES: &str = "
 #[derive(Debug)]
 pub(crate) struct Writer {
     connection: Connection,
+    /// The write-ahead log, which lies beside the target of a symbolic link.
+    log: PathBuf,
     /// SQLite ends a transaction after some errors. Without this veto, an application that ignores
     /// one would commit its next statement without a log position.
     may_commit: Arc<AtomicBool>,
@@ -45,7 +47,7 @@ impl Writer {
         let may_commit = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&may_commit);
         connection.commit_hook(Some(move || !flag.load(Relaxed)))?;
-        Ok(Self { connection, may_commit })
+        Ok(Self { connection, log: with_suffix(&path.canonicalize()?, "-wal"), may_commit })
     }
 
     pub(crate) const fn connection(&self) -> &Connection {
@@ -113,6 +115,21 @@ impl Writer {
         })
     }
 
+    /// Fails if the file or its log was deleted, after saving what only this connection still has.
+    pub(crate) fn check_in_place(&self, file: &File) -> Fallible {
+        if file.path().try_exists()? && self.log.try_exists()? {
+            return Ok(());
+        }
+        let rescued = with_suffix(file.path(), "-rescued");
+        self.connection.backup(MAIN_DB, &rescued, None::<fn(Progress)>)?;
+        Err(format!(
+            "it or its -wal file was deleted while in use: remove any -wal file, move {} into its \
+             place, and restart the node",
+            rescued.display()
+        )
+        .into())
+    }
+
     /// Moves the write-ahead log into the file. Fails while another connection is open.
     pub(crate) fn merge_log(&self) -> rusqlite::Result<()> {
         self.committing(|| self.connection.execute_batch("PRAGMA journal_mode = DELETE"))
@@ -154,4 +171,10 @@ impl Writer {
         self.may_commit.store(false, Relaxed);
         result
     }
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut path = path.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
 }

@@ -226,3 +226,26 @@ async fn a_command_does_not_see_the_last_row_id_of_another() {
     assert_eq!(state(&node).await, [1, 5]);
     node.stop().await.unwrap();
 }
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_database_that_is_deleted_while_in_use_is_rescued() {
+    for suffixes in [&["", "-wal", "-shm"][..], &["-wal"]] {
+        let dir = tempdir().unwrap();
+        let file = |suffix| dir.path().join(format!("{FILE}{suffix}"));
+        let builder = || {
+            builder(dir.path()).checkpoint_after(100, 1 << 20, std::time::Duration::from_secs(600))
+        };
+        let node = builder().start().await.unwrap();
+        node.command("INSERT INTO t VALUES (1)").await.unwrap().unwrap();
+        suffixes.iter().for_each(|suffix| fs::remove_file(file(*suffix)).unwrap());
+        let error = node.stop().await.unwrap_err().to_string();
+        assert!(error.contains("deleted while in use"), "{error}");
+        drop(node);
+        assert_eq!(rows(&Connection::open(file("-rescued")).unwrap()), [1]);
+        fs::rename(file("-rescued"), file("")).unwrap();
+        let node = builder().start().await.unwrap();
+        assert_eq!(state(&node).await, [1]);
+        node.stop().await.unwrap();
+    }
+}
