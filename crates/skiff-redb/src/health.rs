@@ -61,6 +61,13 @@ impl Health {
         self.state().corruption.clone().map_or(Ok(()), Err)
     }
 
+    pub(crate) fn check_exists(&self) -> Result<(), MachineError> {
+        self.path.metadata().map(drop).map_err(|error| {
+            let path = self.path.display();
+            MachineError::new(format!("{path}: {error}; take a snapshot before this node restarts"))
+        })
+    }
+
     /// Runs an operation unless the file is corrupt. Corruption takes precedence over its result.
     pub(crate) fn guard<T, E: Display>(
         &self,

@@ -182,6 +182,10 @@ impl Snapshots for RedbKv {
         self.health.guard(|| self.keep(&mark))
     }
 
+    fn check_files(&self) -> Result<(), MachineError> {
+        self.health.check_exists()
+    }
+
     fn on_corruption(&mut self, report: Box<dyn FnOnce(MachineError) + Send>) {
         self.health.on_corruption(report);
     }

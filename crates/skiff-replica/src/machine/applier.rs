@@ -374,6 +374,7 @@ impl<M: Snapshots> Applier<M> {
         } else if !meta.is_stub() {
             self.view(index)
         } else if self.checkpointed == Some(index) {
+            catch(|| self.machine.check_files())?;
             Ok(Box::new(|_| Ok(())))
         } else {
             Err(MachineError::new(format!(

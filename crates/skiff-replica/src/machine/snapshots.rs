@@ -105,6 +105,16 @@ pub trait Snapshots: StateMachine {
         Ok(())
     }
 
+    /// Checks that the files with the last checkpoint were not deleted. A node with snapshots on
+    /// demand calls it before they become its only copy of the state.
+    ///
+    /// # Errors
+    ///
+    /// If a file is missing. The node logs the error and keeps its log and its snapshots.
+    fn check_files(&self) -> Result<(), MachineError> {
+        Ok(())
+    }
+
     /// Receives the function that stops the node, once, after the state machine is opened. An
     /// engine calls it with a [`MachineError::corruption`], from any thread, when stored data fails
     /// verification. An error from a query or a snapshot does not stop the node by itself.

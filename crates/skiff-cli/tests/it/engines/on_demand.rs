@@ -36,6 +36,21 @@ fn a_lost_database_is_fetched_from_a_peer() {
 }
 
 #[test]
+fn a_snapshot_saves_a_database_that_was_deleted_while_in_use() {
+    let (mut nodes, options) = (Cluster::of(1), [&OPTIONS[..], &["--bootstrap"]].concat());
+    nodes.serve(0, &options);
+    put(&nodes, 0..12);
+    until_stub(&nodes, 0);
+    fs::remove_file(nodes.dir(0).join(FILE)).unwrap();
+    put(&nodes, 12..24);
+    nodes.server(0).hear("take a snapshot before this node restarts");
+    eventually("a snapshot", || nodes.run(&["snapshot", "take"]).status.success());
+    nodes.kill(0);
+    nodes.serve(0, &options);
+    assert_eq!(holds(&nodes, 0).lines().count(), 24);
+}
+
+#[test]
 fn recovery_and_offline_backup_read_the_database() {
     let mut nodes = Cluster::formed_with(|_| OPTIONS.to_vec());
     put(&nodes, 0..12);
