@@ -1,6 +1,6 @@
 //! Simulated time, and the queue of future events.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
+use std::{cmp::Reverse, collections::BinaryHeap, mem};
 
 use bytes::Bytes;
 use skiff_replica::{Input, Instant, LinkId, LocalRequest, Token, core::LoadId};
@@ -135,6 +135,22 @@ impl Queue {
 
     pub(crate) fn after(&mut self, delay: u64, node: usize, event: impl Into<Event>) {
         self.at(self.now.saturating_add(delay), node, event);
+    }
+
+    /// Completes the disk jobs in flight within `delay`, however slow the disks were.
+    pub(crate) fn expedite_disks(&mut self, delay: u64) {
+        use ProcessEvent::{ChunkRead, Loaded, LogJobDone, SnapshotJobDone};
+        let mut keys = mem::take(&mut self.heap).into_vec();
+        for Reverse((at, _, slot)) in &mut keys {
+            let Some(item) = &mut self.slots[*slot] else { continue };
+            if let Event::Process(LogJobDone | SnapshotJobDone | ChunkRead(..) | Loaded(_)) =
+                item.event
+            {
+                item.at = item.at.min(self.now + delay);
+                *at = item.at;
+            }
+        }
+        self.heap = keys.into();
     }
 
     /// Takes the next event, and advances the time to it.

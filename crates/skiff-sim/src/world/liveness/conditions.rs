@@ -48,8 +48,8 @@ impl Conditions {
                 node.retire(cx);
             }
             cx.queue.after(0, number, Event::Start);
-            node.expedite_disk(cx);
         }
+        cluster.cx.queue.expedite_disks(MS);
         conditions.inject(cluster);
         Ok(conditions)
     }

@@ -98,14 +98,6 @@ impl Node {
         Ok(())
     }
 
-    /// Schedules the disk jobs in flight to complete soon, however slow the disk was.
-    pub(crate) fn expedite_disk(&self, cx: &mut Context<'_>) {
-        let Some(process) = &self.process else { return };
-        for event in process.log.completions().chain(process.snapshots.completions()) {
-            cx.queue.after(MS, self.number, event);
-        }
-    }
-
     pub(crate) fn finish_log_job(&mut self, cx: &mut Context<'_>) -> Step {
         let crash = self.triggers.pass(|point| matches!(point, Point::InWrite(_)));
         let job = self.process.as_mut().and_then(|process| process.log.take_write());

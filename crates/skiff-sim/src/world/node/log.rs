@@ -95,12 +95,6 @@ impl LogIo {
         self.loads.extract_if(.., |(id, _)| *id == load).next().map(|(_, job)| job)
     }
 
-    /// The completion events of the jobs in flight.
-    pub(super) fn completions(&self) -> impl Iterator<Item = ProcessEvent> {
-        let loads = self.loads.iter().map(|(load, _)| ProcessEvent::Loaded(*load));
-        loads.chain(self.writes.front().map(|_| ProcessEvent::LogJobDone))
-    }
-
     /// Returns whether the synced position is now recorded.
     pub(super) fn record_synced(&self) -> bool {
         matches!(&self.directory, Directory::Open(log) if log.record_synced().is_ok())

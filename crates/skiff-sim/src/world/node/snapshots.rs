@@ -80,12 +80,6 @@ impl SnapshotIo {
         Some(Input::PieceRead { transfer, offset, result })
     }
 
-    /// The completion events of the jobs in flight.
-    pub(super) fn completions(&self) -> impl Iterator<Item = ProcessEvent> {
-        let reads = self.reads.iter().map(|it| ProcessEvent::ChunkRead(it.transfer, it.offset));
-        self.writes.front().map(|_| ProcessEvent::SnapshotJobDone).into_iter().chain(reads)
-    }
-
     /// Executes a job at once.
     pub(super) fn execute(
         &mut self,
