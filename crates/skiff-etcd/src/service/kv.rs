@@ -13,7 +13,7 @@ use crate::{
         TxnRequest, TxnResponse, command::Kind, request_op::Request,
     },
     read::Reader,
-    store::validate::{self, has_operation},
+    store::validate::{self, has_operation, requests},
 };
 
 impl Service {
@@ -67,9 +67,11 @@ impl Service {
             return self.respond_to_write(outcome, output, build).await;
         }
         validate::txn(&txn)?;
-        let is_linearizable = |request: &Request| matches!(request, Request::RequestRange(range) if !range.serializable);
-        let is_serializable =
-            has_operation(&txn, |_| true) && !has_operation(&txn, is_linearizable);
+        // etcd orders a nested transaction through its log, whatever its ranges ask for.
+        let is_local =
+            |request: &Request| matches!(request, Request::RequestRange(it) if it.serializable);
+        let is_serializable = has_operation(&txn, |_| true)
+            && requests(&txn.success).chain(requests(&txn.failure)).all(is_local);
         let store = self.backend.view(is_serializable).await?;
         store.check_not_corrupt()?;
         let header = self.backend.header(store.revision());

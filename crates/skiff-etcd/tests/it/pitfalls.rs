@@ -277,6 +277,21 @@ async fn etcd_fresh_node_refuses_local_reads() {
 }
 
 #[tokio::test]
+async fn etcd_nested_txn_is_linearizable() {
+    let cluster = Cluster::new().await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let local = || Request::RequestRange(RangeRequest { serializable: true, ..range("k") });
+    follower.client.put("k", "old").await;
+    cluster.isolate(follower);
+    let written = leader.client.put("k", "new").await;
+    assert!(revision(follower.client.txn(txn([local()])).await.unwrap().header) < written);
+
+    let nested = follower.client.txn(txn([Request::RequestTxn(txn([local()]))]));
+    let response = tokio::time::timeout(Duration::from_millis(500), nested).await;
+    assert!(!matches!(response, Ok(Ok(_))), "an isolated node responded: {response:?}");
+}
+
+#[tokio::test]
 async fn etcd_wide_delete_returns_its_response() {
     let cluster = Cluster::new().await;
     let (client, value) = (&cluster.follower().await.client, vec![7; 1 << 20]);
