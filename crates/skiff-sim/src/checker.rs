@@ -10,6 +10,7 @@ mod durability;
 pub(crate) mod durable_identity;
 pub(crate) mod durable_log;
 mod election_safety;
+mod election_timer;
 mod feed;
 mod holds;
 mod leader_append_only;
@@ -121,6 +122,7 @@ pub(crate) struct Checkers {
 #[derive(Debug, Default)]
 pub(crate) struct ProcessCheckers {
     monotonic: Monotonic,
+    election_timer: election_timer::ElectionTimer,
     pub(crate) stalls: stalls::Stalls,
     pub(crate) transfers: snapshot_transfers::SnapshotTransfers,
 }
@@ -267,6 +269,8 @@ impl Checkers {
         instance: InstanceId,
         raft: &Raft,
     ) -> Checked<Changed> {
+        let verdict = self.processes[node].election_timer.observe(raft);
+        self.strict("election_timer", verdict)?;
         let observed = self.observed[node];
         let (term, leads, committed) = (raft.term(), raft.is_leader(), raft.committed());
         let begins = leads && !(observed.leads && observed.term == term);

@@ -117,7 +117,7 @@ mutants! {
     HeartbeatIgnoredByTimer("heartbeat-ignored-by-timer", Clusters, "liveness",
         "busy-follower-keeps-faith", "Followers campaign although they receive heartbeats."),
     /// A voter's election timer keeps running while its vote is being synced.
-    TimerRunsDuringSync("timer-runs-during-sync", Clusters, "liveness",
+    TimerRunsDuringSync("timer-runs-during-sync", Clusters, "election_timer",
         "timer-starts-after-the-sync",
         "With slow disks, voters campaign against the candidate they voted for."),
     /// Lost elections do not lengthen the next election timeout.
@@ -267,7 +267,8 @@ mutants! {
     RemovedLeaderStays("removed-leader-stays", Clusters, "liveness", "leader-removes-itself",
         "A removed leader continues to lead."),
     /// A removed leader picks a successor without checking that it has caught up.
-    HeirUninformed("heir-uninformed", Clusters, "transfers", "leader-removes-itself",
+    HeirUninformed("heir-uninformed", Script("busy-demotion"), "transfers",
+        "leader-removes-itself",
         "A removed leader leaves no successor, or one that is unaware of the removal."),
     /// The last voter can be removed.
     LastVoterLeaves("last-voter-leaves", Clusters, "liveness", "",

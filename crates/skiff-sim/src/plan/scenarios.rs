@@ -40,6 +40,7 @@ impl Scenario {
         Self { name: "timers", make: timers },
         Self { name: "interrupted-demotion", make: interrupted_demotion },
         Self { name: "deaf-candidate", make: deaf_candidate },
+        Self { name: "busy-demotion", make: busy_demotion },
     ];
 
     /// Looks up a scenario by name.
@@ -162,6 +163,13 @@ fn deaf_candidate(mut draft: Draft) -> Draft {
     draft
 }
 
+/// The leader is demoted under load, and its successor may be the last to store an entry.
+fn busy_demotion(mut draft: Draft) -> Draft {
+    draft.plan.knobs.disk_max = 20 * MS;
+    draft.plan.add(START, Action::Demote { receiver: Who::Leader, target: Who::Leader });
+    draft.nodes(6).calls(Request::Command)
+}
+
 /// A plan under construction.
 struct Draft {
     plan: SimPlan,
@@ -176,6 +184,13 @@ impl Draft {
         plan.knobs.forward = true;
         plan.add(START - 300 * MS, transfer);
         Self { plan, random: stream(seed, 50) }
+    }
+
+    fn nodes(mut self, count: usize) -> Self {
+        let clocks = &mut self.plan.knobs.clocks;
+        clocks.resize(count, clocks[0]);
+        self.plan.nodes = count;
+        self
     }
 
     fn with(mut self, feature: Feature) -> Self {
