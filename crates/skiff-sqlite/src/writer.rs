@@ -1,6 +1,7 @@
 //! The write connection, and the tables that hold the database's position in the log.
 
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -34,6 +35,8 @@ pub(crate) struct Writer {
     connection: Connection,
     /// The write-ahead log, which lies beside the target of a symbolic link.
     log: PathBuf,
+    /// Those of the file and the log. A reader recreates a deleted log, but as an empty one.
+    inodes: [Option<u64>; 2],
     /// SQLite ends a transaction after some errors. Without this veto, an application that ignores
     /// one would commit its next statement without a log position.
     may_commit: Arc<AtomicBool>,
@@ -47,7 +50,10 @@ impl Writer {
         let may_commit = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&may_commit);
         connection.commit_hook(Some(move || !flag.load(Relaxed)))?;
-        Ok(Self { connection, log: with_suffix(&path.canonicalize()?, "-wal"), may_commit })
+        // The first read creates the log.
+        connection.query_row("PRAGMA main.schema_version", [], |_| Ok(()))?;
+        let log = with_suffix(&path.canonicalize()?, "-wal");
+        Ok(Self { connection, inodes: [inode(path)?, inode(&log)?], log, may_commit })
     }
 
     pub(crate) const fn connection(&self) -> &Connection {
@@ -117,7 +123,7 @@ impl Writer {
 
     /// Fails if the file or its log was deleted, after saving what only this connection still has.
     pub(crate) fn check_in_place(&self, file: &File) -> Fallible {
-        if file.path().try_exists()? && self.log.try_exists()? {
+        if [inode(file.path())?, inode(&self.log)?] == self.inodes {
             return Ok(());
         }
         let rescued = with_suffix(file.path(), "-rescued");
@@ -177,4 +183,15 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(suffix);
     path.into()
+}
+
+/// `None` if the file does not exist. Only Unix lets an open file be replaced.
+fn inode(path: &Path) -> io::Result<Option<u64>> {
+    match path.metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        #[cfg(unix)]
+        found => Ok(Some(std::os::unix::fs::MetadataExt::ino(&found?))),
+        #[cfg(not(unix))]
+        found => found.map(|_| Some(0)),
+    }
 }

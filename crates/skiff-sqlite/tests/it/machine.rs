@@ -230,7 +230,9 @@ async fn a_command_does_not_see_the_last_row_id_of_another() {
 #[cfg(unix)]
 #[tokio::test]
 async fn a_database_that_is_deleted_while_in_use_is_rescued() {
-    for suffixes in [&["", "-wal", "-shm"][..], &["-wal"]] {
+    for (suffixes, is_recreated) in
+        [(&["", "-wal", "-shm"][..], false), (&["-wal"], false), (&["-wal"], true)]
+    {
         let dir = tempdir().unwrap();
         let file = |suffix| dir.path().join(format!("{FILE}{suffix}"));
         let builder = || {
@@ -239,6 +241,9 @@ async fn a_database_that_is_deleted_while_in_use_is_rescued() {
         let node = builder().start().await.unwrap();
         node.command("INSERT INTO t VALUES (1)").await.unwrap().unwrap();
         suffixes.iter().for_each(|suffix| fs::remove_file(file(*suffix)).unwrap());
+        if is_recreated {
+            fs::write(file("-wal"), "").unwrap();
+        }
         let error = node.stop().await.unwrap_err().to_string();
         assert!(error.contains("deleted while in use"), "{error}");
         drop(node);
