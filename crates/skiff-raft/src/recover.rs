@@ -305,9 +305,12 @@ impl Plan {
     ) -> Result<Recovered, RecoverError> {
         let (locked, survivor) = self.lock()?;
         let base = &survivor.snapshot().info().meta;
+        let is_intact = || survivor.entries(|_| Ok::<_, ()>(())).is_ok_and(|lost| lost.is_empty());
         let mut state = match stub::State::open(open, &survivor) {
             Ok(state) if base.is_stub() || state.applied() > self.last.index => state,
-            Err(error) if base.is_stub() || survivor.log_end().index > self.last.index => {
+            Err(error)
+                if base.is_stub() || survivor.log_end().index > self.last.index || !is_intact() =>
+            {
                 return Err(error);
             }
             _ => return self.recover(&locked, &survivor),

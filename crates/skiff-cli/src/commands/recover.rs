@@ -13,13 +13,14 @@ use skiff::{
     recover::{self, Plan, RecoverError, Recovered, Recovery},
 };
 use skiff_kv::Kv;
+use skiff_redb::RedbKv;
 
 use crate::{
     commands::init::first_member::{ConfigArgs, Names, NodeCertificate, TlsArgs},
     connect,
     error::Failure,
     filesystem::KeepOwner,
-    machine::{Machine, only_copy},
+    machine::{Machine, database_file, only_copy},
     output::{self, NextSteps, Progress},
 };
 
@@ -95,6 +96,16 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
     } else if !args.yes && !args.dry_run {
         output::note(&plan);
     }
+    // A log that does not continue the snapshot may have followed a stub that is lost.
+    let (database, is_cut_off) =
+        (database_file(&args.dir), plan.last == plan.snapshot && !plan.warnings.is_empty());
+    let uses_database = only_copy(&args.dir).is_some() || (is_cut_off && database.exists());
+    if uses_database && !plan.warnings.is_empty() {
+        output::note(format_args!(
+            "all writes in {} are kept too; move that file away to recover without it",
+            database.display()
+        ));
+    }
     let leader = if args.force { None } else { live_leader(&plan, &args.tls).await? };
     if args.dry_run {
         leader.into_iter().for_each(output::note);
@@ -106,11 +117,10 @@ pub(crate) async fn run(args: Recover) -> Result<(), Failure> {
         )));
     }
     confirm(&args, "The old members must never run again with their current data.")?;
-    let recovered =
-        with_progress("copying the snapshot and the log", || match only_copy(&args.dir) {
-            Some(open) => plan.execute_with(open),
-            None => plan.execute(),
-        })?;
+    let recovered = with_progress("copying the snapshot and the log", || match uses_database {
+        true => plan.execute_with(|| RedbKv::open(database)),
+        false => plan.execute(),
+    })?;
     report(&plan, Some(&recovered))
 }
 

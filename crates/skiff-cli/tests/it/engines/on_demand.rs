@@ -75,3 +75,19 @@ fn recovery_and_offline_backup_read_the_database() {
         assert_eq!(ask(&["list"], &at).lines().count(), 12);
     }
 }
+
+#[test]
+fn a_recovery_uses_the_database_after_the_stubs_were_deleted() {
+    let mut nodes = Cluster::of(1);
+    nodes.serve(0, &[&OPTIONS[..], &["--bootstrap"]].concat());
+    put(&nodes, 0..12);
+    until_stub(&nodes, 0);
+    nodes.signal(0, rustix::process::Signal::TERM);
+    eventually("the exit", || !nodes.server(0).runs());
+    let snapshots = skiff::disk::inspect::inspect(nodes.dir(0)).unwrap().snapshot_files();
+    snapshots[1..].iter().for_each(|stub| fs::remove_file(stub).unwrap());
+    let done = skiff(&["recover", "--yes", "--force", path(&nodes.dir(0))]);
+    assert!(done.status.success(), "{}", said(&done));
+    nodes.serve(0, &OPTIONS);
+    assert_eq!(holds(&nodes, 0).lines().count(), 12);
+}

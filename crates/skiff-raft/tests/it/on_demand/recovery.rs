@@ -146,3 +146,58 @@ async fn stubs_have_a_newer_format_and_go_with_the_option() {
     node.stop().await.unwrap();
     assert_eq!(formats(), [1, 1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_start_without_the_option_removes_older_stubs() {
+    let (host, node) = compacted().await;
+    node.stop().await.unwrap();
+    recover::store_snapshot(|| Ok(host.engine.clone()), host.dir()).unwrap();
+    let has_stub = || host.snapshots().iter().any(skiff::storage::SnapshotMeta::is_stub);
+    assert!(has_stub());
+    let node = host.builder().snapshots_on_demand(false).start().await.unwrap();
+    assert!(!has_stub());
+    holds(&node, 12).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_state_machine_of_another_member_is_refused() {
+    let (hosts, nodes) = super::three([true; 3]).await;
+    add(&nodes[0], 12).await;
+    for node in &nodes[1..] {
+        until(node, |status| status.first > 10).await;
+    }
+    hosts[1].until_only_stubs().await;
+    nodes[1].stop().await.unwrap();
+    let (dir, open) = (hosts[1].dir(), || Ok(hosts[2].engine.clone()));
+    let plan = Recovery::new(dir).plan().unwrap();
+    for refused in [recover::store_snapshot(open, dir), plan.execute_with(open).map(drop)] {
+        let error = refused.unwrap_err().to_string();
+        assert!(error.contains("another node"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_that_would_drop_entries_reports_an_engine_that_does_not_open() {
+    let (host, node) = compacted().await;
+    node.stop().await.unwrap();
+    let stub = skiff::disk::inspect::inspect(host.dir()).unwrap().snapshot_files().pop().unwrap();
+    fs::remove_file(stub).unwrap();
+    let plan = Recovery::new(host.dir()).plan().unwrap();
+    assert_eq!(plan.last.index.0, 1, "the log does not continue the initial snapshot");
+    let refused = plan.execute_with::<Engine>(|| Err(MachineError::new("locked")));
+    assert!(matches!(refused, Err(RecoverError::UnusableMachine(_))), "{refused:?}");
+    plan.execute_with(|| Ok(host.engine.clone())).unwrap();
+    assert_rebuilds(&host).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_without_a_log_reports_an_engine_that_does_not_open() {
+    let (host, node) = compacted().await;
+    node.stop().await.unwrap();
+    recover::store_snapshot(|| Ok(host.engine.clone()), host.dir()).unwrap();
+    lose_log(&host);
+    let plan = Recovery::new(host.dir()).plan().unwrap();
+    let refused = plan.execute_with::<Engine>(|| Err(MachineError::new("locked")));
+    assert!(matches!(refused, Err(RecoverError::UnusableMachine(_))), "{refused:?}");
+    plan.execute().unwrap();
+}
