@@ -243,3 +243,15 @@ fn the_invalid_authority_of_an_old_go_client_is_logged() {
     socket.write_all(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frames[..]].concat()).unwrap();
     server.hear("Go client 3.5.0");
 }
+
+#[test]
+fn a_lease_does_not_expire_without_timers() {
+    let sites = [Site::new(), Site::new()];
+    let (_off, off) = sites[0].serve_etcd("--dev --no-timers");
+    let (_on, on) = sites[1].serve_etcd("--dev");
+    let has_lease = |url: &str| !call(url, "lease/leases", "{}")["leases"][0].is_null();
+    call(&off, "lease/grant", r#"{"TTL":"2"}"#);
+    call(&on, "lease/grant", r#"{"TTL":"3"}"#);
+    eventually("the expiry of the longer lease", || !has_lease(&on));
+    assert!(has_lease(&off));
+}
