@@ -452,9 +452,10 @@ impl MachineTask {
         let position = mark.position;
         let Some(save_history) = self.history_saver() else { return Ok(()) };
         save_history();
-        if is_final && self.emits && self.applied.history.has_save_failed() {
-            // A restart recovers the items from the batch records, which a checkpoint deletes.
-            return Ok(());
+        if is_final && self.applied.history.has_save_failed() {
+            // A restart recovers the history from the batch records, which a checkpoint deletes.
+            let reason = "the feed history cannot be saved; free disk space before the next start";
+            return if self.emits { Ok(()) } else { Err(reason.to_owned()) };
         }
         let result = self.machine.write().await.checkpoint(mark).map_err(|error| error.to_string());
         if let Err(reason) = &result {
