@@ -8,6 +8,7 @@ use crate::{
     loads::{Loads, Purpose},
     log::Log,
     output::{Apply, Output},
+    run::Run,
     types::{Index, Position, Token},
 };
 
@@ -53,6 +54,14 @@ impl ApplyQueue {
         self.proposal_bytes += size;
     }
 
+    /// Tracks a proposal for each entry, with the tokens from `first` on.
+    pub(crate) fn track_run(&mut self, run: &Run, first: Token) {
+        let proposal =
+            |(at, entry): (usize, &Entry)| (entry.index, Token(first.0 + at as u64), entry.size());
+        self.proposals.extend(run.iter().enumerate().map(proposal));
+        self.proposal_bytes += run.size();
+    }
+
     /// Queues a confirmed read until `index` is applied.
     pub(crate) fn read_at(&mut self, index: Index, token: Token) {
         let place = self.reads.partition_point(|(earlier, _)| *earlier <= index);
@@ -73,11 +82,11 @@ impl ApplyQueue {
     pub(crate) fn take_proposals(&mut self, after: Index, last: Index) -> Vec<(Index, Token)> {
         let place = |index| self.proposals.partition_point(|(one, ..)| *one <= index);
         let (from, to) = (place(after), place(last));
-        let taken = self.proposals.drain(from..to).map(|(index, token, size)| {
-            self.proposal_bytes -= size;
-            (index, token)
-        });
-        taken.collect()
+        let taken = self.proposals.range(from..to);
+        self.proposal_bytes -= taken.clone().map(|(.., size)| size).sum::<usize>();
+        let taken = taken.map(|(index, token, _)| (*index, *token)).collect();
+        self.proposals.drain(from..to);
+        taken
     }
 
     pub(crate) fn applied_to(&mut self, index: Index) {
@@ -103,12 +112,13 @@ impl ApplyQueue {
         }
     }
 
-    /// Returns the next read, restore or batch. Only locally durable entries are applied.
+    /// Returns the next read, restore or batch. A batch's entries go into `entries`.
     pub(crate) fn next_work(
         &mut self,
-        log: &Log,
+        log: &mut Log,
         loads: &mut Loads,
         window: usize,
+        entries: &mut Run,
     ) -> Result<Option<Output>, Fatal> {
         if let Some((index, token)) = self.reads.front().copied().filter(|r| r.0 <= self.applied) {
             self.reads.pop_front();
@@ -134,28 +144,35 @@ impl ApplyQueue {
             let to = log.cached_from().min(end.next());
             return Ok(loads.begin(Purpose::Apply, from, to, window));
         }
-        self.dispatch(log.cached(from, end.next(), BATCH_BYTES)).map(Some)
+        let tokens;
+        (*entries, tokens) = self.dispatch(log.cached(from, end.next(), BATCH_BYTES))?;
+        Ok(Some(Output::Apply(Apply { entries: Vec::new(), tokens })))
     }
 
     /// Builds a batch from `entries`. The batch ends before an entry of an unknown kind, and after
     /// a digest entry, because the digest covers the state at exactly that index.
-    pub(crate) fn dispatch(&mut self, mut entries: Vec<Entry>) -> Result<Output, Fatal> {
+    pub(crate) fn dispatch(
+        &mut self,
+        mut entries: Run,
+    ) -> Result<(Run, Vec<(Index, Token)>), Fatal> {
         let ends = |e: &Entry| matches!(e.payload, Payload::Unknown { .. } | Payload::Digest);
-        let end = entries.iter().position(ends).unwrap_or(entries.len());
+        let end = if entries.is_uniform() { None } else { entries.iter().position(ends) };
+        let end = end.unwrap_or(entries.len());
         match entries.get(end) {
             Some(Entry { index, payload: Payload::Unknown { kind, .. }, .. }) if end == 0 => {
                 return Err(Fatal::UnknownEntry { index: *index, kind: *kind });
             }
-            Some(Entry { payload: Payload::Digest, .. }) => entries.truncate(end + 1),
-            _ => entries.truncate(end),
+            Some(Entry { payload: Payload::Digest, .. }) => entries = entries.slice(0..end + 1),
+            Some(_) => entries = entries.slice(0..end),
+            None => {}
         }
         let last = entries.last().map_or(self.dispatched, |entry| entry.index);
-        let bytes = entries.iter().map(Entry::size).sum();
+        let bytes = entries.size();
         let tokens = self.take_proposals(self.dispatched, last);
         self.dispatched = last;
         self.batches.push_back((last, bytes));
         self.batch_bytes += bytes;
-        Ok(Output::Apply(Apply { entries, tokens }))
+        Ok((entries, tokens))
     }
 }
 

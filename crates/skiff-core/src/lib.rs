@@ -30,6 +30,8 @@ pub mod quorum;
 mod raft;
 mod rng;
 mod role;
+mod run;
+mod run_queue;
 mod term_history;
 mod transfer;
 mod types;
@@ -47,6 +49,8 @@ pub use message::{Append, AppendOutcome, AppendReply, Message};
 pub use output::{Apply, Event, Output, StateName, Write};
 pub use progress::{PeerState, PeerStatus};
 pub use raft::{Raft, commit_status::CommitStatus, compaction::SnapshotPoint, status::Status};
+pub use run::Run;
+pub use run_queue::RunQueue;
 pub use types::{
     HardState, Index, Instant, LoadId, LogTime, NodeId, Position, Round, Term, Token, WriteId,
 };

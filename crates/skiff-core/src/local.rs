@@ -106,6 +106,12 @@ impl Local {
             && !self.is_disk_stuck()
     }
 
+    /// The bytes that count against new proposals. A slow state machine causes backpressure just as
+    /// slow replication does.
+    pub(crate) fn backlog(&self) -> usize {
+        self.log.uncommitted_bytes.max(self.apply.proposal_bytes)
+    }
+
     /// Appends a new entry as leader.
     pub(crate) fn append_own(&mut self, payload: Payload, time: LogTime) -> Index {
         let (term, index) = (self.hard.term, self.log.last.index.next());

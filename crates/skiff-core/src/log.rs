@@ -9,10 +9,7 @@
 //! entries are truncated and appended again while a write is outstanding, that write does not make
 //! them durable, even if their terms and indexes are the same.
 
-use alloc::{
-    collections::{VecDeque, vec_deque},
-    vec::Vec,
-};
+use alloc::vec::Vec;
 
 use crate::{
     config::Recovered,
@@ -20,6 +17,8 @@ use crate::{
     error::StartError,
     log_size::LogSize,
     output::Write,
+    run::Run,
+    run_queue::RunQueue,
     term_history::TermHistory,
     types::{HardState, Index, LogTime, Position, Term, WriteId},
 };
@@ -36,8 +35,7 @@ pub(crate) struct Log {
     pub(crate) last_time: LogTime,
     pub(crate) terms: TermHistory,
     /// The most recent entries, contiguous up to `last`.
-    cache: VecDeque<Entry>,
-    cache_bytes: usize,
+    cache: RunQueue,
     cache_limit: usize,
     /// Bytes of the cached entries after `committed`.
     pub(crate) uncommitted_bytes: usize,
@@ -88,7 +86,7 @@ impl Log {
 
     /// The first cached index, or the index after `last` if the cache is empty.
     pub(crate) fn cached_from(&self) -> Index {
-        self.cache.front().map_or_else(|| self.last.index.next(), |entry| entry.index)
+        self.cache.first().map_or_else(|| self.last.index.next(), |entry| entry.index)
     }
 
     /// The term at `index`; `None` outside `base..=last`.
@@ -128,25 +126,33 @@ impl Log {
     }
 
     pub(crate) fn append(&mut self, entry: Entry) {
-        debug_assert!(entry.index == self.last.index.next(), "an entry must follow the last");
-        self.terms.record(entry.index, entry.term);
+        self.account(core::slice::from_ref(&entry), entry.size());
+        self.cache.push(entry);
+    }
+
+    /// Appends a [uniform](Run::is_uniform) run.
+    pub(crate) fn append_run(&mut self, run: Run) {
+        self.account(&run, run.size());
+        self.cache.push_run(run);
+    }
+
+    /// Extends the log by entries of one term, of `size` bytes in all.
+    fn account(&mut self, entries: &[Entry], size: usize) {
+        let (Some(first), Some(entry)) = (entries.first(), entries.last()) else { return };
+        debug_assert!(first.index == self.last.index.next(), "an entry must follow the last");
+        self.terms.record(first.index, first.term);
         self.last = entry.position();
         // Not the maximum of both: `last_time` may belong to a truncated entry.
         self.last_time = entry.time;
-        let size = entry.size();
-        self.cache_bytes += size;
         self.uncommitted_bytes += size;
-        self.size.add(entry.index, size);
-        self.cache.push_back(entry);
+        self.size.add_all(entries, size);
     }
 
     /// Removes the entries from `from` on. None of them may be committed.
     pub(crate) fn truncate(&mut self, from: Index) {
         debug_assert!(from > self.committed, "committed entries are never truncated");
         let keep = from.prev();
-        let cached = self.cache.partition_point(|entry| entry.index < from);
-        let bytes: usize = self.cache.drain(cached..).map(|entry| entry.size()).sum();
-        self.cache_bytes -= bytes;
+        let bytes = self.cache.truncate(from);
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(bytes);
         self.last = self.position_at(keep).unwrap_or(self.last);
         self.terms.truncate(from);
@@ -176,7 +182,7 @@ impl Log {
         hard_state: HardState,
         bytes_max: usize,
         is_full: bool,
-    ) -> Write {
+    ) -> (Write, Run) {
         let frees_space = is_full && self.trims.compact_to.is_some();
         let end = if frees_space { self.stored } else { self.last.index };
         let entries = self.cached(self.stored.next(), end.next(), bytes_max);
@@ -185,7 +191,10 @@ impl Log {
         self.outstanding = Some(PendingWrite { trims, kept, last });
         self.stored = last;
         let Trims { begin_after, compact_to, truncate_from } = trims;
-        Write { id, hard_state, begin_after, compact_to, truncate_from, entries }
+        (
+            Write { id, hard_state, begin_after, compact_to, truncate_from, entries: Vec::new() },
+            entries,
+        )
     }
 
     pub(crate) fn persisted(&mut self) {
@@ -217,8 +226,7 @@ impl Log {
             return;
         }
         // Recovered entries are not cached and were never counted.
-        let counted = self.committed.next().max(self.cached_from());
-        let freed: usize = self.cached_range(counted, index.next()).map(Entry::size).sum();
+        let freed = self.cache.size_of(self.committed.next()..index.next());
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(freed);
         self.committed = index;
         self.evict();
@@ -226,26 +234,8 @@ impl Log {
 
     /// The cached entries in `from..to`, up to `bytes_max` bytes or one larger entry. Empty if
     /// `from` is not cached.
-    pub(crate) fn cached(&self, from: Index, to: Index, bytes_max: usize) -> Vec<Entry> {
-        let mut bytes = 0_usize;
-        let fits = |entry: &&Entry| {
-            let first = bytes == 0;
-            bytes += entry.size();
-            first || bytes <= bytes_max
-        };
-        // Count first, so that the vector is allocated once.
-        let count = self.cached_range(from, to).take_while(fits).count();
-        self.cached_range(from, to).take(count).cloned().collect()
-    }
-
-    fn cached_range(&self, from: Index, to: Index) -> vec_deque::Iter<'_, Entry> {
-        let first = self.cached_from();
-        if from < first || to <= from {
-            return self.cache.range(0..0);
-        }
-        let place = |index: Index| usize::try_from(index.0 - first.0).unwrap_or(usize::MAX);
-        let end = place(to).min(self.cache.len());
-        self.cache.range(place(from).min(end)..end)
+    pub(crate) fn cached(&mut self, from: Index, to: Index, bytes_max: usize) -> Run {
+        if from < self.cached_from() { Run::default() } else { self.cache.get(from..to, bytes_max) }
     }
 
     /// Evicts the entries up to `index`, which neither the state machine nor a peer still needs.
@@ -259,14 +249,7 @@ impl Log {
 
     /// Shrinks the cache to `limit` bytes. Only durable, committed entries up to `last` are evicted.
     fn evict_to(&mut self, limit: usize, last: Index) {
-        let replaceable = self.durable.min(self.committed).min(last);
-        while self.cache_bytes > limit
-            && let Some(entry) = self.cache.front()
-            && entry.index <= replaceable
-        {
-            self.cache_bytes -= entry.size();
-            self.cache.pop_front();
-        }
+        self.cache.discard(self.durable.min(self.committed).min(last), limit);
     }
 
     /// Whether no log reset is queued or being written.
@@ -305,8 +288,7 @@ impl Log {
         let Some(base) = self.position_at(index) else { return };
         self.base = base;
         self.terms.compact(index);
-        let cached = self.cache.partition_point(|entry| entry.index <= index);
-        self.cache_bytes -= self.cache.drain(..cached).map(|entry| entry.size()).sum::<usize>();
+        self.cache.discard(index, 0);
         self.size.compact(index);
         self.trims.compact_to = Some(base);
     }

@@ -3,7 +3,7 @@
 
 use alloc::collections::VecDeque;
 
-use crate::types::Index;
+use crate::{entry::Entry, types::Index};
 
 /// Bytes between two sample points.
 const STEP: u64 = 64 << 10;
@@ -18,11 +18,20 @@ pub(crate) struct LogSize {
 }
 
 impl LogSize {
-    pub(crate) fn add(&mut self, index: Index, size: usize) {
-        self.total = self.total.saturating_add(size as u64);
-        let recorded = self.points.back().map_or(self.floor, |point| point.1);
-        if self.total - recorded >= STEP {
-            self.points.push_back((index, self.total));
+    /// Counts entries of `size` bytes in all.
+    pub(crate) fn add_all(&mut self, entries: &[Entry], size: usize) {
+        let mut due = self.points.back().map_or(self.floor, |point| point.1) + STEP;
+        let mut total = self.total;
+        self.total += size as u64;
+        let mut entries = entries.iter();
+        while due <= self.total
+            && let Some(entry) = entries.next()
+        {
+            total += entry.size() as u64;
+            if due <= total {
+                self.points.push_back((entry.index, total));
+                due = total + STEP;
+            }
         }
     }
 
@@ -54,11 +63,20 @@ impl LogSize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{LogTime, Payload, Term};
+
+    fn add_10_kib(size: &mut LogSize, index: u64) {
+        let payload = Payload::Command(alloc::vec![0; (10 << 10) - Entry::OVERHEAD].into());
+        size.add_all(
+            &[Entry { term: Term(1), index: Index(index), time: LogTime::ZERO, payload }],
+            10 << 10,
+        );
+    }
 
     #[test]
     fn log_size_locates_start_of_suffix_of_given_size() {
         let mut size = LogSize::default();
-        (1..=100).for_each(|index| size.add(Index(index), 10 << 10));
+        (1..=100).for_each(|index| add_10_kib(&mut size, index));
         assert_eq!(size.start_of(usize::MAX), Index::ZERO);
         let start = size.start_of(200 << 10);
         assert!(start >= Index(80) && start < Index(88), "{start}");
@@ -71,9 +89,9 @@ mod tests {
     #[test]
     fn truncated_entries_do_not_count_towards_log_size() {
         let mut size = LogSize::default();
-        (1..=100).for_each(|index| size.add(Index(index), 10 << 10));
+        (1..=100).for_each(|index| add_10_kib(&mut size, index));
         size.truncate(Index(15));
-        (15..=20).for_each(|index| size.add(Index(index), 10 << 10));
+        (15..=20).for_each(|index| add_10_kib(&mut size, index));
         assert_eq!(size.start_of(300 << 10), Index::ZERO);
     }
 }

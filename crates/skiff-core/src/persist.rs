@@ -3,6 +3,7 @@
 use crate::{
     local::Local,
     output::{Event, Write},
+    run::Run,
     types::{HardState, Instant, WriteId},
 };
 
@@ -39,7 +40,7 @@ impl Local {
     }
 
     /// Returns the next write, if there is unwritten state and no write is outstanding.
-    pub(crate) fn next_write(&mut self) -> Option<Write> {
+    pub(crate) fn next_write(&mut self) -> Option<(Write, Run)> {
         let disk = &mut self.disk;
         let idle = disk.outstanding.is_none() && disk.retry_at.is_none();
         if !idle || (self.hard == disk.durable && !self.log.has_unwritten()) {

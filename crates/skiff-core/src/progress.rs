@@ -8,12 +8,10 @@
 //!      mismatch, lost message or closed connection
 //! ```
 
-use alloc::vec::Vec;
-
 use crate::{
-    entry::Entry,
     inflights::{Inflight, Inflights},
     local::Local,
+    run::Run,
     types::{Index, Instant, Position, Round},
 };
 
@@ -50,7 +48,7 @@ pub(crate) struct Progress {
     pub(crate) last_contact: Instant,
     pub(crate) has_replied: bool,
     /// Entries read from the log store for this peer.
-    pub(crate) loaded: Vec<Entry>,
+    pub(crate) loaded: Run,
     /// A load failed, and is not retried before the next heartbeat.
     pub(crate) load_failed: bool,
     /// The heartbeat interval elapsed, so even a paused peer gets a heartbeat.
@@ -117,7 +115,7 @@ impl Progress {
         self.state = PeerState::Probe;
         self.next = next.max(floor.next());
         self.inflights = Inflights::default();
-        self.loaded.clear();
+        self.loaded = Run::default();
     }
 
     pub(crate) fn become_replicate(&mut self, next: Index, local: &Local) {
@@ -130,7 +128,7 @@ impl Progress {
             let (last, sent_at) = (next.prev(), local.now);
             self.inflights.push(Inflight { seq, last, bytes: 0, sent_at });
         }
-        self.loaded.clear();
+        self.loaded = Run::default();
     }
 
     /// Records a durable match up to `index`. Returns whether the match index increased.

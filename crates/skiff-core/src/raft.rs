@@ -12,6 +12,8 @@ mod vote;
 
 use alloc::{boxed::Box, vec::Vec};
 
+use bytes::Bytes;
+
 use self::{compaction::SnapshotPoint, invariants::PreviousState};
 use crate::{
     apply::ApplyQueue,
@@ -27,7 +29,7 @@ use crate::{
     membership_history::MembershipHistory,
     message::Message,
     outbox::{Outbox, carries_vote},
-    output::{Event, Output, StateName},
+    output::{Apply, Event, Output, StateName, Write},
     persist::Disk,
     rng::Rng,
     role::{
@@ -37,6 +39,7 @@ use crate::{
         leader::{Leader, Reader},
         pre_candidate::PreCandidate,
     },
+    run::Run,
     types::{HardState, Index, Instant, LoadId, LogTime, NodeId, Term, Token, WriteId},
 };
 
@@ -115,6 +118,27 @@ impl Raft {
             return self.reject_stopped(&input);
         }
         self.advance(now, |raft| raft.dispatch(input));
+    }
+
+    /// Like one [`Input::Propose`] for each of `commands`, with the tokens from `first` on. Takes
+    /// their bytes. Returns `false`, and neither appends nor rejects any, unless all are accepted.
+    #[must_use]
+    pub fn propose_run(
+        &mut self,
+        now: Instant,
+        first: Token,
+        commands: &mut [impl AsMut<Bytes>],
+        time: LogTime,
+    ) -> bool {
+        let mut is_appended = false;
+        if self.is_leader() {
+            self.advance(now, |raft| {
+                raft.as_leader(first, |leader, local| {
+                    is_appended = leader.propose_run(local, first, commands, time)
+                });
+            });
+        }
+        is_appended
     }
 
     /// Turns a voter into a learner, or cancels a learner's pending promotion. It is a membership
@@ -196,14 +220,31 @@ impl Raft {
 
     /// Returns the next output, or `None` if there is nothing to do until the next input.
     pub fn poll(&mut self) -> Option<Output> {
-        if let Some(ready) = self.local.outbox.ready.pop_front() {
+        let mut run = Run::default();
+        let mut output = self.poll_shared(&mut run)?;
+        if let Output::Persist(Write { entries, .. }) | Output::Apply(Apply { entries, .. }) =
+            &mut output
+        {
+            *entries = run.to_vec();
+        }
+        Some(output)
+    }
+
+    /// Like [`poll`](Self::poll), but does not copy the entries of a [`Write`] or an [`Apply`] into
+    /// it. They replace `entries`, which other outputs leave unchanged.
+    pub fn poll_shared(&mut self, entries: &mut Run) -> Option<Output> {
+        if let Some(mut ready) = self.local.outbox.ready.pop_front() {
+            if let Output::Apply(loaded) = &mut ready {
+                *entries = core::mem::take(&mut loaded.entries).into();
+            }
             return Some(ready);
         }
         if let Some(fatal) = &self.stopped {
             let emitted = core::mem::replace(&mut self.stop_emitted, true);
             return (!emitted).then(|| Output::Stop(fatal.clone()));
         }
-        if let Some(write) = self.local.next_write() {
+        if let Some((write, run)) = self.local.next_write() {
+            *entries = run;
             return Some(Output::Persist(write));
         }
         if let Some((to, message)) = self.next_send() {
@@ -212,7 +253,7 @@ impl Raft {
             }
             return Some(Output::Send { to, term: self.local.hard.term, message });
         }
-        self.next_work().or_else(|| self.local.outbox.ready.pop_front())
+        self.next_work(entries).or_else(|| self.local.outbox.ready.pop_front())
     }
 
     /// The time at which the driver must next step [`Input::Timeout`].
@@ -368,11 +409,11 @@ impl Raft {
         Some((to, message))
     }
 
-    fn next_work(&mut self) -> Option<Output> {
+    fn next_work(&mut self, entries: &mut Run) -> Option<Output> {
         let Local { apply, log, loads, config, .. } = &mut self.local;
-        apply.next_work(log, loads, config.apply_bytes).unwrap_or_else(|fatal| {
+        apply.next_work(log, loads, config.apply_bytes, entries).unwrap_or_else(|fatal| {
             self.stop(fatal);
-            self.poll()
+            self.poll_shared(entries)
         })
     }
 
@@ -387,8 +428,10 @@ impl Raft {
             // The node cannot proceed without its committed entries.
             Purpose::Apply => {
                 let entries = result.map_err(|_| Fatal::StoreFailed);
-                match entries.and_then(|entries| local.apply.dispatch(entries)) {
-                    Ok(output) => local.outbox.emit(output),
+                match entries.and_then(|entries| local.apply.dispatch(entries.into())) {
+                    Ok((run, tokens)) => {
+                        local.outbox.emit(Output::Apply(Apply { entries: run.to_vec(), tokens }))
+                    }
                     Err(fatal) => self.stop(fatal),
                 }
             }

@@ -22,7 +22,9 @@ use std::{future::poll_fn, mem, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{
-    self as replica, Call, Event, Index, Input, Instant, Job, Outcome, Refused, Replica, Task,
+    self as replica, Call, Event, Index, Input, Instant, Job, LocalCommand, Outcome, Refused,
+    Replica, Task, Token,
+    core::Run,
     storage::{LogStore, Successor},
     transport::Signal,
 };
@@ -30,8 +32,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::{
     callers::{Caller, Callers},
-    machine::{MachineLane, Query, Work},
-    mailbox::{Mailbox, Message, Mode, Receiver, Request},
+    machine::{Committed, MachineLane, Query, Work},
+    mailbox::{BATCH_MAX, Command, Mailbox, Message, Receiver, Request},
     memory::Memory,
     network::Network,
     publisher::Publisher,
@@ -44,8 +46,6 @@ use crate::{
     telemetry::{Telemetry, node_span},
 };
 
-/// The most messages, and the most requests, that are handled before the replica's jobs run.
-const BATCH_MAX: usize = 2048;
 /// Interval between status updates while no event forces one.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between transport ticks.
@@ -80,6 +80,8 @@ pub(crate) struct Driver {
     slow_apply: Duration,
     /// The size of the last batch of requests.
     last_batch: usize,
+    /// An empty buffer for the next run.
+    run: Vec<LocalCommand>,
     /// Stop requests that wait for the disk lane. A stopped replica would ignore a job's failure.
     deferred_stops: Vec<Input>,
     ended: Option<Result<(), NodeError>>,
@@ -112,6 +114,7 @@ impl Driver {
             published_at: now,
             slow_apply,
             last_batch: 0,
+            run: Vec::new(),
             deferred_stops: Vec::new(),
             ended: None,
         }
@@ -177,9 +180,12 @@ impl Driver {
         if inbox.requests() > 0 {
             self.last_batch = inbox.requests();
         }
-        for _ in 0..limit {
-            let Some(request) = inbox.next_request() else { break };
-            self.serve(request);
+        let mut served = 0;
+        while served < limit
+            && let Some(request) = inbox.next_request()
+        {
+            served += if let Request::Commands(count) = request { count } else { 1 };
+            self.serve(request, inbox);
         }
     }
 
@@ -234,12 +240,13 @@ impl Driver {
     }
 
     /// Runs a step of the replica, and publishes the status if that ends the replay.
-    fn advance(&mut self, step: impl FnOnce(&mut Replica, Instant)) {
+    fn advance<T>(&mut self, step: impl FnOnce(&mut Replica, Instant) -> T) -> T {
         let was_replaying = self.replica.is_replaying();
-        step(&mut self.replica, self.now);
+        let result = step(&mut self.replica, self.now);
         if was_replaying && !self.replica.is_replaying() {
             self.publish_status();
         }
+        result
     }
 
     fn step_if(&mut self, result: Option<Input>) {
@@ -300,16 +307,26 @@ impl Driver {
         }
     }
 
-    fn serve(&mut self, request: Request) {
-        match request {
-            Request::Command { command, mode, timeout, reply } => {
-                let request = match mode {
-                    Mode::Plain => Call::Command(command).into(),
-                    Mode::Ordered => replica::LocalRequest::OrderedCommand(command),
-                    Mode::Indexed => replica::LocalRequest::IndexedCommand(command),
-                };
-                self.request(Caller::Command(reply), request, timeout);
+    /// Submits commands as one run. Dropping a caller cancels its command while that is possible.
+    /// The receiver of an ordered command is detached, so it never cancels.
+    #[inline(never)]
+    fn submit_run(&mut self, commands: impl Iterator<Item = Command>) {
+        let (mut run, first) = (mem::take(&mut self.run), self.callers.next_token());
+        for Command { bytes, mode, timeout, reply } in commands {
+            if !reply.is_cancelled() {
+                self.callers.insert(Caller::Command(reply));
+                run.push(LocalCommand::new(bytes, mode, self.now.after(timeout)));
             }
+        }
+        if !self.advance(|replica, now| replica.request_run(now, first, &mut run)) {
+            (first.0..self.callers.next_token().0).for_each(|token| self.watch(Token(token)));
+        }
+        self.run = run;
+    }
+
+    fn serve(&mut self, request: Request, inbox: &mut Receiver) {
+        match request {
+            Request::Commands(count) => self.submit_run(inbox.commands(count)),
             Request::Session { ask, timeout, reply } => {
                 self.request(Caller::Session(reply), Call::Session(ask).into(), timeout);
             }
@@ -337,32 +354,36 @@ impl Driver {
         }
     }
 
-    /// Submits a local request. Dropping the caller cancels it while that is still possible, unless
-    /// it is an ordered command.
+    /// Submits a local request. Dropping the caller cancels it while that is still possible.
     fn request(&mut self, caller: Caller, request: replica::LocalRequest, timeout: Duration) {
-        let is_cancellable = !matches!(request, replica::LocalRequest::OrderedCommand(_));
-        if is_cancellable && caller.is_gone() {
+        if caller.is_gone() {
             return;
         }
         let (token, deadline) = (self.callers.insert(caller), self.now.after(nanos(timeout)));
         self.advance(|replica, now| replica.request(now, token, request, deadline));
-        if is_cancellable && self.replica.can_cancel(token) {
+        self.watch(token);
+    }
+
+    fn watch(&self, token: Token) {
+        if self.replica.can_cancel(token) {
             self.callers.watch(token, &self.mailbox);
         }
     }
 
     fn run_jobs(&mut self) {
+        let mut entries = Run::default();
         loop {
-            let task = self.replica.next_task();
+            let task = self.replica.next_shared_task(&mut entries);
             self.publisher.publish(&self.replica);
             let Some(task) = task else { break };
-            self.run_task(task);
+            self.run_task(task, &mut entries);
         }
         let committed = self.replica.raft().map(|raft| raft.committed());
         self.telemetry.metrics().committed(committed.unwrap_or_default());
     }
 
-    fn run_task(&mut self, task: Task) {
+    #[inline]
+    fn run_task(&mut self, task: Task, entries: &mut Run) {
         match task.job {
             Job::Connect { link, address } => {
                 let failure = self.network.connect(link, &address);
@@ -374,10 +395,11 @@ impl Driver {
             Job::Close { link } => self.network.close(link),
 
             Job::Write(write) => {
-                if let (Some(last), Some(raft)) = (write.entries.last(), self.replica.raft()) {
+                if let (Some(last), Some(raft)) = (entries.last(), self.replica.raft()) {
                     self.telemetry.metrics().sent(last.index, raft.is_leader());
                 }
-                let result = self.storage.write(write, task.is_repair, self.now);
+                let result =
+                    self.storage.write(write, mem::take(entries), task.is_repair, self.now);
                 self.step_if(result);
             }
             Job::SaveSnapshot { meta, content } => {
@@ -420,7 +442,11 @@ impl Driver {
 
             Job::Apply(apply) => {
                 let callers = self.callers.take_batch(&apply.tokens);
-                self.machine.apply(apply, callers, self.now);
+                self.machine.apply(
+                    Committed { entries: mem::take(entries), tokens: apply.tokens },
+                    callers,
+                    self.now,
+                );
             }
             Job::Capture => self.submit(Work::Capture { log: self.storage.reader() }),
             Job::Restore { content, mark } => self.submit(Work::Restore { content, mark }),

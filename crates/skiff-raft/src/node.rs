@@ -14,9 +14,9 @@ mod submitted;
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use skiff_replica::{
-    Call, CommandError, CommitStatus, Comparison, EntryPosition, Index, Input, InstanceId, Leader,
-    Outcome, Refused, SnapshotError, Snapshots, Stateless, TakenSnapshot, TransferError,
-    core::NodeId, encode_command,
+    Call, CommandError, CommandMode, CommitStatus, Comparison, EntryPosition, Index, Input,
+    InstanceId, Leader, Outcome, Refused, SnapshotError, Snapshots, Stateless, TakenSnapshot,
+    TransferError, core::NodeId, encode_command,
 };
 use tokio::{
     sync::{broadcast, oneshot},
@@ -36,7 +36,7 @@ use crate::{
     Condition, Consistency, Impact,
     clock::deadline_after,
     driver::{
-        mailbox::{Message, Mode, Request},
+        mailbox::{Message, Request},
         reply,
         shutdown::stop_timeout,
     },
@@ -217,7 +217,7 @@ impl<M: Snapshots> Node<M> {
         command: impl Into<M::Command>,
         timeout: Duration,
     ) -> Result<M::Response, CommandError> {
-        let submitted = self.enqueue(&command.into(), Mode::Plain, timeout)?;
+        let submitted = self.enqueue(command.into(), CommandMode::Plain, timeout)?;
         submitted.await
     }
 
@@ -234,7 +234,7 @@ impl<M: Snapshots> Node<M> {
         command: impl Into<M::Command>,
     ) -> Result<(M::Response, Index), CommandError> {
         let submitted =
-            self.enqueue(&command.into(), Mode::Indexed, self.options().command_timeout)?;
+            self.enqueue(command.into(), CommandMode::Indexed, self.options().command_timeout)?;
         submitted.indexed().await
     }
 
@@ -273,21 +273,20 @@ impl<M: Snapshots> Node<M> {
         command: impl Into<M::Command>,
     ) -> Result<Submitted<M::Response>, CommandError> {
         let timeout = self.shared.options.command_timeout;
-        let mut submitted = self.enqueue(&command.into(), Mode::Ordered, timeout)?;
+        let mut submitted = self.enqueue(command.into(), CommandMode::Ordered, timeout)?;
         submitted.0.detach();
         Ok(submitted)
     }
 
     fn enqueue(
         &self,
-        command: &M::Command,
-        mode: Mode,
+        command: M::Command,
+        mode: CommandMode,
         timeout: Duration,
     ) -> Result<Submitted<M::Response>, CommandError> {
         let command = encode_command::<M>(command)?;
         let (reply, answer) = reply::channel();
-        let request = Request::Command { command, mode, timeout, reply: reply.erase() };
-        let put = self.shared.mailbox.request(request);
+        let put = self.shared.mailbox.command(command, mode, timeout, reply.erase());
         put.inspect_err(|error| self.shared.calls.refused(error.outcome()))?;
         Ok(Submitted(answer))
     }

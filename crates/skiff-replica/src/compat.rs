@@ -44,7 +44,7 @@ impl Replica {
 
     /// Like [`next_task`](Self::next_task), but returns only the job.
     pub fn poll(&mut self) -> Option<Job> {
-        self.next_job()
+        self.next_task().map(|task| task.job)
     }
 
     /// The former name of [`is_repairing`](Self::is_repairing).

@@ -216,6 +216,50 @@ impl From<Call> for LocalRequest {
     }
 }
 
+/// A command from a local caller, for [`Replica::request_run`](crate::Replica::request_run).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocalCommand {
+    pub(crate) command: Bytes,
+    pub(crate) mode: CommandMode,
+    pub(crate) deadline: Instant,
+}
+
+impl LocalCommand {
+    /// A command that is completed or rejected by `deadline`.
+    #[must_use]
+    pub const fn new(command: Bytes, mode: CommandMode, deadline: Instant) -> Self {
+        Self { command, mode, deadline }
+    }
+}
+
+impl AsMut<Bytes> for LocalCommand {
+    fn as_mut(&mut self) -> &mut Bytes {
+        &mut self.command
+    }
+}
+
+/// The kind of request that a [`LocalCommand`] stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CommandMode {
+    /// A [`Call::Command`].
+    Plain,
+    /// A [`LocalRequest::OrderedCommand`].
+    Ordered,
+    /// A [`LocalRequest::IndexedCommand`].
+    Indexed,
+}
+
+impl CommandMode {
+    pub(crate) const fn request(self, command: Bytes) -> LocalRequest {
+        match self {
+            Self::Plain => LocalRequest::Call(Call::Command(command)),
+            Self::Ordered => LocalRequest::OrderedCommand(command),
+            Self::Indexed => LocalRequest::IndexedCommand(command),
+        }
+    }
+}
+
 /// A request's operation. Unless noted, it completes with a [`Job::Respond`]. Any request can fail
 /// with a [`Job::Refuse`] instead.
 #[doc(alias = "request")]

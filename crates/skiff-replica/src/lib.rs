@@ -41,7 +41,7 @@ pub use error::{
     NotMended, Outcome, ReadError, Refused, ReplicaError, SnapshotError, StartError, TransferError,
 };
 pub use event::{Event, Refusal};
-pub use input::{Call, Input, LocalRequest};
+pub use input::{Call, CommandMode, Input, LocalCommand, LocalRequest};
 pub use job::{Job, Task};
 pub use lineage::Lineage;
 pub use local::LEAVING_TIMEOUTS;

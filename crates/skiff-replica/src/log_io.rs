@@ -6,7 +6,7 @@ mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skiff_core::{Entry, Index, Instant, LoadId, Position, Write, WriteId};
+use skiff_core::{Entry, Index, Instant, LoadId, Position, Run, Write, WriteId};
 use skiff_storage::Room;
 
 pub(crate) use self::{lag::Growth, latency::Latency, space::Space};
@@ -60,10 +60,16 @@ impl LogIo {
     }
 
     /// Records a write to a log that ends at `last`. Returns the bytes of padding that it takes.
-    pub(crate) fn write_started(&mut self, write: &Write, last: Position, now: Instant) -> u64 {
-        self.growth.record(write, now);
+    pub(crate) fn write_started(
+        &mut self,
+        write: &Write,
+        entries: &Run,
+        last: Position,
+        now: Instant,
+    ) -> u64 {
+        self.growth.record(write, entries, now);
         self.latency.write_started(now);
-        self.space.submit(&write.entries, write.entries.last().map(Entry::position) == Some(last))
+        self.space.submit(entries.size() as u64, entries.last().map(Entry::position) == Some(last))
     }
 
     pub(crate) fn write_done(&mut self, local: &mut Local) {

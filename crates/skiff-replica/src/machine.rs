@@ -230,6 +230,7 @@ fn mix(instance: InstanceId, position: Position) -> u64 {
     state
 }
 
+#[inline]
 fn halves(number: u128) -> [u64; 2] {
     let bytes = number.to_le_bytes();
     [0, 8].map(|at| {

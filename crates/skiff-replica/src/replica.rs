@@ -1,36 +1,37 @@
-//! The replica's entry points, and the dispatch of inputs and core outputs to its components.
+//! The replica's entry points, and the dispatch of inputs to its components.
 //!
-//! The submodules dispatch the rest: `messages` for connections, `routing` and `reads` for
-//! requests, `leadership` for the choice of a leader, and `lifecycle` for changes of phase. They
-//! hold no state and only call components.
+//! The submodules dispatch the rest: `outputs` for the core, `messages` for connections, `runs`,
+//! `routing` and `reads` for requests, `leadership` for the choice of a leader, and `lifecycle` for
+//! changes of phase. They hold no state and only call components.
 
 mod leadership;
 mod lifecycle;
 mod messages;
+mod outputs;
 mod phase;
 mod reads;
 mod report;
 mod routing;
+mod runs;
 
 use bytes::Bytes;
-use skiff_core::{self as core, Fault, Instant, LogTime, Message, Output, Raft, StateName, Token};
+use skiff_core::{self as core, Fault, Instant, LogTime, Raft, Token};
 use skiff_storage::{Identity, Standing};
-use skiff_transport::Body;
 
 use self::phase::{Exit, Phase};
 use crate::{
-    apply::{REFRESH, Retention, Timer},
+    apply::{Retention, Timer},
     bootstrap::{Bootstrap, restart},
     context::Context,
     error::{Leader, Outcome, Refused, ReplicaError, StartError},
     event::Event,
     input::{Input, LocalRequest},
-    job::{Job, Task},
+    job::Job,
     local::Local,
     log_io::LogIo,
     membership::{
-        Roster, changes, fitness::Application, peer_list::PeerListCheck, removal,
-        shutdown::Shutdown, transfer::Transfers,
+        Roster, fitness::Application, peer_list::PeerListCheck, shutdown::Shutdown,
+        transfer::Transfers,
     },
     peers::recorded_successor,
     policy::Policy,
@@ -41,7 +42,6 @@ use crate::{
     snapshot::Snapshots,
     status::{Health, PeerStatus, Status},
     types::{MachineError, MachineErrorKind, is_remote},
-    view::View,
 };
 
 /// A complete node without I/O: the Raft core plus bootstrap, snapshots, repair and routing.
@@ -213,6 +213,10 @@ impl Replica {
         if let Err(error) = step(self) {
             self.stop(Err(error));
         }
+        self.finish_step();
+    }
+
+    fn finish_step(&mut self) {
         if let Phase::New = self.phase {
             self.try_bootstrap();
         }
@@ -225,34 +229,6 @@ impl Replica {
             member.log_time(&self.cx.local);
         }
         self.cx.requests.trim();
-    }
-
-    /// Returns the next task, or `None` if there is none until the next input.
-    #[inline]
-    pub fn next_task(&mut self) -> Option<Task> {
-        let job = self.next_job()?;
-        let is_repair = matches!(job, Job::Write(_)) && self.is_repairing();
-        let is_stream = match job {
-            Job::TakeSnapshot { .. } => self.snapshots.is_streaming(),
-            Job::ReadPiece { transfer, .. } => self.snapshots.reads_stream(transfer),
-            _ => false,
-        };
-        let is_final = matches!((&job, &self.phase), (Job::Checkpoint { .. }, Phase::Stopped));
-        let removes_stubs =
-            matches!(job, Job::TakeSnapshot { .. }) && !self.cx.local.policy.snapshots_on_demand;
-        Some(Task { job, is_repair, is_stream, is_final, removes_stubs })
-    }
-
-    pub(crate) fn next_job(&mut self) -> Option<Job> {
-        loop {
-            if let Some(job) = self.cx.local.pop() {
-                return Some(job);
-            }
-            let output = self.phase.member()?.raft.poll()?;
-            if let Some(job) = self.core_output(output) {
-                return Some(job);
-            }
-        }
     }
 
     /// When the next [`Input::Timeout`] is due.
@@ -547,134 +523,5 @@ impl Replica {
         }
         self.seek_successor();
         Ok(())
-    }
-
-    /// Handles an output of the core. A job that it returns precedes any that it queues.
-    fn core_output(&mut self, output: Output) -> Option<Job> {
-        let (member, cx) = (self.phase.member()?, &mut self.cx);
-        match output {
-            Output::Persist(write) => {
-                let padding = cx.log.write_started(&write, member.raft.last(), cx.local.now);
-                self.snapshots.count_padding(padding);
-                self.retention.write_started(&write, member, cx);
-                return Some(Job::Write(write));
-            }
-            Output::Load { load, from, to, bytes_max } => {
-                cx.log.read_started(load, from);
-                return Some(Job::Load { load, from, to, bytes_max });
-            }
-            Output::Apply(mut apply) => {
-                apply.tokens.retain(|(index, token)| cx.requests.commit(*index, *token));
-                member.submit(&apply.entries, cx);
-                self.snapshots.entries_submitted(&apply.entries, member, cx);
-                member.checkpoint_if_due(&apply.entries, &mut cx.local);
-                return Some(Job::Apply(apply));
-            }
-            Output::Send { to, term, message } => {
-                let link = cx.links().path(to)?;
-                // A candidate needs the time before it stamps its first entry.
-                let may_elect =
-                    matches!(message, Message::VoteReply { granted: true } | Message::TimeoutNow);
-                let mut envelope = cx.local.envelope(to, Body::Raft { term, message });
-                if may_elect && let Some(clock) = member.share_time(link, cx) {
-                    cx.local.push(Job::Send { link, envelope });
-                    envelope = cx.local.envelope(to, clock);
-                }
-                return Some(Job::Send { link, envelope });
-            }
-            Output::RestoreSnapshot { position } => {
-                return Some(self.snapshots.restore(position, member, &cx.local));
-            }
-            Output::SendSnapshot { to, position } => self.snapshots.send(to, position, member, cx),
-            Output::ReadReady { token: REFRESH, .. } => member.refresh_completed(),
-            Output::Rejected { token: REFRESH, .. } => member.refresh_failed(),
-            Output::ReadReady { token, index } => match *cx.requests.stage(token)? {
-                Stage::BackupBarrier => {
-                    self.snapshots.await_snapshot(token, index, true, member, cx)
-                }
-                Stage::RemovalCheck(node) => removal::confirm(token, node, &member.raft, cx),
-                _ => return cx.requests.read_ready(token, index),
-            },
-            Output::Done { token } => changes::finished(token, &mut member.raft, cx),
-            Output::Rejected { token, reason } => self.rejected(token, reason),
-            Output::Event(event) => {
-                let event = self.core_event(event)?;
-                self.cx.local.emit(event);
-            }
-            Output::Stop(fatal) => {
-                let error = member.fatal_error(fatal, cx);
-                self.stop(Err(error));
-            }
-        }
-        None
-    }
-
-    /// Reacts to an event of the core, and returns the event to emit for it.
-    fn core_event(&mut self, event: core::Event) -> Option<Event> {
-        let (member, cx) = (self.phase.member()?, &mut self.cx);
-        let named = |view: View<'_>, id: core::NodeId| {
-            view.contact(id)
-                .unwrap_or_else(|| Leader { name: id.to_string(), address: String::new() })
-        };
-        Some(match event {
-            core::Event::State(state @ StateName::Leader) => {
-                self.snapshots.receiver.abort("this node became the leader", &mut cx.local);
-                member.log_time(&cx.local);
-                Event::State(state.into())
-            }
-            core::Event::State(state) => {
-                self.snapshots.stepped_down(member, cx);
-                self.retry_comparisons();
-                Event::State(state.into())
-            }
-            core::Event::Leader { leader, term } => {
-                if cx.local.policy.tracks_staleness() {
-                    member.refresh(cx.local.now);
-                }
-                self.seek_successor();
-                self.release_held();
-                Event::LeaderChanged {
-                    leader: leader.and_then(|id| self.phase.view().contact(id)),
-                    term,
-                }
-            }
-            core::Event::Reverted { node, matched, last } => {
-                if let Some(link) = cx.links().path(node) {
-                    let reason = format!(
-                        "it acknowledged entries up to index {matched}, but its log ends at \
-                             index {last}"
-                    );
-                    self.report_stale(link, reason);
-                }
-                Event::Reverted { node, matched, last }
-            }
-            core::Event::Removed { .. } => {
-                self.removal = Some(cx.local.now.after(cx.local.timeouts.election));
-                self.continue_removal();
-                return None;
-            }
-            core::Event::WriteRefused { write } => {
-                let event = cx.log.write_refused(write);
-                self.refuse_held_commands();
-                event?
-            }
-            core::Event::TransferStarted { to } => {
-                Event::TransferStarted { to: named(self.phase.view(), to) }
-            }
-            core::Event::TransferDone { to } => {
-                Event::TransferDone { to: named(self.phase.view(), to) }
-            }
-            core::Event::TransferAborted { to, why } => {
-                self.release_held();
-                Event::TransferAborted { to: named(self.phase.view(), to), why }
-            }
-            core::Event::ElectionTimeout => Event::ElectionTimeout,
-            core::Event::NeedsSnapshot { node, next } => Event::NeedsSnapshot { node, next },
-            core::Event::LogCompacted { base } => Event::LogCompacted { base },
-            core::Event::SnapshotInstalled { position } => Event::SnapshotInstalled { position },
-            core::Event::SlowDisk { write } => Event::SlowDisk { write },
-            core::Event::LoadFailed { from } => Event::LoadFailed { from },
-            event => Event::Remark(format!("{event:?}")),
-        })
     }
 }

@@ -9,19 +9,29 @@ mod ring;
 mod stage;
 pub(crate) mod validation;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    iter, mem,
+    ops::Range,
+};
 
 use bytes::Bytes;
-use skiff_core::{Index, Instant, Token};
+use skiff_core::{Index, Instant, Position, Token};
 use skiff_transport::Answer;
 
-use self::{deadlines::Deadlines, order::Order, ring::Ring, stage::OVERHEAD};
+use self::{
+    deadlines::Deadlines,
+    order::Order,
+    ring::{Ring, Slot},
+    stage::OVERHEAD,
+};
 pub(crate) use self::{
     replay::Replay,
     stage::{BackupRead, ChangeRequest, Operation, Stage},
 };
 use crate::{
     error::{Outcome, Refused},
+    input::{CommandMode, LocalCommand},
     job::Job,
     local::{Local, MILLISECOND},
     types::{LinkId, REMOTE, is_remote},
@@ -55,8 +65,8 @@ pub(crate) struct Requests {
     remote_count: u64,
     origins: BTreeMap<Token, Origin>,
     deadlines: Deadlines,
-    /// Commands submitted to the state machine, by ascending index.
-    committed: VecDeque<(Index, Token)>,
+    /// Local commands in the state machine: the first index of each run, and its tokens.
+    committed: VecDeque<(Index, Range<u64>)>,
     /// Requests that wait for a leader, and when to look for one again.
     held: VecDeque<Token>,
     retry_at: Option<Instant>,
@@ -86,8 +96,29 @@ impl Requests {
     }
 
     pub(crate) fn open(&mut self, token: Token, deadline: Instant, is_ordered: bool) {
-        self.ring_mut(token).open(token, deadline, is_ordered);
+        self.ring_mut(token)
+            .open(token, iter::once(Slot { deadline, stage: Stage::New, is_ordered }));
         self.deadlines.add(deadline, token);
+    }
+
+    /// Opens local commands that are in the log from `position` on.
+    pub(crate) fn open_appended(
+        &mut self,
+        first: Token,
+        position: Position,
+        commands: &[LocalCommand],
+    ) {
+        let slot = |(at, one): (usize, &LocalCommand)| {
+            let position = Position { index: Index(position.index.0 + at as u64), ..position };
+            let stage = Stage::Appended { position, in_session: false };
+            Slot { deadline: one.deadline, stage, is_ordered: one.mode == CommandMode::Ordered }
+        };
+        self.local.open(first, commands.iter().enumerate().map(slot));
+        let mut tokens = first.0..first.0;
+        for alike in commands.chunk_by(|one, next| one.deadline == next.deadline) {
+            tokens = tokens.end..tokens.end + alike.len() as u64;
+            self.deadlines.add_all(alike[0].deadline, tokens.clone());
+        }
     }
 
     /// Opens a remote request. Returns its deadline, or a refusal if the budget is exceeded.
@@ -145,27 +176,44 @@ impl Requests {
     /// Moves a request to another stage, unless it is finished.
     pub(crate) fn advance(&mut self, token: Token, stage: Stage) {
         let bytes = stage.size();
-        if let Some(old) = self.ring_mut(token).advance(token, stage) {
+        if let Some(old) = self.ring_mut(token).stage_mut(token).map(|old| mem::replace(old, stage))
+        {
             self.waiting_bytes += bytes;
             self.waiting_bytes -= old.size();
         }
     }
 
-    /// Records that a command is committed. Returns whether its caller still waits.
-    pub(crate) fn commit(&mut self, index: Index, token: Token) -> bool {
-        let Some(Stage::Appended { position, .. }) = self.stage(token) else { return false };
-        self.advance(token, Stage::Committed(*position));
-        self.committed.push_back((index, token));
-        true
+    /// Records that commands are committed, and removes those whose caller no longer waits.
+    pub(crate) fn commit(&mut self, commands: &mut Vec<(Index, Token)>) {
+        let mut waiting = 0;
+        for run in commands.chunk_by(|one, next| (one.0.0 + 1, one.1.0 + 1) == (next.0.0, next.1.0))
+        {
+            let (index, first) = run[0];
+            let tokens = first.0..first.0 + run.len() as u64;
+            waiting += self.ring_mut(first).commit(tokens.clone());
+            self.committed.extend((!is_remote(first)).then_some((index, tokens)));
+        }
+        if waiting < commands.len() {
+            commands.retain(|(_, token)| matches!(self.stage(*token), Some(Stage::Committed(_))));
+        }
     }
 
     /// Finishes the local commands up to `index`. The state machine's task has answered them.
     pub(crate) fn applied(&mut self, index: Index) {
-        while let Some((_, token)) = self.committed.front().copied().filter(|(at, _)| *at <= index)
-        {
-            self.committed.pop_front();
-            if !is_remote(token) {
-                self.close(token);
+        while let Some((first, tokens)) = self.committed.front_mut().filter(|run| run.0 <= index) {
+            let done =
+                tokens.start..tokens.end.min(tokens.start.saturating_add(index.next().0 - first.0));
+            (*first, tokens.start) = (index.next(), done.end);
+            if tokens.is_empty() {
+                self.committed.pop_front();
+            }
+            if self.indexed.is_empty() && self.local.close_oldest(done.clone()) {
+                continue;
+            }
+            for token in done.map(Token) {
+                if let Some(Stage::Committed(_)) = self.stage(token) {
+                    self.close(token);
+                }
             }
         }
     }
@@ -302,8 +350,6 @@ impl Requests {
 
 #[cfg(test)]
 mod tests {
-    use skiff_core::Position;
-
     use super::*;
     use crate::sessions::Proposal;
 
@@ -371,7 +417,7 @@ mod tests {
         for token in [Token(1), remote] {
             requests.open(token, Instant(10), false);
             requests.advance(token, Stage::Appended { position: POSITION, in_session: false });
-            requests.commit(Index(2), token);
+            requests.commit(&mut vec![(Index(2), token)]);
         }
         requests.applied(Index(1));
         assert_eq!(requests.len(), 2);

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use skiff_core::{
-    self as core, Entry, Index, Instant, LogTime, Membership, NodeId, Payload, Position, Token,
+    self as core, Index, Instant, LogTime, Membership, NodeId, Payload, Position, Run, Token,
 };
 use skiff_storage::{SnapshotInfo, SnapshotMeta};
 use skiff_transport::Got;
@@ -112,7 +112,7 @@ impl Snapshots {
 
     pub(crate) fn entries_submitted(
         &mut self,
-        entries: &[Entry],
+        entries: &Run,
         member: &mut Member,
         cx: &mut Context,
     ) {

@@ -1,6 +1,5 @@
 //! A store that keeps everything in memory.
 
-mod entries;
 mod snapshots;
 
 use std::{
@@ -12,12 +11,9 @@ use std::{
     },
 };
 
-use skiff_core::{Entry, HardState, Index, Position, Write};
+use skiff_core::{Entry, HardState, Index, Position, Run, RunQueue, Write};
 
-use self::{
-    entries::Entries,
-    snapshots::{MemorySnapshots, Snapshots},
-};
+use self::snapshots::{MemorySnapshots, Snapshots};
 use crate::{
     error::StoreError,
     feed::{FeedStore, MemoryFeed},
@@ -97,28 +93,30 @@ impl Node {
 struct Log {
     hard_state: HardState,
     base: Position,
-    entries: Entries,
+    last: Index,
+    entries: RunQueue,
 }
 
 impl Log {
     fn span(&self) -> Span {
-        Span { base: self.base.index, last: Index(self.base.index.0 + self.entries.len()) }
+        Span { base: self.base.index, last: self.last }
     }
 
-    fn write(&mut self, write: Write) -> Result<(), StoreError> {
-        self.span().after(&write)?;
+    fn write(&mut self, write: Write, run: Run) -> Result<(), StoreError> {
+        self.last = self.span().after(&write)?.after_run(&run)?.last;
         if let Some(base) = write.begin_after {
             self.base = base;
-            self.entries = Entries::default();
+            self.entries = RunQueue::default();
         }
         if let Some(base) = write.compact_to {
-            self.entries.forget(base.index.0 - self.base.index.0);
+            self.entries.discard(base.index, 0);
             self.base = base;
         }
         if let Some(from) = write.truncate_from {
-            self.entries.truncate(from.0 - self.base.index.0 - 1);
+            self.entries.truncate(from);
         }
-        self.entries.extend(write.entries);
+        self.entries.push_run(write.entries.into());
+        self.entries.push_run(run);
         self.hard_state = write.hard_state;
         Ok(())
     }
@@ -127,7 +125,7 @@ impl Log {
         self.span().check(from)?;
         let (mut read, mut bytes) = (Vec::new(), 0_usize);
         let wanted = to.0.saturating_sub(from.0).max(1);
-        for entry in self.entries.iter_from(from.0 - self.base.index.0 - 1).take(clamp(wanted)) {
+        for entry in self.entries.iter_from(from).take(clamp(wanted)) {
             bytes = bytes.saturating_add(entry.size());
             if bytes > bytes_max && !read.is_empty() {
                 break;
@@ -164,12 +162,16 @@ impl LogStore for MemoryLog {
         let log = self.0.0.log.read().unwrap_or_else(PoisonError::into_inner);
         let mut recovered = Recovered { hard_state: log.hard_state, ..Recovered::default() };
         recovered.begin_after(log.base);
-        log.entries.iter_from(0).for_each(|entry| recovered.append(entry));
+        log.entries.iter_from(Index::ZERO).for_each(|entry| recovered.append(entry));
         Ok(recovered)
     }
 
-    fn write(&mut self, write: Write, _done: Done) -> Result<Written, StoreError> {
-        self.0.0.log.write().unwrap_or_else(PoisonError::into_inner).write(write)?;
+    fn write(&mut self, write: Write, done: Done) -> Result<Written, StoreError> {
+        self.write_run(write, Run::default(), done)
+    }
+
+    fn write_run(&mut self, write: Write, entries: Run, _: Done) -> Result<Written, StoreError> {
+        self.0.0.log.write().unwrap_or_else(PoisonError::into_inner).write(write, entries)?;
         Ok(Written::Done)
     }
 

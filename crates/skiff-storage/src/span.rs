@@ -1,6 +1,6 @@
 //! Which entries a log holds, and whether a write follows them.
 
-use skiff_core::{Index, Write};
+use skiff_core::{Entry, Index, Run, Write};
 
 use crate::error::StoreError;
 
@@ -46,15 +46,28 @@ impl Span {
             }
             span.last = span.last.min(from.prev());
         }
-        for entry in &write.entries {
-            if entry.index != span.last.next() {
+        span.after_entries(&write.entries)
+    }
+
+    pub(crate) fn after_run(self, run: &Run) -> Result<Self, StoreError> {
+        match &run[..] {
+            [_, .., last] if run.is_uniform() => {
+                Ok(Self { last: last.index, ..self.after_entries(&run[..1])? })
+            }
+            entries => self.after_entries(entries),
+        }
+    }
+
+    fn after_entries(mut self, entries: &[Entry]) -> Result<Self, StoreError> {
+        for entry in entries {
+            if entry.index != self.last.next() {
                 let text =
-                    format!("cannot append entry {}: the log ends at {}", entry.index, span.last);
+                    format!("cannot append entry {}: the log ends at {}", entry.index, self.last);
                 return Err(StoreError::Misuse(text));
             }
-            span.last = entry.index;
+            self.last = entry.index;
         }
-        Ok(span)
+        Ok(self)
     }
 
     /// Checks that the log contains `index`.
@@ -75,7 +88,7 @@ impl Span {
 
 #[cfg(test)]
 mod tests {
-    use skiff_core::{Entry, LogTime, Payload, Position, Term};
+    use skiff_core::{LogTime, Payload, Position, Term};
 
     use super::*;
 

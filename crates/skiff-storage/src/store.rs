@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
-use skiff_core::{Entry, Index, Position, Write};
+use skiff_core::{Entry, Index, Position, Run, Write};
 
 use crate::{
     error::StoreError,
@@ -90,6 +90,22 @@ pub trait LogStore: Send {
     /// error. `done` is not called if this method returns an error.
     #[doc(alias = "saveMeta")]
     fn write(&mut self, write: Write, done: Done) -> Result<Written, StoreError>;
+
+    /// Like [`write`](Self::write), with `entries` after those of `write`. The default copies them
+    /// into `write`; a store can keep the shared run instead.
+    ///
+    /// # Errors
+    ///
+    /// As for `write`.
+    fn write_run(
+        &mut self,
+        mut write: Write,
+        entries: Run,
+        done: Done,
+    ) -> Result<Written, StoreError> {
+        write.entries.extend_from_slice(&entries);
+        self.write(write, done)
+    }
 
     /// Returns a handle that reads entries concurrently with writes.
     fn reader(&self) -> Arc<dyn LogReader>;

@@ -10,6 +10,7 @@ use crate::{
     message::{Append, AppendOutcome, AppendReply, Message},
     output::Event,
     role::Transition,
+    run::Run,
     types::{Index, Instant, NodeId, Position, Round, Token},
 };
 
@@ -23,6 +24,8 @@ pub(crate) struct Follower {
     /// The highest sequence number and round received in this term.
     pub(crate) seq: u64,
     pub(crate) round: Round,
+    /// The highest commit index received in this term. It may have overtaken its entries.
+    pub(crate) commit: Index,
     /// The round and match index last reported to the leader.
     pub(crate) acked_round: Round,
     pub(crate) acked_index: Index,
@@ -94,10 +97,11 @@ impl Follower {
         from: NodeId,
         append: Append,
     ) -> Result<(), Fatal> {
-        if !self.accept_leader(local, from) || !is_well_formed(&append, local) {
+        let Append { seq, round, prev, entries, commit } = append;
+        let entries = Run::from(entries);
+        if !self.accept_leader(local, from) || !is_well_formed(prev, &entries, local) {
             return Ok(());
         }
-        let Append { seq, round, prev, entries, commit } = append;
         self.seq = self.seq.max(seq);
         if round > self.round {
             self.round = round;
@@ -123,14 +127,20 @@ impl Follower {
         let end = entries.last().map_or(prev.index, |entry| entry.index);
         // Entries that are already durable cause no write, so no completion would trigger a reply.
         self.reply_due |= !entries.is_empty() && local.log.durable.min(self.verified) >= end;
-        for entry in entries {
-            let known = local.log.term_at(entry.index).is_none_or(|term| term == entry.term);
-            if !known && entry.index <= self.verified && entry.index > local.log.committed {
-                return Ok(()); // A correct leader never contradicts its earlier Appends.
+        if entries.is_uniform() && prev == local.log.last {
+            local.log.append_run(entries);
+        } else {
+            for entry in entries.iter().cloned() {
+                let known = local.log.term_at(entry.index).is_none_or(|term| term == entry.term);
+                if !known && entry.index <= self.verified && entry.index > local.log.committed {
+                    return Ok(()); // A correct leader never contradicts its earlier Appends.
+                }
+                append_or_truncate(local, from, entry)?;
             }
-            append_or_truncate(local, from, entry)?;
         }
         self.verified = self.verified.max(end);
+        let commit = commit.max(self.commit);
+        self.commit = commit;
         // Entries after `verified` may come from an earlier leader, so they must not be committed.
         local.log.commit(commit.min(self.verified));
         Ok(())
@@ -196,9 +206,10 @@ impl Follower {
 }
 
 /// Whether the entries follow `prev` without a gap, in non-decreasing terms up to the current one.
-fn is_well_formed(append: &Append, local: &Local) -> bool {
-    let positions = append.entries.iter().map(Entry::position);
-    let before = [append.prev].into_iter().chain(positions.clone());
+fn is_well_formed(prev: Position, entries: &Run, local: &Local) -> bool {
+    let count = if entries.is_uniform() { 1 } else { entries.len() };
+    let positions = entries.iter().take(count).map(Entry::position);
+    let before = [prev].into_iter().chain(positions.clone());
     before.zip(positions).all(|(before, entry)| {
         before.index.0.checked_add(1) == Some(entry.index.0)
             && (before.term..=local.hard.term).contains(&entry.term)

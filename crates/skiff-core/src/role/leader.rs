@@ -10,6 +10,8 @@ mod transfer;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use bytes::Bytes;
+
 pub(crate) use self::read_index::Reader;
 use self::{lease::LeaseTracker, membership_change::Changes, read_index::Read};
 use crate::{
@@ -128,8 +130,7 @@ impl Leader {
         if size > limit {
             return local.reject(token, Reject::TooLarge { size, limit });
         }
-        // A slow state machine causes backpressure just as slow replication does.
-        let bytes = local.log.uncommitted_bytes.max(local.apply.proposal_bytes);
+        let bytes = local.backlog();
         // Always accept the term's first entry: without one, the leader cannot commit the backlog.
         let has_own = local.log.last.term == local.hard.term;
         if bytes > 0 && has_own && bytes + size + Entry::OVERHEAD > local.config.uncommitted_bytes {
@@ -137,6 +138,34 @@ impl Leader {
         }
         let index = local.append_own(payload, time);
         local.apply.track_proposal(index, token, size + Entry::OVERHEAD);
+    }
+
+    /// Appends all of `commands`, or none if [`propose`](Self::propose) might reject one.
+    pub(crate) fn propose_run(
+        &self,
+        local: &mut Local,
+        first: Token,
+        commands: &mut [impl AsMut<Bytes>],
+        time: LogTime,
+    ) -> bool {
+        let (mut total, mut largest) = (local.backlog() + commands.len() * Entry::OVERHEAD, 0);
+        for size in commands.iter_mut().map(|command| command.as_mut().len()) {
+            (total, largest) = (total.saturating_add(size), largest.max(size));
+        }
+        let fits = largest <= local.config.command_bytes && total <= local.config.uncommitted_bytes;
+        if !fits || self.changes.leaving.is_some() || self.transfer.is_some() {
+            return false;
+        }
+        let (term, next, time) =
+            (local.hard.term, local.log.last.index.next(), time.max(local.log.last_time));
+        let entries = commands.iter_mut().enumerate().map(|(at, command)| {
+            let payload = Payload::Command(core::mem::take(command.as_mut()));
+            Entry { term, index: Index(next.0 + at as u64), time, payload }
+        });
+        let run = entries.collect();
+        local.apply.track_run(&run, first);
+        local.log.append_run(run);
+        true
     }
 
     pub(crate) fn cancel(&mut self, token: Token) {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use skiff_replica::{CommandError, Index, Input, Refused, Token, is_remote};
+use skiff_replica::{Index, Input, Refused, Token, is_remote};
 
 use super::{
     mailbox::{AdminReply, Mailbox, ReadReply, SessionReply},
@@ -38,6 +38,15 @@ impl Caller {
         }
     }
 
+    pub(crate) fn refuse(self, reason: Refused) -> Wakeup {
+        match self {
+            Self::Command(reply) => reply.send_untyped(Err(reason.into())),
+            Self::Session(reply) => reply.send(Err(reason.into())),
+            Self::Read(reply) => reply.send(Err(reason.into())),
+            Self::Admin(reply) => reply.send(Err(reason)),
+        }
+    }
+
     fn on_cancel(&self, waker: Waker) {
         match self {
             Self::Command(reply) => reply.on_cancel(waker),
@@ -51,25 +60,10 @@ impl Caller {
 /// The local callers of a batch, in log order. That can differ from token order, because some
 /// requests wait for a leader. The driver shares the list, so that it can time a caller out while
 /// the batch is being applied.
-pub(crate) type BatchWaiters = Arc<Mutex<Vec<(Token, Waiter)>>>;
-
-/// A local caller whose entry is committed.
-pub(crate) enum Waiter {
-    Command(CommandReply),
-    Session(SessionReply),
-}
-
-impl Waiter {
-    pub(crate) fn refuse(self, reason: CommandError) -> Wakeup {
-        match self {
-            Self::Command(reply) => reply.send_untyped(Err(reason)),
-            Self::Session(reply) => reply.send(Err(reason)),
-        }
-    }
-}
+pub(crate) type BatchWaiters = Arc<Mutex<Vec<(Token, Caller)>>>;
 
 /// Removes a caller from a batch, if it is in it.
-pub(crate) fn remove_waiter(callers: &BatchWaiters, token: Token) -> Option<Waiter> {
+pub(crate) fn remove_waiter(callers: &BatchWaiters, token: Token) -> Option<Caller> {
     let mut callers = callers.lock().unwrap_or_else(PoisonError::into_inner);
     let at = callers.iter().position(|(one, _)| *one == token)?;
     Some(callers.remove(at).1)
@@ -122,15 +116,21 @@ impl Callers {
 
     /// Appends a caller and returns its token.
     pub(crate) fn insert(&mut self, caller: Caller) -> Token {
+        let token = self.next_token();
         self.queue.push_back(Some(caller));
         self.waiting += 1;
-        Token(self.first + self.queue.len() as u64 - 1)
+        token
     }
 
-    /// Cancels the newest caller's request if that caller goes away. This allocates, so it is meant
+    pub(crate) fn next_token(&self) -> Token {
+        Token(self.first + self.queue.len() as u64)
+    }
+
+    /// Cancels a new request if its caller goes away. This allocates, so it is meant
     /// for requests that wait long.
     pub(crate) fn watch(&self, token: Token, mailbox: &Mailbox) {
-        if let Some(Some(caller)) = self.queue.back() {
+        let offset = usize::try_from(token.0.wrapping_sub(self.first)).unwrap_or(usize::MAX);
+        if let Some(Some(caller)) = self.queue.get(offset) {
             caller.on_cancel(Arc::new(CancelWaker { token, mailbox: mailbox.clone() }).into());
         }
     }
@@ -142,26 +142,33 @@ impl Callers {
         };
         let caller = self.queue.get_mut(usize::try_from(offset).ok()?)?.take()?;
         self.waiting -= 1;
+        self.shrink();
+        Some(caller)
+    }
+
+    fn shrink(&mut self) {
         while self.queue.front().is_some_and(Option::is_none)
             || self.queue.len() > VACANT_MAX + 4 * self.waiting
         {
             self.advance();
         }
-        Some(caller)
     }
 
     /// Removes the local callers of a batch, in log order, for the state machine task to answer.
     /// `None` if there are none.
     pub(crate) fn take_batch(&mut self, tokens: &[(Index, Token)]) -> Option<BatchWaiters> {
-        let local = tokens.iter().map(|(_, token)| *token).filter(|token| !is_remote(*token));
-        let mut callers = Vec::with_capacity(local.clone().count());
-        for token in local {
-            match self.remove(token) {
-                Some(Caller::Command(reply)) => callers.push((token, Waiter::Command(reply))),
-                Some(Caller::Session(reply)) => callers.push((token, Waiter::Session(reply))),
-                Some(Caller::Read(_) | Caller::Admin(_)) | None => {}
-            }
+        // They are mostly the oldest callers, in order.
+        let oldest = (self.first..).zip(tokens).take_while(|(next, (_, token))| *next == token.0);
+        let (oldest, others) = tokens.split_at(oldest.count().min(self.queue.len()));
+        let mut callers = Vec::with_capacity(oldest.len());
+        for (slot, (_, token)) in self.queue.drain(..oldest.len()).zip(oldest) {
+            self.waiting -= usize::from(slot.is_some());
+            callers.extend(slot.map(|caller| (*token, caller)));
         }
+        self.first += oldest.len() as u64;
+        self.shrink();
+        let others = others.iter().filter(|(_, token)| !is_remote(*token));
+        callers.extend(others.filter_map(|(_, token)| Some((*token, self.remove(*token)?))));
         (!callers.is_empty()).then(|| Arc::new(Mutex::new(callers)))
     }
 
@@ -194,14 +201,8 @@ impl Callers {
     /// Fails a request. Gives `reason` back if the caller is no longer in this queue.
     pub(crate) fn refuse(&mut self, token: Token, reason: Refused) -> Option<Refused> {
         self.metrics.refused(reason.outcome());
-        let wakeup = match self.remove(token) {
-            Some(Caller::Command(reply)) => reply.send_untyped(Err(reason.into())),
-            Some(Caller::Session(reply)) => reply.send(Err(reason.into())),
-            Some(Caller::Read(reply)) => reply.send(Err(reason.into())),
-            Some(Caller::Admin(reply)) => reply.send(Err(reason)),
-            None => return Some(reason),
-        };
-        self.wakeups.push(wakeup);
+        let Some(caller) = self.remove(token) else { return Some(reason) };
+        self.wakeups.push(caller.refuse(reason));
         None
     }
 
@@ -231,7 +232,7 @@ mod tests {
     #[test]
     fn batch_waiters_are_found_regardless_of_insertion_order() {
         let tokens = [5, 1, 2, 4, 3].map(Token);
-        let callers = tokens.map(|token| (token, Waiter::Session(channel().0)));
+        let callers = tokens.map(|token| (token, Caller::Session(channel().0)));
         let callers: BatchWaiters = Arc::new(Mutex::new(Vec::from(callers)));
         for token in tokens {
             assert!(remove_waiter(&callers, token).is_some(), "{token}");

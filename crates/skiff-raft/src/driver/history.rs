@@ -15,7 +15,7 @@ use std::{
 
 use skiff_replica::{
     Emitted, Index, InstanceId,
-    core::{Entry, NodeId, Payload},
+    core::{Entry, NodeId, Payload, Run},
     storage::{FeedStore, StoreError},
 };
 
@@ -100,21 +100,21 @@ impl History {
     /// Records applied entries. Returns whether [`save`](Self::save) is due.
     pub(super) fn record_batch(
         &self,
-        entries: &[Entry],
+        run: &Run,
         unexecuted: &[Index],
         emitted: &[(Index, Emitted)],
     ) -> bool {
         let mut state = self.state();
-        let entries = &entries[entries.partition_point(|entry| entry.index <= state.bounds.last)..];
+        let entries = &run[run.partition_point(|entry| entry.index <= state.bounds.last)..];
         let Some(last) = entries.last() else { return false };
+        state.is_needed = state.is_needed
+            || entries.iter().any(|entry| matches!(entry.payload, Payload::Session(_)));
+        let is_plain = run.is_uniform() && unexecuted.is_empty() && emitted.is_empty();
         let mut emitted = emitted.iter().peekable();
-        for Entry { index, payload, .. } in entries {
+        for Entry { index, payload, .. } in if is_plain { &[] } else { entries } {
             let is_executed = match payload {
                 Payload::Command(_) => true,
-                Payload::Session(_) => {
-                    state.is_needed = true;
-                    unexecuted.binary_search(index).is_err()
-                }
+                Payload::Session(_) => unexecuted.binary_search(index).is_err(),
                 _ => false,
             };
             let items = emitted.next_if(|(at, _)| at == index);
@@ -314,7 +314,7 @@ mod tests {
             for index in (1..200).map(Index) {
                 let payload = Payload::Command(Bytes::new());
                 let entry = Entry { term: Term(1), index, time: LogTime(0), payload };
-                if history.record_batch(&[entry], &[], &[(index, items.clone())]) {
+                if history.record_batch(&vec![entry].into(), &[], &[(index, items.clone())]) {
                     history.save(&store);
                 }
                 assert!(history.state().bytes() <= bound + SEGMENT_BYTES);

@@ -15,9 +15,7 @@ use std::{
     time::Duration,
 };
 
-use skiff_replica::{
-    Apply, Event, Index, Instant, Refused, ReplicaError, Token, storage::FeedStore,
-};
+use skiff_replica::{Event, Index, Instant, Refused, ReplicaError, Token, storage::FeedStore};
 use tokio::{
     runtime::Handle,
     sync::{broadcast, mpsc, oneshot},
@@ -25,6 +23,7 @@ use tokio::{
 };
 use tracing::{Span, warn};
 
+pub(super) use self::{erased::Committed, queries::Query, task::Work};
 use self::{
     erased::SharedMachine,
     queries::DeferredQueries,
@@ -35,7 +34,6 @@ pub(crate) use self::{
     erased::{Hooks, MachineType},
     source::{MachineSlot, MachineSource},
 };
-pub(super) use self::{queries::Query, task::Work};
 use super::{
     applied::AppliedLog,
     callers::{BatchWaiters, remove_waiter},
@@ -218,7 +216,7 @@ impl MachineLane {
         let _ended = self.work.send((work, hold));
     }
 
-    pub(super) fn apply(&mut self, apply: Apply, callers: Option<BatchWaiters>, now: Instant) {
+    pub(super) fn apply(&mut self, apply: Committed, callers: Option<BatchWaiters>, now: Instant) {
         if let Some(last) = apply.entries.last() {
             if self.batches.is_empty() {
                 (self.busy_since, self.progressed_at) = (Some(now), now);
@@ -245,7 +243,7 @@ impl MachineLane {
         if let Some(waiter) =
             self.batches.iter().find_map(|(_, callers)| remove_waiter(callers.as_ref()?, token))
         {
-            waiter.refuse(reason.into());
+            waiter.refuse(reason);
         }
     }
 
@@ -300,7 +298,7 @@ mod tests {
 
     use super::*;
     use crate::driver::{
-        callers::Waiter,
+        callers::Caller,
         reply::{channel, tests::poll},
     };
 
@@ -340,7 +338,7 @@ mod tests {
     #[tokio::test]
     async fn a_caller_can_be_refused_while_its_batch_is_in_flight() {
         let (reply, mut answer) = channel();
-        let lane = lane(Arc::new(Mutex::new(vec![(Token(9), Waiter::Session(reply))])));
+        let lane = lane(Arc::new(Mutex::new(vec![(Token(9), Caller::Session(reply))])));
         lane.refuse(Token(8), Refused::ResponseLost);
         assert!(poll(&mut answer).is_pending());
         lane.refuse(Token(9), Refused::ResponseLost);

@@ -13,10 +13,10 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use skiff_replica::{
-    CommandError, FeedHold, HoldChange, Index, Input, LogTime, MachineError, Outcome, ReadError,
-    Refused,
+    CommandError, CommandMode, FeedHold, HoldChange, Index, Input, LogTime, MachineError, Outcome,
+    ReadError, Refused,
     core::Entry,
     storage::StoreError,
     transport::{Connection, Consistency, SessionAsk},
@@ -28,10 +28,16 @@ use super::{
     reply::{CommandReply, Reply},
     wakeups::Wakeup,
 };
-use crate::status::Status;
+use crate::{clock::nanos, status::Status};
 
+/// About the most messages, and the most requests, that are handled before the replica's jobs run.
+pub(super) const BATCH_MAX: usize = 2048;
 /// An emptied queue keeps space for at most this many items.
 const CAPACITY_KEPT: usize = 8192;
+/// Commands up to this size are copied into shared blocks. Their own buffers are then freed while
+/// the allocator can still reuse them cheaply.
+const PACKED_MAX: usize = 256;
+const BLOCK_BYTES: usize = 4096;
 
 /// Returns the encoded result of a session request.
 pub(crate) type SessionReply = Reply<Result<Bytes, CommandError>>;
@@ -46,24 +52,19 @@ pub(crate) type Timer = Result<Option<(LogTime, Bytes)>, MachineError>;
 /// Returns log entries to a feed.
 pub(crate) type EntriesReply = oneshot::Sender<Result<Vec<Entry>, StoreError>>;
 
-/// How a command is submitted.
-#[derive(Clone, Copy)]
-pub(crate) enum Mode {
-    Plain,
-    /// The command never takes effect before an earlier ordered one.
-    Ordered,
-    /// An encoded response starts with the command's index.
-    Indexed,
+/// A command of the application. Commands have a queue of their own, from which runs are taken.
+pub(crate) struct Command {
+    pub(crate) bytes: Bytes,
+    pub(crate) mode: CommandMode,
+    /// In nanoseconds.
+    pub(crate) timeout: u64,
+    pub(crate) reply: CommandReply,
 }
 
 /// A request of the application. Requests are handled in order, and a timeout starts then.
 pub(crate) enum Request {
-    Command {
-        command: Bytes,
-        mode: Mode,
-        timeout: Duration,
-        reply: CommandReply,
-    },
+    /// This many of the queued commands come next.
+    Commands(usize),
     Hold {
         change: Box<HoldChange>,
         timeout: Duration,
@@ -104,13 +105,13 @@ impl Request {
     /// The bytes that the request counts for in the queue's limit.
     fn weight(&self) -> usize {
         match self {
-            Self::Command { command, .. }
-            | Self::Session {
+            Self::Session {
                 ask: SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. },
                 ..
             } => command.len() + Entry::OVERHEAD,
             Self::Session { .. } | Self::Hold { .. } => Entry::OVERHEAD,
-            Self::Read { .. }
+            Self::Commands(_)
+            | Self::Read { .. }
             | Self::Admin { .. }
             | Self::Entries { .. }
             | Self::History { .. }
@@ -142,9 +143,12 @@ pub(crate) enum Message {
 struct Queues {
     messages: VecDeque<Message>,
     requests: VecDeque<Request>,
+    commands: VecDeque<Command>,
     /// Bytes of commands that the driver has not handled yet.
     bytes: usize,
     limit: usize,
+    /// The unused part of the current block.
+    block: BytesMut,
     /// Present while the driver waits.
     driver: Option<Waker>,
     is_closed: bool,
@@ -160,7 +164,10 @@ impl Mailbox {
     pub(crate) fn new(limit: usize) -> (Self, Receiver) {
         let mailbox = Self(Arc::new(Mutex::new(Queues { limit, ..Queues::default() })));
         let (messages, requests) = (VecDeque::new(), VecDeque::new());
-        (mailbox.clone(), Receiver { mailbox, messages, requests, handled: 0 })
+        (
+            mailbox.clone(),
+            Receiver { mailbox, messages, requests, commands: VecDeque::new(), handled: 0 },
+        )
     }
 
     fn queues(&self) -> MutexGuard<'_, Queues> {
@@ -208,7 +215,43 @@ impl Mailbox {
 
     /// Sends a request, unless the driver has ended or a command finds the queue full.
     pub(crate) fn request(&self, request: Request) -> Result<(), CommandError> {
-        let (weight, mut queues) = (request.weight(), self.queues());
+        let mut queues = self.reserve(request.weight())?;
+        queues.requests.push_back(request);
+        Self::notify(queues);
+        Ok(())
+    }
+
+    /// Like [`request`](Self::request), for a command.
+    pub(crate) fn command(
+        &self,
+        bytes: Bytes,
+        mode: CommandMode,
+        timeout: Duration,
+        reply: CommandReply,
+    ) -> Result<(), CommandError> {
+        let mut queues = self.reserve(bytes.len() + Entry::OVERHEAD)?;
+        let bytes = if bytes.len() <= PACKED_MAX {
+            if queues.block.capacity() < bytes.len() {
+                queues.block = BytesMut::with_capacity(BLOCK_BYTES);
+            }
+            queues.block.extend_from_slice(&bytes);
+            queues.block.split().freeze()
+        } else {
+            bytes
+        };
+        queues.commands.push_back(Command { bytes, mode, timeout: nanos(timeout), reply });
+        match queues.requests.back_mut() {
+            Some(Request::Commands(count)) if *count < BATCH_MAX => *count += 1,
+            _ => queues.requests.push_back(Request::Commands(1)),
+        }
+        Self::notify(queues);
+        Ok(())
+    }
+
+    /// Locks the queues, and counts a request of this weight.
+    #[inline]
+    fn reserve(&self, weight: usize) -> Result<MutexGuard<'_, Queues>, CommandError> {
+        let mut queues = self.queues();
         if queues.is_closed {
             return Err(CommandError::Stopped { outcome: Outcome::NotApplied, position: None });
         }
@@ -216,9 +259,7 @@ impl Mailbox {
             return Err(CommandError::Busy { bytes: queues.bytes });
         }
         queues.bytes += weight;
-        queues.requests.push_back(request);
-        Self::notify(queues);
-        Ok(())
+        Ok(queues)
     }
 
     /// Sends an input behind the application's earlier requests.
@@ -242,6 +283,7 @@ pub(crate) struct Receiver {
     mailbox: Mailbox,
     messages: VecDeque<Message>,
     requests: VecDeque<Request>,
+    commands: VecDeque<Command>,
     /// The weight of the requests that were handled since the queues were last locked.
     handled: usize,
 }
@@ -274,6 +316,7 @@ impl Receiver {
         queues.bytes -= mem::take(&mut self.handled);
         transfer(&mut queues.messages, &mut self.messages);
         transfer(&mut queues.requests, &mut self.requests);
+        transfer(&mut queues.commands, &mut self.commands);
         queues.driver = waker.filter(|_| self.is_empty()).cloned();
     }
 
@@ -281,9 +324,9 @@ impl Receiver {
         self.messages.is_empty() && self.requests.is_empty()
     }
 
-    /// The number of requests that are taken and not handled.
+    /// A lower bound on the requests that are taken and not handled; exact for none and for one.
     pub(crate) fn requests(&self) -> usize {
-        self.requests.len()
+        self.requests.len().max(self.commands.len())
     }
 
     pub(crate) fn next_message(&mut self) -> Option<Message> {
@@ -292,6 +335,13 @@ impl Receiver {
 
     pub(crate) fn next_request(&mut self) -> Option<Request> {
         self.requests.pop_front().inspect(|request| self.handled += request.weight())
+    }
+
+    /// Takes the commands of a [`Request::Commands`].
+    pub(crate) fn commands(&mut self, count: usize) -> impl Iterator<Item = Command> {
+        let weight = |command: &Command| command.bytes.len() + Entry::OVERHEAD;
+        self.handled += self.commands.range(..count).map(weight).sum::<usize>();
+        self.commands.drain(..count)
     }
 
     /// Refuses all further items, and takes the remaining ones.
@@ -327,17 +377,16 @@ mod tests {
         *,
     };
 
-    fn command(size: usize) -> Request {
-        let (command, timeout) = (vec![0; size].into(), Duration::ZERO);
+    fn send(mailbox: &Mailbox, size: usize) -> Result<(), CommandError> {
         let reply = reply::channel::<reply::Response<()>>().0.erase();
-        Request::Command { command, mode: Mode::Plain, timeout, reply }
+        mailbox.command(vec![0; size].into(), CommandMode::Plain, Duration::ZERO, reply)
     }
 
     #[test]
     fn a_batch_wakes_the_driver_once() {
         let ((mailbox, mut receiver), count) = (Mailbox::new(1 << 20), Arc::new(Count::default()));
         receiver.take(Some(&Arc::clone(&count).into()));
-        (0..100).for_each(|_| mailbox.request(command(1)).unwrap());
+        (0..100).for_each(|_| send(&mailbox, 1).unwrap());
         mailbox.input(Input::Timeout);
         receiver.take(None);
         assert_eq!((count.get(), receiver.requests()), (1, 100));
@@ -347,14 +396,15 @@ mod tests {
     #[test]
     fn commands_count_against_the_limit_until_they_are_handled() {
         let (mailbox, mut receiver) = Mailbox::new(100);
-        mailbox.request(command(200)).expect("an empty queue takes any command");
+        send(&mailbox, 200).expect("an empty queue takes any command");
         receiver.take(None);
-        assert!(matches!(mailbox.request(command(1)), Err(CommandError::Busy { bytes: 232 })));
+        assert!(matches!(send(&mailbox, 1), Err(CommandError::Busy { bytes: 232 })));
         mailbox.request(Request::Input(Box::new(Input::Stop))).expect("only commands are limited");
-        assert!(receiver.next_request().is_some());
+        assert!(matches!(receiver.next_request(), Some(Request::Commands(1))));
+        assert_eq!(receiver.commands(1).count(), 1);
         receiver.take(None);
-        mailbox.request(command(1)).unwrap();
+        send(&mailbox, 1).unwrap();
         drop(receiver);
-        assert!(matches!(mailbox.request(command(1)), Err(CommandError::Stopped { .. })));
+        assert!(matches!(send(&mailbox, 1), Err(CommandError::Stopped { .. })));
     }
 }

@@ -20,10 +20,11 @@ use skiff_replica::{CommandError, Index};
 use super::wakeups::Wakeup;
 
 /// Creates a channel. Dropping its receiver cancels the request.
+#[inline]
 pub(crate) fn channel<T: Send>() -> (Reply<T>, Receiver<T>) {
     let state = Mutex::new(State { value: Value::Pending(None), on_cancel: None });
     let slot = Arc::new(Slot { state, is_cancelled: AtomicBool::new(false) });
-    (Sender(Some(Arc::clone(&slot))), Receiver { slot, cancels: true })
+    (Sender(Some(Arc::clone(&slot))), Receiver { slot, cancels: true, has_waited: false })
 }
 
 pub(crate) type Reply<T> = Sender<Slot<T>>;
@@ -60,6 +61,7 @@ impl<T> Slot<T> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    #[inline]
     fn finish(&self, value: Option<T>) -> Wakeup {
         let mut state = self.state();
         state.on_cancel = None;
@@ -127,12 +129,14 @@ impl<S: AnySlot + ?Sized> Sender<S> {
         }
     }
 
+    #[inline]
     fn finish(mut self, finish: impl FnOnce(&S) -> Wakeup) -> Wakeup {
         self.0.take().map_or(Wakeup(None), |slot| finish(&slot))
     }
 }
 
 impl<S: AnySlot + ?Sized> Drop for Sender<S> {
+    #[inline]
     fn drop(&mut self) {
         if let Some(slot) = &self.0 {
             slot.close();
@@ -154,6 +158,7 @@ impl<R: Send + 'static> Reply<Response<R>> {
 
 impl CommandReply {
     /// Sends the response of the local state machine.
+    #[inline]
     pub(crate) fn send_local<R: Send + 'static>(self, response: R, index: Index) -> Wakeup {
         self.finish(|slot| {
             let slot = (slot as &dyn Any).downcast_ref::<Slot<Response<R>>>();
@@ -173,6 +178,7 @@ pub(crate) struct Receiver<T> {
     slot: Arc<Slot<T>>,
     /// Whether dropping this cancels the request.
     cancels: bool,
+    has_waited: bool,
 }
 
 impl<T> Receiver<T> {
@@ -186,23 +192,26 @@ impl<T> Future for Receiver<T> {
     type Output = Option<T>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
-        // A task whose results are always ready must still yield to the others.
-        let budget = ready!(tokio::task::coop::poll_proceed(context));
-        let Self { slot, cancels } = self.get_mut();
+        let Self { slot, cancels, has_waited } = self.get_mut();
         match &mut slot.state().value {
             Value::Final(value) => {
-                budget.made_progress();
+                // A task whose results are always ready must still yield to the others.
+                if !*has_waited {
+                    ready!(tokio::task::coop::poll_proceed(context)).made_progress();
+                }
                 *cancels = false;
                 return Poll::Ready(value.take());
             }
             Value::Pending(Some(waker)) => waker.clone_from(context.waker()),
             Value::Pending(waker) => *waker = Some(context.waker().clone()),
         }
+        *has_waited = true;
         Poll::Pending
     }
 }
 
 impl<T> Drop for Receiver<T> {
+    #[inline]
     fn drop(&mut self) {
         if self.cancels {
             let mut state = self.slot.state();

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use metrics::{Counter, Histogram};
 use skiff_replica::{
     Index, Input, Instant, Piece, Position, Replica, ReplicaError,
-    core::{LoadError, LoadId, Write, WriteId},
+    core::{LoadError, LoadId, Run, Write, WriteId},
     read_piece,
     storage::{
         Done, FeedStore, LogReader, LogStore, SnapshotMeta, SnapshotStore, Store, StoreError,
@@ -156,8 +156,14 @@ impl Storage {
     }
 
     /// Starts a write. A log under repair may write synchronously, so that goes through the lane.
-    pub(super) fn write(&mut self, write: Write, is_repair: bool, now: Instant) -> Option<Input> {
-        self.write_times.start(&write, now);
+    pub(super) fn write(
+        &mut self,
+        write: Write,
+        entries: Run,
+        is_repair: bool,
+        now: Instant,
+    ) -> Option<Input> {
+        self.write_times.start(write.id, entries.size(), now);
         let hold = self.lane.may_block().then(|| self.clock.hold(now)).flatten();
         let (id, mailbox, began) = (write.id, self.mailbox.clone(), std::time::Instant::now());
         let latency = self.write_latency.clone();
@@ -169,7 +175,8 @@ impl Storage {
             });
             drop(hold);
         });
-        let submit = move |log: &mut dyn LogStore, latency: &Histogram| match log.write(write, done)
+        let submit = move |log: &mut dyn LogStore, latency: &Histogram| match log
+            .write_run(write, entries, done)
         {
             Ok(Written::Done) => {
                 latency.record(Since(began));
@@ -342,11 +349,11 @@ mod tests {
     async fn a_write_is_direct_unless_a_blocking_job_is_ahead() {
         let mut storage = storage();
         assert!(matches!(
-            storage.write(Write::default(), false, Instant(0)),
+            storage.write(Write::default(), Run::default(), false, Instant(0)),
             Some(Input::Persisted { .. })
         ));
         storage.run(|_| Some(Input::Leave));
-        assert!(storage.write(Write::default(), false, Instant(0)).is_none());
+        assert!(storage.write(Write::default(), Run::default(), false, Instant(0)).is_none());
         assert!(matches!(storage.completed().await, Some(Input::Leave)));
         assert!(matches!(storage.completed().await, Some(Input::Persisted { .. })));
     }
@@ -354,7 +361,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_during_a_repair_leaves_the_async_thread() {
         let mut storage = storage();
-        assert!(storage.write(Write::default(), true, Instant(0)).is_none());
+        assert!(storage.write(Write::default(), Run::default(), true, Instant(0)).is_none());
         assert!(matches!(storage.completed().await, Some(Input::Persisted { .. })));
     }
 

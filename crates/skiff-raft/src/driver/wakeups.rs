@@ -15,6 +15,7 @@ use tokio::{runtime::Handle, sync::mpsc};
 pub(crate) struct Wakeup(pub(crate) Option<Waker>);
 
 impl Drop for Wakeup {
+    #[inline]
     fn drop(&mut self) {
         if let Some(waker) = self.0.take() {
             waker.wake();
@@ -79,6 +80,7 @@ impl Wakeups {
         Self { relay, pending: Vec::new() }
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, wakeup: Wakeup) {
         if self.relay.is_some() && wakeup.0.is_some() {
             self.pending.push(wakeup);

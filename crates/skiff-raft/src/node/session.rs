@@ -83,7 +83,7 @@ impl<M: Snapshots> Session<M> {
         &mut self,
         command: impl Into<M::Command>,
     ) -> Result<M::Response, CommandError> {
-        let command = encode_command::<M>(&command.into())?;
+        let command = encode_command::<M>(command.into())?;
         self.number += 1;
         self.pending = Some(Pending { command, doubt: None });
         self.run().await

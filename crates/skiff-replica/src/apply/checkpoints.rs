@@ -1,6 +1,6 @@
 //! Schedules the checkpoints of a durable state machine.
 
-use skiff_core::{self as core, Entry, Index, Instant, Position};
+use skiff_core::{self as core, Index, Instant, Position, Run};
 
 use super::Member;
 use crate::{error::ReplicaError, job::Job, local::Local, machine::Checkpoint};
@@ -53,10 +53,10 @@ impl Member {
     }
 
     /// Counts submitted entries, and starts a checkpoint when there are enough.
-    pub(crate) fn checkpoint_if_due(&mut self, entries: &[Entry], local: &mut Local) {
+    pub(crate) fn checkpoint_if_due(&mut self, entries: &Run, local: &mut Local) {
         let policy = local.settings.marks;
         let Some(last) = entries.last().filter(|_| policy.kept) else { return };
-        self.checkpoints.bytes += entries.iter().map(Entry::size).sum::<usize>() as u64;
+        self.checkpoints.bytes += entries.size() as u64;
         self.checkpoints.idle_at = Some(local.now.after(policy.idle));
         if self.checkpoints.is_due(last.index, local) {
             self.checkpoint(local);
@@ -141,7 +141,7 @@ mod tests {
         let mut started = Vec::new();
         for _ in 0..2 {
             let entries = commit(&mut member, &mut cx);
-            member.checkpoint_if_due(&entries, &mut cx.local);
+            member.checkpoint_if_due(&entries.into(), &mut cx.local);
             started.extend(jobs(&mut cx));
         }
         let [Job::Checkpoint { mark }] = &started[..] else { panic!("{started:?}") };

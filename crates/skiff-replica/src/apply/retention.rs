@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use skiff_core::{Index, Raft, Write};
+use skiff_core::{Index, Raft, Run};
 
 use super::Member;
 use crate::{
@@ -37,8 +37,8 @@ impl Retention {
         self.holds = Some(holds);
     }
 
-    pub(crate) fn write_started(&mut self, write: &Write, member: &mut Member, cx: &mut Context) {
-        if let Some(last) = write.entries.last() {
+    pub(crate) fn write_started(&mut self, entries: &Run, member: &mut Member, cx: &mut Context) {
+        if let Some(last) = entries.last() {
             self.size.add(last.index, cx.space().writing());
         }
         if self.kept.is_some() || self.base != member.raft.base().index {

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use skiff_core::{Entry, Index, Instant, Write};
+use skiff_core::{Index, Instant, Run, Write};
 
 /// Beyond this many steps, neighbouring steps are merged.
 const STEPS: usize = 4096;
@@ -38,15 +38,15 @@ impl Growth {
         Self { start: last, steps: VecDeque::new() }
     }
 
-    pub(super) fn record(&mut self, write: &Write, now: Instant) {
+    pub(super) fn record(&mut self, write: &Write, entries: &Run, now: Instant) {
         if let Some(after) = write.begin_after {
             *self = Self::new(after.index);
         }
         if let Some(from) = write.truncate_from {
             self.truncate(from);
         }
-        let Some(last) = write.entries.last() else { return };
-        let bytes: usize = write.entries.iter().map(Entry::size).sum();
+        let Some(last) = entries.last() else { return };
+        let bytes = entries.size();
         let before = self.steps.back().map_or(0, |step| step.bytes);
         self.steps.push_back(Step { last: last.index, bytes: before + bytes as u64, at: now });
         if self.steps.len() > STEPS {
@@ -90,9 +90,13 @@ impl Growth {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use skiff_core::{LogTime, Payload, Position, Term};
+    use skiff_core::{Entry, LogTime, Payload, Position, Term};
 
     use super::*;
+
+    fn record(growth: &mut Growth, write: &Write, now: Instant) {
+        growth.record(write, &write.entries.clone().into(), now);
+    }
 
     fn write(indices: std::ops::RangeInclusive<u64>) -> Write {
         let entries = indices.map(|index| Entry {
@@ -116,9 +120,9 @@ mod tests {
     fn lag_reports_bytes_and_time_of_missing_entries() {
         let mut growth = Growth::new(Index(10));
         assert_eq!(growth.lag(Index(10)), behind(0, None));
-        growth.record(&write(11..=12), Instant(5));
-        growth.record(&write(13..=13), Instant(7));
-        growth.record(&Write::default(), Instant(8));
+        record(&mut growth, &write(11..=12), Instant(5));
+        record(&mut growth, &write(13..=13), Instant(7));
+        record(&mut growth, &Write::default(), Instant(8));
         assert_eq!(growth.lag(Index(9)), None, "what came before is not known");
         assert_eq!(growth.lag(Index(10)), behind(3, 5));
         assert_eq!(growth.lag(Index(11)), behind(3, 5), "a step is one");
@@ -129,19 +133,23 @@ mod tests {
     #[test]
     fn lag_excludes_truncated_entries() {
         let mut growth = Growth::new(Index(0));
-        growth.record(&write(1..=2), Instant(1));
-        growth.record(&write(3..=4), Instant(2));
+        record(&mut growth, &write(1..=2), Instant(1));
+        record(&mut growth, &write(3..=4), Instant(2));
         let again = Write { truncate_from: Some(Index(3)), ..write(3..=3) };
-        growth.record(&again, Instant(9));
+        record(&mut growth, &again, Instant(9));
         assert_eq!(growth.lag(Index(2)), behind(1, 9));
         assert_eq!(growth.lag(Index(3)), behind(0, None));
-        growth.record(&Write { truncate_from: Some(Index(2)), ..Write::default() }, Instant(10));
+        record(
+            &mut growth,
+            &Write { truncate_from: Some(Index(2)), ..Write::default() },
+            Instant(10),
+        );
         assert_eq!(growth.lag(Index(1)), behind(0, None));
         let older = Write { truncate_from: Some(Index(1)), ..write(1..=1) };
-        growth.record(&older, Instant(11));
+        record(&mut growth, &older, Instant(11));
         assert_eq!(growth.lag(Index(0)), behind(1, 11));
         let anew = Position { term: Term(1), index: Index(100) };
-        growth.record(&Write { begin_after: Some(anew), ..write(101..=101) }, Instant(12));
+        record(&mut growth, &Write { begin_after: Some(anew), ..write(101..=101) }, Instant(12));
         assert_eq!((growth.lag(Index(99)), growth.lag(Index(100))), (None, behind(1, 12)));
     }
 
@@ -150,7 +158,7 @@ mod tests {
         let mut growth = Growth::new(Index(0));
         let all = 3 * STEPS as u64;
         for index in 1..=all {
-            growth.record(&write(index..=index), Instant(index));
+            record(&mut growth, &write(index..=index), Instant(index));
             assert!(growth.steps.len() <= STEPS);
         }
         assert_eq!(growth.lag(Index(0)), behind(all, 1));

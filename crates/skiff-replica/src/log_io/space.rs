@@ -92,6 +92,12 @@ impl Space {
             })
     }
 
+    /// Whether entries of this size leave the reserve untouched, so that none would be refused.
+    pub(crate) fn holds_run(&self, size: usize) -> bool {
+        let holds = |budget| self.left(budget) >= self.copies() * size as u64 + budget.reserve;
+        self.why_full().is_none() && self.budget.is_none_or(holds)
+    }
+
     /// Whether the reserve has space for a command of this size.
     pub(crate) fn reserve_holds(&self, size: usize) -> bool {
         let holds =
@@ -116,9 +122,13 @@ impl Space {
         self.room.as_ref().map_or(u64::MAX, available)
     }
 
+    /// The disk space that a byte of log may take.
+    const fn copies(&self) -> u64 {
+        if self.machine_cache.is_some() { 1 + MACHINE_AMPLIFICATION } else { 1 }
+    }
+
     const fn left(&self, budget: Budget) -> u64 {
-        let copies = if self.machine_cache.is_some() { 1 + MACHINE_AMPLIFICATION } else { 1 };
-        budget.usable.saturating_sub(copies * (self.appended + self.writing + self.written))
+        budget.usable.saturating_sub(self.copies() * (self.appended + self.writing + self.written))
     }
 
     pub(super) const fn unsubmitted(&self) -> u64 {
@@ -172,8 +182,7 @@ impl Space {
     }
 
     /// A write was submitted; `is_all` if it ends where the log does. Returns its padding.
-    pub(super) fn submit(&mut self, entries: &[Entry], is_all: bool) -> u64 {
-        let bytes = entries.iter().map(Entry::size).sum::<usize>() as u64;
+    pub(super) fn submit(&mut self, bytes: u64, is_all: bool) -> u64 {
         self.appended = if is_all { 0 } else { self.appended.saturating_sub(bytes) };
         let is_paged = self.room.as_ref().is_some_and(|room| room.step >= SEGMENT_MIN);
         self.writing = if is_paged { bytes.next_multiple_of(PAGE) } else { bytes };

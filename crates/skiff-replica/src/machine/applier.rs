@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io::Read, mem};
 
 use bytes::Bytes;
-use skiff_core::{Apply, Entry, Index, LogTime, Payload, Token};
+use skiff_core::{Apply, Entry, Index, LogTime, Payload, Run, Token};
 use skiff_storage::{InstanceId, SnapshotMeta};
 use thiserror::Error;
 
@@ -202,7 +202,7 @@ impl<M: Snapshots> Applier<M> {
         }
         catch(|| {
             let Some((due, command)) = self.machine.timer() else { return Ok(None) };
-            let command = encode_command::<M>(&command).map_err(CommandError::from);
+            let command = encode_command::<M>(command).map_err(CommandError::from);
             Ok(Some((due, command.map_err(MachineError::new)?)))
         })
     }
@@ -230,13 +230,27 @@ impl<M: Snapshots> Applier<M> {
         apply: &Apply,
         responses: &mut Vec<(Token, M::Response)>,
     ) -> Result<Index, ApplyError> {
+        self.apply_run(&apply.entries.iter().cloned().collect(), &apply.tokens, responses)
+    }
+
+    /// Like [`apply`](Self::apply), for the parts of a [shared task](crate::Replica::next_shared_task).
+    ///
+    /// # Errors
+    ///
+    /// As for `apply`.
+    pub fn apply_run(
+        &mut self,
+        run: &Run,
+        tokens: &[(Index, Token)],
+        responses: &mut Vec<(Token, M::Response)>,
+    ) -> Result<Index, ApplyError> {
         if let Some(failed) = &self.failed {
             return Err(failed.clone());
         }
         self.unexecuted.clear();
         self.emitted.clear();
         let answered = responses.len();
-        let result = self.apply_new(apply, responses);
+        let result = self.apply_new(run, tokens, responses);
         if let Err(failed) = &result {
             responses.truncate(answered);
             self.failed = Some(failed.clone());
@@ -246,18 +260,19 @@ impl<M: Snapshots> Applier<M> {
 
     fn apply_new(
         &mut self,
-        apply: &Apply,
+        run: &Run,
+        tokens: &[(Index, Token)],
         responses: &mut Vec<(Token, M::Response)>,
     ) -> Result<Index, ApplyError> {
-        let known = apply.entries.partition_point(|entry| entry.index <= self.applied);
-        let (stored, entries) = apply.entries.split_at(known);
+        let known = run.partition_point(|entry| entry.index <= self.applied);
+        let (stored, entries) = run.split_at(known);
         self.replay(stored)?;
         let Some(last) = entries.last() else {
             return Ok(stored.last().map_or(self.applied, |entry| entry.index));
         };
-        self.check_entries(entries)?;
-        let known = apply.tokens.partition_point(|(index, _)| *index <= self.applied);
-        let waiting = &apply.tokens[known..];
+        self.check_entries(if run.is_uniform() { &entries[..1] } else { entries })?;
+        let known = tokens.partition_point(|(index, _)| *index <= self.applied);
+        let waiting = &tokens[known..];
         let answered = responses.len();
         let mut progress = Progress { current: self.applied, ..Progress::default() };
         let (machine, sessions) = (&mut self.machine, &mut self.sessions);

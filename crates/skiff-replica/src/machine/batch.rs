@@ -79,6 +79,9 @@ impl Progress {
     /// Returns the batch's items. No more may follow.
     pub(crate) fn seal_items(&mut self) -> &mut Vec<(Index, Emitted)> {
         self.emitted.get_or_insert_with(|| {
+            if self.emitting.is_empty() {
+                return Vec::new();
+            }
             let all = mem::take(&mut self.emitting).into_iter();
             all.map(|(index, items)| (index, items.finish())).collect()
         })
@@ -153,9 +156,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         if let Some((_, error)) = &self.progress.failed {
             return Err(error.clone());
         }
-        self.take_command().inspect_err(|error| {
-            self.progress.failed = Some((self.progress.current, error.clone()))
-        })
+        self.take_command().map_err(|error| self.fail(error))
     }
 
     #[inline]
@@ -221,10 +222,44 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         }
     }
 
-    pub(super) fn take_items(&mut self, emitter: Emitter<M>) {
-        if M::EMITS && !emitter.items.is_empty() {
-            self.progress.emitting.insert(self.progress.current, emitter.items);
+    /// Applies and answers all remaining commands, one by one.
+    pub(super) fn apply_to(&mut self, machine: &mut M) -> Result<(), MachineError> {
+        while let Some((command, at)) = self.next_command()? {
+            let mut emitter = Emitter::default();
+            let response = machine.apply_and_emit(command, at, &mut emitter);
+            if M::EMITS && !emitter.items.is_empty() {
+                self.progress.emitting.insert(self.progress.current, emitter.items);
+            }
+            self.respond(response);
+            if !M::EMITS {
+                self.apply_plain_to(machine)?;
+            }
         }
+        Ok(())
+    }
+
+    /// Applies the commands up to the next entry of another kind. They involve no session or item.
+    #[inline(never)]
+    fn apply_plain_to(&mut self, machine: &mut M) -> Result<(), MachineError> {
+        while let Some(entry @ Entry { payload: Payload::Command(bytes), .. }) =
+            self.entries.as_slice().first()
+        {
+            self.entries.next();
+            self.progress.current = entry.index;
+            let command = M::Command::decode(bytes).map_err(|error| self.fail(error.into()))?;
+            let at = At::new(self.instance, entry.position(), entry.time);
+            let response = machine.apply_and_emit(command, at, &mut Emitter::default());
+            if let Some(token) = self.take_token() {
+                self.responses.push((token, response));
+            }
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn fail(&mut self, error: MachineError) -> MachineError {
+        self.progress.failed = Some((self.progress.current, error.clone()));
+        error
     }
 
     /// Responds to the command at `index`.

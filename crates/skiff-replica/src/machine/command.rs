@@ -12,9 +12,9 @@ use crate::{
 /// checks only for older members, which saves it decoding each command. Shared with `skiff`; not a
 /// stable API.
 #[doc(hidden)]
-pub fn encode_command<M: StateMachine>(command: &M::Command) -> Result<Bytes, Refused> {
+pub fn encode_command<M: StateMachine>(command: M::Command) -> Result<Bytes, Refused> {
     // The replica treats a panic in the same way.
-    let required = catch(|| Ok(M::required_version(command))).unwrap_or(M::VERSION);
+    let required = catch(|| Ok(M::required_version(&command))).unwrap_or(M::VERSION);
     if required > M::VERSION {
         let reason = format!(
             "the command requires state machine version {required}, but this node's `VERSION` is \
@@ -23,7 +23,7 @@ pub fn encode_command<M: StateMachine>(command: &M::Command) -> Result<Bytes, Re
         );
         return Err(Refused::UpgradeRequired { reason });
     }
-    command.encode().map_err(|error| Refused::Undecodable {
+    command.into_encoded().map_err(|error| Refused::Undecodable {
         reason: error.reason,
         outcome: Outcome::NotApplied,
     })

@@ -21,7 +21,8 @@ pub trait Encoded: Sized + Send + 'static {
     /// If it cannot be encoded, or its bytes would not decode to the same value.
     fn encode(&self) -> Result<Bytes, Malformed>;
 
-    /// Decodes a value.
+    /// Decodes a value. `bytes` may be part of a larger buffer, which a clone keeps in memory. A state
+    /// machine that retains only a few of its commands should therefore copy their bytes.
     fn decode(bytes: &Bytes) -> Result<Self, Malformed>;
 
     /// Validates bytes before they enter the log.
@@ -36,6 +37,12 @@ pub trait Encoded: Sized + Send + 'static {
     /// Whether every result of [`encode`](Self::encode) is known to pass [`check`](Self::check).
     #[doc(hidden)]
     const ENCODE_CHECKS: bool = false;
+
+    /// Like [`encode`](Self::encode), but may reuse the value's buffer.
+    #[doc(hidden)]
+    fn into_encoded(self) -> Result<Bytes, Malformed> {
+        self.encode()
+    }
 
     /// Encodes a response or answer so that callers of feature level 2 can also decode it. `verify`
     /// is [`VERIFY_RESPONSES`](super::StateMachine::VERIFY_RESPONSES).
@@ -80,11 +87,18 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
     }
 }
 
-/// Bytes that are passed through without encoding or copying.
+/// Bytes that are passed through without encoding, and [decoded](Encoded::decode) without copying.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Raw(pub Bytes);
 
 impl Encoded for Raw {
+    const ENCODE_CHECKS: bool = true;
+
+    #[inline]
+    fn into_encoded(self) -> Result<Bytes, Malformed> {
+        Ok(self.0)
+    }
+
     #[inline]
     fn encode(&self) -> Result<Bytes, Malformed> {
         Ok(self.0.clone())

@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Batch, Checkpoint, Emitter, Opened, StateMachine, codec};
+use super::{Batch, Checkpoint, Opened, StateMachine, codec};
 use crate::types::MachineError;
 
 /// The [`Snapshots::CODEC`] of a serde state.
@@ -56,13 +56,7 @@ pub trait Snapshots: StateMachine {
     where
         Self: Sized,
     {
-        while let Some((command, at)) = batch.next_command()? {
-            let mut emitter = Emitter::default();
-            let response = self.apply_and_emit(command, at, &mut emitter);
-            batch.take_items(emitter);
-            batch.respond(response);
-        }
-        Ok(())
+        batch.apply_to(self)
     }
 
     /// Quickly captures a view of the state, between batches. The writer runs on another thread.

@@ -3,7 +3,10 @@
 //! Most requests share a timeout, so their deadlines arrive in ascending order and a few queues
 //! hold nearly all of them. The rest go into an ordered set.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    ops::Range,
+};
 
 use skiff_core::{Instant, Token};
 
@@ -14,32 +17,40 @@ const IDLE: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    queues: [VecDeque<(Instant, Token)>; QUEUES],
+    /// Consecutive requests with the same deadline share an element.
+    queues: [VecDeque<(Instant, Range<u64>)>; QUEUES],
     others: BTreeSet<(Instant, Token)>,
 }
 
 impl Deadlines {
     pub(super) fn add(&mut self, deadline: Instant, token: Token) {
-        let fits = |queue: &&mut VecDeque<(Instant, Token)>| {
+        self.add_all(deadline, token.0..token.0 + 1);
+    }
+
+    pub(super) fn add_all(&mut self, deadline: Instant, tokens: Range<u64>) {
+        let fits = |queue: &&mut VecDeque<(Instant, Range<u64>)>| {
             queue.back().is_none_or(|(last, _)| *last <= deadline)
         };
         match self.queues.iter_mut().find(fits) {
-            Some(queue) => queue.push_back((deadline, token)),
-            None => {
-                self.others.insert((deadline, token));
-            }
+            Some(queue) => queue.push_back((deadline, tokens)),
+            None => self.others.extend(tokens.map(|token| (deadline, Token(token)))),
         }
     }
 
     /// Drops the deadlines of finished requests: always at the front, and elsewhere once they far
     /// outnumber the `waiting` requests.
     pub(super) fn trim(&mut self, waiting: usize, waits: impl Fn(Token) -> bool) {
+        // Requests mostly finish in order, so the last of a range is the likeliest to wait.
+        let any_waits = |(_, tokens): &mut (Instant, Range<u64>)| {
+            let last = tokens.clone().rfind(|token| waits(Token(*token)));
+            last.map(|last| tokens.end = last + 1).is_some()
+        };
         for queue in &mut self.queues {
-            while queue.front().is_some_and(|(_, token)| !waits(*token)) {
+            while queue.front_mut().is_some_and(|first| !any_waits(first)) {
                 queue.pop_front();
             }
             if queue.len() > IDLE + 4 * waiting {
-                queue.retain(|(_, token)| waits(*token));
+                queue.retain_mut(any_waits);
             }
         }
         while self.others.first().is_some_and(|(_, token)| !waits(*token)) {
@@ -51,19 +62,22 @@ impl Deadlines {
     }
 
     pub(super) fn next(&self) -> Option<Instant> {
-        let fronts = self.queues.iter().filter_map(VecDeque::front);
-        fronts.chain(self.others.first()).map(|(deadline, _)| *deadline).min()
+        let fronts = self.queues.iter().filter_map(|queue| Some(queue.front()?.0));
+        fronts.chain(self.others.first().map(|first| first.0)).min()
     }
 
     /// Removes and returns a request whose deadline has passed.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Token> {
-        let is_due = |entry: &(Instant, Token)| entry.0 <= now;
         for queue in &mut self.queues {
-            if queue.front().is_some_and(is_due) {
-                return queue.pop_front().map(|(_, token)| token);
+            if let Some((_, tokens)) = queue.front_mut().filter(|first| first.0 <= now) {
+                let token = tokens.next().map(Token);
+                if tokens.is_empty() {
+                    queue.pop_front();
+                }
+                return token;
             }
         }
-        self.others.first().copied().filter(is_due)?;
+        self.others.first().filter(|first| first.0 <= now)?;
         self.others.pop_first().map(|(_, token)| token)
     }
 }

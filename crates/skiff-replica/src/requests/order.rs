@@ -30,9 +30,14 @@ impl Requests {
     /// Whether a command could overtake an earlier one if it took `path` now, or with `None`, if it
     /// were appended here.
     pub(crate) fn would_overtake(&mut self, token: Token, path: Option<Path>) -> bool {
-        let is_blocked = self.order.is_holding[usize::from(is_remote(token))]
-            || (!is_remote(token) && !self.is_drained() && self.order.path != path);
+        let is_blocked = self.is_order_blocked(token, path);
         is_blocked && self.is_ordered(token)
+    }
+
+    /// Like [`would_overtake`](Self::would_overtake), for any ordered command of this origin.
+    pub(crate) fn is_order_blocked(&mut self, token: Token, path: Option<Path>) -> bool {
+        self.order.is_holding[usize::from(is_remote(token))]
+            || (!is_remote(token) && !self.is_drained() && self.order.path != path)
     }
 
     pub(super) fn held_in_order(&mut self, token: Token) {

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     mem,
+    ops::Range,
 };
 
 use skiff_core::{Instant, Token};
@@ -36,15 +37,16 @@ impl Slot {
 }
 
 impl Ring {
-    pub(super) fn open(&mut self, token: Token, deadline: Instant, is_ordered: bool) {
+    /// Adds the requests with the tokens from `token` on.
+    pub(super) fn open(&mut self, token: Token, slots: impl ExactSizeIterator<Item = Slot>) {
         if self.slots.is_empty() {
             self.first = token.0;
         }
         let at = self.place(token);
         debug_assert_eq!(at, Some(self.slots.len()), "token {token} is not consecutive");
         if at == Some(self.slots.len()) {
-            self.slots.push_back(Slot { deadline, stage: Stage::New, is_ordered });
-            self.waiting += 1;
+            self.waiting += slots.len();
+            self.slots.extend(slots);
         }
     }
 
@@ -59,18 +61,56 @@ impl Ring {
         }
     }
 
-    pub(super) fn advance(&mut self, token: Token, stage: Stage) -> Option<Stage> {
+    #[inline]
+    pub(super) fn stage_mut(&mut self, token: Token) -> Option<&mut Stage> {
         let slot = match self.place(token) {
             Some(at) => self.slots.get_mut(at).filter(|slot| slot.is_waiting()),
             None => self.stragglers.get_mut(&token.0),
         }?;
-        Some(mem::replace(&mut slot.stage, stage))
+        Some(&mut slot.stage)
     }
 
     pub(super) fn close(&mut self, token: Token) -> Option<Stage> {
-        let stage = self.advance(token, Stage::Done)?;
+        let stage = mem::replace(self.stage_mut(token)?, Stage::Done);
         self.waiting -= 1;
         self.stragglers.remove(&token.0);
+        self.shrink();
+        Some(stage)
+    }
+
+    /// Moves the appended commands among `tokens` on to [`Stage::Committed`], and counts them.
+    pub(super) fn commit(&mut self, tokens: Range<u64>) -> usize {
+        let [from, to] = [tokens.start, tokens.end]
+            .map(|token| self.place(Token(token)).unwrap_or(0).min(self.slots.len()));
+        let commit = |slot: &mut Slot| {
+            let Stage::Appended { position, .. } = slot.stage else { return 0 };
+            // The old stage owns nothing, which its destructor would take long to find out.
+            mem::forget(mem::replace(&mut slot.stage, Stage::Committed(position)));
+            1
+        };
+        let stragglers = self.stragglers.range_mut(tokens).map(|(_, slot)| slot);
+        stragglers.chain(self.slots.range_mut(from..to)).map(commit).sum()
+    }
+
+    /// Closes these requests if they are the oldest in the queue, and all are committed commands.
+    /// Returns whether it did.
+    pub(super) fn close_oldest(&mut self, tokens: Range<u64>) -> bool {
+        let Some(count) = self.place(Token(tokens.end)).filter(|count| *count <= self.slots.len())
+        else {
+            return false;
+        };
+        let is_committed = |slot: &Slot| matches!(slot.stage, Stage::Committed(_));
+        if tokens.start != self.first || !self.slots.range(..count).all(is_committed) {
+            return false;
+        }
+        self.slots.drain(..count);
+        (self.first, self.waiting) = (tokens.end, self.waiting - count);
+        self.shrink();
+        true
+    }
+
+    /// Removes the slots of finished requests.
+    fn shrink(&mut self) {
         while self.slots.front().is_some_and(|slot| !slot.is_waiting()) {
             self.slots.pop_front();
             self.first += 1;
@@ -83,7 +123,6 @@ impl Ring {
             }
             self.first += 1;
         }
-        Some(stage)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (Token, &Stage)> {

@@ -2,10 +2,11 @@
 //! versions, and free space.
 
 use bytes::Bytes;
-use skiff_core::{Change, Membership, Node, NodeId, Raft, Token};
+use skiff_core::{Change, Entry, Membership, Node, NodeId, Raft, Token};
 
 use crate::{
     error::{Outcome, Refused},
+    input::LocalCommand,
     local::Local,
     log_io::Space,
     peers::{Links, Peers},
@@ -32,6 +33,29 @@ pub(crate) fn check_payload(token: Token, proposal: &Proposal, local: &Local) ->
     Some(Refused::Undecodable { reason, outcome: Outcome::NotApplied })
 }
 
+/// The size of the entries for local commands. `None` if there are none, or if one is expired, does
+/// not decode, or needs a newer member or feature level.
+pub(crate) fn check_run(
+    commands: &[LocalCommand],
+    raft: &Raft,
+    peers: &Peers,
+    local: &Local,
+) -> Option<usize> {
+    let oldest = oldest_state_machine(raft.membership(), peers, local);
+    let (has_extended, mut size) = (raft.membership().level >= EXTENDED_ENCODING, 0);
+    for LocalCommand { command, deadline, .. } in commands {
+        let is_valid = *deadline > local.now
+            && command.len() <= local.settings.core.command_bytes
+            && (local.policy.local_commands_checked || (local.settings.check)(command).is_ok())
+            && (has_extended || !local.policy.is_extended(command))
+            && oldest.is_none_or(|(oldest, _)| {
+                local.policy.classify(command).required_version <= oldest
+            });
+        size += is_valid.then_some(Entry::OVERHEAD + command.len())?;
+    }
+    (size > 0).then_some(size)
+}
+
 /// The reason why a connected member cannot do `action`, if its release is too old for that.
 pub(crate) fn lacks_application_api(node: NodeId, action: &str, links: &Links) -> Option<String> {
     let hello = links.hello_of(node).filter(|hello| hello.feature_level < APPLICATION_API)?;
@@ -56,17 +80,25 @@ pub(crate) fn check_versions(
     Some(Refused::UpgradeRequired { reason })
 }
 
+/// The lowest state machine version and its member, if that version is below this node's.
+fn oldest_state_machine<'m>(
+    members: &'m Membership,
+    peers: &Peers,
+    local: &Local,
+) -> Option<(u32, &'m Node)> {
+    let own = Some(local.settings.machine.version).filter(|own| *own > 0)?;
+    let version = |(id, node)| (peers.machine_version(id, node, local), node);
+    let versions = members.nodes.iter().map(|(id, node)| version((*id, node)));
+    versions.min_by_key(|(version, _)| *version).filter(|(oldest, _)| *oldest < own)
+}
+
 fn old_state_machine(
     command: &Bytes,
     members: &Membership,
     peers: &Peers,
     local: &Local,
 ) -> Option<String> {
-    let own = Some(local.settings.machine.version).filter(|own| *own > 0)?;
-    let version = |(id, node)| (peers.machine_version(id, node, local), node);
-    let versions = members.nodes.iter().map(|(id, node)| version((*id, node)));
-    let oldest = versions.min_by_key(|(version, _)| *version);
-    let (oldest, Node { name, .. }) = oldest.filter(|(oldest, _)| *oldest < own)?;
+    let (oldest, Node { name, .. }) = oldest_state_machine(members, peers, local)?;
     let required = local.policy.classify(command).required_version;
     (oldest < required).then(|| {
         format!(

@@ -1,6 +1,6 @@
 //! Decides when a member takes a snapshot, and how much log it keeps.
 
-use skiff_core::{Entry, Index, Instant, Position};
+use skiff_core::{Index, Instant, Position, Run};
 use skiff_storage::SnapshotInfo;
 
 use crate::{context::Context, local::Local, log_io::Space, types::GENESIS};
@@ -50,8 +50,8 @@ impl Schedule {
         self.running.map(|(position, _)| position)
     }
 
-    pub(super) fn count_entries(&mut self, entries: &[Entry]) {
-        self.bytes += entries.iter().map(Entry::size).sum::<usize>() as u64;
+    pub(super) const fn count_entries(&mut self, entries: &Run) {
+        self.bytes += entries.size() as u64;
     }
 
     pub(super) const fn count_padding(&mut self, bytes: u64) {

@@ -313,7 +313,7 @@ impl Clients {
         let (workload, cx) = (cluster.cx.workload, &mut cluster.cx);
         cx.checkers.request_received(node);
         cx.trace(node, || super::trace::request(workload, token, &request));
-        let (request, deadline) = (Box::new(request), cluster.nodes[node].now(cx).after(timeout));
-        Driver::new(cluster, self, node).deliver(ProcessEvent::Request { token, request, deadline })
+        let deadline = cluster.nodes[node].now(cx).after(timeout);
+        Driver::new(cluster, self, node).deliver(ProcessEvent::request(token, request, deadline))
     }
 }

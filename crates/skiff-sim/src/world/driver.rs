@@ -46,7 +46,12 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
     pub(crate) fn deliver(&mut self, event: ProcessEvent) -> Step {
         let (node, cx) = self.cluster.node(self.node);
         if let Some(buffer) = node.inbox.buffer(&mut cx.queue, self.node) {
-            buffer.push(event);
+            match (buffer.last_mut(), event) {
+                (Some(ProcessEvent::Commands(_, run)), ProcessEvent::Commands(_, more)) => {
+                    run.extend(more)
+                }
+                (_, event) => buffer.push(event),
+            }
             return Ok(());
         }
         self.handle(event)?;
@@ -122,6 +127,11 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             ProcessEvent::Request { token, request, deadline } => {
                 if let (now, Some(replica)) = (node.now(cx), node.replica_mut()) {
                     replica.request(now, token, *request, deadline);
+                }
+            }
+            ProcessEvent::Commands(first, mut run) => {
+                if let (now, Some(replica)) = (node.now(cx), node.replica_mut()) {
+                    replica.request_run(now, first, &mut run);
                 }
             }
             ProcessEvent::Join(peer) => {

@@ -3,7 +3,9 @@
 use std::{cmp::Reverse, collections::BinaryHeap, mem};
 
 use bytes::Bytes;
-use skiff_replica::{Input, Instant, LinkId, LocalRequest, Token, core::LoadId};
+use skiff_replica::{
+    Call, CommandMode, Input, Instant, LinkId, LocalCommand, LocalRequest, Token, core::LoadId,
+};
 
 pub(crate) enum Event {
     /// A node starts.
@@ -36,6 +38,8 @@ pub(crate) enum ProcessEvent {
         request: Box<LocalRequest>,
         deadline: Instant,
     },
+    /// Commands with the tokens from this one on.
+    Commands(Token, Vec<LocalCommand>),
     /// The node is given this peer's address.
     Join(usize),
     /// The node attempts an outbound connection.
@@ -58,6 +62,19 @@ pub(crate) enum ProcessEvent {
     /// Old entries were read.
     Loaded(LoadId),
     PollFreeSpace,
+}
+
+impl ProcessEvent {
+    /// A local request, in the form in which the real driver passes it to the replica.
+    pub(crate) fn request(token: Token, request: LocalRequest, deadline: Instant) -> Self {
+        let (command, mode) = match request {
+            LocalRequest::Call(Call::Command(command)) => (command, CommandMode::Plain),
+            LocalRequest::OrderedCommand(command) => (command, CommandMode::Ordered),
+            LocalRequest::IndexedCommand(command) => (command, CommandMode::Indexed),
+            request => return Self::Request { token, request: Box::new(request), deadline },
+        };
+        Self::Commands(token, vec![LocalCommand::new(command, mode, deadline)])
+    }
 }
 
 pub(crate) enum ClientEvent {

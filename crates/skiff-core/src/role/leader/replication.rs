@@ -12,6 +12,7 @@ use crate::{
     message::{Append, AppendOutcome, AppendReply, Message},
     output::Event,
     progress::{PeerState, Progress},
+    run::Run,
     types::{Index, Instant, NodeId, Position, Round},
 };
 
@@ -74,7 +75,7 @@ impl Leader {
     ) {
         let Some(progress) = self.peers.get_mut(&node) else { return };
         match result {
-            Ok(entries) => progress.loaded = entries,
+            Ok(entries) => progress.loaded = entries.into(),
             Err(LoadError::Compacted) => progress.need_snapshot(local, node),
             Err(LoadError::Truncated | LoadError::Failed) => {
                 progress.load_failed = true;
@@ -94,11 +95,11 @@ impl Progress {
         let (probes, can_replicate) = (self.may_probe(), self.can_replicate(local));
         if self.next <= local.log.last.index && (probes || can_replicate) {
             let entries = self.take_entries(id, local);
-            if heartbeat && entries.iter().map(Entry::size).sum::<usize>() > PIGGYBACK_BYTES {
+            if heartbeat && entries.size() > PIGGYBACK_BYTES {
                 self.loaded = entries;
                 return Some(self.empty_append(round, local));
             } else if !entries.is_empty() {
-                return Some(self.append_entries(round, local, entries));
+                return Some(self.append_entries(round, local, &entries));
             }
         }
         let commit_advanced = self.commit_due(local).is_some_and(|at| at <= local.now);
@@ -106,7 +107,7 @@ impl Progress {
             return None;
         }
         Some(if probes {
-            self.append_entries(round, local, Vec::new())
+            self.append_entries(round, local, &Run::default())
         } else {
             self.empty_append(round, local)
         })
@@ -132,8 +133,8 @@ impl Progress {
     }
 
     /// Returns one batch of entries from `next` on, or none if they must be loaded first.
-    fn take_entries(&mut self, id: NodeId, local: &mut Local) -> Vec<Entry> {
-        let (next, log, bytes_max) = (self.next, &local.log, local.config.append_bytes);
+    fn take_entries(&mut self, id: NodeId, local: &mut Local) -> Run {
+        let (next, log, bytes_max) = (self.next, &mut local.log, local.config.append_bytes);
         let loaded = core::mem::take(&mut self.loaded);
         // The log may have been truncated during the load.
         let fits = |last: &Entry| log.term_at(last.index) == Some(last.term);
@@ -152,15 +153,15 @@ impl Progress {
         {
             local.outbox.emit(load);
         }
-        Vec::new()
+        Run::default()
     }
 
     /// Builds an Append and tracks it as in flight. Without entries, it is a probe.
-    fn append_entries(&mut self, round: Round, local: &Local, entries: Vec<Entry>) -> Append {
+    fn append_entries(&mut self, round: Round, local: &Local, entries: &Run) -> Append {
         let prev = self.next.prev();
         let last = entries.last().map_or(prev, |entry| entry.index);
-        let bytes = entries.iter().map(Entry::size).sum();
-        let append = self.append(round, local, prev, entries);
+        let bytes = entries.size();
+        let append = self.append(round, local, prev, entries.to_vec());
         self.inflights.push(Inflight { seq: append.seq, last, bytes, sent_at: local.now });
         if self.state == PeerState::Replicate {
             self.next = last.next();

@@ -5,12 +5,14 @@ use std::{any::Any, sync::Arc, vec};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, Applier, Apply, ApplyError, Encoded, ErasedApplier, Index, MachineError, Outcome,
-    Refused, Settings, Snapshots, StartedQuery, Token, core::Config,
+    Answer, Applier, ApplyError, Encoded, ErasedApplier, Index, MachineError, Outcome, Refused,
+    Settings, Snapshots, StartedQuery, Token,
+    core::{Config, Run},
+    is_remote,
 };
 use tokio::sync::RwLock;
 
-use crate::driver::{reply::CommandReply, wakeups::Wakeup};
+use crate::driver::{callers::Caller, wakeups::Wakeups};
 
 /// The state machine, shared by the task that applies entries and by readers.
 pub(crate) type SharedMachine = Arc<RwLock<dyn Machine>>;
@@ -56,7 +58,7 @@ impl MachineType {
 
 /// The methods of [`Applier`], for any state machine.
 pub(crate) trait Machine: ErasedApplier {
-    fn apply(&mut self, apply: &Apply) -> Applied;
+    fn apply(&mut self, apply: &Committed) -> Applied;
     fn scrub(&self) -> Option<Scrub>;
 }
 
@@ -68,9 +70,9 @@ impl dyn Machine {
 }
 
 impl<M: Snapshots> Machine for Applier<M> {
-    fn apply(&mut self, apply: &Apply) -> Applied {
+    fn apply(&mut self, apply: &Committed) -> Applied {
         let mut responses = Vec::with_capacity(apply.tokens.len());
-        let result = self.apply(apply, &mut responses);
+        let result = self.apply_run(&apply.entries, &apply.tokens, &mut responses);
         let responses =
             (!responses.is_empty()).then(|| Box::new(ResponsesOf::<M>(responses.into_iter())) as _);
         Applied { result, responses, answers: self.take_answers() }
@@ -79,6 +81,13 @@ impl<M: Snapshots> Machine for Applier<M> {
     fn scrub(&self) -> Option<Scrub> {
         self.machine().scrub()
     }
+}
+
+/// One batch for the state machine.
+pub(crate) struct Committed {
+    pub(crate) entries: Run,
+    /// The requests that wait for these entries, in log order.
+    pub(crate) tokens: Vec<(Index, Token)>,
 }
 
 /// The results of one batch.
@@ -90,35 +99,53 @@ pub(crate) struct Applied {
     pub(crate) answers: Vec<Answer>,
 }
 
+/// The unanswered requests of one batch, in log order.
+pub(crate) struct Waiting<'t> {
+    pub(crate) tokens: &'t [(Index, Token)],
+    /// The local callers, except those that have timed out.
+    pub(crate) callers: vec::IntoIter<(Token, Caller)>,
+}
+
+impl Waiting<'_> {
+    #[inline]
+    pub(crate) fn take_caller(&mut self, token: Token) -> Option<Caller> {
+        next_for(&mut self.callers, token)
+    }
+}
+
 /// The responses of one batch, in log order.
 pub(crate) trait Responses: Send {
-    /// Whether the next response belongs to the request with this token.
-    fn is_next(&self, token: Token) -> bool;
-    /// Takes the next response and encodes it for a remote caller.
-    fn encode_next(&mut self) -> Result<Bytes, Refused>;
-    /// Takes the next response and moves it to a local caller, if one still waits.
-    fn send_next(&mut self, reply: Option<CommandReply>, index: Index) -> Wakeup;
+    /// Moves responses to their callers, up to the next remote request or session entry.
+    fn send_local(&mut self, waiting: &mut Waiting<'_>, wakeups: &mut Wakeups);
+    /// Takes and encodes the next response, if it belongs to this remote request.
+    fn encode_next(&mut self, token: Token) -> Option<Result<Bytes, Refused>>;
 }
 
 struct ResponsesOf<M: Snapshots>(vec::IntoIter<(Token, M::Response)>);
 
 impl<M: Snapshots> Responses for ResponsesOf<M> {
-    fn is_next(&self, token: Token) -> bool {
-        self.0.as_slice().first().is_some_and(|(next, _)| *next == token)
-    }
-
-    fn encode_next(&mut self) -> Result<Bytes, Refused> {
-        let (_, response) = self.0.next().ok_or(Refused::ResponseLost)?;
-        response.encode_as_response(M::VERIFY_RESPONSES).map_err(|error| Refused::Undecodable {
-            reason: error.reason,
-            outcome: Outcome::AppliedResponseLost,
-        })
-    }
-
-    fn send_next(&mut self, reply: Option<CommandReply>, index: Index) -> Wakeup {
-        match (self.0.next(), reply) {
-            (Some((_, response)), Some(reply)) => reply.send_local(response, index),
-            _ => Wakeup(None),
+    fn send_local(&mut self, waiting: &mut Waiting<'_>, wakeups: &mut Wakeups) {
+        while let Some((&(index, token), rest)) = waiting.tokens.split_first()
+            && !is_remote(token)
+            && let Some(response) = next_for(&mut self.0, token)
+        {
+            waiting.tokens = rest;
+            if let Some(Caller::Command(reply)) = waiting.take_caller(token) {
+                wakeups.push(reply.send_local(response, index));
+            }
         }
     }
+
+    fn encode_next(&mut self, token: Token) -> Option<Result<Bytes, Refused>> {
+        let encoded = next_for(&mut self.0, token)?.encode_as_response(M::VERIFY_RESPONSES);
+        let outcome = Outcome::AppliedResponseLost;
+        Some(encoded.map_err(|error| Refused::Undecodable { reason: error.reason, outcome }))
+    }
+}
+
+/// Takes the next item, if it has this token.
+#[inline]
+fn next_for<T>(items: &mut vec::IntoIter<(Token, T)>, token: Token) -> Option<T> {
+    items.as_slice().first().filter(|(next, _)| *next == token)?;
+    items.next().map(|(_, item)| item)
 }

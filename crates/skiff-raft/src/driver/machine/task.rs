@@ -13,10 +13,9 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
-    Apply, ApplyError, Checkpoint, CommandError, Event, FeedHold, Index, Input, MachineError,
-    MachineErrorKind, NotKept, Outcome, Position, Refused, SessionEntry, Sessions, StartedQuery,
-    Token,
-    core::{Entry, NodeId, Payload},
+    ApplyError, Checkpoint, Event, FeedHold, Index, Input, MachineError, MachineErrorKind, NotKept,
+    Outcome, Position, Refused, SessionEntry, Sessions, StartedQuery, Token,
+    core::{NodeId, Payload},
     is_remote,
     storage::{FeedStore, LogReader, SnapshotMeta, SnapshotStore},
 };
@@ -28,7 +27,7 @@ use tokio::{
 use tracing::Dispatch;
 
 use super::{
-    erased::{Applied, Hooks, Machine, SharedMachine},
+    erased::{Applied, Committed, Hooks, Machine, SharedMachine, Waiting},
     queries::{DeferredQueries, Query},
     space_guard::guarded,
 };
@@ -36,7 +35,7 @@ use crate::{
     clock::Hold,
     driver::{
         applied::AppliedLog,
-        callers::{BatchWaiters, Waiter},
+        callers::{BatchWaiters, Caller},
         mailbox::{Mailbox, Message, Timer},
         storage::{BackupStreams, SnapshotWork},
         wakeups::Wakeups,
@@ -61,7 +60,7 @@ pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
 
 /// A job for the state machine. Jobs run in order.
 pub(crate) enum Work {
-    Apply { apply: Apply, callers: Option<BatchWaiters> },
+    Apply { apply: Committed, callers: Option<BatchWaiters> },
     Capture { log: Arc<dyn LogReader> },
     Restore { content: Bytes, mark: Box<Checkpoint> },
     RestoreSnapshot { position: Position, node: NodeId },
@@ -168,7 +167,7 @@ impl MachineTask {
         {
             let began = slice.take().unwrap_or_else(Instant::now);
             let is_large =
-                matches!(&one, Work::Apply { apply, .. } if size_of(apply) > LARGE_BATCH);
+                matches!(&one, Work::Apply { apply, .. } if apply.entries.size() > LARGE_BATCH);
             match one {
                 Work::Apply { apply, callers } => self.apply(apply, callers.as_ref()).await,
                 Work::Capture { log } => self.capture(&log).await,
@@ -240,7 +239,7 @@ impl MachineTask {
         }));
     }
 
-    async fn apply(&mut self, apply: Apply, callers: Option<&BatchWaiters>) {
+    async fn apply(&mut self, apply: Committed, callers: Option<&BatchWaiters>) {
         let mut machine = Arc::clone(&self.machine).write_owned().await;
         let began = Instant::now();
         let (applied, machine, apply) = if self.offloads(&apply) {
@@ -280,35 +279,27 @@ impl MachineTask {
         }
         let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));
         let callers = callers.map(|mut all| mem::take(&mut *all)).unwrap_or_default();
-        let mut callers = callers.into_iter().peekable();
+        self.done.increment(if result.is_ok() { callers.len() as u64 } else { 0 });
+        let mut waiting = Waiting { tokens: &apply.tokens, callers: callers.into_iter() };
         let mut answers = answers.into_iter().filter(|one| one.token.is_some()).peekable();
-        for &(index, token) in &apply.tokens {
-            // A caller that timed out is no longer in the list.
-            let mut waiter = || {
-                let (_, waiter) = callers.next_if(|(one, _)| *one == token)?;
-                self.done.increment(1);
-                Some(waiter)
-            };
-            if let Some(responses) = responses.as_mut().filter(|all| all.is_next(token)) {
-                match waiter() {
-                    Some(Waiter::Command(reply)) => {
-                        self.wakeups.push(responses.send_next(Some(reply), index));
-                    }
-                    None if is_remote(token) => self.respond(token, responses.encode_next()).await,
-                    // Session entries produce answers, not responses.
-                    Some(Waiter::Session(_)) | None => drop(responses.send_next(None, index)),
-                }
+        loop {
+            if let Some(responses) = &mut responses {
+                responses.send_local(&mut waiting, &mut self.wakeups);
+            }
+            let Some(&(_, token)) = waiting.tokens.split_off_first() else { break };
+            if let Some(result) = responses.as_mut().and_then(|all| all.encode_next(token)) {
+                self.respond(token, result).await;
             } else if let Some(answer) = answers.next_if(|one| one.token == Some(token)) {
                 if is_remote(token) {
                     self.respond(token, answer.result).await;
-                } else if let Some(Waiter::Session(reply)) = waiter() {
+                } else if let Some(Caller::Session(reply)) = waiting.take_caller(token) {
                     self.wakeups.push(reply.send(answer.result.map_err(Into::into)));
                 }
             }
         }
         if let Err(ApplyError { index, reason }) = result {
-            for (_, waiter) in callers {
-                let error = CommandError::Stopped { outcome: Outcome::Unknown, position: None };
+            for (_, waiter) in waiting.callers {
+                let error = Refused::Stopped { outcome: Outcome::Unknown, position: None };
                 self.wakeups.push(waiter.refuse(error));
             }
             self.results.push(Message::Input(Input::MachineFailed { index, reason }));
@@ -332,7 +323,7 @@ impl MachineTask {
     }
 
     /// Whether a batch has a command that must be applied on a blocking thread.
-    fn offloads(&self, apply: &Apply) -> bool {
+    fn offloads(&self, apply: &Committed) -> bool {
         let Some(offload) = &self.hooks.offload else { return false };
         apply.entries.iter().any(|entry| match &entry.payload {
             Payload::Command(command) => offload(command),
@@ -351,7 +342,7 @@ impl MachineTask {
     }
 
     /// Adds the remedy if the failed entry is the command of the timer from before its batch.
-    fn blame_timer(&self, mut error: ApplyError, apply: &Apply) -> ApplyError {
+    fn blame_timer(&self, mut error: ApplyError, apply: &Committed) -> ApplyError {
         if let Ok(Some((due, command))) = &self.timer
             && let Some(entry) = apply.entries.iter().find(|entry| entry.index == error.index)
             && *due <= entry.time
@@ -403,7 +394,7 @@ impl MachineTask {
         bytes.set(sessions.bytes() as f64);
     }
 
-    fn emit_applied(&self, apply: &Apply) {
+    fn emit_applied(&self, apply: &Committed) {
         if self.events.receiver_count() == 0 {
             return;
         }
@@ -553,10 +544,6 @@ impl MachineTask {
             let _dropped = taken.await;
         }
     }
-}
-
-fn size_of(apply: &Apply) -> usize {
-    apply.entries.iter().map(Entry::size).sum()
 }
 
 async fn blocking<T: Send + 'static>(

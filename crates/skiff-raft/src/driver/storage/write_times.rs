@@ -2,10 +2,7 @@
 
 use std::collections::VecDeque;
 
-use skiff_replica::{
-    Instant,
-    core::{Entry, Write, WriteId},
-};
+use skiff_replica::{Instant, core::WriteId};
 
 use crate::status::{LogWrite, MILLISECOND};
 
@@ -22,9 +19,8 @@ pub(crate) struct WriteTimes {
 }
 
 impl WriteTimes {
-    pub(super) fn start(&mut self, write: &Write, now: Instant) {
-        let bytes = write.entries.iter().map(Entry::size).sum::<usize>();
-        self.in_flight.push_back((write.id, now, bytes as u64));
+    pub(super) fn start(&mut self, write: WriteId, bytes: usize, now: Instant) {
+        self.in_flight.push_back((write, now, bytes as u64));
     }
 
     /// Ends this write and all earlier ones.
@@ -57,7 +53,7 @@ mod tests {
     fn one_slow_write_is_an_outlier_and_two_are_not() {
         let (mut times, mut now) = (WriteTimes::default(), Instant(0));
         let medians = [2, 3, 900, 800, 1, 1].map(|ms| {
-            times.start(&Write::default(), now);
+            times.start(WriteId::default(), 0, now);
             now = now.after(ms * MILLISECOND);
             assert_eq!(times.pending(now).map(|write| write.ms), Some(ms));
             times.end(WriteId::default(), now);

@@ -1,0 +1,189 @@
+//! Turns the core's outputs and the queued jobs into tasks for the driver.
+
+use skiff_core::{self as core, Apply, Message, Output, Run, StateName, Write};
+use skiff_transport::Body;
+
+use super::{Replica, phase::Phase};
+use crate::{
+    apply::REFRESH,
+    error::Leader,
+    event::Event,
+    job::{Job, Task},
+    membership::{changes, removal},
+    requests::Stage,
+    view::View,
+};
+
+impl Replica {
+    /// Returns the next task, or `None` if there is none until the next input.
+    pub fn next_task(&mut self) -> Option<Task> {
+        let mut run = Run::default();
+        let mut task = self.next_shared_task(&mut run)?;
+        if let Job::Write(Write { entries, .. }) | Job::Apply(Apply { entries, .. }) = &mut task.job
+        {
+            entries.extend_from_slice(&run);
+        }
+        Some(task)
+    }
+
+    /// Like [`next_task`](Self::next_task), but does not copy the entries of a [`Job::Write`] or a
+    /// [`Job::Apply`] into it. They go into `entries`, which must be empty, for
+    /// [`write_run`](skiff_storage::LogStore::write_run) or [`apply_run`](crate::Applier::apply_run).
+    #[inline]
+    pub fn next_shared_task(&mut self, entries: &mut Run) -> Option<Task> {
+        let job = self.next_job(entries)?;
+        let is_repair = matches!(job, Job::Write(_)) && self.is_repairing();
+        let is_stream = match job {
+            Job::TakeSnapshot { .. } => self.snapshots.is_streaming(),
+            Job::ReadPiece { transfer, .. } => self.snapshots.reads_stream(transfer),
+            _ => false,
+        };
+        let is_final = matches!((&job, &self.phase), (Job::Checkpoint { .. }, Phase::Stopped));
+        let removes_stubs =
+            matches!(job, Job::TakeSnapshot { .. }) && !self.cx.local.policy.snapshots_on_demand;
+        Some(Task { job, is_repair, is_stream, is_final, removes_stubs })
+    }
+
+    #[inline]
+    fn next_job(&mut self, entries: &mut Run) -> Option<Job> {
+        loop {
+            if let Some(job) = self.cx.local.pop() {
+                return Some(job);
+            }
+            let output = self.phase.member()?.raft.poll_shared(entries)?;
+            if let Some(job) = self.core_output(output, entries) {
+                return Some(job);
+            }
+        }
+    }
+
+    /// Handles an output of the core. A job that it returns precedes any that it queues.
+    fn core_output(&mut self, output: Output, entries: &Run) -> Option<Job> {
+        let (member, cx) = (self.phase.member()?, &mut self.cx);
+        match output {
+            Output::Persist(write) => {
+                let padding =
+                    cx.log.write_started(&write, entries, member.raft.last(), cx.local.now);
+                self.snapshots.count_padding(padding);
+                self.retention.write_started(entries, member, cx);
+                return Some(Job::Write(write));
+            }
+            Output::Load { load, from, to, bytes_max } => {
+                cx.log.read_started(load, from);
+                return Some(Job::Load { load, from, to, bytes_max });
+            }
+            Output::Apply(mut apply) => {
+                cx.requests.commit(&mut apply.tokens);
+                member.submit(entries, cx);
+                self.snapshots.entries_submitted(entries, member, cx);
+                member.checkpoint_if_due(entries, &mut cx.local);
+                return Some(Job::Apply(apply));
+            }
+            Output::Send { to, term, message } => {
+                let link = cx.links().path(to)?;
+                // A candidate needs the time before it stamps its first entry.
+                let may_elect =
+                    matches!(message, Message::VoteReply { granted: true } | Message::TimeoutNow);
+                let mut envelope = cx.local.envelope(to, Body::Raft { term, message });
+                if may_elect && let Some(clock) = member.share_time(link, cx) {
+                    cx.local.push(Job::Send { link, envelope });
+                    envelope = cx.local.envelope(to, clock);
+                }
+                return Some(Job::Send { link, envelope });
+            }
+            Output::RestoreSnapshot { position } => {
+                return Some(self.snapshots.restore(position, member, &cx.local));
+            }
+            Output::SendSnapshot { to, position } => self.snapshots.send(to, position, member, cx),
+            Output::ReadReady { token: REFRESH, .. } => member.refresh_completed(),
+            Output::Rejected { token: REFRESH, .. } => member.refresh_failed(),
+            Output::ReadReady { token, index } => match *cx.requests.stage(token)? {
+                Stage::BackupBarrier => {
+                    self.snapshots.await_snapshot(token, index, true, member, cx)
+                }
+                Stage::RemovalCheck(node) => removal::confirm(token, node, &member.raft, cx),
+                _ => return cx.requests.read_ready(token, index),
+            },
+            Output::Done { token } => changes::finished(token, &mut member.raft, cx),
+            Output::Rejected { token, reason } => self.rejected(token, reason),
+            Output::Event(event) => {
+                let event = self.core_event(event)?;
+                self.cx.local.emit(event);
+            }
+            Output::Stop(fatal) => {
+                let error = member.fatal_error(fatal, cx);
+                self.stop(Err(error));
+            }
+        }
+        None
+    }
+
+    /// Reacts to an event of the core, and returns the event to emit for it.
+    fn core_event(&mut self, event: core::Event) -> Option<Event> {
+        let (member, cx) = (self.phase.member()?, &mut self.cx);
+        let named = |view: View<'_>, id: core::NodeId| {
+            view.contact(id)
+                .unwrap_or_else(|| Leader { name: id.to_string(), address: String::new() })
+        };
+        Some(match event {
+            core::Event::State(state @ StateName::Leader) => {
+                self.snapshots.receiver.abort("this node became the leader", &mut cx.local);
+                member.log_time(&cx.local);
+                Event::State(state.into())
+            }
+            core::Event::State(state) => {
+                self.snapshots.stepped_down(member, cx);
+                self.retry_comparisons();
+                Event::State(state.into())
+            }
+            core::Event::Leader { leader, term } => {
+                if cx.local.policy.tracks_staleness() {
+                    member.refresh(cx.local.now);
+                }
+                self.seek_successor();
+                self.release_held();
+                Event::LeaderChanged {
+                    leader: leader.and_then(|id| self.phase.view().contact(id)),
+                    term,
+                }
+            }
+            core::Event::Reverted { node, matched, last } => {
+                if let Some(link) = cx.links().path(node) {
+                    let reason = format!(
+                        "it acknowledged entries up to index {matched}, but its log ends at \
+                             index {last}"
+                    );
+                    self.report_stale(link, reason);
+                }
+                Event::Reverted { node, matched, last }
+            }
+            core::Event::Removed { .. } => {
+                self.removal = Some(cx.local.now.after(cx.local.timeouts.election));
+                self.continue_removal();
+                return None;
+            }
+            core::Event::WriteRefused { write } => {
+                let event = cx.log.write_refused(write);
+                self.refuse_held_commands();
+                event?
+            }
+            core::Event::TransferStarted { to } => {
+                Event::TransferStarted { to: named(self.phase.view(), to) }
+            }
+            core::Event::TransferDone { to } => {
+                Event::TransferDone { to: named(self.phase.view(), to) }
+            }
+            core::Event::TransferAborted { to, why } => {
+                self.release_held();
+                Event::TransferAborted { to: named(self.phase.view(), to), why }
+            }
+            core::Event::ElectionTimeout => Event::ElectionTimeout,
+            core::Event::NeedsSnapshot { node, next } => Event::NeedsSnapshot { node, next },
+            core::Event::LogCompacted { base } => Event::LogCompacted { base },
+            core::Event::SnapshotInstalled { position } => Event::SnapshotInstalled { position },
+            core::Event::SlowDisk { write } => Event::SlowDisk { write },
+            core::Event::LoadFailed { from } => Event::LoadFailed { from },
+            event => Event::Remark(format!("{event:?}")),
+        })
+    }
+}

@@ -1,0 +1,99 @@
+//! A run of commands has the same results as the same commands one by one.
+
+use std::iter;
+
+use bytes::Bytes;
+use skiff_replica::{
+    Call, CommandMode, Encoded, Input, Instant, Job, LocalCommand, LocalRequest, Policy, Token,
+    storage::Room,
+};
+
+use crate::world::{MS, SECOND, Spec, World, machine::Counter};
+
+const COUNT: u64 = 20;
+
+struct Case {
+    quota: Option<u64>,
+    /// Whether padded commands count as decodable.
+    padded: bool,
+    /// An input just before the commands.
+    before: Option<Input>,
+    /// The bytes and the timeout of the command in the middle.
+    odd: (Bytes, u64),
+}
+
+fn padded(padding: usize) -> Bytes {
+    [&1_i64.encode().unwrap()[..], &vec![0; padding]].concat().into()
+}
+
+/// Gives the commands to a leader that receives no replies. Returns whether they were appended
+/// together, and the leader's writes and refusals up to its stop.
+fn outcomes(case: &Case, is_run: bool) -> (bool, Vec<Job>) {
+    let (mut world, names, mut policy) = (World::new(), ["a", "b", "c"], Policy::new::<Counter>());
+    policy.quota_bytes = case.quota;
+    for name in names {
+        let command_bytes = Some(1 << 20);
+        world.add(name, Spec { padded: case.padded, policy, command_bytes, ..Spec::peers(&names) });
+    }
+    let leader = world.elect();
+    world.run(SECOND);
+    let now = world.now;
+    let replica = &mut world.node_mut(&leader).running.as_mut().unwrap().replica;
+    case.before.iter().for_each(|input| replica.step(now, input.clone()));
+
+    let mut run = Vec::new();
+    for number in 0..COUNT {
+        let usual = (padded(0), if number < COUNT / 4 { MS } else { SECOND });
+        let (command, timeout) = if number == COUNT / 2 { case.odd.clone() } else { usual };
+        let (token, deadline) = (Token(2 + number), now.after(timeout));
+        if is_run {
+            run.push(LocalCommand::new(command, CommandMode::Ordered, deadline));
+        } else {
+            replica.request(now, token, LocalRequest::OrderedCommand(command), deadline);
+        }
+    }
+    let (is_appended, mut jobs) = (replica.request_run(now, Token(2), &mut run), Vec::new());
+    for input in [Input::Timeout, Input::Stop] {
+        replica.step(now.after(2 * MS), input);
+        jobs.extend(iter::from_fn(|| replica.poll()));
+    }
+    jobs.retain(|job| matches!(job, Job::Write(_) | Job::Refuse { .. }));
+    (is_appended, jobs)
+}
+
+#[test]
+fn a_run_is_appended_only_if_each_of_its_commands_would_be() {
+    let usual = || Case { quota: None, padded: true, before: None, odd: (padded(1 << 19), SECOND) };
+    let odd = |command| Case { odd: (command, SECOND), ..usual() };
+    let after = |input| Case { before: Some(input), ..usual() };
+    let free = |free| {
+        let room =
+            Room { path: "/data".into(), free, own: 0, total: 1 << 40, step: 16 << 20, log: 0 };
+        after(Input::Room { room: Some(room) })
+    };
+    let transfer = |to: &str| {
+        let call = Call::Transfer(Some(to.to_owned()));
+        after(Input::Call { token: Token(1), call, deadline: Instant(u64::MAX) })
+    };
+    let is_appended = |name, case| {
+        let ((is_appended, run), (_, single)) = (outcomes(&case, true), outcomes(&case, false));
+        assert!(run == single && run.len() as u64 >= COUNT, "{name}");
+        is_appended
+    };
+    for (name, case, expected) in [
+        ("usual", usual(), true),
+        ("expired", Case { odd: (padded(0), 0), ..usual() }, false),
+        ("too large", odd(padded(1 << 20)), false),
+        ("undecodable", Case { padded: false, ..usual() }, false),
+        ("extended", odd([&[0xc1, 1], &padded(0)[..]].concat().into()), false),
+        ("within the quota", Case { quota: Some(1 << 20), ..usual() }, true),
+        ("across the quota", Case { quota: Some(1 << 19), ..usual() }, false),
+        ("above the reserve", free(97 << 20), true),
+        ("into the reserve", free((96 << 20) + 10_000), false),
+        ("shutdown", after(Input::Leave), false),
+    ] {
+        assert_eq!(is_appended(name, case), expected, "{name}");
+    }
+    let kept = ["a", "b", "c"].into_iter().filter(|to| is_appended("transfer", transfer(to)));
+    assert_eq!(kept.count(), 1, "only a transfer to the leader itself holds no command");
+}
