@@ -104,7 +104,7 @@ impl Leader {
     pub(crate) fn step(&mut self, local: &mut Local, from: NodeId, message: Message) -> Transition {
         match message {
             Message::AppendReply(reply) => self.handle_append_reply(local, from, &reply),
-            Message::ReadIndex { batch } => self.read(local, Reader::Follower { from, batch }),
+            Message::ReadIndex { batch } => self.handle_read_index(local, from, batch),
             _ => {}
         }
         Transition::Stay

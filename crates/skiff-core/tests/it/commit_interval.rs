@@ -79,3 +79,15 @@ fn a_commit_that_cannot_be_sent_leaves_no_deadline_in_the_past() {
         }
     }
 }
+
+#[test]
+fn a_commit_index_that_overtakes_its_entry_takes_effect_with_it() {
+    let mut cluster = idle();
+    cluster.propose(A, 1, "x");
+    let late: Vec<_> = cluster.flights.extract_if(.., |flight| flight.to == B).collect();
+    cluster.settle();
+    let index = cluster.answer(A, 1).unwrap().unwrap();
+    assert!(cluster.raft(B).committed() < index);
+    late.into_iter().for_each(|flight| cluster.deliver(flight));
+    assert_eq!(cluster.raft(B).committed(), index);
+}

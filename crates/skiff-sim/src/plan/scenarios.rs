@@ -41,6 +41,9 @@ impl Scenario {
         Self { name: "interrupted-demotion", make: interrupted_demotion },
         Self { name: "deaf-candidate", make: deaf_candidate },
         Self { name: "busy-demotion", make: busy_demotion },
+        Self { name: "minority-reads", make: minority_reads },
+        Self { name: "learner-reads", make: learner_reads },
+        Self { name: "failover-reads", make: failover_reads },
     ];
 
     /// Looks up a scenario by name.
@@ -168,6 +171,24 @@ fn busy_demotion(mut draft: Draft) -> Draft {
     draft.plan.knobs.disk_max = 20 * MS;
     draft.plan.add(START, Action::Demote { receiver: Who::Leader, target: Who::Leader });
     draft.nodes(6).calls(Request::Command)
+}
+
+/// A deposed leader and one follower of five voters are cut off, and receive reads.
+fn minority_reads(mut draft: Draft) -> Draft {
+    draft.plan.knobs.check_quorum = false;
+    draft.nodes(5).calls(Request::Read).partition(START, Cut::Split(0b11), LONG)
+}
+
+/// The same with three voters, and a learner beside the deposed leader.
+fn learner_reads(mut draft: Draft) -> Draft {
+    draft.plan.add(START - 200 * MS, Action::Demote { receiver: LEADER, target: Who::Node(1) });
+    minority_reads(draft).nodes(4)
+}
+
+/// A follower's reads reach a new leader whose first entry is slow to commit.
+fn failover_reads(mut draft: Draft) -> Draft {
+    draft.plan.knobs.disk_max = 10 * MS;
+    draft.calls(Request::Read).close_connections()
 }
 
 /// A plan under construction.

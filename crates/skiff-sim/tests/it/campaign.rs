@@ -61,7 +61,7 @@ fn seeds_produce_the_golden_run_hashes() {
     let hashes: Vec<String> = (0..6)
         .map(|seed| {
             let limits = Limits { mode: Mode::Crash, nodes: None, nanos: 2 * SECOND };
-            format!("{:016x}", run(&Plan::of_seed(seed, limits), &Registers).hash)
+            format!("{:016x}", skiff_sim::SimPlan::of_seed(seed, limits).run(&Registers).hash)
         })
         .collect();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../skiff-sim/tests/hashes.txt");

@@ -18,7 +18,8 @@ fn every_scenario_passes() {
 #[test]
 fn every_scenario_has_a_mutant() {
     let used: Vec<_> = TABLE.iter().filter_map(|row| Some(row.scenario()?.name())).collect();
-    for scenario in Scenario::ALL {
-        assert!(used.contains(&scenario.name()), "{}", scenario.name());
+    let added = include_str!("../../../../mutants/added.toml");
+    for name in Scenario::ALL.iter().map(Scenario::name) {
+        assert!(used.contains(&name) || added.contains(&format!("Script({name:?})")), "{name}");
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! The leader records its commit index, waits for a quorum to acknowledge a heartbeat round that
 //! started after the read arrived, and serves the read once that index is applied. The quorum
-//! proves that no newer leader had committed anything when the read arrived.
+//! proves that no newer leader had committed anything when the read arrived. A follower's request
+//! can take the place of the round.
 
 use alloc::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use super::Leader;
 use crate::{
     local::Local,
     message::Message,
-    types::{Index, NodeId, Round, Token},
+    types::{Index, Instant, NodeId, Round, Token},
 };
 
 /// Maximum number of read batches per follower that are kept across a heartbeat.
@@ -38,6 +39,21 @@ impl Leader {
         // elected by then (6.4).
         let round = self.round.next();
         self.reads.push_back(Read { reader, round, index });
+    }
+
+    /// Handles a follower's batch. The request proves that the follower was in this term after its
+    /// reads arrived, as its reply to a round would. So if the two are a quorum, no round is needed.
+    pub(super) fn handle_read_index(&mut self, local: &mut Local, from: NodeId, batch: u64) {
+        let is_quorum = local.membership().has_quorum(|id| id == local.id() || id == from);
+        if !is_quorum || local.log.committed < self.term_start {
+            return self.read(local, Reader::Follower { from, batch });
+        }
+        let index = local.log.committed;
+        if let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.commit_sent < index) {
+            // The reads wait for the commit index, so the commit interval must not delay it.
+            peer.commit_sent_at = Instant(0);
+        }
+        local.send(from, Message::ReadIndexReply { batch, index: Some(index) });
     }
 
     pub(super) fn needs_round(&self) -> bool {

@@ -2,11 +2,11 @@
 
 use std::cell::Cell;
 
-use skiff_core::{Index, Message, Reject, Token};
+use skiff_core::{Index, Input, Message, NodeId, Reject, Token};
 
 use crate::common::{
     Cluster, Flight,
-    craft::{A, B, C},
+    craft::{A, B, C, joint, with_learners},
 };
 
 fn is_read_reply(flight: &Flight) -> bool {
@@ -100,7 +100,6 @@ fn read_id_never_reused_over_terms() {
     cluster.settle_if(|flight| !is_read_reply(flight));
     cluster.read(C, 2);
     cluster.deliver_if(|flight| flight.to == A);
-    cluster.deliver_if(|_| true);
     let mut late = Vec::new();
     while !cluster.flights.is_empty() {
         let (replies, others): (Vec<_>, Vec<_>) =
@@ -169,7 +168,7 @@ fn read_not_dropped_silently() {
 #[test]
 fn retried_read_index_requests_do_not_accumulate() {
     const ASKED: u64 = 2_000;
-    let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options.check_quorum = false);
+    let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], |c| c.options.check_quorum = false);
     cluster.make_leader(A);
     cluster.settle();
     cluster.isolate(&[A]);
@@ -194,4 +193,27 @@ fn retried_read_index_requests_do_not_accumulate() {
     }
     assert!(newest.get(), "the newest is answered");
     assert!(all.get() < ASKED / 4, "{} old names were answered too", all.get());
+}
+
+#[test]
+fn a_follower_confirms_its_own_read_only_in_a_quorum_with_the_leader() {
+    let [d, e] = [4, 5].map(NodeId);
+    for (membership, is_quorum) in [
+        (with_learners(&[A, B, C], &[d]), true),
+        (with_learners(&[A, B, C, d], &[]), false),
+        (with_learners(&[A, B, C, d, e], &[]), false),
+        (with_learners(&[A, C, d], &[B]), false),
+        (with_learners(&[A], &[B]), true),
+        (joint(&[A, B, C], &[A, B, d]), true),
+        (joint(&[A, B, C], &[A, C, d]), false),
+        (joint(&[A, C, d], &[A, B, C]), false),
+        (joint(&[A, B, C], &[B, C, d]), false),
+    ] {
+        let mut cluster = Cluster::new(&[1, 2, 3], |c| c.options.fixed_membership = true);
+        cluster.make_leader(A);
+        cluster.step(A, Input::SetMembership { membership: Box::new(membership.clone()) });
+        cluster.read(B, 1);
+        cluster.deliver_if(|flight| flight.to == A);
+        assert_eq!(cluster.flights.iter().any(is_read_reply), is_quorum, "{membership:?}");
+    }
 }
