@@ -2,6 +2,8 @@
 //!
 //! The header has its own checksum, so a corrupt length is detected before its payload is awaited.
 
+use std::mem;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use skiff_transport::{Envelope, wire};
 use thiserror::Error;
@@ -11,6 +13,9 @@ pub(crate) const HEADER: usize = 12;
 
 /// The initial and the maximum size of a read.
 const READ_SIZE: (usize, usize) = (8 << 10, 256 << 10);
+
+/// A frame of this length gets a buffer of its own, instead of one that grows by copying.
+const LARGE: usize = 64 << 10;
 
 /// The memory of a longer frame is not used again.
 const KEPT: usize = 1 << 20;
@@ -94,16 +99,40 @@ pub(crate) struct Frames {
     expected: Option<(usize, u32)>,
     limit: usize,
     read_size: usize,
+    /// The length of the longest frame that has arrived whole.
+    longest: usize,
+    /// The space after a large frame: the next header, or what a read may add beyond its buffer.
+    overrun: usize,
 }
 
 impl Frames {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { arrived: BytesMut::new(), expected: None, limit, read_size: READ_SIZE.0 }
+        Self {
+            arrived: BytesMut::new(),
+            expected: None,
+            limit,
+            read_size: READ_SIZE.0,
+            longest: 0,
+            overrun: HEADER,
+        }
+    }
+
+    /// For a TLS socket, whose read appends up to three whole records, whatever the buffer's size.
+    pub(crate) const fn expect_records(&mut self) {
+        self.overrun = 48 << 10;
     }
 
     /// The buffer for the next read.
     pub(crate) fn buffer(&mut self) -> &mut BytesMut {
-        if self.arrived.capacity() - self.arrived.len() < self.read_size / 4 {
+        if let Some((length, _)) = self.expected
+            && (LARGE..=self.longest.saturating_mul(2)).contains(&length)
+        {
+            if self.arrived.capacity() < length {
+                let begun =
+                    mem::replace(&mut self.arrived, BytesMut::with_capacity(length + self.overrun));
+                self.arrived.extend_from_slice(&begun);
+            }
+        } else if self.arrived.capacity() - self.arrived.len() < self.read_size / 4 {
             self.arrived.reserve(self.read_size);
         }
         &mut self.arrived
@@ -127,7 +156,7 @@ impl Frames {
             self.expected = Some((length, checksum));
             return Ok(None);
         }
-        self.expected = None;
+        (self.expected, self.longest) = (None, self.longest.max(length));
         let payload = self.arrived.split_to(length).freeze();
         if length > KEPT {
             // Copies the short remainder, so that a large buffer is freed with its payload.
@@ -239,5 +268,20 @@ mod tests {
         assert!(!put_envelope(&envelope(1000), 1000, &mut out));
         assert!(out.is_empty());
         assert!(put_envelope(&envelope(900), 1000, &mut out));
+    }
+
+    #[test]
+    fn a_large_frame_gets_its_whole_buffer_only_after_one_of_half_its_length() {
+        let whole = vec![7; 1 << 19];
+        for (declared, is_reserved) in [(1 << 20, true), ((1 << 20) + 1, false)] {
+            let mut frames = Frames::new(usize::MAX);
+            let first = header(1 << 19, crc32c::crc32c(&whole));
+            frames
+                .buffer()
+                .extend_from_slice(&[&first[..], &whole, &header(declared, 0), &[9]].concat());
+            assert_eq!((frames.next(), frames.next()), (Ok(Some(whole.clone().into())), Ok(None)));
+            assert_eq!(frames.buffer().capacity() >= 1 << 20, is_reserved);
+            assert_eq!(frames.buffer()[..], [9]);
+        }
     }
 }

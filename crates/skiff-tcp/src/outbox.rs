@@ -26,7 +26,7 @@ use crate::{
     socket::Socket,
 };
 
-/// A buffer that has grown above this is not kept.
+/// A buffer that has grown above this is kept only while the batches are about as large.
 const KEPT: usize = 1 << 20;
 /// The same limit for a socket that answers a client: there can be thousands.
 const KEPT_FOR_CLIENT: usize = 16 << 10;
@@ -197,7 +197,8 @@ impl Outbox {
     fn take(&self, mut spare: BytesMut) -> Result<(BytesMut, Arc<Socket>), BytesMut> {
         spare.clear();
         let mut state = lock(&self.state);
-        if spare.capacity() > if state.answers { KEPT_FOR_CLIENT } else { KEPT } {
+        let kept = if state.answers { KEPT_FOR_CLIENT } else { KEPT.max(2 * state.waiting.len()) };
+        if spare.capacity() > kept {
             spare = BytesMut::new();
         }
         let next = state.next.take();
@@ -207,6 +208,9 @@ impl Outbox {
         state.batch = state.waiting.len();
         state.busy = !state.waiting.is_empty();
         if !state.busy {
+            if state.waiting.capacity() > kept {
+                state.waiting = BytesMut::new();
+            }
             return Err(spare);
         }
         state.writing = state.waiting.len();

@@ -1,8 +1,31 @@
-//! Socket options and limits that differ between operating systems.
+//! Socket reads, options and limits that differ between operating systems.
 
 use std::io;
 
 use socket2::SockRef;
+use tokio::{io::Interest, net::TcpStream};
+
+/// Runs a non-blocking `read` of up to `space` bytes. With epoll and kqueue, a shorter result means
+/// that the socket is empty, so this clears its readiness and saves the next read's system call.
+pub(crate) fn try_read(
+    stream: &TcpStream,
+    space: usize,
+    read: impl FnOnce() -> io::Result<usize>,
+) -> io::Result<usize> {
+    let mut short = None;
+    // `try_io` clears only the readiness that it saw before the read, so no later event is lost.
+    let result = stream.try_io(Interest::READABLE, || match read()? {
+        bytes
+            if cfg!(any(target_os = "linux", target_os = "macos"))
+                && (1..space).contains(&bytes) =>
+        {
+            short = Some(bytes);
+            Err(io::ErrorKind::WouldBlock.into())
+        }
+        bytes => Ok(bytes),
+    });
+    short.map_or(result, Ok)
+}
 
 /// The most files and sockets that this process may have open; `None` if there is no limit.
 #[cfg(unix)]

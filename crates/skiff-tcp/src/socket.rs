@@ -89,12 +89,18 @@ impl Socket {
         self.tls.as_ref().map_or(0, Session::sent_bytes)
     }
 
+    pub(crate) const fn is_encrypted(&self) -> bool {
+        self.tls.is_some()
+    }
+
     /// Reads without waiting, and returns the number of bytes that arrived. With TLS, fewer or none
     /// may be appended. The end of the stream is an error.
     pub(crate) fn try_read(&self, into: &mut BytesMut) -> io::Result<usize> {
         let read = match &self.tls {
             Some(session) => session.try_read(&self.stream, into),
-            None => self.stream.try_read_buf(into),
+            None => platform::try_read(&self.stream, into.capacity() - into.len(), || {
+                self.stream.try_read_buf(into)
+            }),
         };
         match read? {
             0 => Err(closed()),

@@ -155,6 +155,9 @@ impl<R: Receiver> Reader<'_, R> {
     ) -> Result<(), Ended> {
         self.to.start(socket)?;
         let mut frames = Frames::new(limit);
+        if socket.is_encrypted() {
+            frames.expect_records();
+        }
         frames.buffer().extend_from_slice(&socket.take_unread());
         while !self.deliver(&mut frames, socket).await? {
             // One busy connection does not keep a worker from the others.

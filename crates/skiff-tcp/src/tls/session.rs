@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     lock::lock,
+    platform,
     refusal::{SecurityError, closed, refuse},
 };
 
@@ -108,7 +109,7 @@ impl Session {
             other => return Ok(other.unwrap_or(0)),
         }
         let mut buffer = [0; READ_MAX];
-        let length = stream.try_read(&mut buffer)?;
+        let length = platform::try_read(stream, READ_MAX, || stream.try_read(&mut buffer))?;
         let (mut encrypted, mut state) = (&buffer[..length], lock(&self.state));
         while !encrypted.is_empty() && state.connection.read_tls(&mut encrypted)? > 0 {
             if let Err(error) = state.connection.process_new_packets() {
