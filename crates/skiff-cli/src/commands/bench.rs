@@ -7,6 +7,7 @@ mod durable;
 mod floor;
 mod memory;
 mod row;
+mod skeleton;
 mod snapshots;
 mod tls;
 
@@ -24,6 +25,9 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
             Builder::new_multi_thread().worker_threads(workers.into()).enable_all().build()?
         }
     };
+    if let (Some(followers), Some(dir)) = (&args.skeleton, &args.dir) {
+        return Ok(runtime.block_on(skeleton::serve(dir, followers))?);
+    }
     let mut rows = Vec::new();
     let report = &mut |row| report(args, &mut rows, row);
     runtime.block_on(unless_interrupted(async {

@@ -1,6 +1,6 @@
 //! Options of `skiff bench`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{ArgGroup, Args};
 
@@ -43,4 +43,7 @@ pub(crate) struct Bench {
     /// Print one JSON object per line
     #[arg(long)]
     pub(crate) json: bool,
+    /// Run one process of the latency floor, with these followers
+    #[arg(long, hide = true, num_args = 0.., requires = "dir", value_name = "ADDRESS")]
+    pub(crate) skeleton: Option<Vec<SocketAddr>>,
 }
