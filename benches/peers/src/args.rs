@@ -14,7 +14,8 @@ pub(crate) struct Args {
     /// log-reopen; 20 for log-writes
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
-    /// Length of a trial, after a warm-up of a fifth of it. Default: 1, and 2 for durable and etcd-api
+    /// Length of a trial, after a warm-up of a fifth of it. Default: 1; 2 for durable and etcd-api;
+    /// 8 for large-values
     #[arg(long, value_parser = parse_seconds)]
     seconds: Option<Duration>,
     /// Comma-separated numbers of callers. Default: 1,64,256,1024; 1,64 for shapes; 64 for scaling;
@@ -53,6 +54,7 @@ pub(crate) enum Suite {
     Durable,
     Restart,
     Shapes,
+    LargeValues,
     Scaling,
     EtcdApi,
     EtcdMemory,

@@ -2,6 +2,7 @@
 
 mod durable;
 mod front_end;
+mod large_values;
 mod log;
 mod memory;
 mod restart;
@@ -53,6 +54,7 @@ impl<'a> Plan<'a> {
             Suite::Durable => durable::run(self.args, environment()?).await,
             Suite::Restart => restart::run(self.args, environment()?).await,
             Suite::Shapes => durable::run_shapes(self.args, environment()?).await,
+            Suite::LargeValues => large_values::run(self.args, environment()?).await,
             Suite::EtcdApi => front_end::run(self.args, environment()?).await,
             Suite::EtcdMemory => front_end::run_memory(self.args, environment()?).await,
             Suite::LogAppend => log::run_append(self.args).await?,

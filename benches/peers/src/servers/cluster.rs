@@ -224,14 +224,31 @@ impl Cluster {
     }
 
     pub(crate) fn mean_resident_mib(&self) -> Result<f64> {
-        let mut kib = 0.0;
-        for process in &self.processes {
-            let status = fs::read_to_string(format!("/proc/{}/status", process.0.id()))?;
-            let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-            kib +=
-                line.context("a node has exited")?.trim_end_matches("kB").trim().parse::<f64>()?;
-        }
+        let kib = self.sum_of("status", |status| field(status, "VmRSS:"))?;
         Ok(kib / 1024.0 / self.nodes() as f64)
+    }
+
+    /// The user and system time of all nodes so far.
+    pub(crate) fn cpu_micros(&self) -> Result<f64> {
+        let ticks = self.sum_of("stat", |stat| {
+            let times = stat.rsplit(')').next()?.split_whitespace().skip(11).take(2);
+            times.map(|ticks| ticks.parse::<f64>().ok()).sum()
+        })?;
+        Ok(ticks * 1e6 / rustix::param::clock_ticks_per_second() as f64)
+    }
+
+    /// The bytes that a node has written to its disk so far.
+    pub(crate) fn mean_written_bytes(&self) -> Result<f64> {
+        Ok(self.sum_of("io", |io| field(io, "write_bytes:"))? / self.nodes() as f64)
+    }
+
+    /// Adds up a number from each node's file in `/proc`.
+    fn sum_of(&self, file: &str, parse: impl Fn(&str) -> Option<f64>) -> Result<f64> {
+        let read = |process: &Process| {
+            parse(&fs::read_to_string(format!("/proc/{}/{file}", process.0.id()))?)
+                .context("a node has exited")
+        };
+        self.processes.iter().map(read).sum()
     }
 
     fn log_path(&self, member: &Member) -> PathBuf {
@@ -246,4 +263,8 @@ impl Cluster {
         };
         self.members.iter().map(tail).collect()
     }
+}
+
+fn field(text: &str, name: &str) -> Option<f64> {
+    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }

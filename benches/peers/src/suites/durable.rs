@@ -17,6 +17,7 @@ pub(super) const KEYS: u64 = 4096;
 const STORE_BYTES: u64 = 32 << 20;
 /// Limits the callers of large values.
 const IN_FLIGHT_BYTES: u64 = 16 << 20;
+pub(super) const SERVER_CPU: Metric = Metric::lower("Server CPU µs");
 const SAMPLED_KEYS: usize = 8;
 
 #[derive(Clone, Copy)]
@@ -51,8 +52,8 @@ pub(super) async fn run_shapes(args: &Args, environment: &Environment) -> Report
 }
 
 fn report(name: &'static str, title: &str) -> Report {
-    const METRICS: [Metric; 3] =
-        [Metric::higher("Puts/s"), Metric::lower("p50 ms"), Metric::lower("p99 ms")];
+    const METRICS: [Metric; 4] =
+        [Metric::higher("Puts/s"), Metric::lower("p50 ms"), Metric::lower("p99 ms"), SERVER_CPU];
     let (title, systems) = (title.to_owned(), &[SKIFF, ETCD]);
     Report { name, title, axis: "Callers", systems, metrics: &METRICS, ..Report::default() }
 }
@@ -102,7 +103,8 @@ impl Comparison<'_> {
     }
 }
 
-/// Measures puts, and checks that every replica has them. Returns the rate, p50 and p99.
+/// Measures puts, and checks that every replica has them. Returns the rate, p50, p99, the CPU
+/// time per put over all nodes, and the bytes that a node wrote per byte of value.
 pub(super) async fn trial(
     cluster: &Cluster,
     clients: &[Client],
@@ -115,14 +117,18 @@ pub(super) async fn trial(
     let writer = |client: &Client| Writer { client: client.clone(), keys, values: values.clone() };
     let writers = clients.iter().cycle().take(callers as usize).map(writer).collect();
     let before = cluster.agreed_state().await?;
+    let (cpu, written) = (cluster.cpu_micros()?, cluster.mean_written_bytes()?);
     let outcome = load::for_duration(writers, duration).await?;
+    let (cpu, written) = (cluster.cpu_micros()? - cpu, cluster.mean_written_bytes()? - written);
     let applied = cluster.agreed_state().await?.writes - before.writes;
     let acknowledged = outcome.acknowledged.count;
     ensure!(applied >= acknowledged, "{acknowledged} puts acknowledged, {applied} applied");
     for id in outcome.last_ids.iter().take(SAMPLED_KEYS) {
         cluster.check_value(&servers::key(id % keys), &values.get(*id)).await?;
     }
-    Ok(vec![outcome.per_second, outcome.latency_ms(50), outcome.latency_ms(99)])
+    let [cpu, written] =
+        [cpu, written / values.bytes() as f64].map(|all| all / acknowledged as f64);
+    Ok(vec![outcome.per_second, outcome.latency_ms(50), outcome.latency_ms(99), cpu, written])
 }
 
 struct Writer {

@@ -8,7 +8,7 @@ use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
 use super::{
     ROUNDS,
-    durable::{self, KEYS},
+    durable::{self, KEYS, SERVER_CPU},
     restart::load_keys,
     rotated,
 };
@@ -40,7 +40,12 @@ pub(super) async fn run(args: &Args, environment: &Environment) -> Report {
         axis: "Clients",
         systems: &[SKIFF, ETCD],
         metrics: const {
-            &[Metric::higher("Per second"), Metric::lower("p50 ms"), Metric::lower("p99 ms")]
+            &[
+                Metric::higher("Per second"),
+                Metric::lower("p50 ms"),
+                Metric::lower("p99 ms"),
+                SERVER_CPU,
+            ]
         },
         ..Report::default()
     };
@@ -122,8 +127,10 @@ async fn gets(
     let clients: Vec<_> = (0..connections).map(|_| cluster.etcd(leader)).collect::<Result<_>>()?;
     let reader = |client: &Etcd| Reader { client: client.clone(), values: values.clone() };
     let readers = clients.iter().cycle().take(callers as usize).map(reader).collect();
+    let cpu = cluster.cpu_micros()?;
     let outcome = load::for_duration(readers, duration).await?;
-    Ok(vec![outcome.per_second, outcome.latency_ms(50), outcome.latency_ms(99)])
+    let cpu = (cluster.cpu_micros()? - cpu) / outcome.acknowledged.count as f64;
+    Ok(vec![outcome.per_second, outcome.latency_ms(50), outcome.latency_ms(99), cpu])
 }
 
 /// Puts one key, and times its delivery to each watcher. The next put follows the last delivery.
@@ -151,7 +158,9 @@ async fn deliveries(cluster: &Cluster, values: &Values, duration: Duration) -> R
         });
     }
     let (mut latencies, mut busy, began) = (Vec::new(), Duration::ZERO, Instant::now());
+    let (cpu, mut events) = (cluster.cpu_micros()?, 0);
     for id in 0.. {
+        events += WATCHERS;
         let sent = Instant::now();
         let is_measured = sent - began >= duration / 5;
         writer.put(KEY.into(), values.get(id)).await?;
@@ -165,9 +174,10 @@ async fn deliveries(cluster: &Cluster, values: &Values, duration: Duration) -> R
             break;
         }
     }
+    let cpu = (cluster.cpu_micros()? - cpu) / events as f64;
     latencies.sort_unstable();
     let rate = latencies.len() as f64 / busy.as_secs_f64();
-    Ok(vec![rate, load::percentile_ms(&latencies, 50), load::percentile_ms(&latencies, 99)])
+    Ok(vec![rate, load::percentile_ms(&latencies, 50), load::percentile_ms(&latencies, 99), cpu])
 }
 
 /// Resident memory of running nodes as the number of keys grows.
