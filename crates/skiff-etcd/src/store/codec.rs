@@ -4,11 +4,27 @@ use bytes::Bytes;
 use prost::Message;
 use skiff::{Encoded, Malformed};
 
+use super::Store;
 use crate::proto::{Command, Outcome, command::Kind};
 
 /// The first byte of a command. Protobuf accepts many foreign inputs, so this is what rejects the
 /// commands of other state machines.
 const MARKER: u8 = 0xE7;
+/// The protobuf key of [`Kind::Put`].
+const PUT: u8 = 0x0A;
+
+impl Store {
+    /// [`is_slow`](Self::is_slow) for [`Builder::offload_encoded`](skiff::Builder::offload_encoded).
+    /// It does not decode a put.
+    #[must_use]
+    pub fn is_slow_encoded(command: &Bytes) -> bool {
+        // A field after the put would replace it.
+        let is_put = command.strip_prefix(&[MARKER, PUT]).is_some_and(|mut rest| {
+            prost::decode_length_delimiter(&mut rest).is_ok_and(|length| length == rest.len())
+        });
+        !is_put && Encoded::decode(command).is_ok_and(|command| Self::is_slow(&command))
+    }
+}
 
 impl From<Kind> for Command {
     fn from(kind: Kind) -> Self {
@@ -63,6 +79,15 @@ impl Encoded for Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_encoded_command_is_slow_if_the_decoded_one_is() {
+        let is_slow = |bytes| Store::is_slow_encoded(&Bytes::from_static(bytes));
+        assert!(!is_slow(b"\xE7\x0a\x03\x0a\x01k"), "a put");
+        assert!(!is_slow(b"\xE7\x0a"), "a truncated put");
+        assert!(is_slow(b"\xE7\x42\x00"), "a tick");
+        assert!(is_slow(b"\xE7\x0a\x03\x0a\x01k\x42\x00"), "a tick that replaces a put");
+    }
 
     #[test]
     fn unknown_operations_and_fields_are_refused_but_stored_ones_decode() {

@@ -123,11 +123,19 @@ impl<M: Snapshots> Builder<M> {
     /// Applies each batch that has a command for which `is_slow` holds on a blocking thread. A node
     /// that is not [isolated](Self::isolated) then saves its thread switches for quick commands,
     /// and a rare slow one still delays no heartbeat. Call it after the state machine is set.
-    pub fn offload(mut self, is_slow: fn(&M::Command) -> bool) -> Self {
-        let decoded = move |bytes: &Bytes| M::Command::decode(bytes).is_ok_and(|one| is_slow(&one));
+    pub fn offload(self, is_slow: fn(&M::Command) -> bool) -> Self {
+        self.offload_encoded(move |bytes| M::Command::decode(bytes).is_ok_and(|one| is_slow(&one)))
+    }
+
+    /// Like [`offload`](Self::offload), but `is_slow` receives the encoded command, so that it can
+    /// inspect a tag instead of decoding. The later of the two calls applies.
+    pub fn offload_encoded(
+        mut self,
+        is_slow: impl Fn(&Bytes) -> bool + Send + Sync + 'static,
+    ) -> Self {
         // Applying the command reports a panic of its decoder.
         self.hooks.offload = Some(Box::new(move |bytes| {
-            catch_unwind(AssertUnwindSafe(|| decoded(bytes))).unwrap_or(false)
+            catch_unwind(AssertUnwindSafe(|| is_slow(bytes))).unwrap_or(false)
         }));
         self
     }

@@ -20,7 +20,7 @@ pub(crate) fn memory() -> Builder<Kv> {
 pub(crate) fn etcd() -> Builder<skiff_etcd::Store> {
     let builder = Node::builder().state_machine(skiff_etcd::Store::new());
     builder
-        .offload(skiff_etcd::Store::is_slow)
+        .offload_encoded(skiff_etcd::Store::is_slow_encoded)
         .forward_commands(true)
         .max_connections(ETCD_PEER_CONNECTIONS)
         .command_timeout(ETCD_REQUEST_TIMEOUT)
