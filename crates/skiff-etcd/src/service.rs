@@ -11,10 +11,11 @@ mod members;
 mod memory;
 pub(crate) mod method;
 mod output;
+mod reads;
 mod telemetry;
 mod watch;
 
-use std::{sync::Arc, time::Duration};
+use std::{borrow::Borrow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
@@ -35,6 +36,7 @@ use self::{
     lease::Renewals,
     method::{Method, Spec},
     output::{Output, Resources},
+    reads::Reads,
     watch::Hub,
 };
 pub(crate) use self::{
@@ -107,6 +109,7 @@ pub(crate) struct Service {
     backend: Backend,
     health: Health,
     hub: Arc<Hub>,
+    reads: Reads,
     renewals: Renewals,
     counts: Arc<Counts>,
     resources: Arc<Resources>,
@@ -121,6 +124,7 @@ impl Service {
             backend: Backend::new(node),
             health: Health::new(),
             hub: Arc::default(),
+            reads: Reads::default(),
             renewals: Renewals::default(),
             counts: Arc::default(),
             resources: Resources::new(),
@@ -266,19 +270,21 @@ impl Service {
     /// the node may share this runtime.
     async fn respond<M: Message + 'static>(
         &self,
-        store: Store,
+        store: impl Borrow<Store> + Send + 'static,
         output: &Output,
         build: impl Fn(&mut Reader<'_>) -> Result<M, Error> + Send + 'static,
     ) -> Result<Bytes, Error> {
-        let inline = build(&mut Reader::new(&store, &self.counts, Work(INLINE_KEYS_MAX)));
+        let inline = build(&mut Reader::new(store.borrow(), &self.counts, Work(INLINE_KEYS_MAX)));
         if !matches!(inline, Err(Error::Rejected(Rejection::TooManyKeys))) {
             drop(store);
             return output.one(inline?).await;
         }
         let counts = Arc::clone(&self.counts);
-        let work = store.work_limit();
-        Box::pin(output.large(move || Ok(vec![build(&mut Reader::new(&store, &counts, work))?])))
-            .await
+        let work = store.borrow().work_limit();
+        Box::pin(
+            output.large(move || Ok(vec![build(&mut Reader::new(store.borrow(), &counts, work))?])),
+        )
+        .await
     }
 }
 

@@ -1,11 +1,14 @@
 //! The KV service.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use prost::Message;
 use skiff::tls::Role;
 
 use super::{Caller, Output, Service};
 use crate::{
+    Store,
     error::Error,
     proto::{
         CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, Outcome,
@@ -17,9 +20,13 @@ use crate::{
 };
 
 impl Service {
-    pub(super) async fn range(&self, range: RangeRequest, output: &Output) -> Result<Bytes, Error> {
+    pub(super) async fn range(
+        self: &Arc<Self>,
+        range: RangeRequest,
+        output: &Output,
+    ) -> Result<Bytes, Error> {
         validate::range(&range)?;
-        let store = self.backend.view(range.serializable).await?;
+        let store = self.view(range.serializable).await?;
         store.check_not_corrupt()?;
         let header = self.backend.header(store.revision());
         self.respond(store, output, move |reader| {
@@ -53,7 +60,7 @@ impl Service {
     }
 
     pub(super) async fn txn(
-        &self,
+        self: &Arc<Self>,
         txn: TxnRequest,
         caller: &Caller,
         output: &Output,
@@ -72,7 +79,7 @@ impl Service {
             |request: &Request| matches!(request, Request::RequestRange(it) if it.serializable);
         let is_serializable = has_operation(&txn, |_| true)
             && requests(&txn.success).chain(requests(&txn.failure)).all(is_local);
-        let store = self.backend.view(is_serializable).await?;
+        let store = self.view(is_serializable).await?;
         store.check_not_corrupt()?;
         let header = self.backend.header(store.revision());
         self.respond(store, output, move |reader| {
@@ -92,6 +99,14 @@ impl Service {
     pub(super) async fn execute(&self, command: Kind) -> Result<HeaderResponse, Error> {
         let outcome = self.backend.execute(command).await?;
         Ok(HeaderResponse { header: self.backend.header(outcome.revision) })
+    }
+
+    async fn view(self: &Arc<Self>, is_serializable: bool) -> Result<Arc<Store>, Error> {
+        if is_serializable {
+            return self.backend.local().await.map(Arc::new);
+        }
+        let service = Arc::clone(self);
+        self.reads.share(move || async move { service.backend.latest().await }).await
     }
 
     /// Builds the response to a command that was applied. No error may suggest that it was not.
