@@ -32,6 +32,23 @@ pub(crate) enum Format {
     JsonLines(MessageDescriptor),
 }
 
+/// A protobuf message, parts of which may be encoded already.
+pub(crate) trait Encode: Send {
+    fn size(&self) -> usize;
+    fn write(&self, to: &mut Vec<u8>);
+}
+
+impl<M: Message> Encode for M {
+    fn size(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn write(&self, to: &mut Vec<u8>) {
+        // `encode` would compute the size again.
+        self.encode_raw(to);
+    }
+}
+
 /// The resources that the responses of all calls share.
 #[derive(Debug)]
 pub(crate) struct Resources {
@@ -58,11 +75,11 @@ impl Output {
         self.many([message]).await
     }
 
-    pub(crate) async fn many<M: Message>(
+    pub(crate) async fn many<M: Encode>(
         &self,
         messages: impl AsRef<[M]> + Send + 'static,
     ) -> Result<Bytes, Error> {
-        let framed = messages.as_ref().iter().map(|message| FRAME_HEADER + message.encoded_len());
+        let framed = messages.as_ref().iter().map(|message| FRAME_HEADER + message.size());
         let size: usize = framed.sum();
         let estimate = if matches!(self.format, Format::Grpc) { size } else { 2 * size };
         let reservation = self.resources.memory.reserve(estimate).await?;
@@ -81,7 +98,7 @@ impl Output {
     }
 
     /// Builds messages on a blocking thread, a few calls at a time, and encodes them.
-    pub(crate) async fn large<M: Message + 'static>(
+    pub(crate) async fn large<M: Encode + 'static>(
         &self,
         build: impl FnOnce() -> Result<Vec<M>, Error> + Send + 'static,
     ) -> Result<Bytes, Error> {
@@ -98,18 +115,18 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 impl Format {
-    fn encode(&self, messages: &[impl Message], capacity: usize) -> Result<Vec<u8>, Error> {
+    fn encode(&self, messages: &[impl Encode], capacity: usize) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(capacity).map_err(|_| Error::ResponseTooLarge)?;
         for message in messages {
             match self {
                 Self::Grpc => write_frame(message, &mut bytes)?,
                 Self::Json(descriptor) => {
-                    write_json(descriptor, &message.encode_to_vec(), &mut bytes)?;
+                    write_json(descriptor, message, &mut bytes)?;
                 }
                 Self::JsonLines(descriptor) => {
                     bytes.extend_from_slice(br#"{"result":"#);
-                    write_json(descriptor, &message.encode_to_vec(), &mut bytes)?;
+                    write_json(descriptor, message, &mut bytes)?;
                     bytes.extend_from_slice(b"}\n");
                 }
             }
@@ -118,10 +135,10 @@ impl Format {
     }
 }
 
-fn write_frame(message: &impl Message, to: &mut Vec<u8>) -> Result<(), Error> {
+fn write_frame(message: &impl Encode, to: &mut Vec<u8>) -> Result<(), Error> {
     let start = to.len() + FRAME_HEADER;
     to.resize(start, 0);
-    message.encode(to).map_err(|_| Error::ResponseTooLarge)?;
+    message.write(to);
     let length = u32::try_from(to.len() - start).map_err(|_| Error::ResponseTooLarge)?;
     to[start - 4..start].copy_from_slice(&length.to_be_bytes());
     Ok(())
@@ -129,10 +146,13 @@ fn write_frame(message: &impl Message, to: &mut Vec<u8>) -> Result<(), Error> {
 
 fn write_json(
     descriptor: &MessageDescriptor,
-    message: &[u8],
+    message: &impl Encode,
     to: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let message = DynamicMessage::decode(descriptor.clone(), message);
+    let mut encoded = Vec::with_capacity(message.size());
+    message.write(&mut encoded);
+    let message = DynamicMessage::decode(descriptor.clone(), &encoded[..]);
+    drop(encoded);
     let message = message.map_err(|error| Error::other(Code::Internal, error))?;
     let options = SerializeOptions::new().use_proto_field_name(true);
     let written = message.serialize_with_options(&mut serde_json::Serializer::new(to), &options);

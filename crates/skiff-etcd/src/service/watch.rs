@@ -4,6 +4,7 @@
 //! history only when the client reads the stream, so nothing queues up for a slow client.
 
 mod cursor;
+mod events;
 mod hub;
 mod index;
 
@@ -222,14 +223,17 @@ impl WatchStream {
                 }
                 Step::Compacted => {
                     watch.is_compacted = true;
-                    responses.push(WatchResponse {
-                        // As in etcd. A client must not resume after this header's revision.
-                        header: self.service.backend.header(0),
-                        watch_id: id,
-                        canceled: true,
-                        compact_revision: view.compacted,
-                        ..WatchResponse::default()
-                    });
+                    responses.push(
+                        WatchResponse {
+                            // As in etcd. A client must not resume after this header's revision.
+                            header: self.service.backend.header(0),
+                            watch_id: id,
+                            canceled: true,
+                            compact_revision: view.compacted,
+                            ..WatchResponse::default()
+                        }
+                        .into(),
+                    );
                     continue;
                 }
             };
@@ -241,7 +245,7 @@ impl WatchStream {
         }
         let progress =
             |watch_id| WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() };
-        responses.extend(self.progress(view.revision).into_iter().map(progress));
+        responses.extend(self.progress(view.revision).into_iter().map(progress).map(Into::into));
         drop(view);
         if responses.is_empty() { Ok(None) } else { self.output.many(responses).await.map(Some) }
     }

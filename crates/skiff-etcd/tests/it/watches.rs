@@ -13,7 +13,7 @@ use tonic::Code;
 use crate::{
     client::{Watcher, assert_error, revision},
     cluster::{Cluster, Member, builder, until},
-    requests::{put, put_many, range, watch},
+    requests::{put, put_many, range, txn, watch},
 };
 
 #[tokio::test]
@@ -137,4 +137,33 @@ async fn streams_end_when_the_node_stops() {
     let mut watcher = client.watch(watch("k", 0)).await;
     node.stop().await.unwrap();
     assert_error(watcher.try_next().await, Code::Unavailable, "etcdserver: server stopped");
+}
+
+#[tokio::test]
+async fn watchers_of_one_change_each_receive_their_own_form() {
+    let client = Member::alone().await.client;
+    // The larger events exceed the limit on shared encodings.
+    for size in [1, 100_000] {
+        client.put("a", "old").await;
+        let mut watchers = Vec::new();
+        for (watch_id, keys, prev_kv) in
+            [(1, "a*", false), (2, "a*", true), (3, "ab", false), (4, "a", true)]
+        {
+            let request = WatchCreateRequest { watch_id, prev_kv, ..watch(keys, 0) };
+            watchers.push((client.watch(request.clone()).await, request));
+        }
+        let puts = ["a", "ab"].map(|key| request_op::Request::RequestPut(put(key, vec![1; size])));
+        let start_revision = client.txn(txn(puts)).await.unwrap().header.unwrap().revision;
+        let mut received = Vec::new();
+        for (mut watcher, request) in watchers {
+            received.push((watcher.next().await, request));
+        }
+        // A watch from before the latest change encodes its own events.
+        client.put("other", "").await;
+        for (live, request) in received {
+            let past =
+                client.watch(WatchCreateRequest { start_revision, ..request }).await.next().await;
+            assert!(live == WatchResponse { header: live.header, ..past });
+        }
+    }
 }

@@ -4,12 +4,13 @@ use std::ops::Range;
 
 use prost::Message;
 
-use super::hub::View;
+use super::{
+    events::{Response, event},
+    hub::View,
+};
 use crate::{
     key_range::KeyRange,
-    proto::{
-        Event, ResponseHeader, WatchCreateRequest, WatchResponse, watch_create_request::FilterType,
-    },
+    proto::{ResponseHeader, WatchCreateRequest, WatchResponse, watch_create_request::FilterType},
     service::REQUEST_BYTES_MAX,
     store::{Change, Record},
 };
@@ -124,19 +125,29 @@ impl Filter {
         view: &View,
         positions: Range<u64>,
         mut header: ResponseHeader,
-    ) -> Vec<WatchResponse> {
+    ) -> Vec<Response> {
         // Some clients resume after the header's revision, so it must not skip unsent events.
         if let Some(next) = view.history.get(positions.end) {
             header.revision = next.revision - 1;
         }
-        let (mut responses, mut bytes) = (Vec::<WatchResponse>::new(), 0);
+        let empty = || WatchResponse {
+            header: Some(header),
+            watch_id: self.id,
+            ..WatchResponse::default()
+        };
+        let select = |change| (self.selects(change), self.previous(change));
+        if let Some(shared) = &view.events
+            && let Some(events) = shared.between(&view.history, positions.clone(), select)
+        {
+            return if events.is_empty() { Vec::new() } else { vec![Response(empty(), events)] };
+        }
+        let (mut responses, mut bytes) = (Vec::<Response>::new(), 0);
         for change in view.history.between(positions).filter(|change| self.selects(change)) {
-            let prev_kv = self.previous(change).map(Record::to_message);
-            let event = Event { prev_kv, ..change.to_event() };
+            let event = event(change, self.previous(change));
             // A tag and a length precede each event.
             let size = if self.may_fragment { event.encoded_len() + 8 } else { 0 };
             bytes += size;
-            match responses.last_mut() {
+            match responses.last_mut().map(|last| &mut last.0) {
                 Some(last) if bytes < REQUEST_BYTES_MAX - FRAGMENT_MARGIN => {
                     last.events.push(event)
                 }
@@ -145,12 +156,7 @@ impl Filter {
                         last.fragment = true;
                     }
                     bytes = size;
-                    responses.push(WatchResponse {
-                        header: Some(header),
-                        watch_id: self.id,
-                        events: vec![event],
-                        ..WatchResponse::default()
-                    });
+                    responses.push(WatchResponse { events: vec![event], ..empty() }.into());
                 }
             }
         }

@@ -8,7 +8,10 @@ use std::{
 
 use tokio::sync::Notify;
 
-use super::index::{Bounds, Index};
+use super::{
+    events::SharedEvents,
+    index::{Bounds, Index},
+};
 use crate::{Store, error::Error, key_range::KeyRange, lock, service::Backend, store::History};
 
 /// The memory for the watches of one node.
@@ -25,6 +28,8 @@ pub(crate) struct View {
     pub(super) history: History,
     pub(super) revision: i64,
     pub(super) compacted: i64,
+    /// For the changes since the previous view, if they concern several watches.
+    pub(super) events: Option<Arc<SharedEvents>>,
 }
 
 #[derive(Debug, Default)]
@@ -83,6 +88,7 @@ impl Hub {
         // A snapshot may have replaced the changes, or they may be too many to match on the
         // runtime.
         let is_jump = from < history.first() || history.end() - from > MATCHED_CHANGES_MAX;
+        let mut matches = 0_usize;
         if is_jump {
             for subscriber in subscribers.values_mut() {
                 let ids: Vec<i64> = subscriber.ranges.keys().copied().collect();
@@ -100,11 +106,13 @@ impl Hub {
             index.find(keys, |(subscriber, id), position| {
                 if let Some(subscriber) = subscribers.get_mut(&subscriber) {
                     subscriber.notify(id, position);
+                    matches += 1;
                 }
             });
         }
+        let events = (matches > 1).then(|| Arc::new(SharedEvents::new(history, from)));
         let (history, revision, compacted) = (history.clone(), newer.0, newer.1);
-        let previous = mem::replace(view, View { history, revision, compacted });
+        let previous = mem::replace(view, View { history, revision, compacted, events });
         if is_jump {
             // After a snapshot, this is the last reference to the old history.
             tokio::task::spawn_blocking(|| drop(previous));

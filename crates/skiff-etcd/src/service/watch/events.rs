@@ -1,0 +1,82 @@
+//! Encodes a new event once for all its watchers.
+
+use std::{ops::Range, sync::OnceLock};
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::{
+    proto::{Event, WatchResponse},
+    service::output::Encode,
+    store::{Change, History, Record},
+};
+
+/// The most bytes of shared events. They are encoded before a response reserves its memory, and
+/// must fit into one fragment.
+const SHARED_BYTES_MAX: u64 = 256 << 10;
+
+/// The events of consecutive changes, each encoded by the first watch that sends it.
+#[derive(Debug)]
+pub(super) struct SharedEvents {
+    first: u64,
+    /// Without and with `prev_kv`.
+    encodings: Vec<[OnceLock<Bytes>; 2]>,
+}
+
+/// A response and further events. Protobuf merges messages that are concatenated, so each event is
+/// encoded as a response that has nothing else.
+pub(super) struct Response(pub(super) WatchResponse, pub(super) Vec<Bytes>);
+
+pub(super) fn event(change: &Change, previous: Option<&Record>) -> Event {
+    Event { prev_kv: previous.map(Record::to_message), ..change.to_event() }
+}
+
+impl SharedEvents {
+    /// Covers as many of the changes from `first` on as the limit allows.
+    pub(super) fn new(history: &History, first: u64) -> Self {
+        let mut bytes = 0;
+        let changes = history.between(first..history.end()).take_while(|change| {
+            bytes += 2 * change.cost() + change.previous().map_or(0, Record::cost);
+            bytes <= SHARED_BYTES_MAX
+        });
+        Self { first, encodings: changes.map(|_| Default::default()).collect() }
+    }
+
+    /// The events between two positions; `None` unless all are covered. `select` returns whether a
+    /// change is reported, and with which `prev_kv`.
+    pub(super) fn between<'a>(
+        &self,
+        history: &'a History,
+        positions: Range<u64>,
+        select: impl Fn(&'a Change) -> (bool, Option<&'a Record>),
+    ) -> Option<Vec<Bytes>> {
+        let index = |position: u64| usize::try_from(position.checked_sub(self.first)?).ok();
+        let encodings = self.encodings.get(index(positions.start)?..index(positions.end)?)?;
+        let events = history.between(positions).zip(encodings).filter_map(|(change, forms)| {
+            let (is_selected, previous) = select(change);
+            let encode = || {
+                let events = vec![event(change, previous)];
+                WatchResponse { events, ..WatchResponse::default() }.encode_to_vec().into()
+            };
+            is_selected.then(|| forms[usize::from(previous.is_some())].get_or_init(encode).clone())
+        });
+        Some(events.collect())
+    }
+}
+
+impl From<WatchResponse> for Response {
+    fn from(response: WatchResponse) -> Self {
+        Self(response, Vec::new())
+    }
+}
+
+impl Encode for Response {
+    fn size(&self) -> usize {
+        self.0.size() + self.1.iter().map(Bytes::len).sum::<usize>()
+    }
+
+    fn write(&self, to: &mut Vec<u8>) {
+        self.0.write(to);
+        self.1.iter().for_each(|event| to.extend_from_slice(event));
+    }
+}
