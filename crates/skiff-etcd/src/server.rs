@@ -2,10 +2,14 @@
 
 mod accept;
 mod batched;
+mod calls;
 mod connection;
+mod frames;
 mod gateway;
 mod grpc;
+mod http2;
 mod probes;
+mod route;
 mod tls;
 mod upload;
 

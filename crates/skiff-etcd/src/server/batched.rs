@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufWriter, ReadBuf};
 
 use crate::LOG_TARGET;
 
@@ -32,6 +32,14 @@ pub(super) struct Batched<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> Batched<S> {
     pub(super) fn new(socket: S) -> Self {
         Self { socket: BufWriter::new(socket), ahead: BytesMut::new(), written: 0 }
+    }
+
+    /// Whether the client's first bytes are `prefix`. They remain unread.
+    pub(super) async fn starts_with(&mut self, prefix: &[u8]) -> bool {
+        while self.ahead.len() < prefix.len() && prefix.starts_with(&self.ahead) {
+            let Ok(1..) = self.socket.read_buf(&mut self.ahead).await else { break };
+        }
+        self.ahead.starts_with(prefix)
     }
 
     /// Fails if the client has disconnected. hyper stops reading once any byte follows the HTTP/1
@@ -110,5 +118,23 @@ fn report_malformed_request(output: &[u8]) {
                  authority, so upgrade such clients to 3.5.1 or later"
             );
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{join, sink};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_prefix_is_recognized_across_reads_and_remains_unread() {
+        for (rest, matches) in [("RI *", true), ("OST", false), ("R", false)] {
+            let mut socket = Batched::new(join(b"P".chain(rest.as_bytes()), sink()));
+            assert_eq!(socket.starts_with(b"PRI").await, matches);
+            let mut all = String::new();
+            socket.read_to_string(&mut all).await.unwrap();
+            assert_eq!(all, format!("P{rest}"));
+        }
     }
 }

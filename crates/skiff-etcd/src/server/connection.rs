@@ -10,23 +10,16 @@ use std::{
     time::Duration,
 };
 
-use hyper::{Method, Request, Version, body::Incoming, header::CONTENT_TYPE, service::service_fn};
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::conn::auto,
-};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
-    sync::watch,
+    sync::{Notify, watch},
     time::{Instant, timeout},
 };
 
 use super::{
-    Response, Security,
-    batched::Batched,
-    gateway, grpc,
+    Security, route,
     tls::{Credential, Refusal},
     upload::Uploads,
 };
@@ -38,17 +31,7 @@ use crate::{
 /// The time for a client to send its first byte and complete its TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An idle connection is probed at this interval, and closed if the client does not respond.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
-/// The time that an HTTP/1 connection may stay idle between requests.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-const STREAMS_MAX: u32 = 16_384;
-/// The bytes that a stream may have queued before its next response is built.
-const SEND_BUFFER_BYTES: usize = 16 << 10;
-/// h2 closes a connection once its unread frames, at about 256 bytes each, exceed half the
-/// connection's window. A burst of renewals has a frame for every 7 to 16 bytes, so the window of a
-/// stream must hold it back long before that.
-const STREAM_WINDOW: u32 = 64 << 10;
-const CONNECTION_WINDOW: u32 = 16 << 20;
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// The time for the calls in flight on a connection whose certificate is no longer trusted.
 const REVOCATION_GRACE: Duration = Duration::from_secs(1);
 /// At most one refusal is logged in this time.
@@ -61,7 +44,6 @@ pub(super) struct Shared {
     security: Arc<Security>,
     cluster: String,
     closing: watch::Receiver<bool>,
-    http: auto::Builder<TokioExecutor>,
     last_refusal: Mutex<Option<Instant>>,
 }
 
@@ -71,7 +53,7 @@ struct Opened {
     is_http2: bool,
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
@@ -83,26 +65,8 @@ impl Shared {
         cluster: String,
         closing: watch::Receiver<bool>,
     ) -> Arc<Self> {
-        let mut http = auto::Builder::new(TokioExecutor::new());
-        http.http1()
-            .timer(TokioTimer::new())
-            // Otherwise hyper copies a response, and its memory is no longer accounted for.
-            .writev(true)
-            .header_read_timeout(IDLE_TIMEOUT)
-            .max_buf_size(64 << 10);
-        http.http2()
-            .timer(TokioTimer::new())
-            .auto_date_header(false)
-            .keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_INTERVAL)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_concurrent_streams(STREAMS_MAX)
-            // A client may cancel all its calls at once.
-            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
-            .max_send_buf_size(SEND_BUFFER_BYTES);
         let last_refusal = Mutex::default();
-        Arc::new(Self { service, uploads, security, cluster, closing, http, last_refusal })
+        Arc::new(Self { service, uploads, security, cluster, closing, last_refusal })
     }
 
     /// Sets `is_used` at the first request.
@@ -138,18 +102,14 @@ impl Shared {
         let (role, identity) = self.security.authorize(&credential, &self.cluster)?;
         let label = format!("{identity} at {from}");
         let caller = Arc::new(Caller { role, label, evict: Arc::default() });
-        let is_trusted = AtomicBool::new(true);
-        let handler = service_fn(|request| {
+        let (is_trusted, drain) = (AtomicBool::new(true), Notify::new());
+        let mut connection = pin!(route::serve(self, stream, &drain, || {
             is_used.store(true, Ordering::Relaxed);
-            let caller = is_trusted.load(Ordering::Relaxed).then(|| Arc::clone(&caller));
-            // The future is large, and would otherwise be copied several times.
-            Box::pin(route(Arc::clone(self), caller, request))
-        });
-        let mut connection =
-            pin!(self.http.serve_connection(TokioIo::new(Batched::new(stream)), handler));
+            is_trusted.load(Ordering::Relaxed).then(|| Arc::clone(&caller))
+        }));
         let refusal = tokio::select! {
             biased;
-            _ = &mut connection => return Ok(()),
+            () = &mut connection => return Ok(()),
             () = caller.evict.notified() => {
                 return Err(Refusal("it does not read its responses, and others need the memory".into()));
             }
@@ -157,11 +117,11 @@ impl Shared {
             _ = closing.wait_for(|is_closing| *is_closing) => None,
             () = self.service.withdrawn(), if is_http2 => None,
         };
-        connection.as_mut().graceful_shutdown();
+        drain.notify_one();
         let refusal = match refusal {
             Some(refusal) => refusal,
             None => tokio::select! {
-                _ = &mut connection => return Ok(()),
+                () = &mut connection => return Ok(()),
                 refusal = self.security.revoked(&credential, &self.cluster) => refusal,
             },
         };
@@ -199,20 +159,4 @@ impl Shared {
             Opened { stream: Box::new(stream), credential, is_http2 }
         }))
     }
-}
-
-/// `caller` is `None` once the connection's certificate is no longer trusted.
-async fn route(
-    shared: Arc<Shared>,
-    caller: Option<Arc<Caller>>,
-    request: Request<Incoming>,
-) -> Result<Response, h2::Error> {
-    let caller = caller.ok_or(h2::Reason::REFUSED_STREAM)?;
-    let kind = request.headers().get(CONTENT_TYPE);
-    if (request.version(), request.method()) == (Version::HTTP_2, &Method::POST)
-        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
-    {
-        return grpc::handle(&shared, caller, request).await;
-    }
-    Ok(Box::pin(gateway::handle(&shared, caller, request)).await)
 }

@@ -10,7 +10,7 @@ use futures_util::{Stream, StreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::{
     HeaderMap, Method, Request, StatusCode,
-    body::{Frame, Incoming},
+    body::Frame,
     header::{CONTENT_TYPE, HeaderValue, ORIGIN},
 };
 use prost::Message;
@@ -47,9 +47,8 @@ fn descriptor(name: &str) -> MessageDescriptor {
 pub(super) async fn handle(
     shared: &Shared,
     caller: Arc<Caller>,
-    request: Request<Incoming>,
+    request: Request<Upload>,
 ) -> Response {
-    let request = request.map(|body| shared.uploads.begin(body));
     let upload = request.body().clone();
     let is_duplex = find(request.uri().path()).is_ok_and(|spec| spec.method.has_request_stream());
     let response =
@@ -178,8 +177,8 @@ const fn http_status(code: Code) -> StatusCode {
 }
 
 /// The JSON objects of a request body, as protobuf messages. An empty body is one empty message.
-fn requests(shared: &Shared, spec: &Spec, body: Upload) -> Messages {
-    let (chunks, meter) = shared.uploads.meter(spec.method, body);
+fn requests(shared: &Shared, spec: &Spec, chunks: Upload) -> Messages {
+    let meter = shared.uploads.meter(spec.method);
     let (descriptor, limit) = (descriptor(spec.request), spec.method.request_bytes_max());
     let is_stream = spec.method.has_request_stream();
     let parser = Parser { descriptor, limit, meter, buffer: BytesMut::new(), is_first: true };
@@ -198,8 +197,8 @@ fn requests(shared: &Shared, spec: &Spec, body: Upload) -> Messages {
                     }
                     return Ok(parser.next(true)?.map(|message| (message, (parser, chunks))));
                 };
-                let chunk =
-                    chunk.map_err(|status| Error::other(status.code(), status.message()))?;
+                let chunk = chunk?;
+                parser.meter.add(chunk.len())?;
                 parser.buffer.extend_from_slice(&chunk);
                 may_be_complete = is_stream && (chunk.contains(&b'}') || parser.is_full());
                 if !is_stream && parser.is_full() {

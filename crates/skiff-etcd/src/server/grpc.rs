@@ -1,105 +1,124 @@
 //! The gRPC transport.
 
-use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
-use bytes::{Buf, Bytes};
-use futures_util::{StreamExt, TryStreamExt, stream};
-use http_body_util::{BodyDataStream, BodyExt, Full, StreamBody};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use h2::Reason;
 use hyper::{
-    HeaderMap, Request,
-    body::{Frame, Incoming},
+    HeaderMap, Request, Response,
     header::{CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use tokio::time::Instant;
-use tonic::{
-    Code, Status, Streaming,
-    codec::{BufferSettings, DecodeBuf, Decoder},
-};
+use tonic::{Code, Status};
 
-use super::{Response, connection::Shared, gateway::refuse_web_pages, upload::Meter};
+use super::{
+    connection::Shared,
+    frames,
+    gateway::refuse_web_pages,
+    http2::{Chunks, Responder, send_all, unless_reset},
+};
 use crate::{
     error::Error,
-    proto::Rejection,
     service::{
-        Call, Caller, FRAME_HEADER, Format, Messages, Reply, first,
+        Call, Caller, Format, Messages, Reply, first,
         method::{METHODS, Method, explain_unsupported},
     },
 };
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 
-/// Fails, which resets the stream, if the client should repeat the call on another node. gRPC does
-/// that by itself, whereas etcd's clients never repeat a write after an error.
-pub(super) async fn handle(
-    shared: &Shared,
-    caller: Arc<Caller>,
-    request: Request<Incoming>,
-) -> Result<Response, h2::Error> {
-    let body = match call(shared, caller, request).await {
-        Ok(Reply::One(message)) => {
-            Full::new(message).with_trailers(ready(Some(Ok(trailers(None))))).boxed_unsync()
-        }
-        Ok(Reply::Many(messages)) => {
-            let frames = stream::unfold(Some(messages), |messages| async move {
-                let mut messages = messages?;
-                Some(match messages.next().await.transpose() {
-                    Ok(Some(message)) => (Frame::data(message), Some(messages)),
-                    end => (Frame::trailers(trailers(end.err())), None),
-                })
-            });
-            StreamBody::new(frames.map(Ok::<_, Infallible>)).boxed_unsync()
-        }
-        Err(Error::NoLeader | Error::Stopped) if !shared.service.is_serving() => {
-            return Err(h2::Reason::REFUSED_STREAM.into());
-        }
-        Err(Error::Resumable) => return Err(h2::Reason::REFUSED_STREAM.into()),
-        Err(error) => {
-            let mut response: Response = Status::from(error).into_http();
-            let identity = HeaderValue::from_static("identity");
-            response.headers_mut().insert("grpc-accept-encoding", identity);
-            return Ok(response);
-        }
-    };
-    let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    Ok(response)
+pub(super) fn is_call(request: &Request<Chunks>) -> bool {
+    let kind = request.headers().get(CONTENT_TYPE);
+    request.method() == hyper::Method::POST
+        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-async fn call(
-    shared: &Shared,
+/// Serves a call. A stream of responses continues on a task of its own.
+pub(super) fn handle(
+    shared: Arc<Shared>,
     caller: Arc<Caller>,
-    request: Request<Incoming>,
-) -> Result<Reply, Error> {
+    request: Request<Chunks>,
+    mut responder: Responder,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let reply = if let Err(error) = refuse_web_pages(request.headers()) {
+            Some(Err(error))
+        } else if request.uri().path() == HEALTH_CHECK {
+            let mut check = Box::pin(check_health(&shared, request.into_body()));
+            unless_reset(&mut responder, check.as_mut()).await
+        } else {
+            match parse(&shared, caller, request) {
+                Ok(call) => {
+                    unless_reset(&mut responder, pin!(Arc::clone(&shared.service).call(call))).await
+                }
+                Err(error) => Some(Err(error)),
+            }
+        };
+        if let Some(reply) = reply {
+            let _reset = respond(&shared, responder, reply);
+        }
+    })
+}
+
+/// Refuses the stream if the client should repeat the call on another node. gRPC does that by
+/// itself, whereas etcd's clients never repeat a write after an error.
+fn respond(
+    shared: &Shared,
+    mut responder: Responder,
+    reply: Result<Reply, Error>,
+) -> Result<(), h2::Error> {
+    let mut head = Response::new(());
+    head.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/grpc") });
+    match reply {
+        Ok(Reply::One(message)) => {
+            // h2 queues the message, which keeps its memory reservation until it is written.
+            let mut stream = responder.send_response(head, false)?;
+            stream.send_data(message, false)?;
+            stream.send_trailers(trailers(None))?;
+        }
+        Ok(Reply::Many(messages)) => {
+            let mut stream = responder.send_response(head, false)?;
+            tokio::spawn(async move {
+                let end = send_all(&mut stream, messages).await?;
+                stream.send_trailers(trailers(end.err())).ok()
+            });
+        }
+        Err(Error::NoLeader | Error::Stopped) if !shared.service.is_serving() => {
+            responder.send_reset(Reason::REFUSED_STREAM);
+        }
+        Err(Error::Resumable) => responder.send_reset(Reason::REFUSED_STREAM),
+        Err(error) => {
+            head.headers_mut().extend(trailers(Some(error)));
+            head.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
+            responder.send_response(head, true)?;
+        }
+    }
+    Ok(())
+}
+
+fn parse(shared: &Shared, caller: Arc<Caller>, request: Request<Chunks>) -> Result<Call, Error> {
     let (head, body) = request.into_parts();
     let path = head.uri.path();
-    refuse_web_pages(&head.headers)?;
-    if path == HEALTH_CHECK {
-        return Box::pin(check_health(shared, body)).await;
-    }
     let Some(spec) = METHODS.iter().find(|spec| spec.grpc == path) else {
         let reason = explain_unsupported(path).unwrap_or("skiff: unknown method");
         return Err(Error::other(Code::Unimplemented, reason));
     };
-    if head.headers.get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
+    if head.headers.get(GRPC_ENCODING).is_some_and(|encoding| encoding != "identity") {
         return Err(Error::other(Code::Unimplemented, "skiff: compression is not supported"));
     }
-    let needs_leader = head.headers.get("hasleader").is_some_and(|value| value == "true");
+    let needs_leader = head.headers.get(HAS_LEADER).is_some_and(|value| value == "true");
     let deadline = deadline(&head.headers)?;
-    drop(head);
-    let call = Call {
-        spec,
-        caller,
-        format: Format::Grpc,
-        needs_leader,
-        deadline,
-        requests: requests(shared, spec.method, body),
-    };
-    Arc::clone(&shared.service).call(call).await
+    let requests = requests(shared, spec.method, body);
+    Ok(Call { spec, caller, format: Format::Grpc, needs_leader, deadline, requests })
 }
 
 /// The server as a whole is the only service, and its name is empty.
-async fn check_health(shared: &Shared, body: Incoming) -> Result<Reply, Error> {
+async fn check_health(shared: &Shared, body: Chunks) -> Result<Reply, Error> {
     const SERVING: &[u8] = &[0, 0, 0, 0, 2, 0x08, 1];
     const NOT_SERVING: &[u8] = &[0, 0, 0, 0, 2, 0x08, 2];
     if !first(&mut requests(shared, Method::Status, body)).await?.is_empty() {
@@ -111,7 +130,7 @@ async fn check_health(shared: &Shared, body: Incoming) -> Result<Reply, Error> {
 
 /// Reads `grpc-timeout`: up to eight digits and a unit.
 pub(super) fn deadline(headers: &HeaderMap) -> Result<Option<Instant>, Error> {
-    let Some(value) = headers.get("grpc-timeout") else { return Ok(None) };
+    let Some(value) = headers.get(GRPC_TIMEOUT) else { return Ok(None) };
     let parse = || {
         let (unit, digits) = value.as_bytes().split_last().filter(|_| value.len() <= 9)?;
         let count: u64 = str::from_utf8(digits).ok()?.parse().ok()?;
@@ -131,16 +150,8 @@ pub(super) fn deadline(headers: &HeaderMap) -> Result<Option<Instant>, Error> {
     Ok(Instant::now().checked_add(timeout))
 }
 
-fn requests(shared: &Shared, method: Method, body: Incoming) -> Messages {
-    let (chunks, meter) = shared.uploads.meter(method, BodyDataStream::new(body));
-    let body = StreamBody::new(chunks.map_ok(Frame::data));
-    let messages =
-        Streaming::new_request(Undecoded(meter), body, None, Some(method.request_bytes_max()));
-    let error = |status: Status| match status.code() {
-        Code::OutOfRange => Rejection::TooLarge.into(),
-        code => Error::other(code, status.message()),
-    };
-    messages.map_err(error).boxed()
+fn requests(shared: &Shared, method: Method, body: Chunks) -> Messages {
+    frames::messages(body, method.request_bytes_max(), shared.uploads.meter(method))
 }
 
 fn trailers(error: Option<Error>) -> HeaderMap {
@@ -151,21 +162,4 @@ fn trailers(error: Option<Error>) -> HeaderMap {
         Some(error) => drop(Status::from(error).add_header(&mut trailers)),
     }
     trailers
-}
-
-/// Yields each message as bytes. The service decodes them, for the gateway too.
-struct Undecoded(Meter);
-
-impl Decoder for Undecoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        self.0.consume(FRAME_HEADER + message.remaining());
-        Ok(Some(message.copy_to_bytes(message.remaining())))
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(512, 32 << 10)
-    }
 }

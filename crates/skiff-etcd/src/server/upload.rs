@@ -7,14 +7,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream::Fuse};
-use http_body_util::BodyDataStream;
-use hyper::body::{Body, Incoming};
+use futures_util::{
+    Stream, StreamExt,
+    stream::{BoxStream, Fuse},
+};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout_at},
 };
-use tonic::{Code, Status};
 
 use crate::{
     Limits,
@@ -28,6 +28,8 @@ const FREE_BYTES: usize = 4 << 10;
 /// The most responses that wait for the end of their request. The limit on calls excludes those.
 const DISCARDS_MAX: usize = 1024;
 
+type Body = BoxStream<'static, Result<Bytes, Error>>;
+
 /// Streams have no deadline, so they have their own memory and cannot starve other requests.
 pub(super) struct Uploads {
     unary: Arc<Semaphore>,
@@ -38,7 +40,7 @@ pub(super) struct Uploads {
 /// The body of a request that is not a gRPC call. Clones read from the same body.
 #[derive(Clone)]
 pub(super) struct Upload {
-    chunks: Arc<Mutex<Fuse<BodyDataStream<Incoming>>>>,
+    chunks: Arc<Mutex<Fuse<Body>>>,
     discards: Arc<Semaphore>,
     deadline: Instant,
     /// Whether the client has announced the length of the body.
@@ -47,11 +49,8 @@ pub(super) struct Upload {
 
 /// The memory of one call's requests. A stream's buffer never shrinks, so the reservation stays at
 /// the largest amount that was buffered.
-#[derive(Clone)]
-pub(super) struct Meter(Arc<Mutex<Usage>>);
-
-#[derive(Default)]
-struct Usage {
+pub(super) struct Meter {
+    free: Arc<Semaphore>,
     buffered: usize,
     reserved: Option<OwnedSemaphorePermit>,
 }
@@ -63,30 +62,18 @@ impl Uploads {
         Self { unary, streams, discards: Arc::new(Semaphore::new(DISCARDS_MAX)) }
     }
 
-    pub(super) fn begin(&self, body: Incoming) -> Upload {
+    pub(super) fn begin(&self, chunks: Body, has_length: bool) -> Upload {
         Upload {
-            has_length: body.size_hint().exact().is_some(),
-            chunks: Arc::new(Mutex::new(BodyDataStream::new(body).fuse())),
+            has_length,
+            chunks: Arc::new(Mutex::new(chunks.fuse())),
             discards: Arc::clone(&self.discards),
             deadline: Instant::now() + UPLOAD_TIMEOUT,
         }
     }
 
-    /// The chunks of a request body, which fail once the node's memory for requests is used up.
-    pub(super) fn meter<B: Stream<Item = hyper::Result<Bytes>> + Unpin>(
-        &self,
-        method: Method,
-        body: B,
-    ) -> (impl Stream<Item = Result<Bytes, Status>> + Unpin + use<B>, Meter) {
+    pub(super) fn meter(&self, method: Method) -> Meter {
         let free = if method.has_request_stream() { &self.streams } else { &self.unary };
-        let (free, meter) = (Arc::clone(free), Meter(Arc::default()));
-        let usage = meter.clone();
-        let chunks = body.map(move |chunk| {
-            let chunk = chunk.map_err(|error| Status::new(Code::Cancelled, error.to_string()))?;
-            lock(&usage.0).add(chunk.len(), &free).ok_or(Error::TooManyRequests)?;
-            Ok(chunk)
-        });
-        (chunks, meter)
+        Meter { free: Arc::clone(free), buffered: 0, reserved: None }
     }
 }
 
@@ -102,7 +89,7 @@ impl Upload {
 }
 
 impl Stream for Upload {
-    type Item = hyper::Result<Bytes>;
+    type Item = Result<Bytes, Error>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         lock(&self.chunks).poll_next_unpin(cx)
@@ -111,25 +98,26 @@ impl Stream for Upload {
 
 impl Meter {
     /// Records that a message has left the buffer.
-    pub(super) fn consume(&self, bytes: usize) {
-        let mut usage = lock(&self.0);
-        usage.buffered = usage.buffered.saturating_sub(bytes);
+    pub(super) const fn consume(&mut self, bytes: usize) {
+        self.buffered = self.buffered.saturating_sub(bytes);
     }
-}
 
-impl Usage {
-    fn add(&mut self, bytes: usize, free: &Arc<Semaphore>) -> Option<()> {
+    /// Records that a chunk enters the buffer. Fails if the node's memory for requests is used up.
+    pub(super) fn add(&mut self, bytes: usize) -> Result<(), Error> {
         self.buffered += bytes;
         let covered =
             FREE_BYTES + self.reserved.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         if self.buffered > covered {
-            let needed = u32::try_from(self.buffered - covered).ok()?;
-            let more = Arc::clone(free).try_acquire_many_owned(needed).ok()?;
+            let needed =
+                u32::try_from(self.buffered - covered).map_err(|_| Error::TooManyRequests)?;
+            let more = Arc::clone(&self.free)
+                .try_acquire_many_owned(needed)
+                .map_err(|_| Error::TooManyRequests)?;
             match &mut self.reserved {
                 Some(reserved) => reserved.merge(more),
                 None => self.reserved = Some(more),
             }
         }
-        Some(())
+        Ok(())
     }
 }

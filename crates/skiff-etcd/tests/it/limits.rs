@@ -240,6 +240,30 @@ async fn calls_are_limited_and_returned_however_they_end() {
 }
 
 #[tokio::test]
+async fn a_waiting_call_blocks_no_other_and_ends_when_it_is_cancelled() {
+    let Member { address, client, .. } = Member::alone().await;
+    let lock = LockRequest { name: bytes("n"), lease: 0 };
+    client.call::<LockResponse>("v3lockpb.Lock/Lock", lock.clone()).await.unwrap();
+    let connection = Connection::open(address).await;
+    let (_response, mut waiting) = connection.grpc("/v3lockpb.Lock/Lock", &lock, 0).await;
+    until(async || client.get("n*").await.count == 2).await;
+    let get = async |_| {
+        let (response, _body) = connection.grpc("/etcdserverpb.KV/Range", &range("k"), 0).await;
+        response.await.unwrap().into_body().data().await.unwrap().unwrap();
+    };
+    join_all((0..500).map(get)).await;
+    waiting.send_reset(h2::Reason::CANCEL);
+    until(async || client.get("n*").await.count == 1).await;
+}
+
+#[tokio::test]
+async fn oversized_http2_headers_are_refused() {
+    let connection = Connection::open(Member::alone().await.address).await;
+    let (response, _body) = connection.begin("GET", "/version", "x", &"x".repeat(16 << 10)).await;
+    assert_eq!(response.await.unwrap().status(), 431);
+}
+
+#[tokio::test]
 async fn the_memory_of_requests_is_limited_and_returned() {
     let Member { address, client, .. } =
         Member::start(builder(), |config| config.limits.request_bytes = MEMORY).await;

@@ -1,0 +1,185 @@
+//! Drives an HTTP/2 connection: its limits, keepalive and flow control.
+
+use std::{
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::{Arc, Mutex},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, Stream, StreamExt, future::BoxFuture};
+use h2::{Ping, PingPong, Reason, RecvStream, SendStream, server::Builder};
+use http_body_util::BodyDataStream;
+use hyper::{Request, body::Body, header::CONTENT_LENGTH};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::{Instant, sleep_until, timeout},
+};
+use tonic::Code;
+
+use super::{Response, calls::Calls};
+use crate::{error::Error, lock};
+
+/// The first bytes from a client.
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+const STREAMS_MAX: u32 = 16_384;
+const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// The bytes that a stream may have queued before its next response is built.
+const SEND_BUFFER_BYTES: usize = 16 << 10;
+/// h2 closes a connection once its unread frames, at about 256 bytes each, exceed half the
+/// connection's window. A burst of renewals has a frame for every 7 to 16 bytes, so the window of a
+/// stream must hold it back long before that.
+const STREAM_WINDOW: u32 = 64 << 10;
+const CONNECTION_WINDOW: u32 = 16 << 20;
+
+pub(super) type Responder = h2::server::SendResponse<Bytes>;
+
+/// The body of a request. Reading it lets the client send more.
+pub(super) struct Chunks {
+    stream: RecvStream,
+    last_received: Arc<Mutex<Instant>>,
+}
+
+/// Serves a connection until it ends. After `drain`, it ends with the calls in flight. `begin`
+/// returns the work for a request, if that is to run on this task.
+pub(super) async fn serve(
+    socket: impl AsyncRead + AsyncWrite + Unpin,
+    keepalive: Duration,
+    drain: impl Future<Output = ()>,
+    begin: impl Fn(Request<Chunks>, Responder) -> Option<BoxFuture<'static, ()>>,
+) {
+    let handshake = Builder::new()
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_header_list_size(HEADER_BYTES_MAX)
+        .max_concurrent_streams(STREAMS_MAX)
+        // A client may cancel all its calls at once.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .max_send_buffer_size(SEND_BUFFER_BYTES)
+        .handshake(socket);
+    let Ok(mut connection) = handshake.await else { return };
+    let Some(pings) = connection.ping_pong() else { return };
+    let last_received = Arc::new(Mutex::new(Instant::now()));
+    let mut vanished = pin!(vanished(pings, keepalive, &last_received));
+    let (mut drain, mut calls) = (pin!(drain.fuse()), Calls::default());
+    poll_fn(|cx| {
+        if vanished.poll_unpin(cx).is_ready() {
+            connection.abrupt_shutdown(Reason::NO_ERROR);
+            let _may_be_blocked = connection.poll_closed(cx);
+            return Poll::Ready(());
+        }
+        if drain.poll_unpin(cx).is_ready() {
+            connection.graceful_shutdown();
+        }
+        while let Poll::Ready(accepted) = pin!(connection.accept()).poll(cx) {
+            let Some(Ok((request, responder))) = accepted else { return Poll::Ready(()) };
+            *lock(&last_received) = Instant::now();
+            let last_received = Arc::clone(&last_received);
+            if let Some(call) =
+                begin(request.map(|stream| Chunks { stream, last_received }), responder)
+            {
+                calls.push(call);
+            }
+            // h2 does not count a cancelled call, which stays here until its next poll.
+            if calls.len() > STREAMS_MAX as usize {
+                cx.waker().wake_by_ref();
+                break;
+            }
+        }
+        calls.turn(cx);
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Completes when a client has been idle for `interval`, and then ignores a ping for as long.
+async fn vanished(mut pings: PingPong, interval: Duration, last_received: &Mutex<Instant>) {
+    loop {
+        let since = *lock(last_received);
+        sleep_until(since + interval).await;
+        if *lock(last_received) == since {
+            let Ok(Ok(_)) = timeout(interval, pings.ping(Ping::opaque())).await else { return };
+            *lock(last_received) = Instant::now();
+        }
+    }
+}
+
+/// Waits for `work`; `None` if the client cancels the request or disconnects first.
+pub(super) async fn unless_reset<T>(
+    responder: &mut Responder,
+    mut work: Pin<&mut impl Future<Output = T>>,
+) -> Option<T> {
+    poll_fn(|cx| match work.poll_unpin(cx) {
+        Poll::Ready(output) => Poll::Ready(Some(output)),
+        Poll::Pending => responder.poll_reset(cx).map(|_| None),
+    })
+    .await
+}
+
+/// Sends a response that has no trailers; `None` if the stream is reset.
+pub(super) async fn respond(mut responder: Responder, response: Response) -> Option<()> {
+    let (mut head, body) = response.into_parts();
+    if let Some(length) = body.size_hint().exact() {
+        head.headers.insert(CONTENT_LENGTH, length.into());
+    }
+    let mut stream = responder.send_response(hyper::Response::from_parts(head, ()), false).ok()?;
+    let Ok(()) = send_all(&mut stream, BodyDataStream::new(body)).await?;
+    stream.send_data(Bytes::new(), true).ok()
+}
+
+/// Sends chunks as fast as the client reads, up to the first error; `None` if the stream is reset.
+pub(super) async fn send_all<E>(
+    stream: &mut SendStream<Bytes>,
+    mut chunks: impl Stream<Item = Result<Bytes, E>> + Unpin,
+) -> Option<Result<(), E>> {
+    loop {
+        let next = poll_fn(|cx| match stream.poll_reset(cx) {
+            Poll::Ready(_) => Poll::Ready(None),
+            Poll::Pending => chunks.poll_next_unpin(cx).map(Some),
+        });
+        let chunk = match next.await?.transpose() {
+            Ok(Some(chunk)) => chunk,
+            end => return Some(end.map(drop)),
+        };
+        // An idle stream must reserve nothing, because the connection's window is shared.
+        stream.reserve_capacity(1);
+        while stream.capacity() == 0 {
+            poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;
+        }
+        stream.send_data(chunk, false).ok()?;
+    }
+}
+
+impl Stream for Chunks {
+    type Item = Result<Bytes, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        Poll::Ready(ready!(self.stream.poll_data(cx)).map(|chunk| {
+            let chunk = chunk.map_err(|error| Error::other(Code::Cancelled, error))?;
+            let _closed = self.stream.flow_control().release_capacity(chunk.len());
+            *lock(&self.last_received) = Instant::now();
+            Ok(chunk)
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_ignores_a_ping_is_disconnected() {
+        const PING: [u8; 9] = [0, 0, 8, 6, 0, 0, 0, 0, 0];
+        let ((mut client, server), mut received) = (duplex(1024), Vec::new());
+        client.write_all(PREFACE).await.unwrap();
+        serve(server, Duration::from_millis(50), pending(), |_, _| None).await;
+        client.read_to_end(&mut received).await.unwrap();
+        assert!(received.windows(PING.len()).any(|frame| frame == PING));
+    }
+}

@@ -1,0 +1,106 @@
+//! Passes the requests of a connection to gRPC or to the gateway.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, TryStreamExt, future::BoxFuture, stream};
+use h2::Reason;
+use http_body_util::BodyDataStream;
+use hyper::{
+    Method, Request,
+    body::{Body, Incoming},
+    header::CONTENT_LENGTH,
+    server::conn::http1,
+    service::service_fn,
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::sync::Notify;
+use tonic::Code;
+
+use super::{
+    batched::Batched,
+    connection::{KEEPALIVE_INTERVAL, Shared, Stream},
+    gateway, grpc,
+    http2::{self, Chunks, Responder},
+};
+use crate::{error::Error, service::Caller};
+
+/// The time that an HTTP/1 connection may stay idle between requests.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Serves a connection until it ends. After `drain`, it ends with the requests in flight. `admit`
+/// is called for each request, and returns `None` to refuse it.
+pub(super) async fn serve(
+    shared: &Arc<Shared>,
+    stream: Box<dyn Stream>,
+    drain: &Notify,
+    admit: impl Fn() -> Option<Arc<Caller>>,
+) {
+    let (mut socket, mut drain) = (Batched::new(stream), pin!(drain.notified()));
+    // A TLS client may use HTTP/2 without having negotiated it.
+    let is_http2 = tokio::select! {
+        biased;
+        is_http2 = socket.starts_with(http2::PREFACE) => is_http2,
+        () = &mut drain => return,
+    };
+    if is_http2 {
+        let begin = |request, responder| begin(Arc::clone(shared), admit(), request, responder);
+        return http2::serve(socket, KEEPALIVE_INTERVAL, drain, begin).await;
+    }
+    let handler = service_fn(|request: Request<Incoming>| {
+        let (caller, has_length) = (admit(), request.body().size_hint().exact().is_some());
+        let request = request.map(|body| {
+            let chunks =
+                BodyDataStream::new(body).map_err(|error| Error::other(Code::Cancelled, error));
+            shared.uploads.begin(chunks.boxed(), has_length)
+        });
+        // The future is large, and would otherwise be copied several times.
+        Box::pin(async move {
+            let caller = caller.ok_or(Reason::REFUSED_STREAM)?;
+            Ok::<_, h2::Error>(gateway::handle(shared, caller, request).await)
+        })
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        // Otherwise hyper copies a response, and its memory is no longer accounted for.
+        .writev(true)
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(64 << 10)
+        .serve_connection(TokioIo::new(socket), handler);
+    let mut connection = pin!(connection);
+    tokio::select! {
+        biased;
+        () = drain => connection.as_mut().graceful_shutdown(),
+        _ = &mut connection => return,
+    }
+    let _closed = connection.await;
+}
+
+/// Begins an HTTP/2 request. JSON is slow to convert, so such a request gets a task of its own.
+fn begin(
+    shared: Arc<Shared>,
+    caller: Option<Arc<Caller>>,
+    request: Request<Chunks>,
+    mut responder: Responder,
+) -> Option<BoxFuture<'static, ()>> {
+    let Some(caller) = caller else {
+        responder.send_reset(Reason::REFUSED_STREAM);
+        return None;
+    };
+    if grpc::is_call(&request) {
+        return Some(grpc::handle(shared, caller, request, responder));
+    }
+    let has_length = request.headers().contains_key(CONTENT_LENGTH);
+    // The client of a tunnel never ends its request before the response.
+    let is_tunnel = request.method() == Method::CONNECT;
+    let request = request.map(|chunks| {
+        let chunks = if is_tunnel { stream::empty().boxed() } else { chunks.boxed() };
+        shared.uploads.begin(chunks, has_length)
+    });
+    tokio::spawn(async move {
+        let mut work = Box::pin(gateway::handle(&shared, caller, request));
+        let response = http2::unless_reset(&mut responder, work.as_mut()).await?;
+        drop(work);
+        http2::respond(responder, response).await
+    });
+    None
+}
