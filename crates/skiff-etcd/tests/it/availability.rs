@@ -150,3 +150,12 @@ async fn grpc_needs_http2() {
     let response = Response::of(member.address, request, kind, "\0\0\0\0\x03\x0a\x01k").await;
     assert_eq!((response.status, member.client.get("k").await.count), (404, 0));
 }
+
+#[tokio::test]
+async fn a_burst_of_gets_that_fills_a_connection_is_answered() {
+    let client = Member::alone().await.client;
+    client.put("k", "v").await;
+    let gets = std::iter::repeat_n(client, 17_000).map(async |client| client.get("k").await.count);
+    let counts = gets.collect::<tokio::task::JoinSet<_>>().join_all().await;
+    assert!(counts.iter().all(|count| *count == 1));
+}
