@@ -13,7 +13,7 @@ use std::{
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::task::unconstrained;
 
-/// After this many polls of calls, the socket and the runtime's other tasks get a turn.
+/// After this many polls of calls, the connection and the other ready tasks get a turn.
 const TURN_POLLS: usize = 64;
 
 #[derive(Default)]
