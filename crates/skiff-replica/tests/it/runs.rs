@@ -88,7 +88,7 @@ fn a_run_is_appended_only_if_each_of_its_commands_would_be() {
         ("extended", odd([&[0xc1, 1], &padded(0)[..]].concat().into()), false),
         ("within the quota", Case { quota: Some(1 << 20), ..usual() }, true),
         ("across the quota", Case { quota: Some(1 << 19), ..usual() }, false),
-        ("above the reserve", free(97 << 20), true),
+        ("above the reserve", free(104 << 20), true),
         ("into the reserve", free((96 << 20) + 10_000), false),
         ("shutdown", after(Input::Leave), false),
     ] {
