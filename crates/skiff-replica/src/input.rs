@@ -115,7 +115,8 @@ pub enum Input {
     PieceKept {
         /// The chunk's [`reception`](crate::Piece::reception).
         reception: u64,
-        /// The offset of the end of the chunk.
+        /// The offset of the end of the chunk, or of its start if the store refused it. An error at
+        /// the end of the snapshot makes the sender suspect its own file.
         upto: u64,
         /// `Ok` once the chunk is written; for the last chunk, once the snapshot is durable and
         /// verified. After an error the partial snapshot must be gone.

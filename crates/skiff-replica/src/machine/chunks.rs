@@ -34,13 +34,24 @@ impl Incoming {
     ///
     /// If the store or the verification fails. The partial snapshot is then discarded.
     pub fn keep(&mut self, store: &dyn SnapshotStore, piece: &Piece) -> Result<(), NotKept> {
-        let kept = self.try_keep(store, piece);
-        if kept.is_err() {
-            self.sink = None;
-        }
-        kept.map_err(NotKept::from)
+        self.try_keep(store, piece).map_err(NotKept::from)
     }
 
+    /// Like [`keep`](Self::keep), but also returns the `upto` of `Input::PieceKept`.
+    pub fn store(
+        &mut self,
+        store: &dyn SnapshotStore,
+        piece: &Piece,
+    ) -> (u64, Result<(), NotKept>) {
+        use StoreError::{Busy, Detached, Full, TooManyFiles};
+        let result = self.try_keep(store, piece);
+        let is_refused =
+            matches!(result, Err(Full { .. } | TooManyFiles { .. } | Detached { .. } | Busy(_)));
+        let upto = piece.offset + if is_refused { 0 } else { piece.bytes.len() as u64 };
+        (upto, result.map_err(NotKept::from))
+    }
+
+    /// Leaves no sink after an error.
     fn try_keep(&mut self, store: &dyn SnapshotStore, piece: &Piece) -> Result<(), StoreError> {
         let SnapshotInfo { meta, size, checksum } = &*piece.info;
         if piece.offset == 0 {
@@ -153,4 +164,34 @@ pub fn restore_snapshot<M: Snapshots>(
     let SnapshotMeta { instance, membership, machine_version, .. } = source.info().meta.clone();
     let mark = Checkpoint::new(instance, node, position, membership).with_version(machine_version);
     applier.restore_from(&mut SnapshotStream::new(&*source), mark)
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_storage::{MemoryPersistence, OnLostData, Opening, Persistence};
+
+    use super::*;
+    use crate::testing::snapshot;
+
+    #[test]
+    fn only_a_failed_verification_is_reported_at_the_end_of_the_snapshot() {
+        let (cluster, fresh_name, on_lost_data) =
+            ("c".to_owned(), "a".to_owned(), OnLostData::Refuse);
+        let opening = Opening {
+            cluster,
+            name: None,
+            fresh_name,
+            fresh_node: NodeId(1),
+            on_lost_data,
+            rejoin: false,
+        };
+        let store = MemoryPersistence::new().open(&opening).unwrap().snapshots;
+        // The first has a wrong checksum. The second is refused, because its start is missing.
+        for (offset, bytes, expected) in [(0, "abcd", 4), (2, "cd", 2)] {
+            let piece =
+                Piece { reception: 1, info: snapshot(5, 4).into(), offset, bytes: bytes.into() };
+            let (upto, result) = Incoming::default().store(&*store, &piece);
+            assert_eq!((upto, result.is_err()), (expected, true));
+        }
+    }
 }

@@ -75,16 +75,15 @@ async fn run(
     while let Some(work) = queue.recv().await {
         match work {
             SnapshotWork::StoreChunk(chunk) => {
-                let (reception, upto) = (chunk.reception, chunk.offset + chunk.bytes.len() as u64);
                 let store = Arc::clone(&store);
                 let kept = spawn_blocking(move || {
-                    let result = incoming.keep(&*store, &chunk);
-                    (incoming, result)
+                    let (upto, result) = incoming.store(&*store, &chunk);
+                    (incoming, Input::PieceKept { reception: chunk.reception, upto, result })
                 });
                 // If the store panicked, the node finds out with its next write.
                 let Ok((again, result)) = kept.await else { return };
                 incoming = again;
-                mailbox.input(Input::PieceKept { reception, upto, result });
+                mailbox.input(result);
             }
             SnapshotWork::DiscardChunks => discard(std::mem::take(&mut incoming)).await,
             SnapshotWork::Stop => break,

@@ -88,8 +88,8 @@ impl SnapshotIo {
     ) -> Option<Input> {
         match job {
             SnapshotJob::StoreChunk(chunk) => {
-                let (reception, upto) = (chunk.reception, chunk.offset + chunk.bytes.len() as u64);
-                Some(Input::PieceKept { reception, upto, result: self.incoming.keep(store, chunk) })
+                let (upto, result) = self.incoming.store(store, chunk);
+                Some(Input::PieceKept { reception: chunk.reception, upto, result })
             }
             SnapshotJob::DiscardChunks => {
                 self.incoming.forget();
