@@ -89,7 +89,17 @@ impl Conditions {
     /// Whether a healthy voter has a higher priority than the leader.
     pub(super) fn is_outranked(&self, cluster: &Cluster<'_>, leader: usize) -> bool {
         let priority = |node: usize| cluster.nodes[node].policy().priority;
-        self.successors(cluster, leader).any(|node| priority(node) > priority(leader))
+        // With churn, `healthy` lacks a voter that was down or joining when it was last updated.
+        let voters = cluster
+            .raft(leader)
+            .filter(|_| cluster.has_churn())
+            .map(|raft| &raft.membership().voters);
+        let late = cluster.all().filter(|node| {
+            voters
+                .zip(cluster.raft(*node))
+                .is_some_and(|(voters, raft)| voters.contains(&raft.id()))
+        });
+        self.successors(cluster, leader).chain(late).any(|node| priority(node) > priority(leader))
     }
 
     /// The nodes that must make progress, or `None` if corruption has left no intact majority.
