@@ -123,6 +123,13 @@ fn a_full_copy_on_write_disk_refuses_writes_and_keeps_its_node() {
     let put = |number| nodes.put(&history, &format!("key-{number}")).err();
     let refused = (0..400).find_map(put).expect("the disk must be full by now");
     assert!(matches!(refused, CommandError::Full { .. }), "{refused}");
+    // The first refusal may rest on an estimate. The node reports only a measured shortage.
+    let mut number = 400;
+    skiff_test_support::eventually("a measurement of the full disk", || {
+        number += 1;
+        let _stored_or_refused = nodes.put(&history, &format!("key-{number}"));
+        nodes.server(0).output().iter().any(|line| line.contains("no space left for the log"))
+    });
     assert!(nodes.server(0).runs());
     fs::remove_file(ballast).unwrap();
     disk.sync();
