@@ -115,6 +115,8 @@ fn a_full_copy_on_write_disk_refuses_writes_and_keeps_its_node() {
     let Some(disk) = Mounted::image(&image, &folder.path().join("disk")) else { return };
     let ballast = disk.path().join("ballast");
     fs::write(&ballast, vec![1; 100 << 20]).unwrap();
+    // btrfs reports the space of unsynced data as free.
+    disk.sync();
     let mut nodes = Nodes::new(1);
     nodes.keep_in(0, disk.path().join("data"));
     nodes.start(0);
@@ -128,7 +130,7 @@ fn a_full_copy_on_write_disk_refuses_writes_and_keeps_its_node() {
     skiff_test_support::eventually("a measurement of the full disk", || {
         number += 1;
         let _stored_or_refused = nodes.put(&history, &format!("key-{number}"));
-        nodes.server(0).output().iter().any(|line| line.contains("no space left for the log"))
+        nodes.server(0).all_said().iter().any(|line| line.contains("no space left for the log"))
     });
     assert!(nodes.server(0).runs());
     fs::remove_file(ballast).unwrap();
