@@ -9,8 +9,9 @@ use std::{sync::mpsc, time::Duration};
 use skiff_replica as replica;
 use tokio::time::Instant;
 
-/// The longest real time for which one job stops a paused clock.
-const HOLD_MAX: Duration = Duration::from_secs(1);
+/// The longest real time for which one job stops a paused clock. A busy machine can stall a sync or
+/// a thread for seconds, and every timeout expires at once when the hold ends.
+const HOLD_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Clock {

@@ -18,8 +18,8 @@ use skiff::{
     transport::MemoryNetwork,
 };
 
-use self::machines::{Engine, Mailer, Subject, items_of};
-use crate::common::{Counter, soon};
+use self::machines::{DurableSum, Engine, Mailer, SLOW, Subject, items_of};
+use crate::common::{Counter, PATIENCE, soon};
 
 /// A command whose items are half a segment of the history.
 const LARGE: i64 = 3 * 180_000 + 1;
@@ -33,7 +33,8 @@ async fn start_with<M: Subject>(
     let builder = builder.checkpoint_after(u64::MAX, u64::MAX, Duration::from_secs(3600));
     let builder = builder.persistence(DiskPersistence::on(disk.clone()).segment_size(256 << 10));
     let node = configure(builder).start().await.unwrap();
-    soon("the replay", node.replayed()).await.unwrap();
+    let replayed = tokio::time::timeout(PATIENCE, node.replayed()).await;
+    assert!(matches!(replayed, Ok(Ok(()))), "{replayed:?}: {:?}", node.status().await);
     node
 }
 
@@ -262,13 +263,24 @@ async fn the_history_has_its_documented_format() {
 
 #[tokio::test]
 async fn a_history_that_cannot_be_saved_at_the_stop_is_rebuilt() {
-    let disk = SimDisk::new();
-    let node = start::<Engine>(&disk).await;
-    send(&node, 1..=4).await.unwrap();
-    disk.limit(Some(0));
-    node.stop().await.unwrap();
-    disk.forget_faults();
-    let node = start::<Engine>(&disk).await;
-    assert_eq!(consume(&node, Cursor::START).await.unwrap(), [1, 2, 3, 4]);
+    async fn check<M: Subject>() {
+        let disk = SimDisk::new();
+        let node = start::<M>(&disk).await;
+        send(&node, 1..=4).await.unwrap();
+        disk.limit(Some(0));
+        assert_eq!(node.stop().await.is_ok(), M::EMITS);
+        disk.forget_faults();
+        let node = start::<M>(&disk).await;
+        assert_eq!(consume(&node, Cursor::START).await.unwrap(), [1, 2, 3, 4]);
+        node.stop().await.unwrap();
+    }
+    check::<Engine>().await;
+    check::<DurableSum<false>>().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_clock_waits_for_a_slow_state_machine() {
+    let node = start::<Engine>(&SimDisk::new()).await;
+    node.command(SLOW).await.unwrap();
     node.stop().await.unwrap();
 }

@@ -12,6 +12,8 @@ use skiff::{
 use crate::common::Counter;
 
 const FILE: &str = "machine-sum";
+/// A command that takes the durable state machine two seconds.
+pub(super) const SLOW: i64 = 999;
 
 pub(super) trait Subject: Snapshots + StateMachine<Command = i64> {
     fn open(disk: &SimDisk) -> Self;
@@ -57,11 +59,26 @@ impl Subject for Mailer {
     }
 }
 
+pub(super) type Engine = DurableSum<true>;
+
 /// A durable state machine. A negative command makes it emit after the end of its batch.
-pub(super) struct Engine {
+pub(super) struct DurableSum<const EMITS: bool> {
     disk: SimDisk,
     /// The checkpoint and then each batch record, with the sum at that point.
     records: Vec<(Vec<u8>, i64)>,
+}
+
+/// `Batch::emit` compiles only for a state machine that sets `EMITS`.
+trait Emit: StateMachine + Sized {
+    fn emit(_: &mut Batch<'_, Self>, _: &impl Encoded) {}
+}
+
+impl Emit for DurableSum<false> {}
+
+impl Emit for Engine {
+    fn emit(batch: &mut Batch<'_, Self>, item: &impl Encoded) {
+        batch.emit(item);
+    }
 }
 
 impl Engine {
@@ -70,7 +87,9 @@ impl Engine {
         engine.records.truncate(1);
         engine.commit().unwrap();
     }
+}
 
+impl<const EMITS: bool> DurableSum<EMITS> {
     fn commit(&self) -> Result<(), MachineError> {
         // Fails once the disk has halted.
         self.disk.create("machine-probe")?;
@@ -79,22 +98,28 @@ impl Engine {
     }
 }
 
-impl StateMachine for Engine {
+impl<const EMITS: bool> StateMachine for DurableSum<EMITS> {
     type Command = i64;
     type Response = ();
-    const EMITS: bool = true;
+    const EMITS: bool = EMITS;
 }
 
-impl Snapshots for Engine {
+impl<const EMITS: bool> Snapshots for DurableSum<EMITS>
+where
+    Self: Emit + StateMachine<Command = i64, Response = ()>,
+{
     fn apply_batch(&mut self, mut batch: Batch<'_, Self>) -> Result<(), MachineError> {
         let mut sum = self.sum();
         while let Some((command, _)) = batch.next_command()? {
             sum += command;
-            items_of(command).iter().for_each(|item| batch.emit(item));
+            if command == SLOW {
+                std::thread::sleep(std::time::Duration::from_secs(2));
+            }
+            items_of(command).iter().for_each(|item| Self::emit(&mut batch, item));
             batch.respond(());
         }
         if sum < self.sum() {
-            batch.emit(&sum);
+            Self::emit(&mut batch, &sum);
         }
         self.records.push((batch.stored()?.into(), sum));
         self.commit()
@@ -124,7 +149,10 @@ impl Snapshots for Engine {
     }
 }
 
-impl Subject for Engine {
+impl<const EMITS: bool> Subject for DurableSum<EMITS>
+where
+    Self: Emit + StateMachine<Command = i64, Response = ()>,
+{
     fn open(disk: &SimDisk) -> Self {
         let records = disk.content(FILE).map(|bytes| Encoded::decode(&bytes.into()).unwrap());
         Self { disk: disk.clone(), records: records.unwrap_or_default() }
