@@ -121,9 +121,6 @@ impl Leader {
             return local.reject(token, Reject::NotLeader { leader: None });
         }
         if let Some(Transfer { to, .. }) = self.transfer {
-            if !self.holds_proposals() {
-                local.append_own(payload, time);
-            }
             return local.reject(token, Reject::Transferring { to });
         }
         let (size, limit) = (payload.size(), local.config.command_bytes);

@@ -148,8 +148,8 @@ mod tests {
         let older = Write { truncate_from: Some(Index(1)), ..write(1..=1) };
         record(&mut growth, &older, Instant(11));
         assert_eq!(growth.lag(Index(0)), behind(1, 11));
-        let anew = Position { term: Term(1), index: Index(100) };
-        record(&mut growth, &Write { begin_after: Some(anew), ..write(101..=101) }, Instant(12));
+        let base = Position { term: Term(1), index: Index(100) };
+        record(&mut growth, &Write { begin_after: Some(base), ..write(101..=101) }, Instant(12));
         assert_eq!((growth.lag(Index(99)), growth.lag(Index(100))), (None, behind(1, 12)));
     }
 

@@ -18,7 +18,7 @@ struct Case {
     padded: bool,
     /// An input just before the commands.
     before: Option<Input>,
-    /// The bytes and the timeout of the command in the middle.
+    /// The bytes and the timeout of command number `COUNT / 2`.
     odd: (Bytes, u64),
 }
 
