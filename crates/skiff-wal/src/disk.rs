@@ -150,6 +150,17 @@ pub trait DiskFile: Send + Sync + 'static {
     /// If the write fails. Any part of the bytes may have been written.
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
 
+    /// Extends an empty file to `size` bytes that read as zeros, and reserves their space without
+    /// writing them.
+    ///
+    /// # Errors
+    ///
+    /// If the space is not reserved, as in the default implementation. The log then writes zeros.
+    fn allocate(&self, size: u64) -> io::Result<()> {
+        let _ = size;
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Makes the content and the length durable.
     ///
     /// # Errors

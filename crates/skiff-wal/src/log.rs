@@ -295,7 +295,7 @@ impl<D: Disk> Log<D> {
         self.apply_durable_batch(&header);
         self.group.flushed();
         if !self.is_requested && self.offset > self.current.size / 2 {
-            self.request_segment(self.options.segment_size());
+            self.request_segment(self.options.segment_size(), span);
         }
         Ok(())
     }
@@ -346,7 +346,7 @@ impl<D: Disk> Log<D> {
                 Err(error) => return Err(error),
             }
         }
-        self.request_segment(needed.max(self.options.segment_size()));
+        self.request_segment(needed.max(self.options.segment_size()), span);
         self.take_segment()
     }
 
@@ -414,9 +414,9 @@ impl<D: Disk> Log<D> {
     }
 
     /// Requests the next segment, so that it is ready when the current one is full.
-    fn request_segment(&mut self, size: u64) {
+    fn request_segment(&mut self, size: u64, batch_bytes: u64) {
         self.is_requested = true;
-        let request = self.next_segment_request(size);
+        let request = self.next_segment_request(size, batch_bytes);
         self.allocator.request(request);
         self.remove_spare();
     }
@@ -435,12 +435,12 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    fn next_segment_request(&mut self, size: u64) -> SegmentRequest {
+    fn next_segment_request(&mut self, size: u64, batch_bytes: u64) -> SegmentRequest {
         let number = self.next_segment;
         self.next_segment += 1;
         // A spare file of the default size cannot be recycled as a larger segment.
         let reuse = if size > self.options.segment_size() { None } else { self.spare.pop() };
-        SegmentRequest { log: self.log, number, size, reuse }
+        SegmentRequest { log: self.log, number, size, reuse, batch_bytes }
     }
 
     /// Writes the first batch after opening. It supersedes any torn write, and its number exceeds

@@ -161,6 +161,7 @@ fn create<D: Disk>(
         number: next_segment,
         size: setup.options.segment_size(),
         reuse: None,
+        batch_bytes: 0,
     };
     let current = segment::allocate(&disk, &request)?;
     let synced_file = SyncedFile::create(&disk, log, 0)?;

@@ -128,6 +128,8 @@ pub(crate) struct SegmentRequest {
     pub(crate) size: u64,
     /// An existing file to recycle.
     pub(crate) reuse: Option<String>,
+    /// The size of the current batch, as an estimate of those that the segment will receive.
+    pub(crate) batch_bytes: u64,
 }
 
 /// Creates a segment durably. On failure, tries to remove the file.
@@ -169,10 +171,18 @@ fn recycle<D: Disk>(
     finish(disk, request, file, size, true)
 }
 
+/// A write to a block that was only reserved also needs a journal commit. From this batch size on,
+/// that costs less than filling the segment with zeros.
+const LARGE_BATCH: u64 = 256 << 10;
+
 fn create<D: Disk>(disk: &D, request: &SegmentRequest, name: &str) -> io::Result<Segment<D::File>> {
     let file = disk.create(name)?;
     let size = whole_pages(request.size);
-    write_zeros(&file, 0, size)?;
+    if request.batch_bytes >= LARGE_BATCH && file.allocate(size).is_ok() {
+        file.sync()?;
+    } else {
+        write_zeros(&file, 0, size)?;
+    }
     finish(disk, request, file, size, false)
 }
 

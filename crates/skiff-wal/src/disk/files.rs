@@ -240,6 +240,11 @@ impl DiskFile for OpenFile {
         platform::write_all_at(&self.0, bytes, at)
     }
 
+    #[cfg(target_os = "linux")]
+    fn allocate(&self, size: u64) -> io::Result<()> {
+        Ok(rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, size)?)
+    }
+
     fn sync(&self) -> io::Result<()> {
         // `fdatasync`, which also persists a changed length; `F_FULLFSYNC` on macOS.
         self.0.sync_data()

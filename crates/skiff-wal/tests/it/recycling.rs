@@ -33,3 +33,30 @@ fn no_segment_is_created_or_deleted_while_space_is_ample() {
 fn compaction_frees_space_on_a_small_disk() {
     assert!(file_counts(1 << 30).len() > 2);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn large_batches_need_no_zeros_and_survive_a_restart() {
+    use skiff_core::{Index, Payload};
+    use skiff_storage::LogReader;
+    use skiff_wal::{Log, disk::files::FileDisk};
+
+    use crate::common::{opening, options};
+
+    let written = || {
+        let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        counts.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok()).unwrap()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let open = || Log::open(FileDisk::new(dir.path()), &opening(), options(1 << 20)).unwrap();
+    let (mut opened, before, mut entries) = (open(), written(), Vec::new());
+    for index in 1..=16 {
+        let mut write = append(1, index, index + 1);
+        write.entries[0].payload = Payload::Command(vec![7; 256 << 10].into());
+        entries.extend(write.entries.clone());
+        assert!(opened.log.append(&[write]).error.is_none());
+    }
+    assert!(written() - before < 5 << 20, "{} bytes for 4 MiB", written() - before);
+    drop(opened);
+    assert!(open().log.reader().read(Index(1), Index(17), usize::MAX).unwrap() == entries);
+}
