@@ -1,5 +1,7 @@
 //! Decides when a member takes a snapshot, and how much log it keeps.
 
+use std::ops::Range;
+
 use skiff_core::{Index, Instant, Position, Run};
 use skiff_storage::SnapshotInfo;
 
@@ -17,6 +19,13 @@ const STUB_PADDING_MAX: u64 = 64 << 20;
 const RETAINED_BYTES: u64 = 128 << 20;
 /// The retained log takes at most this fraction of the space available to the log.
 const RETAINED_DIVISOR: u64 = 2;
+/// Entries of this mean size replay quickly, and the disk's bandwidth limits their rate.
+const BULK_ENTRY: u64 = 16 << 10;
+/// A log of such entries may grow to this many times the snapshot, within these sizes, while this
+/// much space is free. A smaller log is due only at a limit that the application has lowered.
+const BULK_FACTOR: u64 = 8;
+const BULK_LOG: Range<u64> = 64 << 20..256 << 20;
+const BULK_SPACE: u64 = 4 << 30;
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
@@ -66,6 +75,8 @@ impl Schedule {
         let count = self.entries_until(submitted);
         let is_padded = is_automatic(&cx.local) && self.is_padded(cx);
         let cost = if cx.local.policy.snapshots_on_demand { 0 } else { self.newest.size };
+        let free = cx.space().room().map_or(0, |room| room.free);
+        let cost = log_per_snapshot(cost, (count, self.bytes), free);
         count > 0 && (is_padded || cx.local.settings.snapshots.is_due(count, self.bytes, cost))
     }
 
@@ -179,6 +190,12 @@ fn is_automatic(local: &Local) -> bool {
     local.settings.snapshots.entries.or(local.settings.snapshots.bytes).is_some()
 }
 
+/// The bytes of log that justify a snapshot of `size`, given the log's growth and the free space.
+fn log_per_snapshot(size: u64, (entries, bytes): (u64, u64), free: u64) -> u64 {
+    let is_bulk = BULK_LOG.contains(&bytes) && bytes / BULK_ENTRY >= entries && free >= BULK_SPACE;
+    if is_bulk { size.saturating_mul(BULK_FACTOR) } else { size }
+}
+
 #[cfg(test)]
 mod tests {
     use skiff_storage::Room;
@@ -195,5 +212,15 @@ mod tests {
             Room { path: "d".into(), free: 6 << 20, own: 0, total: 1 << 30, step: 1, log: 0 };
         cx.log.space_measured(Some(room), 0, &mut cx.local);
         assert_eq!(limit(1 << 30, &cx), 3 << 20);
+    }
+
+    #[test]
+    fn large_entries_postpone_a_snapshot_only_on_a_large_disk() {
+        let needed = |entries, mebibytes: u64, free| {
+            log_per_snapshot(40 << 20, (entries, mebibytes << 20), free) >> 20
+        };
+        assert_eq!([63, 64, 255, 256].map(|log| needed(100, log, 4 << 30)), [40, 320, 320, 40]);
+        assert_eq!(needed(4097, 64, 4 << 30), 40);
+        assert_eq!(needed(100, 64, 3 << 30), 40);
     }
 }

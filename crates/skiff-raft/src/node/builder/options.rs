@@ -345,7 +345,8 @@ impl<M: Snapshots> Builder<M> {
     /// Takes a snapshot after this many entries or bytes of entries, whichever comes first. `None`
     /// disables a limit. With both disabled, the log grows until a snapshot is requested. If the
     /// last snapshot is larger, the node waits for that many bytes, so that snapshots never cost
-    /// more than the log. Default: 1,000,000 entries, 64 MiB.
+    /// more than the log. On a large disk, a log of large entries that has reached 64 MiB may grow
+    /// to 256 MiB. Default: 1,000,000 entries, 64 MiB.
     pub const fn snapshot_after(mut self, entries: Option<u64>, bytes: Option<u64>) -> Self {
         self.options.snapshot_after_entries = entries;
         self.options.snapshot_after_bytes = bytes;
