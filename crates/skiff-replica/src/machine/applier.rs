@@ -465,8 +465,7 @@ impl<M: Snapshots> Applier<M> {
             |MachineError { reason }| Refused::Undecodable { reason, outcome: Outcome::NotApplied };
         catch(|| {
             self.ensure_usable()?;
-            M::Query::check(query)?;
-            let query = M::Query::decode(query)?;
+            let query = M::Query::decode_checked(query)?;
             let Some(job) = self.machine.defer_query(&query) else {
                 return encode(self.machine.query(query)).map(StartedQuery::Answered);
             };

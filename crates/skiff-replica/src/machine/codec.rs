@@ -96,7 +96,7 @@ pub(super) fn encode_response<T: Serialize + DeserializeOwned>(
 
 /// Decodes a command, response, query or answer, and ignores any bytes after it.
 pub(super) fn decode<T: DeserializeOwned + Send>(bytes: &[u8]) -> Result<T> {
-    decode_within(form::without_fallback(bytes), Limits::MESSAGE.stored())
+    decode_within(form::without_fallback(bytes), Limits::MESSAGE.stored(), false)
 }
 
 /// Checks that untrusted bytes are exactly one value within the depth limit.
@@ -118,13 +118,22 @@ pub(super) fn encode_state<T: Serialize + DeserializeOwned + Sync>(state: &T) ->
 
 /// Decodes the state of a state machine.
 pub(super) fn decode_state<T: DeserializeOwned + Send>(bytes: &[u8]) -> Result<T> {
-    decode_within(bytes, Limits::STATE.stored())
+    decode_within(bytes, Limits::STATE.stored(), false)
 }
 
-fn decode_within<T: DeserializeOwned + Send>(bytes: &[u8], limits: Limits) -> Result<T> {
+/// Decodes only bytes that pass [`check`].
+pub(super) fn decode_checked<T: DeserializeOwned + Send>(bytes: &[u8]) -> Result<T> {
+    decode_within(bytes, Limits::MESSAGE, true)
+}
+
+fn decode_within<T: DeserializeOwned + Send>(
+    bytes: &[u8],
+    limits: Limits,
+    exact: bool,
+) -> Result<T> {
     let mut value = None;
     with_enough_stack(limits, &mut |limits| {
-        value = Some(reader::read(bytes, limits, false)?.0);
+        value = Some(reader::read(bytes, limits, exact)?.0);
         Ok(())
     })?;
     Ok(value.expect("set by the successful attempt"))

@@ -34,6 +34,12 @@ pub trait Encoded: Sized + Send + 'static {
         Self::decode(bytes).map(drop)
     }
 
+    /// Does the work of both [`check`](Self::check) and [`decode`](Self::decode).
+    #[doc(hidden)]
+    fn decode_checked(bytes: &Bytes) -> Result<Self, Malformed> {
+        Self::check(bytes).and_then(|()| Self::decode(bytes))
+    }
+
     /// Whether every result of [`encode`](Self::encode) is known to pass [`check`](Self::check).
     #[doc(hidden)]
     const ENCODE_CHECKS: bool = false;
@@ -80,6 +86,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
 
     fn check(bytes: &Bytes) -> Result<(), Malformed> {
         codec::check::<Self>(bytes).map_err(Malformed::new)
+    }
+
+    fn decode_checked(bytes: &Bytes) -> Result<Self, Malformed> {
+        codec::decode_checked(bytes).map_err(Malformed::new)
     }
 
     fn is_extended(bytes: &Bytes) -> bool {
