@@ -266,9 +266,9 @@ impl Driver {
             }
             self.storage.streams().expire();
             self.callers.wake_overdue();
+            self.storage.remove_initial_if_obsolete(&self.replica);
         }
         self.storage.check_space_if_due(self.now);
-        self.storage.remove_initial_if_obsolete(&self.replica);
         self.ticked_at.after(nanos(TICK_INTERVAL))
     }
 

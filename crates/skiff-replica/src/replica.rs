@@ -220,10 +220,14 @@ impl Replica {
         if let Phase::New = self.phase {
             self.try_bootstrap();
         }
-        self.check_replay();
+        if self.is_replaying() {
+            self.check_replay();
+        }
         self.follow_membership();
-        self.continue_removal();
-        self.continue_shutdown();
+        if self.removal.is_some() || self.shutdown.is_some() {
+            self.continue_removal();
+            self.continue_shutdown();
+        }
         self.timer.run(self.phase.member(), &mut self.cx);
         if let Some(member) = self.phase.member() {
             member.log_time(&self.cx.local);
@@ -298,6 +302,7 @@ impl Replica {
 
     /// The Raft core, while this node is a running member. For tests and simulations.
     #[must_use]
+    #[inline]
     pub fn raft(&self) -> Option<&Raft> {
         self.phase.view().raft
     }

@@ -82,6 +82,9 @@ impl Backups {
 
     /// When the next throttled chunk is due, or a pin expires that may block a waiter.
     pub(super) fn deadline(&self) -> Option<Instant> {
+        if self.pins.is_empty() {
+            return None;
+        }
         let pin =
             self.pins.values().map(|pin| pin.until).min().filter(|_| !self.waiters.is_empty());
         let chunk_at =
