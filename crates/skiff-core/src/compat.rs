@@ -5,6 +5,12 @@ pub use crate::CommitStatus as Fate;
 use crate::{CommitStatus, Position, Raft};
 
 impl Raft {
+    /// The former name of [`seed_rng`](Self::seed_rng).
+    #[doc(hidden)]
+    pub const fn load_dice(&mut self, seed: u64) {
+        self.seed_rng(seed);
+    }
+
     /// The former name of [`commit_status`](Self::commit_status).
     #[must_use]
     pub fn fate(&self, position: Position) -> CommitStatus {

@@ -106,7 +106,8 @@ async fn replicate<M: Summing>(callers: usize, commands: u64) -> Result<()> {
     for node in &nodes {
         node.ready().await?;
     }
-    let leader = nodes.iter().find(|node| node.state() == "leader").context("no leader")?;
+    let leader =
+        nodes.iter().find(|node| node.role() == skiff::Role::Leader).context("no leader")?;
     let mut tasks = JoinSet::new();
     for first in 0..callers as u64 {
         tasks.spawn(call(leader.clone(), (first..commands).step_by(callers)));

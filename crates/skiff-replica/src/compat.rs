@@ -119,3 +119,18 @@ impl From<Proposal> for Ask {
         proposal.into_successor().into()
     }
 }
+
+impl crate::Incoming {
+    /// Like its successor [`store`](Self::store), but returns only the result.
+    ///
+    /// # Errors
+    ///
+    /// If the store or the verification fails.
+    pub fn keep(
+        &mut self,
+        store: &dyn skiff_storage::SnapshotStore,
+        piece: &crate::Piece,
+    ) -> Result<(), crate::NotKept> {
+        self.store(store, piece).1
+    }
+}

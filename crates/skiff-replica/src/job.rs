@@ -163,7 +163,7 @@ pub enum Job {
         /// The error message.
         reason: String,
     },
-    /// [Store](crate::Incoming::keep) a chunk of an incoming snapshot.
+    /// [Store](crate::Incoming::store) a chunk of an incoming snapshot.
     #[doc(alias = "chunk")]
     KeepPiece(Piece),
     /// [Discard](crate::Incoming::forget) the partially received snapshot.

@@ -2,7 +2,7 @@
 //! recognise states it has visited.
 //!
 //! Times are hashed relative to now, and capped where a larger value makes no difference. Omitted
-//! are write and load IDs, the configuration, leases, the RNG (see [`Raft::load_dice`]), payloads (implied
+//! are write and load IDs, the configuration, leases, the RNG (see [`Raft::seed_rng`]), payloads (implied
 //! by Log Matching) and the next heartbeat time, so the checker must always advance by a full
 //! heartbeat interval. A collision can hide states, but cannot produce an unreachable one.
 
@@ -64,7 +64,7 @@ impl Raft {
 
     /// Reseeds the RNG, so that nodes with equal fingerprints behave identically.
     #[doc(hidden)]
-    pub const fn load_dice(&mut self, seed: u64) {
+    pub const fn seed_rng(&mut self, seed: u64) {
         self.local.rng = Rng::new(seed);
     }
 }

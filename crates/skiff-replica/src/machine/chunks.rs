@@ -29,15 +29,8 @@ impl std::fmt::Debug for Incoming {
 
 impl Incoming {
     /// Stores a chunk. After the last one, the snapshot is durable and verified.
-    ///
-    /// # Errors
-    ///
-    /// If the store or the verification fails. The partial snapshot is then discarded.
-    pub fn keep(&mut self, store: &dyn SnapshotStore, piece: &Piece) -> Result<(), NotKept> {
-        self.try_keep(store, piece).map_err(NotKept::from)
-    }
-
-    /// Like [`keep`](Self::keep), but also returns the `upto` of `Input::PieceKept`.
+    /// Returns the `upto` and the `result` of `Input::PieceKept`. After an error, the partial
+    /// snapshot is discarded.
     pub fn store(
         &mut self,
         store: &dyn SnapshotStore,

@@ -101,7 +101,7 @@ impl<'a> Driver<'a> {
             sent: Vec::new(),
             slow: false,
         };
-        driver.raft.load_dice(RNG_SEED);
+        driver.raft.seed_rng(RNG_SEED);
         if !driver.deliver_event(event)? {
             return Ok(None);
         }

@@ -43,8 +43,8 @@ pub(super) fn execute<M: Snapshots + Queries>(
             Input::Loaded { load, result }
         }
         Job::KeepPiece(chunk) => {
-            let (reception, upto) = (chunk.reception, chunk.offset + chunk.bytes.len() as u64);
-            Input::PieceKept { reception, upto, result: incoming.keep(snapshots, &chunk) }
+            let (upto, result) = incoming.store(snapshots, &chunk);
+            Input::PieceKept { reception: chunk.reception, upto, result }
         }
         Job::ForgetPieces => {
             incoming.forget();
