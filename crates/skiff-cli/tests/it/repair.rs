@@ -57,8 +57,8 @@ fn assert_all_is_there(cluster: &Cluster) {
     }
 }
 
-/// Starts all three, of which some must say that they are mended, and looks at what they serve.
-fn assert_mends(mut cluster: Cluster, damaged: &[usize]) {
+/// Starts all three nodes, waits for the corrupt ones to report a repair, and checks their data.
+fn assert_repairs(mut cluster: Cluster, damaged: &[usize]) {
     let before: Vec<_> = (0..3).map(|node| identity(&cluster, node)).collect();
     for node in damaged {
         let verify = skiff(&["log", "verify", path(&cluster.dir(*node))]);
@@ -87,7 +87,7 @@ fn two_logs_corrupt_at_different_entries_are_repaired() {
     let cluster = written();
     damage(&cluster, 0, 3..6);
     damage(&cluster, 1, 20..22);
-    assert_mends(cluster, &[0, 1]);
+    assert_repairs(cluster, &[0, 1]);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn three_logs_corrupt_at_different_entries_are_all_repaired() {
     damage(&cluster, 0, 3..6);
     damage(&cluster, 1, 20..22);
     damage(&cluster, 2, 10..14);
-    assert_mends(cluster, &[0, 1, 2]);
+    assert_repairs(cluster, &[0, 1, 2]);
 }
 
 /// What nobody has any more is not made up: all wait and say what is lost, until one file is put back.

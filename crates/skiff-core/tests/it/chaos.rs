@@ -1,5 +1,5 @@
 //! Random schedules with lost, repeated and reordered messages, slow, stuck and full disks, slow
-//! machines, unreadable stores, crashes and broken connections, under a judge that knows all nodes.
+//! machines, unreadable stores, crashes and broken connections, under a checker that knows all nodes.
 //! Whatever happens: one leader a term, one entry a place, no vote given twice, nothing said before
 //! it is durable, nothing acknowledged lost; and once the faults stop, progress.
 //!
@@ -13,7 +13,7 @@ use skiff_core::{
     Node, NodeId, Options, Payload, Raft, Term, Token,
 };
 
-use crate::common::{Cluster, Happened, MS, judge::Judge};
+use crate::common::{Cluster, Happened, MS, checker::Checker};
 
 /// A small generator of choices.
 struct Dice(u64);
@@ -92,7 +92,7 @@ impl Chaos {
             [member.slow_disk, member.slow_machine, member.slow_loads] = slow;
             member.durable_machine = dice.chance(30);
         }
-        cluster.judge = Some(Judge::default());
+        cluster.checker = Some(Checker::default());
         cluster.start_all();
         let (loss, crashes) = (dice.below(30), dice.chance(50));
         let (fixed, stuck) = (options.fixed_membership, BTreeSet::new());
@@ -291,9 +291,9 @@ impl Chaos {
     }
 
     fn nothing_is_lost(&self, seed: u64, leader: NodeId) {
-        let judge = self.cluster.judge.as_ref().unwrap();
+        let checker = self.cluster.checker.as_ref().unwrap();
         let store = &self.cluster.members[&leader].store;
-        for (token, index) in &judge.acknowledged {
+        for (token, index) in &checker.acknowledged {
             let command = Payload::Command(Bytes::from(token.0.to_string()));
             assert_eq!(store.get(*index).unwrap().payload, command, "seed {seed}: lost {token}");
         }
@@ -330,8 +330,8 @@ const STEPS: usize = 6_000;
 fn chaos(seed: u64, options: Options) -> [usize; 2] {
     let mut chaos = Chaos::new(seed, options);
     (0..STEPS).for_each(|_| chaos.step());
-    let judge = chaos.cluster.judge.as_ref().unwrap();
-    let done = [judge.acknowledged.len(), judge.leaders.len()];
+    let checker = chaos.cluster.checker.as_ref().unwrap();
+    let done = [checker.acknowledged.len(), checker.leaders.len()];
     chaos.recover(seed);
     done
 }
@@ -378,7 +378,7 @@ fn schedules_are_safe_with_2014_rules_and_fixed_membership() {
 fn setting_members_at_any_time_breaks_no_invariant() {
     for seed in 0..seeds() / 2 {
         let mut chaos = Chaos::new(3_000_000 + seed, Options::foreign());
-        (chaos.cluster.may_stop, chaos.cluster.judge) = (true, None);
+        (chaos.cluster.may_stop, chaos.cluster.checker) = (true, None);
         for _ in 0..1_000 {
             if chaos.dice.chance(5) {
                 let (id, ids) = (chaos.anybody(), chaos.ids.clone());

@@ -40,10 +40,10 @@ scripts! {
     election_split_vote_is_tried_again
     election_stale_leader_steps_down
     election_vote_survives_a_crash
-    election_votes_of_an_old_term_are_nothing
+    election_votes_of_an_old_term_are_ignored
     election_absurd_term_is_ignored
     prevote_broken_connection_asks_soon
-    prevote_disturbs_nobody
+    prevote_does_not_disrupt_the_cluster
     prevote_granting_postpones_the_own
     prevote_off_raises_the_term_at_once
     prevote_refusal_carries_the_term
@@ -60,18 +60,18 @@ scripts! {
     transfer_by_a_slow_disk_fails_once
     transfer_caller_gone
     transfer_does_not_postpone_check_quorum
-    transfer_ends_with_the_office
-    transfer_is_given_up_in_time
-    transfer_is_told_again_when_lost
+    transfer_ends_when_the_leader_steps_down
+    transfer_times_out
+    transfer_resends_a_lost_timeout_now
     transfer_members_set_meanwhile
-    transfer_of_one_who_does_not_take_over
+    transfer_target_does_not_take_over
     transfer_one_at_a_time
     transfer_stops_with_the_node
     transfer_takes_no_proposals
     transfer_to_a_follower
-    transfer_to_who_cannot_lead_is_refused
-    transfer_to_who_leads_is_done
-    transfer_to_whoever_is_best
+    transfer_to_an_ineligible_node_is_refused
+    transfer_to_the_leader_completes
+    transfer_without_a_target_picks_the_best_voter
     transfer_waits_until_all_is_committed
     check_quorum_learners_do_not_count
     check_quorum_off_leads_on
@@ -80,25 +80,25 @@ scripts! {
     append_batches_while_the_disk_is_busy
     append_broken_connection_pauses
     append_claims_too_much
-    append_commit_is_told_with_the_next_entries
-    append_conflict_is_cut
+    append_carries_the_commit_index
+    append_conflict_is_truncated
     append_follower_that_needs_a_snapshot
     append_gap_is_refused
     append_hint_skips_a_term
-    append_late_refusal_is_nothing
+    append_late_rejection_is_ignored
     append_load_that_fails_sends_nothing
     append_lost_is_sent_again
     append_lost_probe_begins_after_the_base
     append_malformed_is_ignored
     append_many_at_once
     append_old_entries_are_loaded
-    append_overlap_cuts_nothing
+    append_overlap_does_not_truncate
     append_second_leader_is_ignored
-    append_sign_of_life_needs_no_disk
+    append_heartbeat_needs_no_disk
     append_three_nodes_replicate
     append_waits_for_the_probe
     append_window_holds_back
-    append_load_of_what_is_gone
+    append_load_of_compacted_entries
     change_add_learner
     change_add_voter
     change_asked_for_twice
@@ -108,17 +108,17 @@ scripts! {
     change_level_waits_for_all
     change_leader_lost_is_unknown
     change_leader_removes_itself
-    change_old_removal_is_nothing
+    change_stale_removal_is_ignored
     change_one_at_a_time
     change_readdress
     change_refusals
     change_remove_a_follower
-    change_removed_learner_is_told
-    change_removed_node_is_told
+    change_removed_learner_is_notified
+    change_removed_node_is_notified
     change_replace_a_learner
     change_replace_by_itself
     change_replace_in_one_step
-    change_replace_what_was_to_replace
+    change_replace_a_pending_replacement
     change_silent_voter_keeps_a_learner
     change_too_few_answer
     change_waits_for_the_noop
@@ -144,10 +144,10 @@ scripts! {
     gate_candidate_counts_itself_when_durable
     gate_late_built_match
     gate_leader_counts_itself_when_durable
-    gate_leader_says_nothing_of_its_old_term
-    gate_nothing_is_said_in_a_term_that_is_not_durable
-    gate_old_write_says_nothing_about_new_entries
-    gate_same_entry_cut_and_come_again
+    gate_leader_drops_messages_of_its_old_term
+    gate_messages_wait_for_a_durable_term
+    gate_old_write_does_not_cover_new_entries
+    gate_same_entry_truncated_and_appended_again
     gate_vote_lost_in_a_crash_never_left
     gate_vote_of_a_past_term_is_dropped
     gate_vote_waits_for_the_disk
@@ -182,13 +182,13 @@ scripts! {
     fault_machine_failed_stops_the_node
     fault_old_entries_cannot_be_read
     fault_slow_disk_does_not_campaign
-    fault_slow_disk_is_told
+    fault_slow_disk_is_reported
     fault_store_failed_stops_the_node
     fault_stuck_disk_deposes_the_leader
     fault_vote_that_cannot_be_written
     fault_write_refused_follower_tries_again
     fault_write_refused_leader_steps_down
-    fault_write_refused_with_a_cut
+    fault_write_refused_with_a_truncation
     unknown_entry_stops_before_it
     committed_conflict_stops
     propose_at_a_follower_is_refused

@@ -3,8 +3,8 @@
 
 #![allow(dead_code, unreachable_pub, reason = "shared by several tests, each of which uses a part")]
 
+pub mod checker;
 pub mod craft;
-pub mod judge;
 pub mod member;
 pub mod store;
 pub mod trace;
@@ -18,7 +18,7 @@ use skiff_core::{
 };
 
 use self::{
-    judge::Judge,
+    checker::Checker,
     member::{Member, Wanted},
 };
 pub use self::{
@@ -58,7 +58,7 @@ pub struct Cluster {
     /// What happened, if wanted.
     pub trace: Option<Vec<Trace>>,
     /// Who watches over it, if anybody.
-    pub judge: Option<Judge>,
+    pub checker: Option<Checker>,
 }
 
 impl Cluster {
@@ -96,7 +96,7 @@ impl Cluster {
             cut: BTreeSet::new(),
             may_stop: false,
             trace: None,
-            judge: None,
+            checker: None,
         }
     }
 
@@ -164,7 +164,7 @@ impl Cluster {
     /// Tells a node something, and does not ask yet what is to be done.
     pub fn give(&mut self, id: NodeId, input: Input) {
         self.log(id, || Happened::Given(input.clone()));
-        self.ask_judge(|judge, cluster| judge.asked(cluster, &input));
+        self.with_checker(|checker, cluster| checker.asked(cluster, &input));
         let now = self.now;
         if let Some(raft) = &mut self.member(id).raft {
             raft.step(now, input);
@@ -187,9 +187,9 @@ impl Cluster {
             let output = raft.poll();
             self.log(id, || Happened::Polled(output.clone()));
             let Some(output) = output else {
-                return self.ask_judge(|judge, cluster| judge.settled(cluster, id));
+                return self.with_checker(|checker, cluster| checker.settled(cluster, id));
             };
-            self.ask_judge(|judge, cluster| judge.put_out(cluster, id, &output));
+            self.with_checker(|checker, cluster| checker.put_out(cluster, id, &output));
             if let Some(input) = self.perform(id, output) {
                 self.follow(id, input);
             }
@@ -473,10 +473,10 @@ impl Cluster {
         self.members[&id].commands()
     }
 
-    fn ask_judge(&mut self, ask: impl FnOnce(&mut Judge, &Self)) {
-        if let Some(mut judge) = self.judge.take() {
-            ask(&mut judge, self);
-            self.judge = Some(judge);
+    fn with_checker(&mut self, ask: impl FnOnce(&mut Checker, &Self)) {
+        if let Some(mut checker) = self.checker.take() {
+            ask(&mut checker, self);
+            self.checker = Some(checker);
         }
     }
 

@@ -1,4 +1,4 @@
-//! What is known of all nodes over all time, and must hold whatever happens. A judge sees each thing
+//! What is known of all nodes over all time, and must hold whatever happens. A checker sees each thing
 //! as it leaves its node.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use skiff_core::{
 use super::{Cluster, Store};
 
 #[derive(Debug, Default)]
-pub struct Judge {
+pub struct Checker {
     /// Who led each term.
     pub leaders: BTreeMap<Term, NodeId>,
     /// Who voted for whom.
@@ -26,7 +26,7 @@ pub struct Judge {
     floors: BTreeMap<Token, Index>,
 }
 
-impl Judge {
+impl Checker {
     /// A read is asked for: whatever is committed anywhere by now, it must see.
     pub fn asked(&mut self, cluster: &Cluster, input: &Input) {
         if let Input::Read { token } = input {
