@@ -111,7 +111,7 @@ declare namespace Node {
     restore?: ((state: any) => any) | null;
     /**
      * The number of entries between snapshots, which allow log compaction. Default: 1,000,000. A
-     * snapshot is also taken after 64 MiB of entries.
+     * snapshot is also taken after 64 MiB of entries, or later for a large state or large entries.
      */
     snapshotAfter?: number | null;
     /**

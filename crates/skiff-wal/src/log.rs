@@ -75,6 +75,8 @@ pub struct Log<D: Disk> {
     pub(crate) allocator: Box<dyn Allocator<D>>,
     /// Whether the next segment has been requested from the allocator.
     pub(crate) is_requested: bool,
+    /// A moving average of the size of a batch.
+    pub(crate) mean_batch: u64,
     pub(crate) next_segment: u64,
     pub(crate) next_repair: u64,
     /// Whether the log has gaps. Appends are rejected until repair: their predecessor is unknown.
@@ -282,6 +284,7 @@ impl<D: Disk> Log<D> {
     /// Makes the batch durable.
     fn flush(&mut self) -> Result<(), StoreError> {
         let span = self.group.batch.span();
+        self.mean_batch = (15 * self.mean_batch + span) / 16;
         let fits = self.offset + span + RESERVE <= self.current.size;
         if self.group.is_reset || !fits {
             self.roll(span)?;
@@ -295,7 +298,7 @@ impl<D: Disk> Log<D> {
         self.apply_durable_batch(&header);
         self.group.flushed();
         if !self.is_requested && self.offset > self.current.size / 2 {
-            self.request_segment(self.options.segment_size(), span);
+            self.request_segment(self.options.segment_size());
         }
         Ok(())
     }
@@ -346,7 +349,7 @@ impl<D: Disk> Log<D> {
                 Err(error) => return Err(error),
             }
         }
-        self.request_segment(needed.max(self.options.segment_size()), span);
+        self.request_segment(needed.max(self.options.segment_size()));
         self.take_segment()
     }
 
@@ -414,9 +417,9 @@ impl<D: Disk> Log<D> {
     }
 
     /// Requests the next segment, so that it is ready when the current one is full.
-    fn request_segment(&mut self, size: u64, batch_bytes: u64) {
+    fn request_segment(&mut self, size: u64) {
         self.is_requested = true;
-        let request = self.next_segment_request(size, batch_bytes);
+        let request = self.next_segment_request(size);
         self.allocator.request(request);
         self.remove_spare();
     }
@@ -435,12 +438,12 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    fn next_segment_request(&mut self, size: u64, batch_bytes: u64) -> SegmentRequest {
+    fn next_segment_request(&mut self, size: u64) -> SegmentRequest {
         let number = self.next_segment;
         self.next_segment += 1;
         // A spare file of the default size cannot be recycled as a larger segment.
         let reuse = if size > self.options.segment_size() { None } else { self.spare.pop() };
-        SegmentRequest { log: self.log, number, size, reuse, batch_bytes }
+        SegmentRequest { log: self.log, number, size, reuse, batch_bytes: self.mean_batch }
     }
 
     /// Writes the first batch after opening. It supersedes any torn write, and its number exceeds
@@ -457,6 +460,7 @@ impl<D: Disk> Log<D> {
 const SPARE_MIN: usize = 2;
 /// The number that is kept while [`AMPLE_SPACE`] bytes are free. It covers the log between two
 /// snapshots at the default settings, so a node under steady load fills no segment with zeros.
+/// The longer log of large entries needs no zeros either.
 const SPARE_MAX: usize = 8;
 const AMPLE_SPACE: u64 = 4 << 30;
 

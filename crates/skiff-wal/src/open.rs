@@ -314,6 +314,7 @@ fn start<D: Disk>(
         first_segment: last.first_segment,
         starts,
         is_requested: false,
+        mean_batch: 0,
         next_segment: recovery.next_segment,
         spare: Vec::new(),
         group: Group::default(),

@@ -128,7 +128,7 @@ pub(crate) struct SegmentRequest {
     pub(crate) size: u64,
     /// An existing file to recycle.
     pub(crate) reuse: Option<String>,
-    /// The size of the current batch, as an estimate of those that the segment will receive.
+    /// The mean size of recent batches.
     pub(crate) batch_bytes: u64,
 }
 
@@ -173,7 +173,7 @@ fn recycle<D: Disk>(
 
 /// A write to a block that was only reserved also needs a journal commit. From this batch size on,
 /// that costs less than filling the segment with zeros.
-const LARGE_BATCH: u64 = 256 << 10;
+const LARGE_BATCH: u64 = 128 << 10;
 
 fn create<D: Disk>(disk: &D, request: &SegmentRequest, name: &str) -> io::Result<Segment<D::File>> {
     let file = disk.create(name)?;

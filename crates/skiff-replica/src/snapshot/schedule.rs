@@ -20,7 +20,7 @@ const RETAINED_BYTES: u64 = 128 << 20;
 /// The retained log takes at most this fraction of the space available to the log.
 const RETAINED_DIVISOR: u64 = 2;
 /// Entries of this mean size replay quickly, and the disk's bandwidth limits their rate.
-const BULK_ENTRY: u64 = 16 << 10;
+const BULK_ENTRY: u64 = 128 << 10;
 /// A log of such entries may grow to this many times the snapshot, within these sizes, while this
 /// much space is free. A smaller log is due only at a limit that the application has lowered.
 const BULK_FACTOR: u64 = 8;
@@ -220,7 +220,7 @@ mod tests {
             log_per_snapshot(40 << 20, (entries, mebibytes << 20), free) >> 20
         };
         assert_eq!([63, 64, 255, 256].map(|log| needed(100, log, 4 << 30)), [40, 320, 320, 40]);
-        assert_eq!(needed(4097, 64, 4 << 30), 40);
+        assert_eq!(needed(513, 64, 4 << 30), 40);
         assert_eq!(needed(100, 64, 3 << 30), 40);
     }
 }

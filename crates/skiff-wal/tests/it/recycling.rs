@@ -50,13 +50,13 @@ fn large_batches_need_no_zeros_and_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Log::open(FileDisk::new(dir.path()), &opening(), options(1 << 20)).unwrap();
     let (mut opened, before, mut entries) = (open(), written(), Vec::new());
-    for index in 1..=16 {
+    for index in 1..=64 {
         let mut write = append(1, index, index + 1);
         write.entries[0].payload = Payload::Command(vec![7; 256 << 10].into());
         entries.extend(write.entries.clone());
         assert!(opened.log.append(&[write]).error.is_none());
     }
-    assert!(written() - before < 5 << 20, "{} bytes for 4 MiB", written() - before);
+    assert!(written() - before < 22 << 20, "{} bytes for 16 MiB", written() - before);
     drop(opened);
-    assert!(open().log.reader().read(Index(1), Index(17), usize::MAX).unwrap() == entries);
+    assert!(open().log.reader().read(Index(1), Index(65), usize::MAX).unwrap() == entries);
 }
