@@ -109,8 +109,17 @@ class Native {
     }
     // Lock waiters leave their queues after `stop`.
     const isDraining = this.stopped && text.startsWith(LOCK_MARKER);
-    const send = (answered) => this.request(answered, (token) => this.core.command(token, text, timeout), isDraining);
+    const send = (answered) => this.request(answered, (token) => this.enqueue(token, text, timeout), isDraining);
     return this.backend.responses.request(send, done);
+  }
+
+  // Callers that resume together submit their commands before this microtask runs.
+  enqueue(token, text, timeout) {
+    this.core.command(token, text, timeout);
+    this.flushing ??= Promise.resolve().then(() => {
+      this.flushing = undefined;
+      this.core.flush();
+    });
   }
 
   call(request, done) {

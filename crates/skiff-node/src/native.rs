@@ -18,6 +18,7 @@ mod values;
 mod watchdog;
 
 use std::{
+    cell::RefCell,
     error::Error as StdError,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -148,7 +149,9 @@ pub struct NativeOptions {
 #[derive(Debug)]
 pub struct Native {
     link: Arc<Link>,
-    requests: mpsc::UnboundedSender<(Option<u32>, Request)>,
+    requests: mpsc::UnboundedSender<Vec<(Option<u32>, Request)>>,
+    /// Commands wait here, so that the node wakes and syncs once for all of them.
+    unsent: RefCell<Vec<(Option<u32>, Request)>>,
 }
 
 #[napi]
@@ -169,7 +172,7 @@ impl Native {
             (true, true) => start::<Emitting<V8>>,
         };
         start(options, tls.map(|credentials| credentials.tls.clone()), &link, received)?;
-        Ok(Self { link, requests })
+        Ok(Self { link, requests, unsent: RefCell::default() })
     }
 
     /// Returns the next batch of jobs as JSON, or `None` if the queue is empty.
@@ -199,10 +202,17 @@ impl Native {
         self.send(None, Request::Join(peer));
     }
 
-    /// Proposes a JSON-encoded command.
+    /// Queues a JSON-encoded command until the next flush or other request.
     #[napi]
     pub fn command(&self, token: u32, command: String, timeout: f64) {
-        self.send(Some(token), Request::Command(Json(command.into()), span(timeout)));
+        let request = Request::Command(Json(command.into()), span(timeout));
+        self.unsent.borrow_mut().push((Some(token), request));
+    }
+
+    /// Proposes the queued commands.
+    #[napi]
+    pub fn flush(&self) {
+        let _ended = self.requests.send(self.unsent.take());
     }
 
     /// Starts a request that is given as JSON.
@@ -228,7 +238,8 @@ impl Native {
 
     /// Does something with the node as soon as it runs, if it ever does.
     fn send(&self, token: Option<u32>, request: Request) {
-        let _ended = self.requests.send((token, request));
+        self.unsent.borrow_mut().push((token, request));
+        self.flush();
     }
 }
 

@@ -58,7 +58,7 @@ pub(crate) enum Call {
 }
 
 /// Each request comes with the token of its reply, if JavaScript waits for one.
-pub(crate) type Requests = mpsc::UnboundedReceiver<(Option<u32>, Request)>;
+pub(crate) type Requests = mpsc::UnboundedReceiver<Vec<(Option<u32>, Request)>>;
 
 /// Starts requests in order, so that commands enter the log in the order of their submission.
 pub(crate) async fn serve<P: Profile>(
@@ -68,13 +68,20 @@ pub(crate) async fn serve<P: Profile>(
 ) {
     let mut handles = Handles::default();
     let mut watchdog = Watchdog::new(node.clone());
+    let mut batch = Vec::new().into_iter();
     loop {
-        let next = tokio::select! {
-            biased;
-            next = requests.recv() => next,
-            () = watchdog.probe(&link) => continue,
+        let Some((token, request)) = batch.next() else {
+            let next = tokio::select! {
+                biased;
+                next = requests.recv() => next,
+                () = watchdog.probe(&link) => continue,
+            };
+            let Some(next) = next else { return };
+            batch = next.into_iter();
+            continue;
         };
-        let Some((token, request)) = next else { return };
+        // A long batch must not delay the heartbeats, which share this thread.
+        tokio::task::coop::consume_budget().await;
         let (node, link) = (node.clone(), Arc::clone(&link));
         let request = match (token, request) {
             (Some(token), Request::Call(call)) => match *call {
