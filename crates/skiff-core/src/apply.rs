@@ -98,6 +98,11 @@ impl ApplyQueue {
         }
     }
 
+    /// Whether a read or the next batch waits for the batches in flight.
+    pub(crate) fn is_blocked(&self, window: usize) -> bool {
+        !self.reads.is_empty() || self.batch_bytes >= window
+    }
+
     /// Schedules a restore from the snapshot at `position`.
     pub(crate) const fn begin_after(&mut self, position: Position) {
         self.restore = Some(Restore::Pending(position));

@@ -150,7 +150,7 @@ impl Driver {
                     self.disk_job_completed(result);
                     continue;
                 }
-                () = inbox.wait() => {}
+                () = inbox.wait(self.replica.awaits_apply()) => {}
                 () = &mut timer => {}
             }
             // A multi-thread runtime runs a woken task next, so the first caller would start a batch

@@ -264,6 +264,20 @@ impl Replica {
             .filter(|at| *at != never)
     }
 
+    /// Whether any work waits for [`Input::Applied`]. If not, a driver need not wake up for that
+    /// input, provided that it passes it on before any later request, message, timeout or result of
+    /// the state machine. That delays the detection of a stall by as long.
+    #[must_use]
+    pub fn awaits_apply(&self) -> bool {
+        let Phase::Member(member) = &self.phase else { return true };
+        member.raft.awaits_apply()
+            || member.stalled_for(self.cx.local.now).is_some()
+            || (self.timer.is_set() && member.raft.is_leader())
+            || self.is_replaying()
+            || self.shutdown.is_some()
+            || self.removal.is_some()
+    }
+
     /// The node's status.
     #[must_use]
     pub fn status(&self) -> Status {

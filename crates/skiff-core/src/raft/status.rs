@@ -100,6 +100,13 @@ impl Raft {
         self.local.apply.applied >= leader.term_start && leader.changes.leaving.is_none()
     }
 
+    /// Whether a read, a batch or a new leader waits for [`Input::Applied`](crate::Input::Applied).
+    #[must_use]
+    pub fn awaits_apply(&self) -> bool {
+        self.local.apply.is_blocked(self.local.config.apply_bytes)
+            || (self.is_leader() && !self.is_caught_up_leader())
+    }
+
     /// The leader of the current term, if known.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {

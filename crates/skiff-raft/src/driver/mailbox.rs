@@ -2,7 +2,8 @@
 //!
 //! The application's requests have one queue, and peers' messages and the results of jobs another,
 //! so a backlog of commands delays no heartbeat. Only the first message wakes a waiting driver,
-//! which then takes all of them under one lock.
+//! which then takes all of them under one lock. The state machine's progress wakes it only if work
+//! waits for that, which saves a turn per batch.
 
 use std::{
     collections::VecDeque,
@@ -151,6 +152,8 @@ struct Queues {
     block: BytesMut,
     /// Present while the driver waits.
     driver: Option<Waker>,
+    /// Whether [`Input::Applied`] must wake the driver.
+    awaits_apply: bool,
     is_closed: bool,
 }
 
@@ -188,11 +191,13 @@ impl Mailbox {
         }
     }
 
-    /// Sends an input, and leaves the wake-up to a following [`put_all`](Self::put_all).
-    pub(crate) fn input_without_wakeup(&self, input: Input) {
+    /// Reports an applied batch, and leaves any wake-up to a following [`put_all`](Self::put_all).
+    pub(crate) fn applied(&self, index: Index) {
         let mut queues = self.queues();
-        if !queues.is_closed {
-            queues.messages.push_back(Message::Input(input));
+        if let Some(Message::Input(Input::Applied { index: last })) = queues.messages.back_mut() {
+            *last = index;
+        } else if !queues.is_closed {
+            queues.messages.push_back(Message::Input(Input::Applied { index }));
         }
     }
 
@@ -203,8 +208,8 @@ impl Mailbox {
             drop(queues);
             return messages.clear();
         }
-        queues.messages.extend(messages.drain(..));
-        if !queues.messages.is_empty() {
+        if !messages.is_empty() || (queues.awaits_apply && !queues.messages.is_empty()) {
+            queues.messages.extend(messages.drain(..));
             Self::notify(queues);
         }
     }
@@ -291,7 +296,7 @@ pub(crate) struct Receiver {
 impl Receiver {
     /// Waits for a message or a request. Always lets the runtime's other tasks run first, because
     /// they write what the driver has just sent. Cancel safe.
-    pub(crate) async fn wait(&mut self) {
+    pub(crate) async fn wait(&mut self, awaits_apply: bool) {
         if !self.is_empty() {
             // A backlog keeps the driver runnable. This yield also polls the sockets.
             tokio::task::yield_now().await;
@@ -299,7 +304,7 @@ impl Receiver {
         }
         let mut has_yielded = false;
         poll_fn(|context| {
-            self.take(Some(context.waker()));
+            self.take(Some((context.waker(), awaits_apply)));
             match (self.is_empty(), mem::replace(&mut has_yielded, true)) {
                 (true, _) => {}
                 (false, true) => return Poll::Ready(()),
@@ -310,14 +315,16 @@ impl Receiver {
         .await;
     }
 
-    /// Takes all that was sent. If there is nothing, the next sender wakes `waker`.
-    pub(crate) fn take(&mut self, waker: Option<&Waker>) {
+    /// Takes all that was sent. If there is nothing, the next sender wakes the waiter, whose flag
+    /// says whether an applied batch does.
+    pub(crate) fn take(&mut self, waiter: Option<(&Waker, bool)>) {
         let mut queues = self.mailbox.queues();
         queues.bytes -= mem::take(&mut self.handled);
         transfer(&mut queues.messages, &mut self.messages);
         transfer(&mut queues.requests, &mut self.requests);
         transfer(&mut queues.commands, &mut self.commands);
-        queues.driver = waker.filter(|_| self.is_empty()).cloned();
+        let (waker, awaits_apply) = waiter.filter(|_| self.is_empty()).unzip();
+        (queues.driver, queues.awaits_apply) = (waker.cloned(), awaits_apply == Some(true));
     }
 
     fn is_empty(&self) -> bool {
@@ -385,12 +392,30 @@ mod tests {
     #[test]
     fn a_batch_wakes_the_driver_once() {
         let ((mailbox, mut receiver), count) = (Mailbox::new(1 << 20), Arc::new(Count::default()));
-        receiver.take(Some(&Arc::clone(&count).into()));
+        receiver.take(Some((&Arc::clone(&count).into(), false)));
         (0..100).for_each(|_| send(&mailbox, 1).unwrap());
         mailbox.input(Input::Timeout);
         receiver.take(None);
         assert_eq!((count.get(), receiver.requests()), (1, 100));
         assert!(receiver.next_message().is_some());
+    }
+
+    #[test]
+    fn an_applied_batch_wakes_the_driver_only_if_work_waits_for_it() {
+        for awaits_apply in [false, true] {
+            let ((mailbox, mut receiver), count) = (Mailbox::new(1), Arc::new(Count::default()));
+            receiver.take(Some((&Arc::clone(&count).into(), awaits_apply)));
+            (1..=2).for_each(|index| mailbox.applied(Index(index)));
+            mailbox.put_all(&mut Vec::new());
+            assert_eq!(count.get() == 1, awaits_apply);
+            mailbox.put_all(&mut vec![Message::Input(Input::Timeout)]);
+            receiver.take(None);
+            assert_eq!(count.get(), 1);
+            assert!(matches!(
+                receiver.next_message(),
+                Some(Message::Input(Input::Applied { index: Index(2) }))
+            ));
+        }
     }
 
     #[test]

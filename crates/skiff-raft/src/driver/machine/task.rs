@@ -274,7 +274,7 @@ impl MachineTask {
         // Before any response, so that its caller finds the command applied in the node's status.
         if let Ok(index) = result {
             self.emit_applied(&apply);
-            self.mailbox.input_without_wakeup(Input::Applied { index });
+            self.mailbox.applied(index);
             self.applied.notify();
         }
         let callers = callers.map(|all| all.lock().unwrap_or_else(PoisonError::into_inner));

@@ -142,6 +142,18 @@ async fn a_command_returns_its_index_and_any_node_waits_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_read_that_waits_for_an_entry_needs_no_timer() {
+    let cluster = Cluster::start(|_, builder| builder).await;
+    let [leader, follower, _] = cluster.by_role().await;
+    let began = tokio::time::Instant::now();
+    for count in 1..=10 {
+        leader.command(Op::Add(1)).await.unwrap();
+        assert_eq!(total(&follower, Consistency::Linearizable).await, Ok(count));
+    }
+    assert_eq!(began.elapsed(), ms(0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_client_can_use_every_consistency() {
     let (cluster, [leader, follower, _]) = leased().await;
     let client = Client::<Clockwork>::over(cluster.network.transport(), "skiff", NAMES).unwrap();
