@@ -66,7 +66,8 @@ pub fn backup<M: Snapshots>(
     let index = meta.position.index;
     // The first state of a cluster has no session table.
     let view = if index.0 > 1 { applier.view(index) } else { applier.machine().snapshot() };
-    let meta = SnapshotMeta { machine_version: M::VERSION, ..meta };
+    let machine_version = applier.machine().snapshot_version().min(M::VERSION);
+    let meta = SnapshotMeta { machine_version, ..meta };
     write(to, &plan.cluster, meta, view.map_err(replay)?)
 }
 

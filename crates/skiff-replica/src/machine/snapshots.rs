@@ -62,9 +62,17 @@ pub trait Snapshots: StateMachine {
     /// Quickly captures a view of the state, between batches. The writer runs on another thread.
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError>;
 
+    /// The lowest [`VERSION`](StateMachine::VERSION) that restores a snapshot of the current state
+    /// correctly. Snapshots and backups record it, so that older members can catch up until a new
+    /// feature is used. A cluster's initial state records `VERSION`. Must not panic.
+    fn snapshot_version(&self) -> u32 {
+        Self::VERSION
+    }
+
     /// Replaces the state with the exact bytes that [`snapshot`](Self::snapshot) wrote on some
-    /// node. `version` is the writer's [`VERSION`](StateMachine::VERSION), never newer than this
-    /// type's. A persistent state machine stores `mark` with the data.
+    /// node. `version` is the writer's [`VERSION`](StateMachine::VERSION) or its
+    /// [`snapshot_version`](Self::snapshot_version), never newer than this type's. A persistent
+    /// state machine stores `mark` with the data.
     ///
     /// # Errors
     ///

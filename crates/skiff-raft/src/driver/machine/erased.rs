@@ -60,6 +60,7 @@ impl MachineType {
 pub(crate) trait Machine: ErasedApplier {
     fn apply(&mut self, apply: &Committed) -> Applied;
     fn scrub(&self) -> Option<Scrub>;
+    fn snapshot_version(&self) -> u32;
 }
 
 impl dyn Machine {
@@ -80,6 +81,10 @@ impl<M: Snapshots> Machine for Applier<M> {
 
     fn scrub(&self) -> Option<Scrub> {
         self.machine().scrub()
+    }
+
+    fn snapshot_version(&self) -> u32 {
+        self.machine().snapshot_version().min(M::VERSION)
     }
 }
 

@@ -181,8 +181,9 @@ impl MachineTask {
                 Work::TakeSnapshot { meta, log, removes_stubs } => {
                     self.take_snapshot(meta, &log, removes_stubs).await;
                 }
-                Work::StreamSnapshot { meta, log, streams } => {
+                Work::StreamSnapshot { mut meta, log, streams } => {
                     let machine = self.machine.read().await;
+                    meta.machine_version = machine.snapshot_version();
                     let index = meta.position.index;
                     let view = || machine.view(index).map_err(|error| error.reason);
                     let view = || view().map(|view| guarded(view, &log, &self.mailbox, false));
@@ -461,12 +462,16 @@ impl MachineTask {
     /// Captures a view of the state, and passes it to the snapshot task to be written.
     async fn take_snapshot(
         &self,
-        meta: Box<SnapshotMeta>,
+        mut meta: Box<SnapshotMeta>,
         log: &Arc<dyn LogReader>,
         removes_stubs: bool,
     ) {
         let position = meta.position;
-        let view = self.machine.read().await.view_for(&meta);
+        let machine = self.machine.read().await;
+        if !meta.is_stub() {
+            meta.machine_version = machine.snapshot_version();
+        }
+        let view = machine.view_for(&meta);
         match view {
             Ok(view) => {
                 let Some(save_history) = self.history_saver() else { return };
