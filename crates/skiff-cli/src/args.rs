@@ -198,6 +198,9 @@ Restores all keys and client sessions. The new instance does not confuse the old
 entry positions with its own. Starts nothing, but prints how to start the node and add others.
 A restore that fails or is interrupted removes the files that it created.
 
+A snapshot of etcd is imported with its revisions, history, leases, users and roles. Its data must
+fit in memory.
+
 Exit codes:
   0  success
   1  failure, including a backup from a different state machine

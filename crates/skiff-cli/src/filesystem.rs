@@ -55,8 +55,8 @@ pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
     let is_etcds = ["member/wal", "member/snap"].iter().any(|name| dir.join(name).exists());
     if is_etcds && !dir.join("IDENTITY").exists() {
         return Err(Failure::failed(format!(
-            "{} is a data directory of etcd, and was not changed. Skiff cannot read it: use a new \
-             directory, and copy the keys from the running etcd with `etcdctl make-mirror`",
+            "{} is a data directory of etcd, and was not changed. Skiff cannot read it: run \
+             `etcdctl snapshot save FILE`, and `skiff restore FILE` with a new directory",
             dir.display()
         )));
     }

@@ -12,10 +12,15 @@ use tokio::net::lookup_host;
 
 use crate::{
     server::Security,
-    store::{DEFAULT_QUOTA, RESTORE_BUMP_MAX},
+    service::DEFAULT_REQUEST_BYTES,
+    store::{DEFAULT_QUOTA, RESTORE_BUMP_MAX, validate::DEFAULT_OPERATIONS},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
+/// A larger request would not fit into a message between nodes.
+const REQUEST_BYTES_MAX: usize = 29 << 20;
+/// The bytes that a command may have besides its request.
+const COMMAND_OVERHEAD: usize = 64 << 10;
 
 /// The options of a [`Server`](crate::Server).
 #[derive(Clone, Debug)]
@@ -56,8 +61,29 @@ pub struct Config {
     /// Once after each restore or recovery, adds this to the revision and compacts to it, so that
     /// clients discard their caches. Default: 0, which does neither.
     pub restore_bump: u64,
+    /// The largest request, up to 29 MiB. The nodes must accept commands of
+    /// [`max_command_bytes`](Self::max_command_bytes). Default: 1.5 MiB.
+    pub max_request_bytes: usize,
+    /// The most comparisons, or operations in one branch, of a transaction. Default: 128.
+    pub max_txn_ops: usize,
+    /// A token expires on a node after this long without use there. Default: 5 minutes.
+    pub token_ttl: Duration,
+    /// The format of the Snapshot call. Default: Skiff's.
+    pub snapshot_format: SnapshotFormat,
+    /// Renders the process's metrics in the Prometheus text format, for `/metrics`. Default: none.
+    pub metrics: Option<fn() -> String>,
     #[doc(hidden)]
     pub limits: Limits,
+}
+
+/// The format of the file that `etcdctl snapshot save` writes. `skiff restore` reads both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SnapshotFormat {
+    /// A backup, for [`SnapshotFile`](crate::SnapshotFile).
+    Skiff,
+    /// An [`Export`](crate::Export), which `etcdutl` reads too.
+    Etcd,
 }
 
 /// The fixed limits of a node. Tests lower them; they are not part of the API.
@@ -146,8 +172,19 @@ impl Config {
             retention: None,
             progress_interval: Duration::from_secs(600),
             restore_bump: 0,
+            metrics: None,
+            max_request_bytes: DEFAULT_REQUEST_BYTES,
+            max_txn_ops: DEFAULT_OPERATIONS,
+            token_ttl: Duration::from_secs(300),
+            snapshot_format: SnapshotFormat::Skiff,
             limits: Limits { calls: 65_536, request_bytes: 256 << 20, stream_bytes: 128 << 20 },
         }
+    }
+
+    /// The [command size limit](skiff::Builder::max_command_bytes) that the largest request needs.
+    #[must_use]
+    pub const fn max_command_bytes(&self) -> usize {
+        self.max_request_bytes.saturating_add(COMMAND_OVERHEAD)
     }
 
     /// Checks the options and reads the TLS files, without listening.
@@ -192,6 +229,15 @@ impl Config {
         } else if !(Duration::from_millis(100)..=DAY).contains(&self.progress_interval) {
             let interval = self.progress_interval;
             format!("the etcd progress interval is {interval:?}; it must be from 100 ms to a day")
+        } else if !(1..=REQUEST_BYTES_MAX).contains(&self.max_request_bytes) {
+            let bytes = self.max_request_bytes;
+            format!(
+                "the etcd request limit is {bytes} bytes; it must be from 1 to {REQUEST_BYTES_MAX}"
+            )
+        } else if self.max_txn_ops == 0 {
+            "the etcd limit on operations is 0; give a positive number, such as 128".to_owned()
+        } else if self.token_ttl < Duration::from_secs(1) {
+            format!("the etcd token TTL is {:?}; it must be at least 1 s", self.token_ttl)
         } else if self.restore_bump > RESTORE_BUMP_MAX {
             format!(
                 "the etcd restore bump is {}; the limit is {RESTORE_BUMP_MAX}",

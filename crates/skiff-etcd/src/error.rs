@@ -17,7 +17,6 @@ pub(crate) enum Error {
     Resumable,
     Stopped,
     TooManyRequests,
-    PermissionDenied,
     ResponseTooLarge,
     /// A write was applied, but its response exceeds a limit.
     AppliedButTooLarge,
@@ -36,6 +35,12 @@ impl From<Rejection> for Error {
     }
 }
 
+impl From<std::io::Error> for Error {
+    fn from(error: std::io::Error) -> Self {
+        Self::other(Code::Internal, format_args!("skiff: {error}"))
+    }
+}
+
 /// The code with which a superseded node refuses requests.
 const SUPERSEDED: &str = "EOTHERINSTANCE";
 
@@ -49,6 +54,9 @@ impl From<CommandError> for Error {
             CommandError::Busy { .. } => Self::TooManyRequests,
             CommandError::Full { .. } => Rejection::NoSpace.into(),
             CommandError::TooLarge { .. } => Rejection::TooLarge.into(),
+            CommandError::UpgradeRequired { .. } => {
+                Self::other(Code::FailedPrecondition, format_args!("skiff: {error}"))
+            }
             error => Self::other(Code::Internal, format_args!("skiff: {error}")),
         }
     }
@@ -77,7 +85,6 @@ impl From<Error> for Status {
             }
             Error::Stopped => (Code::Unavailable, "etcdserver: server stopped"),
             Error::TooManyRequests => (Code::ResourceExhausted, "etcdserver: too many requests"),
-            Error::PermissionDenied => (Code::PermissionDenied, "etcdserver: permission denied"),
             Error::ResponseTooLarge => (
                 Code::ResourceExhausted,
                 "skiff: the response would exceed 1 GiB; read the range in pages, with a limit",
@@ -117,6 +124,36 @@ const fn describe(rejection: Rejection) -> (Code, &'static str) {
         Rejection::LeaseExists => (FailedPrecondition, "etcdserver: lease already exists"),
         Rejection::NoSpace => (ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
         Rejection::CorruptAlarm => (Code::DataLoss, "etcdserver: corrupt cluster"),
+        Rejection::PermissionDenied => (Code::PermissionDenied, "etcdserver: permission denied"),
+        Rejection::InvalidToken => (Code::Unauthenticated, "etcdserver: invalid auth token"),
+        Rejection::AuthFailed => {
+            (InvalidArgument, "etcdserver: authentication failed, invalid user ID or password")
+        }
+        Rejection::AuthNotEnabled => {
+            (FailedPrecondition, "etcdserver: authentication is not enabled")
+        }
+        Rejection::NoRootUser => (FailedPrecondition, "etcdserver: root user does not exist"),
+        Rejection::NoRootRole => {
+            (FailedPrecondition, "etcdserver: root user does not have root role")
+        }
+        Rejection::UserEmpty => (InvalidArgument, "etcdserver: user name is empty"),
+        Rejection::UserExists => (FailedPrecondition, "etcdserver: user name already exists"),
+        Rejection::UserNotFound => (FailedPrecondition, "etcdserver: user name not found"),
+        Rejection::RoleEmpty => (InvalidArgument, "etcdserver: role name is empty"),
+        Rejection::RoleExists => (FailedPrecondition, "etcdserver: role name already exists"),
+        Rejection::RoleNotFound => (FailedPrecondition, "etcdserver: role name not found"),
+        Rejection::RoleNotGranted => {
+            (FailedPrecondition, "etcdserver: role is not granted to the user")
+        }
+        Rejection::PermissionNotGiven => (InvalidArgument, "etcdserver: permission not given"),
+        Rejection::PermissionNotGranted => {
+            (FailedPrecondition, "etcdserver: permission is not granted to the role")
+        }
+        Rejection::InvalidAuthChange => (InvalidArgument, "etcdserver: invalid auth management"),
+        Rejection::AuthTooLarge => (
+            ResourceExhausted,
+            "skiff: a name is limited to 1 KiB, and all users and roles to 16 MiB",
+        ),
         Rejection::TooManyKeys => (
             ResourceExhausted,
             "skiff: the transaction would examine more than a million keys plus four times the \

@@ -12,6 +12,8 @@ pub(crate) struct KeyRange<'a> {
 }
 
 impl<'a> KeyRange<'a> {
+    pub(crate) const ALL: Self = Self::new(&[], OPEN_END);
+
     pub(crate) const fn new(key: &'a [u8], end: &'a [u8]) -> Self {
         Self { key, end }
     }

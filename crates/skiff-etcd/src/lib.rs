@@ -4,9 +4,11 @@
 mod config;
 mod error;
 mod key_range;
+mod migration;
 #[doc(hidden)]
 pub mod proto;
 mod read;
+mod secrets;
 mod server;
 mod service;
 mod snapshot_file;
@@ -15,10 +17,11 @@ mod store;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use self::{
-    config::{Config, ConfigError, Limits, Retention},
+    config::{Config, ConfigError, Limits, Retention, SnapshotFormat},
+    migration::{Export, Import, ImportError},
     server::{Probe, Server},
     snapshot_file::SnapshotFile,
-    store::Store,
+    store::{Store, Summary},
 };
 
 const LOG_TARGET: &str = "skiff::etcd";

@@ -10,7 +10,7 @@ use std::slice;
 
 use bytes::Bytes;
 
-pub(crate) use self::counts::Counts;
+pub(crate) use self::{counts::Counts, range::is_streamable};
 use crate::{
     error::Error,
     proto::{

@@ -149,12 +149,23 @@ impl Server {
             retention: self.config.retention,
             progress_interval: self.config.progress_interval,
             calls_max: self.config.limits.calls,
+            max_request_bytes: self.config.max_request_bytes,
+            max_txn_ops: self.config.max_txn_ops,
+            token_ttl: self.config.token_ttl,
+            snapshot_format: self.config.snapshot_format,
         };
         let cluster = node.cluster().to_owned();
         let (service, (close, closing)) =
             (Service::new(node.clone(), settings), watch::channel(false));
         let (security, uploads) = (Arc::clone(&self.security), Uploads::new(self.config.limits));
-        let shared = Shared::new(Arc::clone(&service), uploads, security, cluster, closing);
+        let shared = Shared::new(
+            Arc::clone(&service),
+            uploads,
+            security,
+            cluster,
+            closing,
+            self.config.metrics,
+        );
         *lock(&self.service) = Arc::downgrade(&service);
         let (limit, mut connections) = (accept::connections_max(node.options()), JoinSet::new());
         let mut running = pin!(service.run());

@@ -1,7 +1,10 @@
 //! The etcd API on one node, independent of the transport.
 
+mod auth;
 mod backend;
+mod call_metrics;
 mod concurrency;
+mod download;
 mod duties;
 mod health;
 mod kv;
@@ -22,15 +25,17 @@ use futures_util::{
     Stream, StreamExt,
     stream::{self, BoxStream},
 };
+use hyper::header::HeaderValue;
 use prost::{DecodeError, Message};
 use skiff::{Node, tls::Role};
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tonic::Code;
 
 use self::{
+    auth::{Passwords, Tokens},
     backend::Backend,
     health::Health,
     lease::Renewals,
@@ -40,6 +45,7 @@ use self::{
     watch::Hub,
 };
 pub(crate) use self::{
+    call_metrics::{CallMetrics, Traffic},
     duties::Settings,
     maintenance::VERSION,
     output::{FRAME_HEADER, Format, blocking},
@@ -47,13 +53,13 @@ pub(crate) use self::{
 use crate::{
     AUDIT_TARGET, Store,
     error::Error,
-    proto::{AuthStatusResponse, Empty, Rejection},
+    proto::{Principal, Rejection},
     read::{Counts, Reader},
     store::{Work, validate},
 };
 
-/// The largest request message.
-pub(crate) const REQUEST_BYTES_MAX: usize = 3 << 19;
+/// The default limit on a request message, and the size of a watch response's fragments.
+pub(crate) const DEFAULT_REQUEST_BYTES: usize = 3 << 19;
 /// The largest message on a stream of requests, whose buffer lasts as long as the stream.
 const STREAM_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The time for a client to send a request that is not a stream.
@@ -66,6 +72,9 @@ const INLINE_KEYS_MAX: u64 = 2048;
 /// Encoded messages.
 pub(crate) type Messages = BoxStream<'static, Result<Bytes, Error>>;
 
+/// The user of a call; `None` without credentials, and while authentication is disabled.
+type User = Option<Principal>;
+
 pub(crate) enum Reply {
     One(Bytes),
     Many(Messages),
@@ -77,17 +86,20 @@ pub(crate) struct Caller {
     pub(crate) role: Role,
     /// Its address and identity, for the log.
     pub(crate) label: String,
+    /// The common name of its certificate, which identifies a user.
+    pub(crate) common_name: Option<String>,
     /// Notified if the connection must close because the client does not read.
     pub(crate) evict: Arc<Notify>,
 }
 
 impl Caller {
-    fn authorize(&self, needed: Role, request: &str) -> Result<(), Error> {
+    fn authorize(&self, needed: Role, user: &User, request: &str) -> Result<(), Error> {
         if self.role < needed {
-            return Err(Error::PermissionDenied);
+            return Err(Rejection::PermissionDenied.into());
         }
         if needed == Role::Admin {
-            tracing::info!(target: AUDIT_TARGET, client = self.label, request, "etcd admin request");
+            let user = user.as_ref().map(|user| &user.name);
+            tracing::info!(target: AUDIT_TARGET, client = self.label, user, request, "etcd admin request");
         }
         Ok(())
     }
@@ -97,6 +109,7 @@ impl Caller {
 pub(crate) struct Call {
     pub(crate) spec: &'static Spec,
     pub(crate) caller: Arc<Caller>,
+    pub(crate) token: Option<HeaderValue>,
     pub(crate) format: Format,
     /// Whether the client set `hasleader`.
     pub(crate) needs_leader: bool,
@@ -115,7 +128,10 @@ pub(crate) struct Service {
     resources: Arc<Resources>,
     calls: Arc<Semaphore>,
     downloads: Arc<Semaphore>,
-    settings: Settings,
+    tokens: Tokens,
+    passwords: Passwords,
+    pub(crate) metrics: CallMetrics,
+    pub(crate) settings: Settings,
 }
 
 impl Service {
@@ -129,7 +145,10 @@ impl Service {
             counts: Arc::default(),
             resources: Resources::new(),
             calls: Arc::new(Semaphore::new(settings.calls_max)),
-            downloads: Arc::new(Semaphore::new(maintenance::DOWNLOADS_MAX)),
+            downloads: Arc::new(Semaphore::new(download::SNAPSHOTS_MAX)),
+            tokens: Tokens::new(settings.token_ttl),
+            passwords: Passwords::new(),
+            metrics: CallMetrics::new(),
             settings,
         })
     }
@@ -153,29 +172,35 @@ impl Service {
     }
 
     pub(crate) async fn call(self: Arc<Self>, call: Call) -> Result<Reply, Error> {
-        let deadline = call.deadline;
-        tokio::select! {
+        let (deadline, measured) = (call.deadline, self.metrics.start(call.spec.method));
+        let reply = tokio::select! {
             biased;
             reply = self.execute_call(call) => reply,
             error = exceeded(deadline) => Err(error),
+        };
+        if let Ok(Reply::Many(responses)) = reply {
+            return Ok(Reply::Many(measured.follow(responses)));
         }
+        measured.end(reply.as_ref().err());
+        reply
     }
 
     async fn execute_call(self: Arc<Self>, call: Call) -> Result<Reply, Error> {
-        let Call { spec, caller, format, needs_leader, deadline, mut requests } = call;
-        caller.authorize(spec.role, spec.grpc)?;
+        let Call { spec, caller, token, format, needs_leader, deadline, mut requests } = call;
         let slot = Arc::clone(&self.calls).try_acquire_owned();
         let slot = slot.map_err(|_| Error::TooManyRequests)?;
         if needs_leader && self.backend.node.leader().is_none() {
             Box::pin(self.health.await_leader(&self.backend)).await?;
         }
         self.backend.check_serving().await?;
+        let user = self.admit(spec.access, &caller, token).await?;
+        caller.authorize(spec.role, &user, spec.grpc)?;
         let (resources, evict) = (Arc::clone(&self.resources), Arc::clone(&caller.evict));
         let output = Output { resources, format, evict };
         if !spec.method.is_stream() {
             // The request stream holds the memory reservation of the request, so it is kept.
             let request = first(&mut requests).await?;
-            return self.unary(spec, &caller, request, &output).await.map(Reply::One);
+            return self.unary(spec, &caller, &user, request, &output).await.map(Reply::One);
         }
         let ended = self.health.ended(needs_leader);
         let ended = async move {
@@ -184,21 +209,31 @@ impl Service {
                 error = exceeded(deadline) => error,
             }
         };
-        let responses = Box::pin(self.stream(spec.method, requests, output)).await?;
+        let responses = Box::pin(self.stream(spec.method, user, requests, output)).await?;
         Ok(Reply::Many(until(responses, ended, slot).boxed()))
     }
 
     async fn stream(
         self: Arc<Self>,
         method: Method,
+        user: User,
         mut requests: Messages,
         output: Output,
     ) -> Result<Messages, Error> {
         Ok(match method {
-            Method::Watch => watch::serve(self, requests, output).boxed(),
-            Method::LeaseKeepAlive => self.keep_alive(requests, output).boxed(),
-            Method::Observe => self.observe(decode(first(&mut requests).await?)?, output).await?,
-            _ => self.snapshot(output).await?,
+            // Such a stream only receives refusals, and must not keep its place among the calls.
+            Method::Watch if self.backend.local_auth().await?.grants(&user).is_err() => {
+                watch::serve(self, user, requests, output).take_until(sleep(UPLOAD_TIMEOUT)).boxed()
+            }
+            Method::Watch => watch::serve(self, user, requests, output).boxed(),
+            Method::LeaseKeepAlive => self.keep_alive(user, requests, output).boxed(),
+            Method::Observe => {
+                self.observe(user, decode(first(&mut requests).await?)?, output).await?
+            }
+            Method::RangeStream => {
+                self.range_stream(&user, decode(first(&mut requests).await?)?, output).await?
+            }
+            _ => self.snapshot(&user, output).await?,
         })
     }
 
@@ -207,22 +242,24 @@ impl Service {
         self: &Arc<Self>,
         spec: &Spec,
         caller: &Caller,
+        user: &User,
         request: Bytes,
         output: &Output,
     ) -> Result<Bytes, Error> {
         match spec.method {
-            Method::Range => self.range(decode(request)?, output).await,
-            Method::Put => self.put(decode(request)?, output).await,
-            Method::DeleteRange => Box::pin(self.delete(decode(request)?, output)).await,
+            Method::Range => self.range(user, decode(request)?, output).await,
+            Method::Put => self.put(user, decode(request)?, output).await,
+            Method::DeleteRange => Box::pin(self.delete(user, decode(request)?, output)).await,
             Method::Txn if request.len() > INLINE_REQUEST_BYTES_MAX => {
-                let checked = blocking(|| {
+                let limit = self.settings.max_txn_ops;
+                let checked = blocking(move || {
                     let txn = decode(request)?;
-                    Ok(validate::txn(&txn).map(|()| txn)?)
+                    Ok(validate::txn(&txn, limit).map(|()| txn)?)
                 });
-                Box::pin(self.txn(checked.await?, caller, output)).await
+                Box::pin(self.txn(user, checked.await?, caller, output)).await
             }
-            Method::Txn => Box::pin(self.txn(decode(request)?, caller, output)).await,
-            _ => Box::pin(self.infrequent(spec, caller, request, output)).await,
+            Method::Txn => Box::pin(self.txn(user, decode(request)?, caller, output)).await,
+            _ => Box::pin(self.infrequent(spec, caller, user, request, output)).await,
         }
     }
 
@@ -230,39 +267,36 @@ impl Service {
         self: &Arc<Self>,
         spec: &Spec,
         caller: &Caller,
+        user: &User,
         request: Bytes,
         output: &Output,
     ) -> Result<Bytes, Error> {
         match spec.method {
-            Method::Compact => output.one(self.compact(decode(request)?).await?).await,
-            Method::LeaseGrant => output.one(self.grant(decode(request)?).await?).await,
-            Method::LeaseRevoke => output.one(self.revoke(decode(request)?).await?).await,
-            Method::LeaseTimeToLive => self.time_to_live(decode(request)?, output).await,
-            Method::LeaseLeases => self.leases(output).await,
+            Method::Compact => output.one(self.compact(user, decode(request)?).await?).await,
+            Method::LeaseGrant => output.one(self.grant(user, decode(request)?).await?).await,
+            Method::LeaseRevoke => output.one(self.revoke(user, decode(request)?).await?).await,
+            Method::LeaseTimeToLive => self.time_to_live(user, decode(request)?, output).await,
+            Method::LeaseLeases => self.leases(user, output).await,
             Method::MemberList => output.one(self.list_members(decode(request)?).await?).await,
-            Method::MemberRemove => output.one(self.remove_member(decode(request)?).await?).await,
-            Method::MoveLeader => output.one(self.move_leader(decode(request)?).await?).await,
-            Method::Alarm => output.one(self.alarm(decode(request)?, caller).await?).await,
+            Method::MemberRemove => {
+                output.one(self.remove_member(user, decode(request)?).await?).await
+            }
+            Method::MoveLeader => output.one(self.move_leader(user, decode(request)?).await?).await,
+            Method::Alarm => output.one(self.alarm(user, decode(request)?, caller).await?).await,
             Method::Status => output.one(self.status().await?).await,
             Method::Defragment => output.one(self.defragment().await?).await,
             Method::Hash => output.one(self.hash().await?).await,
             Method::HashKV => output.one(self.hash_kv(decode(request)?).await?).await,
-            Method::Lock => output.one(self.lock(decode(request)?).await?).await,
-            Method::Unlock => output.one(self.unlock(decode(request)?).await?).await,
-            Method::Campaign => output.one(self.campaign(decode(request)?).await?).await,
-            Method::Proclaim => output.one(self.proclaim(decode(request)?).await?).await,
-            Method::Leader => output.one(self.leader(decode(request)?).await?).await,
-            Method::Resign => output.one(self.resign(decode(request)?).await?).await,
-            Method::AuthStatus => {
-                let Empty {} = decode(request)?;
-                let header = self.backend.local_header().await?;
-                output.one(AuthStatusResponse { header, enabled: false, auth_revision: 1 }).await
+            Method::Lock => output.one(self.lock(user, decode(request)?).await?).await,
+            Method::Unlock => output.one(self.unlock(user, decode(request)?).await?).await,
+            Method::Campaign => output.one(self.campaign(user, decode(request)?).await?).await,
+            Method::Proclaim => output.one(self.proclaim(user, decode(request)?).await?).await,
+            Method::Leader => output.one(self.leader(user, decode(request)?).await?).await,
+            Method::Resign => output.one(self.resign(user, decode(request)?).await?).await,
+            Method::Authenticate => {
+                output.one(self.authenticate(decode(request)?, caller).await?).await
             }
-            Method::Authenticate => Err(Error::other(
-                Code::FailedPrecondition,
-                "etcdserver: authentication is not enabled",
-            )),
-            _ => Err(Error::other(Code::Internal, "skiff: the method is not a unary one")),
+            method => self.manage(method, user, request, output).await,
         }
     }
 

@@ -10,7 +10,7 @@ use std::{
 use ring::digest::{Context, SHA256};
 use skiff::{disk::backup::BackupReader, storage::StoreError};
 
-const BLOCK: u64 = 512;
+pub(crate) const BLOCK: u64 = 512;
 
 /// Computes the trailer of a backup.
 #[derive(Clone)]
@@ -34,6 +34,17 @@ impl Trailer {
         self.hash.update(&trailer);
         trailer.extend_from_slice(self.hash.finish().as_ref());
         trailer
+    }
+}
+
+impl io::Write for Trailer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.record(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -2,23 +2,29 @@
 
 mod alarms;
 mod apply;
+mod auth;
 mod codec;
 mod history;
 mod keyspace;
 mod leases;
+mod loader;
 mod plan;
 mod record;
 mod snapshot;
+mod summary;
 pub(crate) mod validate;
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use imbl::OrdMap;
 
+pub use self::summary::Summary;
 use self::{alarms::Alarms, keyspace::Keyspace, leases::Leases};
 pub(crate) use self::{
     apply::RESTORE_BUMP_MAX,
+    auth::{Action, Auth, ROOT},
     history::{Change, History},
+    loader::Loader,
     plan::{Plan, Work},
     record::Record,
 };
@@ -28,8 +34,8 @@ const SECOND: u64 = 1_000_000_000;
 /// The quota until a node has published one.
 pub(crate) const DEFAULT_QUOTA: u64 = 2 << 30;
 
-/// etcd's data model as a state machine: versioned keys with their history, leases and alarms, in
-/// memory. Serve it with a [`Server`](crate::Server).
+/// etcd's data model as a state machine: versioned keys with their history, leases, users and
+/// alarms, in memory. Serve it with a [`Server`](crate::Server).
 ///
 /// Clones share their memory, so a reader clones the store and works outside the node's lock.
 #[derive(Clone)]
@@ -37,6 +43,7 @@ pub struct Store {
     keys: Keyspace,
     leases: Leases,
     alarms: Alarms,
+    auth: Arc<Auth>,
     revision: i64,
     /// The revision of the last compaction, or -1.
     compacted: i64,
@@ -61,6 +68,7 @@ impl Store {
             keys: Keyspace::default(),
             leases: Leases::default(),
             alarms: Alarms::default(),
+            auth: Arc::default(),
             revision: 1,
             compacted: -1,
             compacted_position: 0,
@@ -100,6 +108,10 @@ impl Store {
 
     pub(crate) const fn alarms(&self) -> &Alarms {
         &self.alarms
+    }
+
+    pub(crate) const fn auth(&self) -> &Arc<Auth> {
+        &self.auth
     }
 
     pub(crate) const fn compacted(&self) -> i64 {

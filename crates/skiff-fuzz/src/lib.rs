@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 
+pub mod bbolt;
 pub mod config;
 mod directory;
 pub mod etcd;
@@ -40,6 +41,7 @@ macro_rules! targets {
 
 /// All fuzz targets.
 pub const TARGETS: &[Target] = targets! {
+    bbolt: (8 << 20, 1_000),
     config: (16 << 20, 10_000),
     etcd: (32 << 20, 10_000),
     frames: (8 << 20, 1_000),

@@ -138,7 +138,7 @@ macro_rules! replays {
 }
 
 replays! {
-    config etcd frames handshake identity kv log_bytes log_damage payload pem replica snapshot step wire
+    bbolt config etcd frames handshake identity kv log_bytes log_damage payload pem replica snapshot step wire
 }
 
 #[test]

@@ -131,7 +131,10 @@ pub(crate) async fn compare(args: Compare) -> Result<(), Failure> {
         output::line(format_args!("no response from: {}", names(&comparison.silent)));
     }
     if comparison.equal.is_empty() && comparison.different.is_empty() {
-        return Err(Failure::failed("too few members responded to compare their state"));
+        return Err(Failure::failed(
+            "too few members responded to compare their state; members with another state \
+             machine version do not count",
+        ));
     }
     if comparison.different.is_empty() {
         return Ok(());

@@ -1,9 +1,11 @@
 //! `skiff backup`: copies the cluster's state to a file or a pipe.
 
 pub(crate) mod archive;
+pub(crate) mod etcd;
 mod interruptible;
 mod pipe;
 mod restore;
+mod tracked;
 
 use std::{
     io::{self, ErrorKind},
@@ -29,8 +31,10 @@ use self::{
     pipe::{Output, Writer},
 };
 pub(crate) use self::{
+    interruptible::Interruptible,
     pipe::{Input, is_stdin},
     restore::{Restore, restore},
+    tracked::Tracked,
 };
 use crate::{
     clock,

@@ -6,6 +6,7 @@ pub(crate) mod check;
 pub(crate) mod engine;
 mod http;
 mod process;
+mod recorder;
 mod reload;
 
 use std::{
@@ -18,8 +19,8 @@ use std::{
 };
 
 use skiff::{
-    Builder, Node, NodeError, NodeStanding, ReplicaError, Role, Snapshots, StartError, Status, Tls,
-    storage::StoreError,
+    Builder, Node, NodeError, NodeStanding, Options, ReplicaError, Role, Snapshots, StartError,
+    Status, Tls, storage::StoreError,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -76,7 +77,10 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
         Reloader { flags, latest, started: Arc::clone(&config), filter, tls: tls.clone() };
     reloads.handle(move || reloader.reload())?;
     match (etcd, config.args.engine, &config.args.data_dir) {
-        (Some(etcd), ..) => {
+        (Some(mut etcd), ..) => {
+            process::check_etcd_quota(etcd.quota);
+            etcd.metrics = Some(recorder::render);
+            let command_bytes = etcd.max_command_bytes().max(Options::default().max_command_bytes);
             let server = Arc::new(skiff_etcd::Server::bind(etcd).await?);
             let front_end = async |node, drain: Drain| {
                 for url in server.urls() {
@@ -88,7 +92,7 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
                 &config,
                 reloaded,
                 tls.as_ref(),
-                engine::etcd,
+                || engine::etcd().max_command_bytes(command_bytes),
                 front_end,
                 Some(Arc::clone(&server)),
             )
@@ -131,8 +135,12 @@ async fn serve<M: Snapshots>(
     let mut shutdown = pin!(shutdown);
     platform::raise_open_file_limit();
     let _printer = output::BackgroundPrinter::start()?;
-    let http_server = match &args.metrics {
-        Some(address) => Some(HttpServer::bind(address, args.allows_public_metrics(), etcd).await?),
+    let has_metrics = args.metrics.is_some() || etcd.is_some();
+    let metrics = has_metrics.then(|| recorder::install(etcd.is_some())).transpose()?;
+    let http_server = match args.metrics.as_ref().zip(metrics) {
+        Some((address, metrics)) => {
+            Some(HttpServer::bind(address, args.allows_public_metrics(), metrics, etcd).await?)
+        }
         None => None,
     };
     let (current, node) = watch::channel(None);

@@ -1,5 +1,7 @@
-//! `skiff snapshot`: takes and inspects snapshots.
+//! `skiff snapshot`: takes, inspects and exports snapshots.
 
+mod content;
+mod export;
 mod inspect;
 
 use std::path::PathBuf;
@@ -29,7 +31,8 @@ Example:
     Take(Take),
     /// Describe and verify a snapshot or backup without modifying it
     #[command(after_help = "\
-Given a directory, inspects every snapshot in it. The node may be running.
+Given a directory, inspects every snapshot in it. The node may be running. A snapshot of etcd is
+loaded into memory.
 
 Exit codes:
   0  intact
@@ -41,6 +44,22 @@ Example:
   skiff snapshot inspect orders.backup --json
   gzip -dc orders.backup.gz | skiff snapshot inspect -")]
     Inspect(Inspect),
+    /// Convert a backup of an etcd store to a snapshot that etcd restores
+    #[command(after_help = "\
+Keeps revisions, history, leases, users and roles. The store must fit in memory. An export that
+fails or is interrupted creates no file. `skiff restore` converts in the other direction.
+
+Exit codes:
+  0  success
+  1  failure, including a backup of another state machine or of a newer release
+  2  the file exists
+  5  the backup is corrupt or truncated
+
+Example:
+  skiff backup last.backup --nodes 127.0.0.1:7001
+  skiff snapshot export last.backup last.db
+  etcdutl snapshot restore last.db")]
+    Export(export::Export),
 }
 
 #[derive(Args, Debug)]
@@ -65,6 +84,7 @@ pub(crate) async fn run(args: Snapshot) -> Result<(), Failure> {
     match args.command {
         SnapshotCommand::Take(args) => take(&args).await,
         SnapshotCommand::Inspect(args) => inspect::run(&args.path, args.json),
+        SnapshotCommand::Export(args) => export::run(&args),
     }
 }
 

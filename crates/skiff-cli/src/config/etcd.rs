@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum, ValueHint};
 use skiff::{Address, Tls, tls::Role};
-use skiff_etcd::{Config, ConfigError, Retention};
+use skiff_etcd::{Config, ConfigError, Retention, SnapshotFormat};
 
 use crate::{
     error::{Exit, Failure},
@@ -38,6 +38,18 @@ pub(crate) struct EtcdArgs {
     /// discard their caches. Use 1000000000 for Kubernetes
     #[arg(long, value_name = "COUNT")]
     etcd_restore_bump: Option<u64>,
+    /// Largest request, up to 29MiB. Set it on every node. Default: 1.5MiB
+    #[arg(long, visible_alias = "max-request-bytes", value_parser = parse_bytes, value_name = "SIZE")]
+    etcd_max_request_bytes: Option<usize>,
+    /// Most comparisons, or operations in one branch, of a transaction. Default: 128
+    #[arg(long, visible_alias = "max-txn-ops", value_name = "COUNT")]
+    etcd_max_txn_ops: Option<usize>,
+    /// A login expires after this long without use. Default: 5m
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    etcd_token_ttl: Option<Duration>,
+    /// Format of the file from `etcdctl snapshot save`. Default: skiff
+    #[arg(long, value_enum, value_name = "FORMAT")]
+    etcd_snapshot_format: Option<Format>,
     /// Role of etcd clients without a certificate. Default: they are refused with --tls or
     /// --trusted-ca-file, and admin otherwise
     #[arg(long, value_enum, value_name = "ROLE")]
@@ -66,9 +78,18 @@ enum AnonymousRole {
     Admin,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// For `skiff restore`
+    Skiff,
+    /// For `etcdutl` and `skiff restore`
+    Etcd,
+}
+
 /// etcd's flags, and the options that take their place.
 const COUNTERPARTS: &[(&str, &str)] = &[
     ("advertise-client-urls", "etcd-advertise"),
+    ("auth-token-ttl", "etcd-token-ttl"),
     ("auto-compaction-mode", "etcd-keep-revisions"),
     ("auto-compaction-retention", "etcd-keep-history"),
     ("client-cert-auth", "trusted-ca-file"),
@@ -103,6 +124,11 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
         }
         text => duration::parse(text),
     }
+}
+
+/// As in etcd, any plain number is bytes.
+fn parse_bytes(text: &str) -> Result<usize, String> {
+    text.trim().parse().or_else(|_| Ok(size::parse(text)?.try_into().unwrap_or(usize::MAX)))
 }
 
 fn parse_revisions(text: &str) -> Result<u64, &'static str> {
@@ -146,6 +172,12 @@ impl EtcdArgs {
         config.quota = self.etcd_quota.unwrap_or(config.quota);
         config.progress_interval = self.etcd_progress_interval.unwrap_or(config.progress_interval);
         config.restore_bump = self.etcd_restore_bump.unwrap_or(config.restore_bump);
+        config.max_request_bytes = self.etcd_max_request_bytes.unwrap_or(config.max_request_bytes);
+        config.max_txn_ops = self.etcd_max_txn_ops.unwrap_or(config.max_txn_ops);
+        config.token_ttl = self.etcd_token_ttl.unwrap_or(config.token_ttl);
+        if self.etcd_snapshot_format == Some(Format::Etcd) {
+            config.snapshot_format = SnapshotFormat::Etcd;
+        }
         let age = self.etcd_keep_history.map(Retention::Age);
         config.retention = self.etcd_keep_revisions.map(Retention::Revisions).or(age);
         config.anonymous = self.etcd_anonymous.map(|role| match role {
@@ -165,6 +197,10 @@ impl EtcdArgs {
             ("etcd-keep-history", self.etcd_keep_history.is_some()),
             ("etcd-progress-interval", self.etcd_progress_interval.is_some()),
             ("etcd-restore-bump", self.etcd_restore_bump.is_some()),
+            ("etcd-max-request-bytes", self.etcd_max_request_bytes.is_some()),
+            ("etcd-max-txn-ops", self.etcd_max_txn_ops.is_some()),
+            ("etcd-token-ttl", self.etcd_token_ttl.is_some()),
+            ("etcd-snapshot-format", self.etcd_snapshot_format.is_some()),
             ("etcd-anonymous", self.etcd_anonymous.is_some()),
             ("cert-file", self.cert_file.is_some()),
             ("key-file", self.key_file.is_some()),

@@ -194,7 +194,8 @@ fn find<'a>(definition: &'a Command, name: &str, value: &DeValue<'_>) -> Result<
             "`{name}` is a table, but the file has no sections; put all keys at the top level"
         ));
     }
-    match definition.get_arguments().find(|arg| key(arg) == dashed) {
+    let is_alias = |arg: &Arg| arg.get_visible_aliases().is_some_and(|all| all.contains(&&*dashed));
+    match definition.get_arguments().find(|arg| key(arg) == dashed || is_alias(arg)) {
         Some(arg) if options::is_key(arg) => Ok(arg),
         Some(_) => Err(format!("`{name}` cannot be set in the file; use the flag --{dashed}")),
         None => Err(

@@ -31,6 +31,11 @@ impl Progress {
         self.0.set_position(done);
         self.0.set_message(activity);
     }
+
+    /// Reports further bytes, of a total that may be an estimate.
+    pub(crate) fn advance(&self, bytes: u64) {
+        self.0.set_position((self.0.position() + bytes).min(self.0.length().unwrap_or(u64::MAX)));
+    }
 }
 
 impl Drop for Progress {

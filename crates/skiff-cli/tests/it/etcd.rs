@@ -1,5 +1,6 @@
 //! `skiff serve --etcd` with the other commands. The tests write and read through curl.
 
+mod migration;
 mod tls;
 
 use std::{
@@ -91,6 +92,8 @@ fn mistakes_in_the_options_are_explained() {
         ("--dev --metrics 127.0.0.1:7001", 2, "its own port"),
         ("--dev --etcd 127.0.0.1:2379,127.0.0.1:2379", 2, "listed twice"),
         ("--dev --etcd 127.0.0.1:0,0.0.0.0:0", 6, "--insecure"),
+        ("--dev --etcd 127.0.0.1:0 --max-request-bytes 1GiB", 2, "from 1 to 30408704"),
+        ("--dev --etcd 127.0.0.1:0 --max-txn-ops 0", 2, "positive number"),
         ("--dev --etcd-quota 1GiB", 2, "--etcd-quota requires --etcd"),
         ("--dev --etcd 127.0.0.1:0 --etcd-quota 100", 2, "the unit is missing"),
         ("--dev --etcd 127.0.0.1:0 --cert-file a --key-file b", 2, "cannot read a"),

@@ -68,7 +68,7 @@ fn a_rolling_upgrade_of_an_etcd_cluster_keeps_its_nodes_equal() {
     (0..3).for_each(|node| cluster.start(node, &released));
     cluster.write(3);
     // As above, the released `n2` catches up from each upgraded leader, and then leads.
-    let current = OsStr::new(SKIFF);
+    let (current, mut programs) = (OsStr::new(SKIFF), [&*released; 3]);
     for (node, program) in
         [(0, current), (2, &released), (1, current), (2, &released), (2, current)]
     {
@@ -81,7 +81,19 @@ fn a_rolling_upgrade_of_an_etcd_cluster_keeps_its_nodes_equal() {
         let peers = cluster.peers.join(",");
         run(&released, &["transfer", "--to", &format!("n{node}"), "--nodes", &peers]);
         cluster.write(3);
-        run(&released, &["compare", "--nodes", &peers]);
+        // A leader compares digests only within its state machine version, and needs a majority.
+        programs[node] = program;
+        if programs.iter().filter(|other| **other == program).count() > 1 {
+            run(&released, &["compare", "--nodes", &peers]);
+        }
+        let [first, others @ ..] = [0, 1, 2].map(|node| {
+            cluster.call(node, "kv/range", json!({ "key": "keyA" }));
+            cluster.call(node, "maintenance/hashkv", json!({}))["hash"].as_u64().unwrap()
+        });
+        assert_eq!(others, [first; 2]);
+        let added = cluster.call(0, "auth/role/add", json!({ "name": "new" }));
+        let is_upgraded = programs == [current; 3];
+        assert_eq!(added["code"].as_u64(), (!is_upgraded).then_some(9), "{added}");
     }
 }
 

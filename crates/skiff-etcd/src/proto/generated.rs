@@ -161,6 +161,11 @@ pub struct RangeResponse {
     #[prost(int64, tag = "4")]
     pub count: i64,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RangeStreamResponse {
+    #[prost(message, optional, tag = "1")]
+    pub range_response: ::core::option::Option<RangeResponse>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -730,6 +735,158 @@ pub struct SnapshotResponse {
     #[prost(bytes = "bytes", tag = "3")]
     pub blob: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Permission {
+    #[prost(enumeration = "permission::Type", tag = "1")]
+    pub perm_type: i32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub range_end: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `Permission`.
+pub mod permission {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Type {
+        Read = 0,
+        Write = 1,
+        Readwrite = 2,
+    }
+    impl Type {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Read => "READ",
+                Self::Write => "WRITE",
+                Self::Readwrite => "READWRITE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "READ" => Some(Self::Read),
+                "WRITE" => Some(Self::Write),
+                "READWRITE" => Some(Self::Readwrite),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuthenticateRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub password: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuthenticateResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(string, tag = "2")]
+    pub token: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserOptions {
+    #[prost(bool, tag = "1")]
+    pub no_password: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserAddRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub password: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub options: ::core::option::Option<UserOptions>,
+    #[prost(string, tag = "4")]
+    pub hashed_password: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangePasswordRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub password: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub hashed_password: ::prost::alloc::string::String,
+}
+/// Names a user, or a new role.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NameRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoleRequest {
+    #[prost(string, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GrantRoleRequest {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeRoleRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GrantPermissionRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub perm: ::core::option::Option<Permission>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokePermissionRequest {
+    #[prost(string, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub range_end: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsersResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(string, repeated, tag = "2")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(string, repeated, tag = "2")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PermissionsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub perm: ::prost::alloc::vec::Vec<Permission>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthStatusResponse {
     #[prost(message, optional, tag = "1")]
@@ -841,7 +998,10 @@ impl AlarmType {
 /// A log entry is the byte 0xE7 followed by this message.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
-    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    /// Required while authentication is enabled, except for a tick.
+    #[prost(message, optional, tag = "13")]
+    pub user: ::core::option::Option<Principal>,
+    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -869,7 +1029,87 @@ pub mod command {
         Alarm(super::AlarmRequest),
         #[prost(message, tag = "10")]
         Publish(super::Publish),
+        /// From here on, the fields need version 1 of the state machine.
+        /// A transaction beyond the default limit on operations.
+        #[prost(message, tag = "11")]
+        LargeTxn(super::TxnRequest),
+        #[prost(message, tag = "12")]
+        Auth(super::AuthChange),
     }
+}
+/// A user whom a node has identified.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Principal {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The generation of the password, unless a certificate identifies the user.
+    #[prost(uint64, optional, tag = "2")]
+    pub generation: ::core::option::Option<u64>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub node_key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuthChange {
+    #[prost(
+        oneof = "auth_change::Change",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+    )]
+    pub change: ::core::option::Option<auth_change::Change>,
+}
+/// Nested message and enum types in `AuthChange`.
+pub mod auth_change {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "1")]
+        Enable(super::Secrets),
+        #[prost(message, tag = "2")]
+        Disable(super::Empty),
+        #[prost(message, tag = "3")]
+        ReplaceSecrets(super::Secrets),
+        #[prost(message, tag = "4")]
+        AddUser(super::User),
+        #[prost(message, tag = "5")]
+        SetPassword(super::User),
+        #[prost(message, tag = "6")]
+        DeleteUser(super::NameRequest),
+        #[prost(message, tag = "7")]
+        GrantRole(super::GrantRoleRequest),
+        #[prost(message, tag = "8")]
+        RevokeRole(super::RevokeRoleRequest),
+        #[prost(message, tag = "9")]
+        AddRole(super::NameRequest),
+        #[prost(message, tag = "10")]
+        DeleteRole(super::RoleRequest),
+        #[prost(message, tag = "11")]
+        GrantPermission(super::GrantPermissionRequest),
+        #[prost(message, tag = "12")]
+        RevokePermission(super::RevokePermissionRequest),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Secrets {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub token_key: ::prost::bytes::Bytes,
+    /// Proves that a command comes from a node, and not from a client of the peer port.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub node_key: ::prost::bytes::Bytes,
+    /// A restored cluster has another ID, and replaces the secrets.
+    #[prost(uint64, tag = "3")]
+    pub cluster_id: u64,
+}
+/// A token is this message and its HMAC-SHA-256, in base64.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Claims {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    /// A node that has applied fewer changes catches up before it checks the token.
+    #[prost(uint64, tag = "3")]
+    pub changes: u64,
+    /// Unix time in milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub issued_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Renewals {
@@ -962,6 +1202,45 @@ pub struct SnapshotHeader {
     pub members: ::prost::alloc::vec::Vec<ClientUrls>,
     #[prost(message, repeated, tag = "15")]
     pub alarms: ::prost::alloc::vec::Vec<AlarmMember>,
+    #[prost(message, optional, tag = "16")]
+    pub auth: ::core::option::Option<StoredAuth>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredAuth {
+    /// Present while authentication is enabled.
+    #[prost(message, optional, tag = "1")]
+    pub secrets: ::core::option::Option<Secrets>,
+    /// etcd's `authRevision`, less one.
+    #[prost(uint64, tag = "2")]
+    pub revisions: u64,
+    #[prost(uint64, tag = "3")]
+    pub changes: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub users: ::prost::alloc::vec::Vec<User>,
+    #[prost(message, repeated, tag = "5")]
+    pub roles: ::prost::alloc::vec::Vec<Role>,
+}
+/// Except for `generation`, this and `Role` are also the rows of an etcd snapshot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct User {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub password_hash: ::prost::bytes::Bytes,
+    #[prost(string, repeated, tag = "3")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "4")]
+    pub options: ::core::option::Option<UserOptions>,
+    /// The value of `changes` when the password was set.
+    #[prost(uint64, tag = "15")]
+    pub generation: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Role {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub permissions: ::prost::alloc::vec::Vec<Permission>,
 }
 /// The scheduled release of compacted history. The changes of the compacted revision stay for
 /// watches, but the records that they superseded lose their value and get version 0.
@@ -1008,6 +1287,23 @@ pub enum Rejection {
     CorruptAlarm = 15,
     TooManyKeys = 16,
     TooManyAlarms = 17,
+    PermissionDenied = 18,
+    InvalidToken = 19,
+    AuthFailed = 20,
+    AuthNotEnabled = 21,
+    NoRootUser = 22,
+    NoRootRole = 23,
+    UserEmpty = 24,
+    UserExists = 25,
+    UserNotFound = 26,
+    RoleEmpty = 27,
+    RoleExists = 28,
+    RoleNotFound = 29,
+    RoleNotGranted = 30,
+    PermissionNotGiven = 31,
+    PermissionNotGranted = 32,
+    InvalidAuthChange = 33,
+    AuthTooLarge = 34,
 }
 impl Rejection {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1034,6 +1330,23 @@ impl Rejection {
             Self::CorruptAlarm => "CORRUPT_ALARM",
             Self::TooManyKeys => "TOO_MANY_KEYS",
             Self::TooManyAlarms => "TOO_MANY_ALARMS",
+            Self::PermissionDenied => "PERMISSION_DENIED",
+            Self::InvalidToken => "INVALID_TOKEN",
+            Self::AuthFailed => "AUTH_FAILED",
+            Self::AuthNotEnabled => "AUTH_NOT_ENABLED",
+            Self::NoRootUser => "NO_ROOT_USER",
+            Self::NoRootRole => "NO_ROOT_ROLE",
+            Self::UserEmpty => "USER_EMPTY",
+            Self::UserExists => "USER_EXISTS",
+            Self::UserNotFound => "USER_NOT_FOUND",
+            Self::RoleEmpty => "ROLE_EMPTY",
+            Self::RoleExists => "ROLE_EXISTS",
+            Self::RoleNotFound => "ROLE_NOT_FOUND",
+            Self::RoleNotGranted => "ROLE_NOT_GRANTED",
+            Self::PermissionNotGiven => "PERMISSION_NOT_GIVEN",
+            Self::PermissionNotGranted => "PERMISSION_NOT_GRANTED",
+            Self::InvalidAuthChange => "INVALID_AUTH_CHANGE",
+            Self::AuthTooLarge => "AUTH_TOO_LARGE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1057,6 +1370,23 @@ impl Rejection {
             "CORRUPT_ALARM" => Some(Self::CorruptAlarm),
             "TOO_MANY_KEYS" => Some(Self::TooManyKeys),
             "TOO_MANY_ALARMS" => Some(Self::TooManyAlarms),
+            "PERMISSION_DENIED" => Some(Self::PermissionDenied),
+            "INVALID_TOKEN" => Some(Self::InvalidToken),
+            "AUTH_FAILED" => Some(Self::AuthFailed),
+            "AUTH_NOT_ENABLED" => Some(Self::AuthNotEnabled),
+            "NO_ROOT_USER" => Some(Self::NoRootUser),
+            "NO_ROOT_ROLE" => Some(Self::NoRootRole),
+            "USER_EMPTY" => Some(Self::UserEmpty),
+            "USER_EXISTS" => Some(Self::UserExists),
+            "USER_NOT_FOUND" => Some(Self::UserNotFound),
+            "ROLE_EMPTY" => Some(Self::RoleEmpty),
+            "ROLE_EXISTS" => Some(Self::RoleExists),
+            "ROLE_NOT_FOUND" => Some(Self::RoleNotFound),
+            "ROLE_NOT_GRANTED" => Some(Self::RoleNotGranted),
+            "PERMISSION_NOT_GIVEN" => Some(Self::PermissionNotGiven),
+            "PERMISSION_NOT_GRANTED" => Some(Self::PermissionNotGranted),
+            "INVALID_AUTH_CHANGE" => Some(Self::InvalidAuthChange),
+            "AUTH_TOO_LARGE" => Some(Self::AuthTooLarge),
             _ => None,
         }
     }

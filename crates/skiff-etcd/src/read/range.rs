@@ -80,6 +80,13 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Whether the response is a prefix of the range in key order.
+pub(crate) fn is_streamable(request: &RangeRequest) -> bool {
+    is_in_key_order(request)
+        && (request.min_mod_revision, request.max_mod_revision) == (0, 0)
+        && (request.min_create_revision, request.max_create_revision) == (0, 0)
+}
+
 fn is_in_key_order(request: &RangeRequest) -> bool {
     request.sort_target() == SortTarget::Key && request.sort_order() != SortOrder::Descend
 }

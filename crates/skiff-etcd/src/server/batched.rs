@@ -14,7 +14,7 @@ use std::{
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufWriter, ReadBuf};
 
-use crate::LOG_TARGET;
+use crate::{LOG_TARGET, service::Traffic};
 
 /// The search for the end of the connection stops at this many unread bytes.
 const AHEAD_MAX: usize = 4 << 10;
@@ -27,11 +27,12 @@ pub(super) struct Batched<S> {
     socket: BufWriter<S>,
     ahead: BytesMut,
     written: usize,
+    traffic: Traffic,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Batched<S> {
-    pub(super) fn new(socket: S) -> Self {
-        Self { socket: BufWriter::new(socket), ahead: BytesMut::new(), written: 0 }
+    pub(super) fn new(socket: S, traffic: Traffic) -> Self {
+        Self { socket: BufWriter::new(socket), ahead: BytesMut::new(), written: 0, traffic }
     }
 
     /// Whether the client's first bytes are `prefix`. They remain unread.
@@ -69,15 +70,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Batched<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let space = buffer.remaining();
         if self.ahead.is_empty() {
-            return Pin::new(&mut self.socket).poll_read(cx, buffer);
+            ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
+        } else {
+            let count = self.ahead.len().min(space);
+            buffer.put_slice(&self.ahead.split_to(count));
+            // An upload would otherwise proceed in small steps.
+            if buffer.remaining() > 0 {
+                let _may_be_pending = Pin::new(&mut self.socket).poll_read(cx, buffer)?;
+            }
         }
-        let count = self.ahead.len().min(buffer.remaining());
-        buffer.put_slice(&self.ahead.split_to(count));
-        // An upload would otherwise proceed in small steps.
-        if buffer.remaining() > 0 {
-            let _may_be_pending = Pin::new(&mut self.socket).poll_read(cx, buffer)?;
-        }
+        self.traffic.received.increment((space - buffer.remaining()) as u64);
         Poll::Ready(Ok(()))
     }
 }
@@ -92,7 +96,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Batched<S> {
             self.written += bytes.len();
             report_malformed_request(&bytes[..bytes.len().min(OPENING_BYTES)]);
         }
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
+        let count = ready!(Pin::new(&mut self.socket).poll_write(cx, bytes))?;
+        self.traffic.sent.increment(count as u64);
+        Poll::Ready(Ok(count))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -123,6 +129,7 @@ fn report_malformed_request(output: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use metrics::Counter;
     use tokio::io::{join, sink};
 
     use super::*;
@@ -130,7 +137,8 @@ mod tests {
     #[tokio::test]
     async fn a_prefix_is_recognized_across_reads_and_remains_unread() {
         for (rest, matches) in [("RI *", true), ("OST", false), ("R", false)] {
-            let mut socket = Batched::new(join(b"P".chain(rest.as_bytes()), sink()));
+            let traffic = Traffic { received: Counter::noop(), sent: Counter::noop() };
+            let mut socket = Batched::new(join(b"P".chain(rest.as_bytes()), sink()), traffic);
             assert_eq!(socket.starts_with(b"PRI").await, matches);
             let mut all = String::new();
             socket.read_to_string(&mut all).await.unwrap();

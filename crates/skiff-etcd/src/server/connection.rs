@@ -41,6 +41,7 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Shared {
     pub(super) service: Arc<Service>,
     pub(super) uploads: Uploads,
+    pub(super) metrics: Option<fn() -> String>,
     security: Arc<Security>,
     cluster: String,
     closing: watch::Receiver<bool>,
@@ -64,9 +65,10 @@ impl Shared {
         security: Arc<Security>,
         cluster: String,
         closing: watch::Receiver<bool>,
+        metrics: Option<fn() -> String>,
     ) -> Arc<Self> {
         let last_refusal = Mutex::default();
-        Arc::new(Self { service, uploads, security, cluster, closing, last_refusal })
+        Arc::new(Self { service, uploads, metrics, security, cluster, closing, last_refusal })
     }
 
     /// Sets `is_used` at the first request.
@@ -101,7 +103,12 @@ impl Shared {
         };
         let (role, identity) = self.security.authorize(&credential, &self.cluster)?;
         let label = format!("{identity} at {from}");
-        let caller = Arc::new(Caller { role, label, evict: Arc::default() });
+        let caller = Arc::new(Caller {
+            role,
+            label,
+            common_name: credential.common_name(),
+            evict: Arc::default(),
+        });
         let (is_trusted, drain) = (AtomicBool::new(true), Notify::new());
         let mut connection = pin!(route::serve(self, stream, &drain, || {
             is_used.store(true, Ordering::Relaxed);

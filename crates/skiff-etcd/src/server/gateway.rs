@@ -17,12 +17,13 @@ use prost::Message;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor};
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, json};
+use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 use super::{
-    Response,
+    Probe, Response,
     connection::Shared,
-    grpc::deadline,
+    grpc::{deadline, token},
     probes,
     upload::{Meter, Upload},
 };
@@ -71,6 +72,15 @@ pub(super) async fn handle(
 }
 
 async fn call(shared: &Shared, caller: Arc<Caller>, request: Request<Upload>) -> Response {
+    if let Some(render) = shared.metrics.filter(|_| request.uri().path() == "/metrics") {
+        let content_type = "text/plain; version=0.0.4; charset=utf-8";
+        static RENDERING: Semaphore = Semaphore::const_new(1);
+        let turn = RENDERING.acquire().await;
+        return match blocking(move || Ok((render(), turn))).await {
+            Ok((body, _)) => Probe { is_ok: true, content_type, body }.into_response(),
+            Err(error) => failure(None, error),
+        };
+    }
     let spec = match find(request.uri().path()) {
         Ok(spec) => spec,
         Err(error) => return failure(None, error),
@@ -89,8 +99,10 @@ async fn call(shared: &Shared, caller: Arc<Caller>, request: Request<Upload>) ->
         request.headers().get("grpc-metadata-hasleader").is_some_and(|value| value == "true");
     let format = if spec.method.is_stream() { Format::JsonLines } else { Format::Json };
     let format = format(descriptor(spec.response));
+    let token =
+        request.headers().get("grpc-metadata-token").cloned().or_else(|| token(request.headers()));
     let requests = requests(shared, spec, request.into_body());
-    let call = Call { spec, caller, format, needs_leader, deadline, requests };
+    let call = Call { spec, caller, token, format, needs_leader, deadline, requests };
     match Arc::clone(&shared.service).call(call).await {
         Ok(Reply::One(message)) => json_response(StatusCode::OK, message),
         Ok(Reply::Many(messages)) => {
@@ -166,6 +178,7 @@ const fn http_status(code: Code) -> StatusCode {
     match code {
         Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
         Code::FailedPrecondition => StatusCode::PRECONDITION_FAILED,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
@@ -179,7 +192,8 @@ const fn http_status(code: Code) -> StatusCode {
 /// The JSON objects of a request body, as protobuf messages. An empty body is one empty message.
 fn requests(shared: &Shared, spec: &Spec, chunks: Upload) -> Messages {
     let meter = shared.uploads.meter(spec.method);
-    let (descriptor, limit) = (descriptor(spec.request), spec.method.request_bytes_max());
+    let descriptor = descriptor(spec.request);
+    let limit = spec.method.request_bytes_max(shared.service.settings.max_request_bytes);
     let is_stream = spec.method.has_request_stream();
     let parser = Parser { descriptor, limit, meter, buffer: BytesMut::new(), is_first: true };
     let messages =

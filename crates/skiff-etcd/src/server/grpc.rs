@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use h2::Reason;
 use hyper::{
     HeaderMap, Request, Response,
-    header::{CONTENT_TYPE, HeaderName, HeaderValue},
+    header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -30,6 +30,7 @@ const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+const TOKEN: HeaderName = HeaderName::from_static("token");
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 
 pub(super) fn is_call(request: &Request<Chunks>) -> bool {
@@ -114,7 +115,15 @@ fn parse(shared: &Shared, caller: Arc<Caller>, request: Request<Chunks>) -> Resu
     let needs_leader = head.headers.get(HAS_LEADER).is_some_and(|value| value == "true");
     let deadline = deadline(&head.headers)?;
     let requests = requests(shared, spec.method, body);
-    Ok(Call { spec, caller, format: Format::Grpc, needs_leader, deadline, requests })
+    Ok(Call {
+        spec,
+        caller,
+        token: token(&head.headers),
+        format: Format::Grpc,
+        needs_leader,
+        deadline,
+        requests,
+    })
 }
 
 /// The server as a whole is the only service, and its name is empty.
@@ -126,6 +135,10 @@ async fn check_health(shared: &Shared, body: Chunks) -> Result<Reply, Error> {
     }
     let is_ready = shared.service.readiness().await.is_ok();
     Ok(Reply::One(Bytes::from_static(if is_ready { SERVING } else { NOT_SERVING })))
+}
+
+pub(super) fn token(headers: &HeaderMap) -> Option<HeaderValue> {
+    headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION)).cloned()
 }
 
 /// Reads `grpc-timeout`: up to eight digits and a unit.
@@ -151,7 +164,8 @@ pub(super) fn deadline(headers: &HeaderMap) -> Result<Option<Instant>, Error> {
 }
 
 fn requests(shared: &Shared, method: Method, body: Chunks) -> Messages {
-    frames::messages(body, method.request_bytes_max(), shared.uploads.meter(method))
+    let limit = method.request_bytes_max(shared.service.settings.max_request_bytes);
+    frames::messages(body, limit, shared.uploads.meter(method))
 }
 
 fn trailers(error: Option<Error>) -> HeaderMap {

@@ -35,7 +35,8 @@ pub(super) async fn serve(
     drain: &Notify,
     admit: impl Fn() -> Option<Arc<Caller>>,
 ) {
-    let (mut socket, mut drain) = (Batched::new(stream), pin!(drain.notified()));
+    let mut socket = Batched::new(stream, shared.service.metrics.traffic.clone());
+    let mut drain = pin!(drain.notified());
     // A TLS client may use HTTP/2 without having negotiated it.
     let is_http2 = tokio::select! {
         biased;

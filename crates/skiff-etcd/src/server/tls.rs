@@ -34,6 +34,15 @@ pub(super) enum Credential {
     Certificate(Vec<CertificateDer<'static>>),
 }
 
+impl Credential {
+    pub(super) fn common_name(&self) -> Option<String> {
+        let Self::Certificate(chain) = self else { return None };
+        let (_, own) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
+        // etcd also takes the last of several.
+        Some(own.subject().iter_common_name().last()?.as_str().ok()?.to_owned())
+    }
+}
+
 /// The credentials of the client port, which follow their files.
 #[derive(Debug)]
 pub(crate) struct Security {

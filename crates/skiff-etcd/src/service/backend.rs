@@ -1,7 +1,8 @@
 //! The node, as the services use it: commands, reads and response headers.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
+use metrics::Counter;
 use skiff::{CommandError, Consistency, Index, Node, ReadError, Role};
 use tokio::{
     sync::SetOnce,
@@ -10,11 +11,12 @@ use tokio::{
 use tonic::Code;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::{User, call_metrics::described_counter};
 use crate::{
     Store,
     error::Error,
-    proto::{Outcome, Rejection, ResponseHeader, command::Kind},
-    store::validate,
+    proto::{Command, Outcome, Rejection, ResponseHeader, command::Kind},
+    store::{Auth, ROOT, validate},
 };
 
 /// The pause before a request that had no effect is tried again.
@@ -37,11 +39,14 @@ pub(crate) struct Backend {
     pub(crate) node: Node<Store>,
     /// Set once the node has caught up with its cluster.
     ids: SetOnce<Ids>,
+    failures: Counter,
 }
 
 impl Backend {
     pub(crate) fn new(node: Node<Store>) -> Self {
-        Self { node, ids: SetOnce::new() }
+        let failures =
+            described_counter("etcd_server_proposals_failed_total", "Commands that failed");
+        Self { node, ids: SetOnce::new(), failures }
     }
 
     /// Starts serving clients.
@@ -98,6 +103,11 @@ impl Backend {
         self.read(Consistency::Local).await
     }
 
+    /// This node's users and roles, which may be stale.
+    pub(crate) async fn local_auth(&self) -> Result<Arc<Auth>, Error> {
+        Ok(self.node.read(Consistency::Local, |store| Arc::clone(store.auth())).await?)
+    }
+
     /// A clone of the store with every write that was acknowledged before the call.
     pub(crate) async fn latest(&self) -> Result<Store, Error> {
         self.read(Consistency::Linearizable).await
@@ -140,9 +150,10 @@ impl Backend {
 
     /// Executes a command, and waits until this node has applied it too. Otherwise the client's
     /// next serializable read or new watch could precede its own write.
-    pub(crate) async fn execute(&self, command: Kind) -> Result<Outcome, Error> {
+    pub(crate) async fn execute(&self, user: &User, command: Kind) -> Result<Outcome, Error> {
         validate::command(&command)?;
-        let outcome = self.propose(command).await?;
+        let command = Command { kind: Some(command), user: user.clone() };
+        let outcome = self.propose(command).await.inspect_err(|_| self.failures.increment(1))?;
         if self.node.applied().0 < outcome.index {
             // A removed node never applies the command, but it serves no later read either.
             let applied = Box::pin(self.after(&outcome)).await.map(drop);
@@ -154,8 +165,21 @@ impl Backend {
         }
     }
 
+    /// Executes a command of the node itself, or one whose permissions it has checked.
+    pub(crate) async fn execute_as_root(&self, command: Kind) -> Result<Outcome, Error> {
+        loop {
+            let root = self.local_auth().await?.principal(ROOT, None);
+            match self.execute(&root, command.clone()).await {
+                // The secrets were outdated, and this node has now applied the new ones.
+                Err(Error::Rejected(Rejection::UserEmpty | Rejection::InvalidToken))
+                    if !self.is_out() => {}
+                result => return result,
+            }
+        }
+    }
+
     /// Repeats a command only if it certainly had no effect.
-    async fn propose(&self, command: Kind) -> Result<Outcome, Error> {
+    async fn propose(&self, command: Command) -> Result<Outcome, Error> {
         let (began, mut left) = (Instant::now(), self.timeout());
         loop {
             match self.node.command_within(command.clone(), left).await {

@@ -12,7 +12,7 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
 use tonic::Code;
 
-use super::{Messages, Output, Service, output::blocking, watch::Subscription};
+use super::{Messages, Output, Service, User, output::blocking, watch::Subscription};
 use crate::{
     Store,
     error::Error,
@@ -45,6 +45,12 @@ impl Contenders {
 
     fn range(&self) -> KeyRange<'_> {
         KeyRange::new(&self.prefix, &self.end)
+    }
+
+    /// Returns the store if the user may read all contenders.
+    fn readable(&self, store: Store, user: &User) -> Result<Store, Error> {
+        store.auth().grants(user)?.read(&self.prefix, &self.end)?;
+        Ok(store)
     }
 
     /// Scans the contenders at a position of the history, off the runtime: there may be many.
@@ -100,33 +106,44 @@ fn required(leader: Option<LeaderKey>) -> Result<LeaderKey, Error> {
 impl Service {
     pub(super) async fn lock(
         self: &Arc<Self>,
+        user: &User,
         request: LockRequest,
     ) -> Result<LockResponse, Error> {
-        let (held, revision) = self.contend(&request.name, request.lease, Bytes::new()).await?;
+        let (held, revision) =
+            self.contend(user, &request.name, request.lease, Bytes::new()).await?;
         Ok(LockResponse { header: self.backend.header(revision), key: held.key })
     }
 
-    pub(super) async fn unlock(&self, request: UnlockRequest) -> Result<HeaderResponse, Error> {
-        self.execute(Kind::Delete(delete(&request.key))).await
+    pub(super) async fn unlock(
+        &self,
+        user: &User,
+        request: UnlockRequest,
+    ) -> Result<HeaderResponse, Error> {
+        self.execute(user, Kind::Delete(delete(&request.key))).await
     }
 
     pub(super) async fn campaign(
         self: &Arc<Self>,
+        user: &User,
         CampaignRequest { name, lease, value }: CampaignRequest,
     ) -> Result<CampaignResponse, Error> {
-        let (held, revision) = self.contend(&name, lease, value).await?;
+        let (held, revision) = self.contend(user, &name, lease, value).await?;
         let leader = Some(LeaderKey { name, ..held });
         Ok(CampaignResponse { header: self.backend.header(revision), leader })
     }
 
-    pub(super) async fn proclaim(&self, request: ProclaimRequest) -> Result<HeaderResponse, Error> {
+    pub(super) async fn proclaim(
+        &self,
+        user: &User,
+        request: ProclaimRequest,
+    ) -> Result<HeaderResponse, Error> {
         let LeaderKey { key, rev, lease, .. } = required(request.leader)?;
         let not_leader = || Error::other(Code::Unknown, "election: not leader");
         if rev == 0 {
             return Err(not_leader());
         }
         let txn = if_created_at(&key, rev, Request::RequestPut(put(&key, request.value, lease)));
-        match self.backend.execute(txn).await? {
+        match self.backend.execute(user, txn).await? {
             outcome if outcome.branches == [true] => {
                 Ok(HeaderResponse { header: self.backend.header(outcome.revision) })
             }
@@ -134,15 +151,25 @@ impl Service {
         }
     }
 
-    pub(super) async fn resign(&self, request: ResignRequest) -> Result<HeaderResponse, Error> {
+    pub(super) async fn resign(
+        &self,
+        user: &User,
+        request: ResignRequest,
+    ) -> Result<HeaderResponse, Error> {
         let LeaderKey { key, rev, .. } = required(request.leader)?;
-        self.execute(if_created_at(&key, rev, Request::RequestDeleteRange(delete(&key)))).await
+        self.execute(user, if_created_at(&key, rev, Request::RequestDeleteRange(delete(&key))))
+            .await
     }
 
-    pub(super) async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse, Error> {
-        let store = self.backend.latest().await?;
+    pub(super) async fn leader(
+        &self,
+        user: &User,
+        request: LeaderRequest,
+    ) -> Result<LeaderResponse, Error> {
+        let contenders = Contenders::of(&request.name);
+        let store = contenders.readable(self.backend.latest().await?, user)?;
         let (header, end) = (self.backend.header(store.revision()), store.keys().history().end());
-        match Contenders::of(&request.name).first(store, end).await? {
+        match contenders.first(store, end).await? {
             Some(leader) => Ok(LeaderResponse { header, kv: Some(leader.to_message()) }),
             None => Err(Error::other(Code::Unknown, "election: no leader")),
         }
@@ -151,14 +178,17 @@ impl Service {
     /// Streams the current leader, and then each new leader and each value that one proclaims.
     pub(super) async fn observe(
         self: Arc<Self>,
+        user: User,
         request: LeaderRequest,
         output: Output,
     ) -> Result<Messages, Error> {
         let contenders = Contenders::of(&request.name);
         let mut subscription = self.hub.subscribe();
         subscription.add(0, contenders.range())?;
-        let position = self.backend.latest().await?.keys().history().end();
-        let observer = Observer { service: self, contenders, subscription, position, sent: None };
+        let position =
+            contenders.readable(self.backend.latest().await?, &user)?.keys().history().end();
+        let observer =
+            Observer { service: self, user, contenders, subscription, position, sent: None };
         let responses =
             stream::try_unfold((observer, output), |(mut observer, output)| async move {
                 let response = output.one(observer.next().await?).await?;
@@ -170,20 +200,26 @@ impl Service {
     /// Waits until the lease's key is the first. Returns that key, and the revision then.
     async fn contend(
         self: &Arc<Self>,
+        user: &User,
         name: &[u8],
         mut lease: i64,
         value: Bytes,
     ) -> Result<(LeaderKey, i64), Error> {
+        let contenders = Contenders::of(name);
+        if user.is_some() {
+            contenders.readable(self.backend.latest().await?, user)?;
+        }
         // A repeated call finds its key only if the client knows the lease.
         let is_resumable = lease != 0;
         if lease == 0 {
-            lease = self.grant(LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+            lease = self.grant(user, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
         }
         let (reply, result) = oneshot::channel();
         // A task, so that the key is removed if the client cancels the call.
         tokio::spawn(contender::run(
             Arc::clone(self),
-            Contenders::of(name),
+            user.clone(),
+            contenders,
             (lease, is_resumable),
             value,
             reply,
@@ -195,6 +231,7 @@ impl Service {
 /// Follows an election through the history, so that no leader is missed.
 struct Observer {
     service: Arc<Service>,
+    user: User,
     contenders: Contenders,
     subscription: Subscription,
     /// The next position at which to determine the leader.
@@ -206,7 +243,8 @@ struct Observer {
 impl Observer {
     async fn next(&mut self) -> Result<LeaderResponse, Error> {
         loop {
-            let store = self.service.backend.local().await?;
+            let store =
+                self.contenders.readable(self.service.backend.local().await?, &self.user)?;
             let history = store.keys().history().clone();
             let position = self.position.max(history.first());
             let last = position.checked_sub(1).and_then(|last| history.get(last));

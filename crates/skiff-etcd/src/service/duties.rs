@@ -10,9 +10,10 @@ use tokio::{
 
 use super::backend::{Backend, Ids, short_id};
 use crate::{
-    LOG_TARGET, Retention,
+    LOG_TARGET, Retention, SnapshotFormat,
     error::Error,
-    proto::{ClientUrls, CompactionRequest, Publish, command::Kind},
+    proto::{ClientUrls, CompactionRequest, Publish, Secrets, auth_change::Change, command::Kind},
+    store::ROOT,
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,6 +29,10 @@ pub(crate) struct Settings {
     pub(crate) retention: Option<Retention>,
     pub(crate) progress_interval: Duration,
     pub(crate) calls_max: usize,
+    pub(crate) max_request_bytes: usize,
+    pub(crate) max_txn_ops: usize,
+    pub(crate) token_ttl: Duration,
+    pub(crate) snapshot_format: SnapshotFormat,
 }
 
 /// Opens the backend once the node has caught up, then runs until the node stops.
@@ -65,6 +70,11 @@ async fn try_publish(backend: &Backend, settings: &Settings) -> Result<Ids, Erro
     node.ready().await.map_err(|_| Error::Stopped)?;
     let store = backend.latest().await?;
     let cluster = short_id(node.instance().ok_or(Error::NoLeader)?.0);
+    if store.auth().secrets().is_some_and(|secrets| secrets.cluster_id != cluster) {
+        // The old secrets authorise this, so it fails if another node was first.
+        let change = Change::ReplaceSecrets(Secrets::generate(cluster)?);
+        backend.execute(&store.auth().principal(ROOT, None), change.into()).await?;
+    }
     let decides_quota = store.quota().is_none() || node.role() == Role::Leader;
     let sets_quota = decides_quota && store.quota() != Some(settings.quota);
     let bumps = settings.restore_bump > 0 && store.cluster_id() != cluster;
@@ -76,7 +86,7 @@ async fn try_publish(backend: &Backend, settings: &Settings) -> Result<Ids, Erro
             cluster_id: cluster,
             restore_bump: settings.restore_bump,
         };
-        let revision = backend.execute(Kind::Publish(publish)).await?.revision;
+        let revision = backend.execute_as_root(Kind::Publish(publish)).await?.revision;
         if bumps && store.cluster_id() != 0 {
             tracing::warn!(target: LOG_TARGET, revision, "raised the revision of the restored store");
         }
@@ -114,7 +124,7 @@ async fn compact(backend: &Backend, retention: Option<Retention>) {
         };
         if revision > compacted.max(1) && backend.node.role() == Role::Leader {
             let request = CompactionRequest { revision, physical: false };
-            if let Err(error) = backend.execute(Kind::Compact(request)).await {
+            if let Err(error) = backend.execute_as_root(Kind::Compact(request)).await {
                 tracing::debug!(target: LOG_TARGET, revision, ?error, "automatic compaction failed");
             }
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use skiff::tls::Role;
 
-use super::{Caller, Output, Service};
+use super::{Caller, Output, Service, User};
 use crate::{
     Store,
     error::Error,
@@ -22,11 +22,13 @@ use crate::{
 impl Service {
     pub(super) async fn range(
         self: &Arc<Self>,
+        user: &User,
         range: RangeRequest,
         output: &Output,
     ) -> Result<Bytes, Error> {
         validate::range(&range)?;
         let store = self.view(range.serializable).await?;
+        store.auth().grants(user)?.read(&range.key, &range.range_end)?;
         store.check_not_corrupt()?;
         let header = self.backend.header(store.revision());
         self.respond(store, output, move |reader| {
@@ -35,8 +37,13 @@ impl Service {
         .await
     }
 
-    pub(super) async fn put(&self, put: PutRequest, output: &Output) -> Result<Bytes, Error> {
-        let outcome = self.backend.execute(Kind::Put(put.clone())).await?;
+    pub(super) async fn put(
+        &self,
+        user: &User,
+        put: PutRequest,
+        output: &Output,
+    ) -> Result<Bytes, Error> {
+        let outcome = self.backend.execute(user, Kind::Put(put.clone())).await?;
         if !put.prev_kv {
             let header = self.backend.header(outcome.revision);
             return output.one(PutResponse { header, prev_kv: None }).await;
@@ -49,10 +56,11 @@ impl Service {
 
     pub(super) async fn delete(
         &self,
+        user: &User,
         delete: DeleteRangeRequest,
         output: &Output,
     ) -> Result<Bytes, Error> {
-        let outcome = self.backend.execute(Kind::Delete(delete.clone())).await?;
+        let outcome = self.backend.execute(user, Kind::Delete(delete.clone())).await?;
         self.respond_to_write(outcome, output, move |reader, outcome, header| {
             Ok(DeleteRangeResponse { header, ..reader.applied_delete(&delete, outcome)? })
         })
@@ -61,25 +69,28 @@ impl Service {
 
     pub(super) async fn txn(
         self: &Arc<Self>,
+        user: &User,
         txn: TxnRequest,
         caller: &Caller,
         output: &Output,
     ) -> Result<Bytes, Error> {
         if has_operation(&txn, |request| !matches!(request, Request::RequestRange(_))) {
-            caller.authorize(Role::Write, "Txn")?;
-            let outcome = self.backend.execute(Kind::Txn(txn.clone())).await?;
+            caller.authorize(Role::Write, user, "Txn")?;
+            let command = validate::txn_command(txn.clone(), self.settings.max_txn_ops)?;
+            let outcome = self.backend.execute(user, command).await?;
             let build = move |reader: &mut Reader<'_>, outcome: &Outcome, header| {
                 Ok(TxnResponse { header, ..reader.applied_txn(&txn, outcome)? })
             };
             return self.respond_to_write(outcome, output, build).await;
         }
-        validate::txn(&txn)?;
+        validate::txn(&txn, self.settings.max_txn_ops)?;
         // etcd orders a nested transaction through its log, whatever its ranges ask for.
         let is_local =
             |request: &Request| matches!(request, Request::RequestRange(it) if it.serializable);
         let is_serializable = has_operation(&txn, |_| true)
             && requests(&txn.success).chain(requests(&txn.failure)).all(is_local);
         let store = self.view(is_serializable).await?;
+        store.auth().grants(user)?.txn(store.leases(), &txn)?;
         store.check_not_corrupt()?;
         let header = self.backend.header(store.revision());
         self.respond(store, output, move |reader| {
@@ -90,18 +101,23 @@ impl Service {
 
     pub(super) async fn compact(
         &self,
+        user: &User,
         request: CompactionRequest,
     ) -> Result<HeaderResponse, Error> {
-        self.execute(Kind::Compact(request)).await
+        self.execute(user, Kind::Compact(request)).await
     }
 
     /// Executes a command whose response has only a header.
-    pub(super) async fn execute(&self, command: Kind) -> Result<HeaderResponse, Error> {
-        let outcome = self.backend.execute(command).await?;
+    pub(super) async fn execute(
+        &self,
+        user: &User,
+        command: Kind,
+    ) -> Result<HeaderResponse, Error> {
+        let outcome = self.backend.execute(user, command).await?;
         Ok(HeaderResponse { header: self.backend.header(outcome.revision) })
     }
 
-    async fn view(self: &Arc<Self>, is_serializable: bool) -> Result<Arc<Store>, Error> {
+    pub(super) async fn view(self: &Arc<Self>, is_serializable: bool) -> Result<Arc<Store>, Error> {
         if is_serializable {
             return self.backend.local().await.map(Arc::new);
         }

@@ -7,19 +7,22 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
+use skiff::Consistency;
 use tokio::{
     sync::{Notify, oneshot},
     time::{sleep, timeout},
 };
 
-use super::{Backend, Messages, Output, Service, backend::RETRY_INTERVAL, decode};
+use super::{Backend, Messages, Output, Service, User, backend::RETRY_INTERVAL, decode};
 use crate::{
+    Store,
     error::Error,
     lock,
     proto::{
         self, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse,
         LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Outcome, command::Kind,
     },
+    store::Action,
 };
 
 /// The most renewals of one stream that are in flight.
@@ -79,7 +82,7 @@ async fn renew_all(backend: &Backend, leases: &[i64]) -> Result<Outcome, Error> 
             let command = Kind::Renew(proto::Renewals { leases: leases.to_vec() });
             tokio::select! {
                 biased;
-                result = backend.execute(command) => match result {
+                result = backend.execute_as_root(command) => match result {
                     Err(Error::Timeout) => sleep(RETRY_INTERVAL).await,
                     result => return result,
                 },
@@ -91,36 +94,60 @@ async fn renew_all(backend: &Backend, leases: &[i64]) -> Result<Outcome, Error> 
 }
 
 impl Service {
-    pub(super) async fn grant(&self, request: LeaseGrantRequest) -> Result<LeaseResponse, Error> {
-        let outcome = self.backend.execute(Kind::Grant(request)).await?;
+    pub(super) async fn grant(
+        &self,
+        user: &User,
+        request: LeaseGrantRequest,
+    ) -> Result<LeaseResponse, Error> {
+        let outcome = self.backend.execute(user, Kind::Grant(request)).await?;
         let (id, ttl) = (outcome.lease, outcome.ttls.first().copied().unwrap_or(0));
         Ok(LeaseResponse { header: self.backend.header(outcome.revision), id, ttl })
     }
 
-    pub(super) async fn revoke(&self, lease: LeaseId) -> Result<HeaderResponse, Error> {
-        self.execute(Kind::Revoke(lease)).await
+    pub(super) async fn revoke(
+        &self,
+        user: &User,
+        lease: LeaseId,
+    ) -> Result<HeaderResponse, Error> {
+        self.execute(user, Kind::Revoke(lease)).await
     }
 
     pub(super) fn keep_alive(
         self: Arc<Self>,
+        user: User,
         requests: Messages,
         output: Output,
     ) -> impl Stream<Item = Result<Bytes, Error>> {
         let renew = move |request: Result<Bytes, Error>| {
-            let (service, output) = (Arc::clone(&self), output.clone());
+            let (service, user, output) = (Arc::clone(&self), user.clone(), output.clone());
             let lease = request.and_then(decode::<LeaseId>);
-            async move { output.one(service.renewals.renew(lease?.id).await?).await }
+            async move { output.one(service.renew(&user, lease?.id).await?).await }
         };
         requests.map(renew).buffered(PIPELINE)
     }
 
+    /// One command renews the leases of many users, so the node checks their permissions.
+    async fn renew(&self, user: &User, id: i64) -> Result<LeaseResponse, Error> {
+        let check =
+            |store: &Store| store.auth().grants(user)?.lease(Action::Write, store.leases(), id);
+        if self.backend.node.read(Consistency::Local, check).await?.is_err() {
+            check(&Box::pin(self.backend.latest()).await?)?;
+        }
+        self.renewals.renew(id).await
+    }
+
     pub(super) async fn time_to_live(
         &self,
+        user: &User,
         LeaseTimeToLiveRequest { id, keys: wants_keys }: LeaseTimeToLiveRequest,
         output: &Output,
     ) -> Result<Bytes, Error> {
         let store = self.backend.latest().await?;
         let header = self.backend.header(store.revision());
+        let grants = store.auth().grants(user)?;
+        if wants_keys {
+            grants.lease(Action::Read, store.leases(), id)?;
+        }
         self.respond(store, output, move |reader| {
             let leases = reader.store().leases();
             let (granted_ttl, ttl) = leases.time_to_live(id).unwrap_or((0, -1));
@@ -134,12 +161,16 @@ impl Service {
         .await
     }
 
-    pub(super) async fn leases(&self, output: &Output) -> Result<Bytes, Error> {
+    pub(super) async fn leases(&self, user: &User, output: &Output) -> Result<Bytes, Error> {
         let store = self.backend.latest().await?;
         let header = self.backend.header(store.revision());
+        let user = user.clone();
         self.respond(store, output, move |reader| {
-            let all = reader.store().leases().by_expiry();
-            let leases = all.map(|id| reader.spend(1).map(|()| LeaseId { id }));
+            let (all, grants) = (reader.store().leases(), reader.store().auth().grants(&user)?);
+            let leases = all.by_expiry().map(|id| {
+                grants.lease(Action::Read, all, id)?;
+                reader.spend(1).map(|()| LeaseId { id })
+            });
             Ok(LeaseLeasesResponse { header, leases: leases.collect::<Result<_, _>>()? })
         })
         .await

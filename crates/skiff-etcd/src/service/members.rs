@@ -3,7 +3,7 @@
 use skiff::{ChangeError, MemberRole, MemberStatus, Outcome, Role, Status, TransferError};
 use tonic::Code;
 
-use super::{Service, backend::short_id};
+use super::{Service, User, backend::short_id};
 use crate::{
     error::Error,
     proto::{
@@ -43,8 +43,10 @@ impl Service {
 
     pub(super) async fn remove_member(
         &self,
+        user: &User,
         MemberRemoveRequest { id }: MemberRemoveRequest,
     ) -> Result<MembersResponse, Error> {
+        self.backend.latest().await?.auth().grants(user)?.root()?;
         // Read first: a node that removes itself cannot afterwards.
         let mut response = self.list_members(MemberListRequest { linearizable: true }).await?;
         let index = response.members.iter().position(|member| member.id == id);
@@ -65,8 +67,10 @@ impl Service {
 
     pub(super) async fn move_leader(
         &self,
+        user: &User,
         request: MoveLeaderRequest,
     ) -> Result<HeaderResponse, Error> {
+        self.backend.local_auth().await?.grants(user)?.root()?;
         let not_leader = || Error::other(Code::FailedPrecondition, "etcdserver: not leader");
         let status = self.backend.node.status().await;
         if status.role() != Role::Leader {

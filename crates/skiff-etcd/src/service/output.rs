@@ -60,6 +60,15 @@ impl Resources {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self { memory: Memory::new(), large_jobs: Arc::new(Semaphore::new(LARGE_JOBS)) })
     }
+
+    /// Runs a job on a blocking thread. The next one may start when the second result is dropped.
+    pub(crate) async fn large_job<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Result<(T, impl Send), Error> {
+        let turn = Arc::clone(&self.large_jobs).acquire_owned().await;
+        blocking(move || Ok((job()?, turn))).await
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -102,8 +111,7 @@ impl Output {
         &self,
         build: impl FnOnce() -> Result<Vec<M>, Error> + Send + 'static,
     ) -> Result<Bytes, Error> {
-        let turn = Arc::clone(&self.resources.large_jobs).acquire_owned().await;
-        let (messages, _turn) = blocking(move || Ok((build()?, turn))).await?;
+        let (messages, _turn) = self.resources.large_job(build).await?;
         self.many(messages).await
     }
 }

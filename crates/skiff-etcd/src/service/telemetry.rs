@@ -1,19 +1,65 @@
-//! Reports the size of the store as metrics, and its quota and alarms as conditions.
+//! Reports the node and its store as metrics, and the quota and alarms as conditions.
+//!
+//! The series under etcd's names have no label `node`, because etcd's rules sum over members.
 
 use std::time::Duration;
 
-use metrics::{Unit, describe_gauge, gauge};
-use skiff::{Condition, Impact};
+use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
+use skiff::{Address, Condition, Impact, Role, Status};
 use tokio::time::sleep;
 
-use super::Backend;
+use super::{Backend, VERSION, call_metrics::described_counter, members::member_id};
 use crate::{Store, proto::AlarmType, store::DEFAULT_QUOTA};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const CORRUPT: &str = "etcd-alarm-corrupt";
 
-#[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
 pub(super) async fn run(backend: &Backend) {
+    describe_gauge!("etcd_server_version", "1, with the release whose API is served as a label");
+    gauge!("etcd_server_version", "server_version" => VERSION).set(1);
+    // A read of the store can wait, for example while a restarted node has no leader.
+    tokio::join!(follow_store(backend), follow_node(backend), count_leaders(backend));
+}
+
+#[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
+fn set(name: &'static str, description: &'static str, value: impl TryInto<u64>) {
+    describe_gauge!(name, description);
+    gauge!(name).set(value.try_into().unwrap_or(0) as f64);
+}
+
+async fn count_leaders(backend: &Backend) {
+    let changes = described_counter("etcd_server_leader_changes_seen_total", "Leaders seen");
+    let (mut statuses, mut term) = (backend.node.watch(), 0);
+    while let Some(status) = statuses.wait_for(|new| new.leader.is_some() && new.term != term).await
+    {
+        term = status.term;
+        changes.increment(1);
+    }
+}
+
+async fn follow_node(backend: &Backend) {
+    const FAILURES: &str = "etcd_network_peer_sent_failures_total";
+    describe_counter!(FAILURES, "Seconds in which a member was disconnected");
+    loop {
+        let status = backend.node.status().await;
+        set("etcd_server_has_leader", "1 if a leader is known", status.leader.is_some());
+        set("etcd_server_is_leader", "1 on the leader", status.role() == Role::Leader);
+        set("etcd_server_is_learner", "1 on a node without a vote", !status.voter);
+        set("etcd_server_proposals_committed_total", "The commit index", status.committed);
+        set("etcd_server_proposals_applied_total", "The applied index", status.applied);
+        set("etcd_server_proposals_pending", "Unanswered requests", status.waiting_calls);
+        for member in status.members.iter().filter(|member| member.node != status.node) {
+            let mut connected = status.peers.iter().filter(|peer| peer.connected);
+            let is_down = !connected.any(|peer| peer.id.as_ref() == Some(&member.name));
+            counter!(FAILURES, "To" => format!("{:x}", member_id(member)))
+                .increment(is_down.into());
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
+async fn follow_store(backend: &Backend) {
     let metrics = [
         ("skiff_etcd_used_bytes", Unit::Bytes, "The bytes that count towards the etcd quota"),
         ("skiff_etcd_quota_bytes", Unit::Bytes, "The etcd quota"),
@@ -29,10 +75,39 @@ pub(super) async fn run(backend: &Backend) {
             used_bytes.set(used as f64);
             quota_bytes.set(quota as f64);
             revision.set(store.revision() as f64);
-            backend.node.report("etcd store", conditions(&store, quota));
+            // Equal sizes tell maintenance jobs that there is nothing to defragment.
+            set("etcd_mvcc_db_total_size_in_bytes", "The size of the store", used);
+            set("etcd_mvcc_db_total_size_in_use_in_bytes", "The size of the store", used);
+            set("etcd_server_quota_backend_bytes", "The quota", quota);
+            set("etcd_debugging_mvcc_keys_total", "The number of keys", store.keys().len());
+            set("etcd_debugging_mvcc_current_revision", "The revision", store.revision());
+            set(
+                "etcd_debugging_mvcc_compact_revision",
+                "The compacted revision",
+                store.compacted(),
+            );
+            let mut conditions = conditions(&store, quota);
+            if store.auth().secrets().is_some() {
+                conditions.extend(open_peer_port(&backend.node.status().await));
+            }
+            backend.node.report("etcd store", conditions);
         }
         sleep(INTERVAL).await;
     }
+}
+
+fn open_peer_port(status: &Status) -> Option<Condition> {
+    let is_open = status.tls.as_ref().is_none_or(|tls| tls.mode != "require");
+    let problem = "etcd clients must log in, but the peer port accepts plaintext connections, \
+                   which can take a backup or join the cluster";
+    (is_open && status.address.parse::<Address>().is_ok()).then(|| {
+        Condition::new(
+            "etcd-peer-port-open",
+            Impact::Warning,
+            problem,
+            "start the nodes with `--tls`",
+        )
+    })
 }
 
 fn conditions(store: &Store, quota: u64) -> Vec<Condition> {

@@ -20,16 +20,20 @@ use tokio::{
     task::yield_now,
     time::{Instant, Interval, MissedTickBehavior, interval_at},
 };
+use tonic::{Code, Status};
 
 pub(super) use self::hub::{Hub, Subscription};
 use self::{
     cursor::{Budget, Filter, Step},
     hub::View,
 };
-use super::{Messages, Output, Service, decode};
+use super::{Messages, Output, Service, User, decode};
 use crate::{
     error::{COMPACTED, Error},
-    proto::{WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion},
+    proto::{
+        Rejection, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
+    },
+    store::{Action, Auth},
 };
 
 /// The ID of a response that belongs to no single watch.
@@ -50,6 +54,7 @@ struct Watch {
 
 struct WatchStream {
     service: Arc<Service>,
+    user: User,
     output: Output,
     /// `None` once the client has closed its half.
     requests: Option<Messages>,
@@ -58,6 +63,8 @@ struct WatchStream {
     /// The watches that have a cursor, in turn.
     behind: VecDeque<i64>,
     next_id: i64,
+    /// The [`Auth::changes`] at which the permissions of all watches were last checked.
+    checked: u64,
     progress_timer: Interval,
     /// Whether any watch has asked for progress notifications.
     wants_progress: bool,
@@ -67,6 +74,7 @@ struct WatchStream {
 
 pub(super) fn serve(
     service: Arc<Service>,
+    user: User,
     requests: Messages,
     output: Output,
 ) -> impl Stream<Item = Result<Bytes, Error>> {
@@ -76,6 +84,8 @@ pub(super) fn serve(
     let stream = WatchStream {
         subscription: service.hub.subscribe(),
         service,
+        user,
+        checked: 0,
         output,
         requests: Some(requests),
         watches: HashMap::new(),
@@ -89,6 +99,12 @@ pub(super) fn serve(
     stream::try_unfold(Box::new(stream), |mut stream| async move {
         Ok(stream.next().await?.map(|responses| (responses, stream)))
     })
+}
+
+/// The text of the error in Go, which etcd's clients compare.
+fn cancel_reason(rejection: Rejection) -> String {
+    let status = Status::from(Error::from(rejection));
+    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
 impl WatchStream {
@@ -130,11 +146,11 @@ impl WatchStream {
         let response = WatchResponse { header, ..WatchResponse::default() };
         Ok(match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
-                Some(self.create(&request).unwrap_or_else(|reason| WatchResponse {
+                Some(self.create(&request, store.auth()).unwrap_or_else(|reason| WatchResponse {
                     watch_id: NO_WATCH,
                     created: true,
                     canceled: true,
-                    cancel_reason: reason.to_owned(),
+                    cancel_reason: reason,
                     ..response
                 }))
             }
@@ -154,17 +170,37 @@ impl WatchStream {
         })
     }
 
+    fn check(&self, auth: &Auth, filter: &Filter) -> Result<(), Rejection> {
+        auth.grants(&self.user)?.range(Action::Read, filter.range())
+    }
+
+    /// Ends the stream if a watch is no longer permitted. Some clients ignore a cancellation, but
+    /// after this code they log in again, resume their watches, and report the one that is refused.
+    fn check_all(&mut self, auth: &Auth) -> Result<(), Error> {
+        let has_changed = std::mem::replace(&mut self.checked, auth.changes()) != auth.changes();
+        if has_changed && self.watches.values().any(|one| self.check(auth, &one.filter).is_err()) {
+            let reason = "skiff: the credentials or permissions have changed; log in again";
+            return Err(Error::other(Code::Unavailable, reason));
+        }
+        Ok(())
+    }
+
     /// Returns the `created` response, or the reason for a refusal.
-    fn create(&mut self, request: &WatchCreateRequest) -> Result<WatchResponse, &'static str> {
+    fn create(
+        &mut self,
+        request: &WatchCreateRequest,
+        auth: &Auth,
+    ) -> Result<WatchResponse, String> {
         let mut filter = Filter::new(request);
         if request.start_revision < 0 {
-            return Err(COMPACTED);
+            return Err(COMPACTED.into());
         }
+        self.check(auth, &filter).map_err(cancel_reason)?;
         if filter.range().is_empty() {
-            return Err("mvcc: watcher range is empty");
+            return Err("mvcc: watcher range is empty".into());
         }
         if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
-            return Err("mvcc: duplicate watch ID provided on the WatchStream");
+            return Err("mvcc: duplicate watch ID provided on the WatchStream".into());
         }
         let mut id = request.watch_id;
         if id == 0 {
@@ -196,6 +232,7 @@ impl WatchStream {
     async fn deliver(&mut self) -> Result<Option<Bytes>, Error> {
         let view = self.take_changes();
         let header = self.service.backend.header(view.revision).unwrap_or_default();
+        self.check_all(&view.auth)?;
         let (mut responses, mut budget) = (Vec::new(), Budget::new());
         while !budget.is_spent()
             && let Some(id) = self.behind.pop_front()

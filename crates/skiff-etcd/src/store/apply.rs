@@ -1,5 +1,7 @@
 //! Applies commands to the store.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use prost::Message;
 use skiff::{At, LogTime, StateMachine};
@@ -10,12 +12,11 @@ use crate::{
     key_range::KeyRange,
     proto::{
         AlarmType, Command, DeleteRangeRequest, Empty, KeyValue, LeaseGrantRequest, Outcome,
-        Publish, PutRequest, Rejection, Sweep, TxnRequest, command::Kind, request_op::Request,
+        Principal, Publish, PutRequest, Rejection, Sweep, TxnRequest, command::Kind,
+        request_op::Request,
     },
 };
 
-/// In seconds.
-const TTL_MIN: i64 = 2;
 /// A tick releases this many changes, and ends leases until it has removed this many leases and
 /// keys.
 const TICK_WORK: u64 = 2048;
@@ -36,13 +37,21 @@ impl StateMachine for Store {
     /// A command can raise an alarm or change the revision, whatever its sender's role.
     const CLIENT_COMMANDS: bool = false;
 
+    /// Version 1 adds users, roles and large transactions.
+    const VERSION: u32 = 1;
+
+    fn required_version(command: &Command) -> u32 {
+        let is_new = matches!(command.kind, Some(Kind::LargeTxn(_) | Kind::Auth(_)));
+        u32::from(is_new || command.user.is_some())
+    }
+
     fn apply(&mut self, command: Command, at: At) -> Outcome {
         self.leases.advance(at.time.0.saturating_sub(self.time));
         self.time = at.time.0;
         let first_change = self.keys.history().end();
         let mut outcome = Outcome { index: at.index.0, first_change, ..Outcome::default() };
         if let Some(kind) = command.kind
-            && let Err(rejection) = self.execute(kind, at, &mut outcome)
+            && let Err(rejection) = self.execute(kind, &command.user, at, &mut outcome)
         {
             outcome.set_rejection(rejection);
         }
@@ -62,7 +71,7 @@ impl StateMachine for Store {
         let is_put = |request: &Request| matches!(request, Request::RequestPut(_));
         match &command.kind {
             Some(Kind::Put(_) | Kind::Grant(_)) | None => false,
-            Some(Kind::Txn(txn)) => !validate::has_operation(txn, is_put),
+            Some(Kind::Txn(txn) | Kind::LargeTxn(txn)) => !validate::has_operation(txn, is_put),
             Some(_) => true,
         }
     }
@@ -87,7 +96,7 @@ impl Store {
     pub fn is_slow(command: &Command) -> bool {
         match &command.kind {
             Some(Kind::Delete(delete)) => !delete.range_end.is_empty(),
-            Some(Kind::Revoke(_) | Kind::Tick(_)) => true,
+            Some(Kind::Revoke(_) | Kind::Tick(_) | Kind::LargeTxn(_) | Kind::Auth(_)) => true,
             Some(Kind::Txn(txn)) => {
                 let mut operations = txn.success.iter().chain(&txn.failure);
                 txn.compare.iter().any(|compare| !compare.range_end.is_empty())
@@ -100,9 +109,21 @@ impl Store {
         }
     }
 
-    fn execute(&mut self, command: Kind, at: At, outcome: &mut Outcome) -> Result<(), Rejection> {
+    fn execute(
+        &mut self,
+        command: Kind,
+        user: &Option<Principal>,
+        at: At,
+        outcome: &mut Outcome,
+    ) -> Result<(), Rejection> {
         validate::command(&command)?;
-        if !matches!(command, Kind::Renew(_) | Kind::Tick(_) | Kind::Alarm(_) | Kind::Publish(_)) {
+        if !matches!(command, Kind::Tick(_)) {
+            self.auth.grants(user)?.command(&self.leases, &command)?;
+        }
+        if !matches!(
+            command,
+            Kind::Auth(_) | Kind::Renew(_) | Kind::Tick(_) | Kind::Alarm(_) | Kind::Publish(_)
+        ) {
             self.check_not_corrupt()?;
         }
         let revision = self.revision + 1;
@@ -115,7 +136,7 @@ impl Store {
                 self.put(kv, revision);
             }
             Kind::Delete(delete) => outcome.deleted.push(self.delete(&delete, revision)),
-            Kind::Txn(txn) => self.transact(&txn, revision, outcome)?,
+            Kind::Txn(txn) | Kind::LargeTxn(txn) => self.transact(&txn, revision, outcome)?,
             Kind::Compact(request) => self.compact(request.revision)?,
             Kind::Grant(request) => {
                 let (id, ttl) = self.grant(request, at.random)?;
@@ -129,6 +150,10 @@ impl Store {
             Kind::Tick(Empty {}) => self.tick(),
             Kind::Alarm(request) => outcome.alarms.extend(self.alarms.apply(&request)?),
             Kind::Publish(publish) => self.publish(publish),
+            Kind::Auth(auth) => {
+                let change = auth.change.ok_or(Rejection::InvalidAuthChange)?;
+                self.auth = Arc::new(self.auth.apply(change)?);
+            }
         }
         Ok(())
     }
@@ -269,7 +294,7 @@ impl Store {
             return Err(Rejection::LeaseExists);
         }
         self.reserve(leases::COST)?;
-        let ttl = request.ttl.max(TTL_MIN);
+        let ttl = request.ttl.max(leases::TTL_MIN);
         self.leases.grant(id, ttl);
         Ok((id, ttl))
     }

@@ -5,30 +5,43 @@ use prost::Message;
 use skiff::{Encoded, Malformed};
 
 use super::Store;
-use crate::proto::{Command, Outcome, command::Kind};
+use crate::proto::{AuthChange, Command, Outcome, auth_change::Change, command::Kind};
 
 /// The first byte of a command. Protobuf accepts many foreign inputs, so this is what rejects the
 /// commands of other state machines.
 const MARKER: u8 = 0xE7;
 /// The protobuf key of [`Kind::Put`].
 const PUT: u8 = 0x0A;
+/// The same for [`Command::user`].
+const USER: u8 = 0x6A;
 
 impl Store {
     /// [`is_slow`](Self::is_slow) for [`Builder::offload_encoded`](skiff::Builder::offload_encoded).
     /// It does not decode a put.
     #[must_use]
     pub fn is_slow_encoded(command: &Bytes) -> bool {
-        // A field after the put would replace it.
-        let is_put = command.strip_prefix(&[MARKER, PUT]).is_some_and(|mut rest| {
-            prost::decode_length_delimiter(&mut rest).is_ok_and(|length| length == rest.len())
-        });
+        // Any other field after the put could replace it.
+        let rest = command.strip_prefix(&[MARKER]).and_then(|fields| skip_field(fields, PUT));
+        let is_put = rest.is_some_and(|rest| skip_field(rest, USER).unwrap_or(rest).is_empty());
         !is_put && Encoded::decode(command).is_ok_and(|command| Self::is_slow(&command))
     }
 }
 
+fn skip_field(fields: &[u8], key: u8) -> Option<&[u8]> {
+    let mut rest = fields.strip_prefix(&[key])?;
+    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    rest.get(length..)
+}
+
 impl From<Kind> for Command {
     fn from(kind: Kind) -> Self {
-        Self { kind: Some(kind) }
+        Self { kind: Some(kind), user: None }
+    }
+}
+
+impl From<Change> for Kind {
+    fn from(change: Change) -> Self {
+        Self::Auth(AuthChange { change: Some(change) })
     }
 }
 
@@ -49,8 +62,14 @@ impl Encoded for Command {
         let command = <Self as Message>::decode(bytes.slice(1..)).map_err(Malformed::new)?;
         // Skipping a command of a newer release would make this node diverge.
         match command.kind {
+            None | Some(Kind::Auth(AuthChange { change: None })) => {
+                Err(Malformed::new("the command is of an unknown kind; upgrade this node"))
+            }
+            Some(Kind::Auth(_)) => {
+                // The store keeps these fields, which must not keep a network buffer alive.
+                <Self as Message>::decode(&bytes[1..]).map_err(Malformed::new)
+            }
             Some(_) => Ok(command),
-            None => Err(Malformed::new("the command is of an unknown kind; upgrade this node")),
         }
     }
 

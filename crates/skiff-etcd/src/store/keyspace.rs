@@ -55,6 +55,17 @@ impl Keyspace {
         self.live.get(key).map(|found| &found.0)
     }
 
+    /// The number of current keys.
+    pub(crate) fn len(&self) -> u64 {
+        self.live.len() as u64
+    }
+
+    /// Whether the key has a current or a past record.
+    pub(super) fn has_versions(&self, key: &[u8]) -> bool {
+        let past = self.past.get_next(&Probe(key, 0));
+        self.live.contains(key) || past.is_some_and(|found| found.0.0.key() == key)
+    }
+
     /// The number of current and past records.
     pub(super) fn records(&self) -> u64 {
         (self.live.len() + self.past.len()) as u64

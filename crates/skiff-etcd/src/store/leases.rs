@@ -9,6 +9,8 @@ use crate::proto::StoredLease;
 /// The most that the clock advances between two commands. Clients cannot renew while the cluster
 /// accepts no commands, so such a gap must not end all leases at once.
 const GAP_MAX: u64 = 2 * SECOND;
+/// In seconds.
+pub(super) const TTL_MIN: i64 = 2;
 /// The bytes that a lease counts towards the quota.
 pub(super) const COST: u64 = 192;
 
@@ -16,7 +18,6 @@ pub(super) const COST: u64 = 192;
 struct Lease {
     ttl: i64,
     deadline: u64,
-    keys: OrdSet<ByKey>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -24,6 +25,9 @@ pub(crate) struct Leases {
     /// Nanoseconds. It never runs ahead of the log time.
     clock: u64,
     by_id: OrdMap<i64, Lease>,
+    /// An imported key may name a missing lease. A later lease with that ID gets the key, also on a
+    /// node that has restored no snapshot since.
+    keys: OrdMap<i64, OrdSet<ByKey>>,
     by_deadline: OrdSet<(u64, i64)>,
     /// The wrapping sum of the checksums of the leases.
     checksum: u64,
@@ -80,7 +84,18 @@ impl Leases {
 
     /// The records that are attached to a lease, by key.
     pub(crate) fn keys(&self, id: i64) -> impl Iterator<Item = &Record> {
-        self.by_id.get(&id).into_iter().flat_map(|lease| &lease.keys).map(|key| &key.0)
+        self.keys.get(&id).filter(|_| self.contains(id)).into_iter().flatten().map(|key| &key.0)
+    }
+
+    /// The first key of a lease that is not before `from`.
+    pub(super) fn next_key(&self, id: i64, from: &[u8]) -> Option<&[u8]> {
+        Some(self.keys.get(&id)?.get_next(from)?.0.key())
+    }
+
+    /// The number of keys whose lease is missing.
+    pub(crate) fn orphans(&self) -> u64 {
+        let orphans = self.keys.iter().filter(|(id, _)| !self.contains(**id));
+        orphans.map(|(_, keys)| keys.len() as u64).sum()
     }
 
     /// The nanoseconds until the next deadline, and its lease.
@@ -98,7 +113,7 @@ impl Leases {
     }
 
     pub(super) fn restore(&mut self, StoredLease { id, ttl, deadline }: StoredLease) {
-        self.insert(id, Lease { ttl, deadline, keys: OrdSet::new() });
+        self.insert(id, Lease { ttl, deadline });
     }
 
     /// Returns the TTL, or `None` for an unknown lease.
@@ -111,23 +126,25 @@ impl Leases {
 
     /// Removes a lease, and returns its records by key.
     pub(super) fn remove(&mut self, id: i64) -> Option<impl Iterator<Item = Record> + use<>> {
-        Some(self.take(id)?.keys.into_iter().map(|key| key.0))
+        self.take(id)?;
+        Some(self.keys.remove(&id).unwrap_or_default().into_iter().map(|key| key.0))
     }
 
     pub(super) fn attach(&mut self, record: &Record) {
-        if let Some(keys) = self.keys_mut(record.lease()) {
-            keys.insert(ByKey(record.clone()));
+        if record.lease() != 0 {
+            self.keys.entry(record.lease()).or_default().insert(ByKey(record.clone()));
         }
     }
 
     pub(super) fn detach(&mut self, record: &Record) {
-        if let Some(keys) = self.keys_mut(record.lease()) {
+        if record.lease() != 0
+            && let Some(keys) = self.keys.get_mut(&record.lease())
+        {
             keys.remove(record.key());
+            if keys.is_empty() {
+                self.keys.remove(&record.lease());
+            }
         }
-    }
-
-    fn keys_mut(&mut self, id: i64) -> Option<&mut OrdSet<ByKey>> {
-        if id == 0 { None } else { self.by_id.get_mut(&id).map(|lease| &mut lease.keys) }
     }
 
     const fn deadline(&self, ttl: i64) -> u64 {

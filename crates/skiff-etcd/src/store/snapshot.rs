@@ -5,7 +5,7 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use prost::Message;
 use skiff::{Checkpoint, MachineError, SnapshotWriter, Snapshots};
 
-use super::{Alarms, History, Keyspace, Leases, Record, Store};
+use super::{Alarms, Auth, History, Keyspace, Leases, Record, Store};
 use crate::{
     key_range::KeyRange,
     proto::{ClientUrls, Event, KeyValue, SnapshotHeader, event::EventType},
@@ -20,7 +20,11 @@ impl Snapshots for Store {
 
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
         let store = self.clone();
-        Ok(Box::new(move |to| store.write_to(&mut BufWriter::with_capacity(BUFFER_BYTES, to))))
+        Ok(Box::new(move |to| store.write_to(to).map(drop)))
+    }
+
+    fn snapshot_version(&self) -> u32 {
+        u32::from(self.auth.changes() > 0)
     }
 
     fn restore(&mut self, from: &mut dyn Read, _: u32, _: Checkpoint) -> Result<(), MachineError> {
@@ -52,18 +56,24 @@ impl Store {
             cluster_id: self.cluster_id,
             members: members.map(|(name, urls)| ClientUrls { name, urls }).collect(),
             alarms: self.alarms.raised(),
+            auth: self.auth.to_stored(),
         }
     }
 
-    fn write_to(&self, to: &mut impl Write) -> io::Result<()> {
+    /// Returns the number of bytes.
+    pub(crate) fn write_to(&self, to: &mut dyn Write) -> io::Result<u64> {
+        let to = &mut BufWriter::with_capacity(BUFFER_BYTES, to);
         let history = self.keys.history();
-        let base = || self.keys.scan(KeyRange::new(&[], &[0]), history.first()).flatten();
+        let base = || self.keys.scan(KeyRange::ALL, history.first()).flatten();
         let header = SnapshotHeader { keys: base().count() as u64, ..self.snapshot_header() };
-        write_all(to, [header])?;
-        write_all(to, self.leases.iter())?;
-        write_all(to, base().map(Record::to_message))?;
-        write_all(to, history.between(history.first()..history.end()).map(|one| one.to_event()))?;
-        to.flush()
+        let size = write_all(to, [header])?
+            + write_all(to, self.leases.iter())?
+            + write_all(to, base().map(Record::to_message))?
+            + write_all(
+                to,
+                history.between(history.first()..history.end()).map(|one| one.to_event()),
+            )?;
+        to.flush().map(|()| size)
     }
 
     fn read_from(from: &mut impl Read) -> io::Result<Self> {
@@ -73,6 +83,7 @@ impl Store {
             keys: Keyspace::with_history(History::after(header.first_change, header.base_hash)),
             leases: Leases::at(header.lease_clock),
             alarms: Alarms::restore(&header.alarms, header.is_full),
+            auth: Auth::restore(header.auth.unwrap_or_default()).into(),
             revision: header.revision,
             sweep: header.sweep,
             time: header.time,
@@ -106,18 +117,22 @@ impl Store {
 fn write_all(
     to: &mut impl Write,
     messages: impl IntoIterator<Item = impl Message>,
-) -> io::Result<()> {
-    let mut buffer = Vec::new();
+) -> io::Result<u64> {
+    let (mut buffer, mut size) = (Vec::new(), 0);
     for message in messages {
         buffer.clear();
         message.encode(&mut buffer)?;
         to.write_all(&u32::try_from(buffer.len()).map_err(io::Error::other)?.to_le_bytes())?;
         to.write_all(&buffer)?;
+        size += 4 + buffer.len() as u64;
     }
-    Ok(())
+    Ok(size)
 }
 
-fn read<M: Message + Default>(from: &mut impl Read, buffer: &mut Vec<u8>) -> io::Result<M> {
+pub(super) fn read<M: Message + Default>(
+    from: &mut impl Read,
+    buffer: &mut Vec<u8>,
+) -> io::Result<M> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length).into();

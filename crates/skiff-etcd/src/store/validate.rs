@@ -14,7 +14,7 @@ use crate::{
 
 /// The most comparisons, or operations in one branch. A nested transaction has what its parent
 /// leaves of this.
-const OPERATIONS_MAX: usize = 128;
+pub(crate) const DEFAULT_OPERATIONS: usize = 128;
 /// The most levels of transactions. The protobuf and JSON decoders would stop a little later.
 const DEPTH_MAX: usize = 40;
 /// In seconds.
@@ -24,7 +24,8 @@ pub(crate) fn command(command: &Kind) -> Result<(), Rejection> {
     match command {
         Kind::Put(request) => put(request),
         Kind::Delete(request) => key(&request.key),
-        Kind::Txn(request) => txn(request),
+        Kind::Txn(request) => txn(request, DEFAULT_OPERATIONS),
+        Kind::LargeTxn(request) => txn(request, usize::MAX),
         Kind::Grant(request) if request.ttl > TTL_MAX => Err(Rejection::TtlTooLarge),
         _ => Ok(()),
     }
@@ -37,8 +38,16 @@ pub(crate) fn range(request: &RangeRequest) -> Result<(), Rejection> {
     if is_known { Ok(()) } else { Err(Rejection::InvalidSort) }
 }
 
-pub(crate) fn txn(request: &TxnRequest) -> Result<(), Rejection> {
-    operations(request, OPERATIONS_MAX, DEPTH_MAX)?;
+/// The command for a transaction on a node with this limit on operations.
+pub(crate) fn txn_command(request: TxnRequest, limit: usize) -> Result<Kind, Rejection> {
+    operations(&request, limit, DEPTH_MAX)?;
+    let is_large =
+        limit > DEFAULT_OPERATIONS && operations(&request, DEFAULT_OPERATIONS, DEPTH_MAX).is_err();
+    Ok(if is_large { Kind::LargeTxn(request) } else { Kind::Txn(request) })
+}
+
+pub(crate) fn txn(request: &TxnRequest, limit: usize) -> Result<(), Rejection> {
+    operations(request, limit, DEPTH_MAX)?;
     writes(&request.success)?;
     writes(&request.failure).map(drop)
 }
@@ -132,7 +141,7 @@ fn writes(branch: &[RequestOp]) -> Result<Writes<'_>, Rejection> {
         if !all.puts.is_disjoint(&either.puts) {
             return Err(Rejection::DuplicateKey);
         }
-        all.puts.append(&mut either.puts);
+        all.puts.extend(either.puts);
         all.deletes.append(&mut either.deletes);
     }
     all.check(&own_deletes)?;

@@ -22,6 +22,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Client {
     grpc: Grpc<Channel>,
     pub(crate) needs_leader: bool,
+    pub(crate) token: Option<String>,
 }
 
 /// A stream in both directions.
@@ -49,7 +50,11 @@ impl Client {
         let endpoint =
             endpoint.initial_stream_window_size(1 << 16).initial_connection_window_size(1 << 30);
         let grpc = Grpc::new(endpoint.connect_lazy()).max_decoding_message_size(usize::MAX);
-        Self { grpc, needs_leader: false }
+        Self { grpc, needs_leader: false, token: None }
+    }
+
+    pub(crate) fn with_token(&self, token: Option<String>) -> Self {
+        Self { token, ..self.clone() }
     }
 
     /// `method` is a path such as `KV/Put`, or one with its package.
@@ -66,6 +71,9 @@ impl Client {
             queue.close();
         }
         let mut request = Request::new(stream::poll_fn(move |cx| queue.poll_recv(cx)));
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.parse().unwrap());
+        }
         if self.needs_leader {
             request.metadata_mut().insert("hasleader", "true".parse().unwrap());
         }

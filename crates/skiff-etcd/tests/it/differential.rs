@@ -3,7 +3,7 @@
 //!
 //! | Variable | Meaning | Default |
 //! |---|---|---|
-//! | `ETCD_BIN` | the etcd binary | `etcd` on `PATH`; without it, skip, or fail if `CI` is set |
+//! | `ETCD_BIN` | the etcd binary, with `etcdutl` beside it | `etcd` on `PATH`; without it, skip, or fail if `CI` is set |
 //! | `SKIFF_BIN` | a `skiff` binary to run as one node | three nodes in this process |
 //! | `DIFFERENTIAL_SEED` | the seed | 1 |
 //! | `DIFFERENTIAL_REQUESTS` | the least number of requests | 2,000 |
@@ -11,9 +11,11 @@
 //! The requests depend only on the seed, so a longer run starts with those of a shorter one.
 
 mod api;
+mod auth;
 mod coverage;
 mod exemptions;
 mod generate;
+mod migration;
 mod run;
 mod servers;
 mod watch;
@@ -57,6 +59,20 @@ async fn skiff_responds_as_etcd_does() {
     if requests >= DEFAULT_REQUESTS {
         run.coverage.assert_complete(seed, run.requests);
     }
+    migration::check(&binary, &servers.etcd).await.unwrap_or_else(|found| panic!("{found}"));
+}
+
+#[tokio::test]
+async fn skiff_permits_what_etcd_permits() {
+    let Some(binary) = servers::find_etcd() else {
+        return skiff_test_support::skip("etcd is not on PATH, and ETCD_BIN is not set");
+    };
+    let (servers, seed) =
+        (Servers::start(&binary).await, setting("DIFFERENTIAL_SEED", DEFAULT_SEED));
+    let requests = setting("DIFFERENTIAL_REQUESTS", DEFAULT_REQUESTS).max(DEFAULT_REQUESTS);
+    let fail = |difference| panic!("DIFFERENTIAL_SEED={seed}: {difference}");
+    auth::run(&servers, seed, requests).await.unwrap_or_else(fail);
+    migration::check(&binary, &servers.etcd).await.unwrap_or_else(fail);
 }
 
 fn setting(name: &str, default: u64) -> u64 {

@@ -392,3 +392,29 @@ async fn an_unsafe_or_invalid_configuration_is_refused() {
         server.serve(not_forwarding).await.unwrap_err().to_string().contains("forward_commands")
     );
 }
+
+#[tokio::test]
+async fn the_request_limits_can_be_raised_and_lowered() {
+    for (bytes, operations) in [(3 << 20, 300), (1000, 2)] {
+        let Member { client, .. } = Member::start(builder(), |config| {
+            (config.max_request_bytes, config.max_txn_ops) = (bytes, operations);
+        })
+        .await;
+        client.put("k", vec![0; bytes - 16]).await;
+        assert_error(
+            client.try_put(put("k", vec![0; bytes])).await,
+            Code::InvalidArgument,
+            "too large",
+        );
+        let kinds: [fn(usize) -> Request; 2] = [
+            |number| Request::RequestPut(put(&number.to_string(), "")),
+            |number| Request::RequestRange(range(&number.to_string())),
+        ];
+        for kind in kinds {
+            let response = client.txn(txn((0..operations).map(kind))).await.unwrap();
+            assert_eq!(response.responses.len(), operations);
+            let refused = client.txn(txn((0..=operations).map(kind))).await;
+            assert_error(refused, Code::InvalidArgument, "too many operations");
+        }
+    }
+}

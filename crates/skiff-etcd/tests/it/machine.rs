@@ -53,13 +53,29 @@ fn command(dice: &mut Dice) -> Command {
             cluster_id: dice.below(3),
             restore_bump: dice.below(3),
         }),
+        12..=15 => auth_change(dice).into(),
         _ => match operation(dice, 0) {
             Request::RequestPut(put) => Kind::Put(put),
             Request::RequestDeleteRange(delete) => Kind::Delete(delete),
             request => Kind::Txn(txn([request])),
         },
     };
-    kind.into()
+    let name = (*dice.pick(&["root", "root", "a"])).to_owned();
+    Command { kind: Some(kind), user: Some(Principal { name, ..Principal::default() }) }
+}
+
+fn auth_change(dice: &mut Dice) -> auth_change::Change {
+    use auth_change::Change;
+    let name = (*dice.pick(&["root", "a"])).to_owned();
+    let perm = Some(Permission { perm_type: 2, key: "b".into(), range_end: vec![0].into() });
+    match dice.below(6) {
+        0 => Change::AddUser(User { name, ..User::default() }),
+        1 => Change::AddRole(NameRequest { name }),
+        2 => Change::GrantRole(GrantRoleRequest { user: name.clone(), role: name }),
+        3 => Change::GrantPermission(GrantPermissionRequest { name, perm }),
+        4 => Change::DeleteRole(RoleRequest { role: name }),
+        _ => Change::Enable(Secrets::default()),
+    }
 }
 
 #[test]

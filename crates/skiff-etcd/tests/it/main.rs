@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod auth;
 mod availability;
 mod client;
 mod cluster;
@@ -12,6 +13,8 @@ mod http2;
 mod limits;
 mod machine;
 mod maintenance;
+mod migration;
 mod pitfalls;
+mod range_stream;
 mod requests;
 mod watches;

@@ -138,10 +138,7 @@ async fn unsupported_rpcs_return_descriptive_errors() {
         ("Cluster/MemberAdd", "skiff member"),
         ("Cluster/MemberUpdate", "skiff member"),
         ("Cluster/MemberPromote", "skiff member"),
-        ("Auth/AuthEnable", "users and roles"),
-        ("Auth/UserAdd", "users and roles"),
         ("Maintenance/Downgrade", "Downgrade"),
-        ("KV/RangeStream", "RangeStream"),
         ("KV/Nothing", "unknown method"),
     ] {
         assert_error(call(method).await, Code::Unimplemented, text);

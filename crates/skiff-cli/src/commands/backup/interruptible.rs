@@ -12,14 +12,14 @@ const CHUNK_BYTES: usize = 256 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reads ahead on a thread, by at most two chunks.
-pub(super) struct Interruptible<'a> {
+pub(crate) struct Interruptible<'a> {
     chunks: Receiver<io::Result<Vec<u8>>>,
     current: Cursor<Vec<u8>>,
     is_interrupted: &'a dyn Fn() -> bool,
 }
 
 impl<'a> Interruptible<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         mut source: Box<dyn Read + Send>,
         is_interrupted: &'a dyn Fn() -> bool,
     ) -> io::Result<Self> {

@@ -1,6 +1,10 @@
 //! `skiff restore`: a new instance from a backup.
 
-use std::{io::ErrorKind, path::PathBuf};
+use std::{
+    io::{self, ErrorKind, Read},
+    path::PathBuf,
+    thread,
+};
 
 use clap::Args;
 use serde_json::json;
@@ -8,23 +12,24 @@ use skiff::{
     backup::{self, RestoreError, Restored},
     storage::StoreError,
 };
-use skiff_etcd::SnapshotFile;
+use skiff_etcd::{Import, SnapshotFile, Store};
 use skiff_kv::Kv;
-use skiff_wal::backup::Backup;
+use skiff_wal::backup::{Backup, is_in_empty_directory};
 
-use super::{Input, interruptible::Interruptible};
+use super::{Input, etcd, interruptible::Interruptible};
 use crate::{
     commands::init::first_member::{AddressArgs, ConfigArgs, Names, TlsArgs},
     error::{Exit, Failure},
     filesystem::KeepOwner,
     machine::Machine,
     output::{self, NextSteps, Progress},
+    parse::size,
     signals,
 };
 
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// Backup or `etcdctl snapshot save` file, a pipe, or `-` for stdin
+    /// Backup, `etcdctl snapshot save` file of Skiff or etcd, a pipe, or `-` for stdin
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Data directory of the new node; must be empty or not exist
@@ -42,6 +47,9 @@ pub(crate) struct Restore {
     tls: TlsArgs,
     #[command(flatten)]
     options: ConfigArgs,
+    /// Accept an etcd database without a hash. A copy of member/snap/db may lack acknowledged writes
+    #[arg(long)]
+    skip_hash_check: bool,
     /// Print a JSON object
     #[arg(long)]
     json: bool,
@@ -65,7 +73,13 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
     })?;
     let member = backup::Restore { name, address: addresses.advertised().into(), cluster };
     let _owner = KeepOwner::of(&args.data_dir);
-    let done = copy(args, &member)?;
+    let (done, import) = copy(args, &member)?;
+    if let Some(Import { keys_without_lease: count @ 1.., .. }) = import {
+        output::note(format_args!(
+            "warning: keys whose lease is missing never expire; found {count}"
+        ));
+    }
+    let store = import.map(|import| import.store);
     let source = args.file.is_file().then(|| Backup::open(&args.file).ok()).flatten();
     if let Some(old) = source.as_ref().and_then(Backup::cluster).filter(|old| *old != done.cluster)
     {
@@ -80,21 +94,33 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
             "data_dir": dir.to_string(), "cluster": done.cluster, "instance": instance,
             "index": done.index.0, "term": done.term.0, "size": done.size,
             "backed_up_instance": format!("{:032x}", done.backed_up.0),
+            "etcd": store.as_ref().map(Store::summary),
+            "etcd_used_bytes": store.as_ref().map(Store::used_bytes),
         }));
     }
     if args.quiet {
         return Ok(());
     }
+    let origin = match store {
+        Some(_) => "imported from etcd".to_owned(),
+        None => {
+            format!("restored from {}/t{} of instance {}", done.index, done.term, done.backed_up)
+        }
+    };
     output::line(format_args!(
-        "{dir}: `{}` is the only member of a new instance of cluster `{}` ({}), restored from \
-         {}/t{} of instance {}",
+        "{dir}: `{}` is the only member of a new instance of cluster `{}` ({}), {origin}",
         member.name,
         output::escaped(&done.cluster),
         done.instance,
-        done.index,
-        done.term,
-        done.backed_up
     ));
+    if let Some(store) = &store {
+        output::line(format_args!(
+            "{}\nthe data counts as {}; --etcd-quota (default 2GiB) must be larger on every node\n\
+             if etcd took writes after the snapshot, start with --etcd-restore-bump 1000000000",
+            etcd::describe(&store.summary()),
+            size::format(store.used_bytes()),
+        ));
+    }
     output::line(NextSteps {
         dir: &args.data_dir,
         listen: Some(&addresses.listen),
@@ -103,12 +129,12 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
         tls: certificate.as_ref().map(|certificate| &*certificate.dir),
         is_etcd: Machine::of_directory(&args.data_dir) == Some(Machine::Etcd),
         config: args.options.config.as_deref(),
-        is_restored: true,
+        is_restored: store.is_none(),
     });
     Ok(())
 }
 
-fn copy(args: &Restore, member: &backup::Restore) -> Result<Restored, Failure> {
+fn copy(args: &Restore, member: &backup::Restore) -> Result<(Restored, Option<Import>), Failure> {
     let Input { reader, label } = Input::open(&args.file).map_err(|error| {
         let exit = if error.kind() == ErrorKind::InvalidInput { Exit::Usage } else { Exit::Failed };
         Failure::new(exit, StoreError::io("read", &args.file, error))
@@ -116,19 +142,53 @@ fn copy(args: &Restore, member: &backup::Restore) -> Result<Restored, Failure> {
     // A signal makes the next read fail, so that the partial directory is removed.
     let is_interrupted = signals::interrupted()?;
     let reader = Interruptible::new(reader, &is_interrupted)?;
-    let progress = Progress::start("waiting for the backup", args.quiet);
+    let run = || {
+        let waiting = Progress::start("waiting for the backup", args.quiet);
+        let unreadable = |error| Failure::store(StoreError::io("read", &label, error));
+        let (is_etcds, reader) = etcd::detect(reader).map_err(unreadable)?;
+        drop(waiting);
+        if !is_etcds {
+            return Ok((from_backup(args, member, reader, &label)?, None));
+        }
+        check_empty(args)?;
+        let import =
+            etcd::import(&args.file, reader, !args.skip_hash_check, args.quiet, &is_interrupted);
+        let import = import.map_err(|error| etcd::failure(&label, &error))?;
+        let ((reader, writer), source) = (io::pipe()?, import.clone());
+        // If the writer fails, the restore finds a truncated backup.
+        thread::Builder::new().spawn(move || source.write_backup(writer))?;
+        let reader = Interruptible::new(Box::new(reader), &is_interrupted)?;
+        Ok((from_backup(args, member, reader, &label)?, Some(import)))
+    };
+    run().map_err(|failure| match is_interrupted() {
+        true => Failure::new(Exit::Interrupted, "interrupted; nothing was restored"),
+        false => failure,
+    })
+}
+
+/// The restore checks this too, but only after the whole import.
+fn check_empty(args: &Restore) -> Result<(), Failure> {
+    let entries = args.data_dir.read_dir().into_iter().flatten().map_while(Result::ok);
+    let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let Some(found) = names.find(|name| !is_in_empty_directory(name)) else { return Ok(()) };
+    Err(restore_error(args, RestoreError::NotEmpty { path: args.data_dir.clone(), found }))
+}
+
+fn from_backup(
+    args: &Restore,
+    member: &backup::Restore,
+    reader: impl Read,
+    label: &str,
+) -> Result<Restored, Failure> {
+    let progress = Progress::start("restoring", args.quiet);
     let update = |done, total| progress.update("restoring", done, total);
     let reader = SnapshotFile::new(reader);
     let restore = match reader.codec().and_then(Machine::of_codec) {
-        Some(Machine::Etcd) => backup::restore_from::<skiff_etcd::Store>,
+        Some(Machine::Etcd) => backup::restore_from::<Store>,
         _ => backup::restore_from::<Kv>,
     };
-    restore(reader, &label, &args.data_dir, member, update).map_err(|error| {
-        match is_interrupted() {
-            true => Failure::new(Exit::Interrupted, "interrupted; nothing was restored"),
-            false => restore_error(args, error),
-        }
-    })
+    restore(reader, label, &args.data_dir, member, update)
+        .map_err(|error| restore_error(args, error))
 }
 
 fn restore_error(args: &Restore, error: RestoreError) -> Failure {

@@ -8,13 +8,10 @@ use std::{
 };
 
 use hyper::StatusCode;
-use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::PrometheusHandle;
 use skiff::{Address, Node, Snapshots};
 use skiff_etcd::Server;
-use tokio::{
-    net::TcpListener,
-    time::{sleep, timeout},
-};
+use tokio::{net::TcpListener, time::timeout};
 
 use crate::{
     error::{Exit, Failure},
@@ -27,13 +24,6 @@ use crate::{
 
 /// A liveness or readiness probe fails if it takes longer than this.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval at which recorded samples are aggregated, even if nothing scrapes them.
-const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Bucket bounds of all duration histograms, in seconds.
-const BUCKETS: &[f64] = &[
-    0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5,
-    1.0, 2.5, 5.0,
-];
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub(crate) struct HttpServer {
@@ -45,11 +35,11 @@ pub(crate) struct HttpServer {
 }
 
 impl HttpServer {
-    /// Binds to `address` and installs the process-wide metrics recorder. An address other than
-    /// loopback needs `consent`.
+    /// Binds to `address`. An address other than loopback needs `consent`.
     pub(crate) async fn bind(
         address: &Address,
         consent: bool,
+        metrics: PrometheusHandle,
         etcd: Option<Arc<Server>>,
     ) -> Result<Self, Failure> {
         let listen_error = |reason: String| {
@@ -70,13 +60,6 @@ impl HttpServer {
         let listener =
             TcpListener::bind(at).await.map_err(|error| listen_error(error.to_string()))?;
         let address = listener.local_addr()?;
-        let recorder = PrometheusBuilder::new()
-            .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), BUCKETS)
-            .map_err(Failure::failed)?
-            .build_recorder();
-        let metrics = recorder.handle();
-        metrics::set_global_recorder(recorder)
-            .map_err(|error| Failure::failed(error.to_string()))?;
         Ok(Self { listener, address, metrics, etcd })
     }
 
@@ -96,16 +79,9 @@ impl HttpServer {
                 handle(request, metrics.clone(), Arc::clone(&monitor), node, etcd.clone())
             }
         };
-        let upkeep = async {
-            loop {
-                sleep(UPKEEP_INTERVAL).await;
-                self.metrics.run_upkeep();
-            }
-        };
         tokio::select! {
             never = listener::serve(&self.listener, handler) => never,
             never = node_source::run(&monitor, &self.metrics, node) => never,
-            never = upkeep => never,
         }
     }
 }

@@ -60,6 +60,19 @@ fn shortage(&MemoryLimit { name, used, limit }: &MemoryLimit) -> Option<Conditio
     })
 }
 
+pub(super) fn check_etcd_quota(quota: u64) {
+    if let Some(MemoryLimit { name, limit, .. }) =
+        platform::memory_limit().filter(|it| it.limit < quota)
+    {
+        let (quota, limit) = (HumanBytes(quota), HumanBytes(limit));
+        tracing::warn!(
+            target: crate::logging::TARGET,
+            "the etcd quota of {quota} exceeds {limit}, {name}; the store is held in memory, so \
+             lower --etcd-quota or raise the limit"
+        );
+    }
+}
+
 /// Has a loop of its own, because a network file system can hang.
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
 pub(super) async fn monitor_backups<M: Snapshots>(

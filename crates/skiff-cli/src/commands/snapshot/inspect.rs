@@ -1,27 +1,23 @@
 //! `skiff snapshot inspect`: describes and verifies a snapshot or backup.
 
 use std::{
-    io::{self, ErrorKind, Read},
+    io::{ErrorKind, Read},
     path::{Path, PathBuf},
 };
 
-use bytes::{Buf, Bytes};
 use serde_json::{Value, json};
-use skiff::{Sessions, core::Membership, storage::StoreError};
+use skiff::{Snapshots, core::Membership, storage::StoreError};
+use skiff_etcd::{SnapshotFile, Store, Summary};
 use skiff_wal::{backup::BackupReader, inspect::inspect};
 
+use super::content;
 use crate::{
     clock,
-    commands::backup::{Input, archive, is_stdin},
+    commands::backup::{Input, archive, etcd, is_stdin},
     error::{Exit, Failure},
-    output::{self, Progress, escaped, text},
+    output::{self, escaped, text},
     parse::size,
 };
-
-/// The session table is decoded before the checksum is known, so its declared size is not trusted.
-const SESSION_BYTES_MAX: u64 = 256 << 20;
-
-type Backup = BackupReader<Box<dyn Read + Send>>;
 
 pub(super) fn run(path: &Path, json: bool) -> Result<(), Failure> {
     let (files, cluster) = files_at(path)?;
@@ -30,11 +26,8 @@ pub(super) fn run(path: &Path, json: bool) -> Result<(), Failure> {
     if errors.is_empty() {
         return Ok(());
     }
-    let exit = match errors.iter().any(StoreError::is_damage) {
-        true => Exit::Corrupt,
-        false if errors.iter().any(is_terminal_input) => Exit::Usage,
-        false => Exit::Failed,
-    };
+    let has = |exit: &Exit| errors.iter().any(|error| error.exit == *exit);
+    let exit = [Exit::Corrupt, Exit::Usage].into_iter().find(has).unwrap_or(Exit::Failed);
     let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
     Err(Failure::new(exit, messages.join("; ")))
 }
@@ -60,23 +53,27 @@ fn files_at(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), Failure> {
 }
 
 /// Prints the description of one file, including any corruption, which is also returned.
-fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError> {
+fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), Failure> {
     let name = path.display().to_string();
-    let input = Input::open(path).map_err(|error| StoreError::io("read", path, error));
-    let opened = input.and_then(|input| {
-        Backup::new(Box::new(skiff_etcd::SnapshotFile::new(input.reader)), Path::new(&input.label))
-    });
-    let mut backup = match opened {
-        Ok(backup) => backup,
-        Err(error) => {
-            if json {
-                output::line(json!({ "path": name, "whole": false, "damage": error.to_string() }));
-            }
-            return Err(error);
+    let unreadable = |error: StoreError| {
+        if json {
+            output::line(json!({ "path": name, "whole": false, "damage": error.to_string() }));
         }
+        if is_terminal_input(&error) { Failure::usage(error) } else { Failure::store(error) }
     };
-    let verified = verify(&mut backup);
-    let (sessions, verified) = (verified.clone().ok().flatten(), verified.map(drop));
+    let input = Input::open(path).and_then(|input| Ok((input.label, etcd::detect(input.reader)?)));
+    let (label, (is_etcds, reader)) =
+        input.map_err(|error| unreadable(StoreError::io("read", path, error)))?;
+    if is_etcds {
+        return show_etcds(path, reader, json);
+    }
+    let mut backup =
+        BackupReader::new(SnapshotFile::new(reader), Path::new(&label)).map_err(unreadable)?;
+    let is_store = backup.info().meta.codec == Store::CODEC;
+    let found =
+        content::read(&mut backup, false, |state| is_store.then(|| Summary::read(state).ok())?);
+    let (sessions, summary) = found.clone().ok().flatten().unzip();
+    let (summary, verified) = (summary.flatten(), found.map(drop).map_err(Failure::store));
     let info = backup.info();
     let (meta, position) = (&info.meta, info.meta.position);
     let cluster = backup.cluster().or(cluster);
@@ -92,6 +89,7 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
             "machine_version": meta.machine_version, "codec": meta.codec, "size": info.size,
             "checksum": format!("{:08x}", info.checksum), "backup": backup.cluster().is_some(),
             "whole": corruption.is_none(), "damage": corruption, "stub": meta.is_stub(),
+            "etcd": summary,
         }));
         return verified;
     }
@@ -118,6 +116,9 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
         meta.machine_version,
         escaped(meta.machine_codec())
     ));
+    if let Some(summary) = summary {
+        output::line(format_args!("  etcd       {}", etcd::describe(&summary)));
+    }
     if meta.is_stub() {
         output::line("  content    none: a stub for the state in the state machine's own files");
     }
@@ -130,56 +131,22 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), StoreError
     verified
 }
 
-/// Reads all of the content. Returns the number of client sessions, unless their table is
-/// unreadable.
-fn verify(backup: &mut Backup) -> Result<Option<usize>, StoreError> {
-    // A cluster's initial snapshot has no sessions.
-    let is_initial = backup.info().meta.position.index.0 <= 1;
-    let progress = Progress::start("verifying", false);
-    let mut content = Content { backup, progress, chunk: Bytes::new(), offset: 0, end: None };
-    let sessions = match is_initial {
-        true => Some(0),
-        false => Sessions::read_head(&mut (&mut content).take(SESSION_BYTES_MAX))
-            .ok()
-            .map(|sessions| sessions.len()),
-    };
-    loop {
-        match content.end.take() {
-            Some(result) => return result.map(|()| sessions),
-            None => content.advance(),
-        }
+fn show_etcds(path: &Path, reader: impl Read, json: bool) -> Result<(), Failure> {
+    let name = path.display().to_string();
+    let found = etcd::import(path, reader, true, false, &|| false).map(|import| import.store);
+    if json {
+        let (store, corruption) = (found.as_ref().ok(), found.as_ref().err());
+        output::line(json!({
+            "path": name, "whole": found.is_ok(), "damage": corruption.map(ToString::to_string),
+            "etcd": store.map(Store::summary), "etcd_used_bytes": store.map(Store::used_bytes),
+        }));
+    } else if let Ok(store) = &found {
+        output::line(format_args!("etcd snapshot {name}"));
+        output::line(format_args!("  etcd       {}", etcd::describe(&store.summary())));
+        output::line(format_args!("  counts as  {}", size::format(store.used_bytes())));
+        output::line("  checksum   ok");
     }
-}
-
-/// Adapts a backup to [`Read`]. An error ends the stream, and is kept in `end`.
-struct Content<'a> {
-    backup: &'a mut Backup,
-    progress: Progress,
-    chunk: Bytes,
-    offset: u64,
-    end: Option<Result<(), StoreError>>,
-}
-
-impl Content<'_> {
-    fn advance(&mut self) {
-        match self.backup.next_chunk() {
-            Ok(chunk) if !chunk.is_empty() => {
-                self.offset += chunk.len() as u64;
-                self.progress.update("verifying", self.offset, self.backup.info().size);
-                self.chunk = chunk;
-            }
-            end => self.end = Some(end.map(drop)),
-        }
-    }
-}
-
-impl Read for Content<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.chunk.is_empty() && self.end.is_none() {
-            self.advance();
-        }
-        (&mut self.chunk).reader().read(buffer)
-    }
+    found.map(drop).map_err(|error| etcd::failure(&name, &error))
 }
 
 fn members(membership: &Membership) -> Vec<Value> {

@@ -2,6 +2,8 @@
 
 use std::{fs, process::Command};
 
+use serde_json::json;
+
 use super::{KEY, PUT, Site, call, curl, until};
 use crate::{
     authority::Authority,
@@ -48,6 +50,26 @@ impl Site {
         until(|| self.code(url, Some("kept"), "kv/put", PUT).is_none().then_some(()));
         assert_eq!(self.code(url, Some("certs/read"), "kv/range", KEY), Some(0));
     }
+}
+
+#[test]
+fn a_common_name_identifies_a_user_within_the_role_of_its_certificate() {
+    let site = Site::with_certificates();
+    let (_server, url) = site.serve_etcd("--dev --tls certs/a");
+    let code = |holder, method, body: &str| {
+        site.code(&url, Some(&format!("certs/{holder}")), method, body).unwrap()
+    };
+    until(|| (code("write", "kv/put", PUT) == 0).then_some(()));
+    for name in ["root", "read"] {
+        let user = json!({ "name": name, "user": name, "role": "root", "options": { "no_password": true } });
+        for method in ["auth/user/add", "auth/user/grant"] {
+            assert_eq!(code("admin", method, &user.to_string()), 0);
+        }
+    }
+    assert_eq!(["write", "admin"].map(|holder| code(holder, "auth/enable", "{}")), [DENIED, 0]);
+    assert_eq!(["write", "read"].map(|holder| code(holder, "kv/range", KEY)), [DENIED, 0]);
+    assert_eq!(code("read", "kv/put", PUT), DENIED);
+    site.fails(&format!("backup b --tls certs/write --nodes {}", site.address), 1, "denied");
 }
 
 #[test]

@@ -25,7 +25,7 @@ use crate::{
         compare::{CompareTarget, TargetUnion},
         request_op::Request,
     },
-    service::Service,
+    service::{Service, User},
     store::Record,
 };
 
@@ -34,6 +34,7 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Contender {
     service: Arc<Service>,
+    user: User,
     others: Contenders,
     own: LeaderKey,
     value: Bytes,
@@ -45,15 +46,17 @@ struct Contender {
 
 pub(super) async fn run(
     service: Arc<Service>,
+    user: User,
     others: Contenders,
     (lease, is_resumable): (i64, bool),
     value: Bytes,
     mut reply: oneshot::Sender<Result<(LeaderKey, i64), Error>>,
 ) {
-    let mut contender = match Contender::enter(Arc::clone(&service), others, lease, value).await {
-        Ok(contender) => contender,
-        Err(error) => return drop(reply.send(Err(error))),
-    };
+    let mut contender =
+        match Contender::enter(Arc::clone(&service), user, others, lease, value).await {
+            Ok(contender) => contender,
+            Err(error) => return drop(reply.send(Err(error))),
+        };
     let result = tokio::select! {
         result = contender.win() => result,
         _ = service.health.ended(false) => Err(Error::Timeout),
@@ -93,24 +96,26 @@ fn find<'a>(store: &'a Store, key: &[u8], created: i64) -> Option<&'a Record> {
 impl Contender {
     async fn enter(
         service: Arc<Service>,
+        user: User,
         others: Contenders,
         lease: i64,
         value: Bytes,
     ) -> Result<Self, Error> {
         let suffix = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key: Bytes = [&others.prefix[..], suffix.as_bytes()].concat().into();
-        let outcome = service.backend.execute(Kind::Put(put(&key, value.clone(), lease))).await?;
+        let outcome =
+            service.backend.execute(&user, Kind::Put(put(&key, value.clone(), lease))).await?;
         let store = service.backend.after(&outcome).await?;
         let rev = store.keys().get(&key).ok_or_else(expired)?.create_revision();
         let (own, entered) = (LeaderKey { name: Bytes::new(), key, rev, lease }, outcome.revision);
-        Ok(Self { service, others, own, value, entered, may_withdraw: rev == entered })
+        Ok(Self { service, user, others, own, value, entered, may_withdraw: rev == entered })
     }
 
     /// Waits until no earlier key is left, and returns the revision then.
     async fn win(&mut self) -> Result<i64, Error> {
         let (backend, LeaderKey { key, rev, lease, .. }) = (&self.service.backend, &self.own);
         loop {
-            let store = backend.latest().await?;
+            let store = self.others.readable(backend.latest().await?, &self.user)?;
             let is_latest =
                 find(&store, key, *rev).ok_or_else(expired)?.mod_revision() == self.entered;
             let revision = store.revision();
@@ -122,7 +127,8 @@ impl Contender {
                 None if is_latest => return Ok(revision),
                 None => {
                     let claim = Request::RequestPut(put(key, self.value.clone(), *lease));
-                    let outcome = backend.execute(if_created_at(key, *rev, claim)).await?;
+                    let outcome =
+                        backend.execute(&self.user, if_created_at(key, *rev, claim)).await?;
                     return (outcome.branches == [true])
                         .then_some(outcome.revision)
                         .ok_or_else(expired);
@@ -153,7 +159,8 @@ impl Contender {
         let (key, entered) = (&self.own.key, TargetUnion::ModRevision(self.entered));
         let txn =
             if_equal(key, CompareTarget::Mod, entered, Request::RequestDeleteRange(delete(key)));
-        while self.may_withdraw && self.service.backend.execute(txn.clone()).await.is_err() {
+        while self.may_withdraw && self.service.backend.execute_as_root(txn.clone()).await.is_err()
+        {
             sleep(WITHDRAWAL_RETRY_INTERVAL).await;
         }
     }

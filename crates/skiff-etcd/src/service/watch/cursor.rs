@@ -11,7 +11,7 @@ use super::{
 use crate::{
     key_range::KeyRange,
     proto::{ResponseHeader, WatchCreateRequest, WatchResponse, watch_create_request::FilterType},
-    service::REQUEST_BYTES_MAX,
+    service::DEFAULT_REQUEST_BYTES,
     store::{Change, Record},
 };
 
@@ -148,7 +148,7 @@ impl Filter {
             let size = if self.may_fragment { event.encoded_len() + 8 } else { 0 };
             bytes += size;
             match responses.last_mut().map(|last| &mut last.0) {
-                Some(last) if bytes < REQUEST_BYTES_MAX - FRAGMENT_MARGIN => {
+                Some(last) if bytes < DEFAULT_REQUEST_BYTES - FRAGMENT_MARGIN => {
                     last.events.push(event)
                 }
                 last => {

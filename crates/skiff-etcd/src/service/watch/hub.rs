@@ -12,7 +12,14 @@ use super::{
     events::SharedEvents,
     index::{Bounds, Index},
 };
-use crate::{Store, error::Error, key_range::KeyRange, lock, service::Backend, store::History};
+use crate::{
+    Store,
+    error::Error,
+    key_range::KeyRange,
+    lock,
+    service::Backend,
+    store::{Auth, History},
+};
 
 /// The memory for the watches of one node.
 const WATCH_BYTES_MAX: usize = 256 << 20;
@@ -28,6 +35,7 @@ pub(crate) struct View {
     pub(super) history: History,
     pub(super) revision: i64,
     pub(super) compacted: i64,
+    pub(super) auth: Arc<Auth>,
     /// For the changes since the previous view, if they concern several watches.
     pub(super) events: Option<Arc<SharedEvents>>,
 }
@@ -81,9 +89,13 @@ impl Hub {
     pub(super) fn advance(&self, store: &Store) {
         let State { view, index, subscribers, .. } = &mut *lock(&self.0);
         let (history, from) = (store.keys().history(), view.history.end());
-        let newer = (store.revision(), store.compacted(), history.first());
-        if newer <= (view.revision, view.compacted, view.history.first()) {
+        let newer = (store.revision(), store.compacted(), history.first(), store.auth().changes());
+        if newer <= (view.revision, view.compacted, view.history.first(), view.auth.changes()) {
             return;
+        }
+        let auth = Arc::clone(store.auth());
+        if auth.changes() != view.auth.changes() {
+            subscribers.values().for_each(|subscriber| subscriber.wake.notify_one());
         }
         // A snapshot may have replaced the changes, or they may be too many to match on the
         // runtime.
@@ -112,7 +124,7 @@ impl Hub {
         }
         let events = (matches > 1).then(|| Arc::new(SharedEvents::new(history, from)));
         let (history, revision, compacted) = (history.clone(), newer.0, newer.1);
-        let previous = mem::replace(view, View { history, revision, compacted, events });
+        let previous = mem::replace(view, View { history, revision, compacted, auth, events });
         if is_jump {
             // After a snapshot, this is the last reference to the old history.
             tokio::task::spawn_blocking(|| drop(previous));

@@ -19,7 +19,7 @@ pub(crate) type Reply = Result<Response, (Code, String)>;
 
 macro_rules! calls {
     ($($service:literal { $($method:ident $request:ident $response:ident,)* })*) => {
-        pub(crate) const METHODS: &[&str] = &[$($(stringify!($method),)*)*];
+        const ALL_METHODS: &[&str] = &[$($(stringify!($method),)*)*];
 
         #[derive(Clone, Debug)]
         pub(crate) enum Request { $($($method($request),)*)* }
@@ -53,7 +53,29 @@ macro_rules! calls {
     };
 }
 
+pub(crate) const AUTH_METHODS: &[&str] = ALL_METHODS.split_at(17).0;
+pub(crate) const METHODS: &[&str] = ALL_METHODS.split_at(17).1;
+
 calls! {
+    "etcdserverpb.Auth" {
+        AuthStatus Empty AuthStatusResponse,
+        Authenticate AuthenticateRequest AuthenticateResponse,
+        AuthEnable Empty HeaderResponse,
+        AuthDisable Empty HeaderResponse,
+        UserAdd UserAddRequest HeaderResponse,
+        UserGet NameRequest RolesResponse,
+        UserList Empty UsersResponse,
+        UserDelete NameRequest HeaderResponse,
+        UserChangePassword ChangePasswordRequest HeaderResponse,
+        UserGrantRole GrantRoleRequest HeaderResponse,
+        UserRevokeRole RevokeRoleRequest HeaderResponse,
+        RoleAdd NameRequest HeaderResponse,
+        RoleGet RoleRequest PermissionsResponse,
+        RoleList Empty RolesResponse,
+        RoleDelete RoleRequest HeaderResponse,
+        RoleGrantPermission GrantPermissionRequest HeaderResponse,
+        RoleRevokePermission RevokePermissionRequest HeaderResponse,
+    }
     "etcdserverpb.KV" {
         Range RangeRequest RangeResponse,
         Put PutRequest PutResponse,
@@ -104,14 +126,18 @@ impl Request {
 }
 
 #[derive(Clone)]
-pub(crate) struct Client(Grpc<Channel>);
+pub(crate) struct Client(Grpc<Channel>, Option<String>);
 
 impl Client {
     /// Connects at the first call.
     pub(crate) fn new(address: SocketAddr) -> Self {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         let channel = endpoint.timeout(TIMEOUT).connect_lazy();
-        Self(Grpc::new(channel).max_decoding_message_size(usize::MAX))
+        Self(Grpc::new(channel).max_decoding_message_size(usize::MAX), None)
+    }
+
+    pub(crate) fn with_token(&self, token: Option<String>) -> Self {
+        Self(self.0.clone(), token)
     }
 
     /// A linearizable read, after which the node has applied every acknowledged write.
@@ -127,7 +153,10 @@ impl Client {
     ) -> Result<Streaming<R>, Status> {
         let mut grpc = self.0.clone();
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (requests, path) = (tonic::Request::new(requests), path.parse().unwrap());
+        let (mut requests, path) = (tonic::Request::new(requests), path.parse().unwrap());
+        if let Some(token) = &self.1 {
+            requests.metadata_mut().insert("token", token.parse().unwrap());
+        }
         Ok(grpc.streaming(requests, path, ProstCodec::default()).await?.into_inner())
     }
 

@@ -48,16 +48,16 @@ impl Servers {
     }
 }
 
-fn etcd_arguments(client: SocketAddr, peer: SocketAddr) -> String {
+fn etcd_arguments(_: &Path, client: SocketAddr, peer: SocketAddr) -> String {
     format!(
         "--name test --data-dir data --unsafe-no-fsync --snapshot-count 10000 --log-level error \
          --listen-client-urls http://{client} --advertise-client-urls http://{client} \
          --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer} \
-         --initial-cluster test=http://{peer}"
+         --initial-cluster test=http://{peer} --bcrypt-cost 4 --auth-token-ttl 86400"
     )
 }
 
-fn skiff_arguments(client: SocketAddr, peer: SocketAddr) -> String {
+fn skiff_arguments(_: &Path, client: SocketAddr, peer: SocketAddr) -> String {
     format!("serve --dev --listen {peer} --etcd {client}")
 }
 
@@ -90,15 +90,35 @@ async fn start_cluster() -> Vec<Client> {
 }
 
 /// A server in a temporary directory. Dropping it kills the server.
-struct Process {
+pub(crate) struct Process {
     _server: skiff_test_support::Server,
     _dir: TempDir,
 }
 
 impl Process {
+    pub(crate) async fn restore_etcd(binary: &Path, snapshot: &[u8]) -> (Self, Client) {
+        let etcdutl = binary.canonicalize().unwrap().with_file_name("etcdutl");
+        Self::start(binary, |dir, client, peer| {
+            std::fs::write(dir.join("db"), snapshot).unwrap();
+            let restore = format!(
+                "restore db --name test --data-dir data --initial-cluster test=http://{peer} \
+                 --initial-advertise-peer-urls http://{peer}"
+            );
+            // `status` runs bbolt's consistency check.
+            for arguments in ["status db", &restore] {
+                let mut command = Command::new(&etcdutl);
+                command.arg("snapshot").args(arguments.split(' ')).current_dir(dir);
+                let output = command.output().unwrap();
+                assert!(output.status.success(), "{output:?}");
+            }
+            etcd_arguments(dir, client, peer)
+        })
+        .await
+    }
+
     async fn start(
         binary: &Path,
-        arguments: fn(SocketAddr, SocketAddr) -> String,
+        arguments: impl Fn(&Path, SocketAddr, SocketAddr) -> String,
     ) -> (Self, Client) {
         let mut output = String::new();
         for _ in 0..START_ATTEMPTS {
@@ -110,10 +130,15 @@ impl Process {
                 program.unwrap_or_else(|error| panic!("cannot run {}: {error}", binary.display())),
             );
             // Both servers read options from the environment.
-            command.args(arguments(address, peer).split(' ')).env_clear().current_dir(&dir);
+            command
+                .args(arguments(dir.path(), address, peer).split(' '))
+                .env_clear()
+                .current_dir(&dir);
             let (mut server, client) =
                 (skiff_test_support::Server::spawn(command), Client::new(address));
-            let has_settled = async || !server.runs() || client.barrier().await.is_ok();
+            let needs_login = |(code, _)| code == tonic::Code::InvalidArgument;
+            let has_settled =
+                async || !server.runs() || client.barrier().await.err().is_none_or(needs_login);
             Wait::within(TIMEOUT).eventually_async("a server to start", has_settled).await;
             if server.runs() {
                 return (Self { _server: server, _dir: dir }, client);

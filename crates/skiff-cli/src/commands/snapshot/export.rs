@@ -1,0 +1,137 @@
+//! `skiff snapshot export`: converts a backup of an etcd store to etcd's format.
+
+use std::{
+    io::{self, IsTerminal},
+    path::{self, Path, PathBuf},
+};
+
+use anyhow::Context;
+use clap::Args;
+use serde_json::json;
+use skiff::{Checkpoint, Snapshots, StateMachine, core::NodeId};
+use skiff_etcd::{SnapshotFile, Store};
+use skiff_wal::{
+    backup::{BackupReader, UNFINISHED},
+    disk::{Disk, files::FileDisk},
+};
+use tempfile::NamedTempFile;
+
+use super::content;
+use crate::{
+    commands::backup::{Input, Interruptible, Tracked, etcd},
+    error::{Exit, Failure},
+    output::{self, Progress},
+    parse::size,
+    signals,
+};
+
+#[derive(Args, Debug)]
+pub(super) struct Export {
+    /// Backup of an etcd store, a pipe, or `-` for stdin
+    #[arg(value_name = "BACKUP")]
+    backup: PathBuf,
+    /// File to write, or `-` for stdout
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Replace an existing file once the new one is complete
+    #[arg(long)]
+    force: bool,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+    /// Print neither progress nor the result
+    #[arg(long, conflicts_with = "json")]
+    quiet: bool,
+}
+
+pub(super) fn run(args: &Export) -> Result<(), Failure> {
+    let input = Input::open(&args.backup);
+    let input = input.with_context(|| format!("cannot read {}", args.backup.display()))?;
+    let is_interrupted = signals::interrupted()?;
+    export(args, input, &is_interrupted).map_err(|failure| match is_interrupted() {
+        true => Failure::new(Exit::Interrupted, "interrupted; nothing was exported"),
+        false => failure,
+    })
+}
+
+fn export(args: &Export, input: Input, is_interrupted: &dyn Fn() -> bool) -> Result<(), Failure> {
+    let temporary = create(args)?;
+    let store = load(input, args.quiet, is_interrupted)?;
+    let progress = Progress::start("preparing", args.quiet);
+    let export = skiff_etcd::Export::new(&store)?;
+    progress.update("exporting", 0, export.size());
+    let write = |file: &mut dyn io::Write| {
+        export.write(Tracked { file, progress: &progress, is_interrupted })
+    };
+    let (name, is_stdout) = (args.file.display(), temporary.is_none());
+    let written = match temporary {
+        Some(mut file) => write(&mut file).and_then(|()| place(file, args)),
+        None => write(&mut io::stdout()),
+    };
+    written.with_context(|| format!("cannot write {name}"))?;
+    drop(progress);
+    let (summary, size) = (store.summary(), export.size());
+    let result = match args.json {
+        true => json!({ "path": name.to_string(), "size": size, "etcd": summary }).to_string(),
+        false => format!("{name}: {}; {}", etcd::describe(&summary), size::format(size)),
+    };
+    match (args.quiet, is_stdout) {
+        (true, _) => {}
+        (false, true) => output::note(result),
+        (false, false) => output::line(result),
+    }
+    Ok(())
+}
+
+/// Creates a temporary file beside the target; `None` for stdout.
+fn create(Export { file, force, .. }: &Export) -> Result<Option<NamedTempFile>, Failure> {
+    let problem = match file.symlink_metadata() {
+        _ if file == Path::new("-") && !io::stdout().is_terminal() => return Ok(None),
+        _ if file == Path::new("-") => "is a terminal; redirect the output, or name a file",
+        Ok(found) if !found.is_file() => "is not a regular file; name one, or `-` for stdout",
+        Ok(_) if !force => "already exists; use --force to replace it, or choose another name",
+        _ => {
+            let created =
+                directory(file).and_then(|dir| NamedTempFile::with_suffix_in(UNFINISHED, dir));
+            return Ok(Some(created.with_context(|| format!("cannot write {}", file.display()))?));
+        }
+    };
+    Err(Failure::usage(format_args!("{} {problem}", file.display())))
+}
+
+fn place(temporary: NamedTempFile, Export { file, force, .. }: &Export) -> io::Result<()> {
+    temporary.as_file().sync_all()?;
+    if *force { temporary.persist(file) } else { temporary.persist_noclobber(file) }?;
+    FileDisk::new(directory(file)?).sync_dir()
+}
+
+fn directory(file: &Path) -> io::Result<PathBuf> {
+    Ok(path::absolute(file)?.with_file_name(""))
+}
+
+fn load(input: Input, is_quiet: bool, is_interrupted: &dyn Fn() -> bool) -> Result<Store, Failure> {
+    let Input { reader, label } = input;
+    let refuse = |problem| Err(Failure::failed(format_args!("{label} {problem}")));
+    let detected = etcd::detect(Interruptible::new(reader, is_interrupted)?);
+    let (is_etcds, reader) = detected.with_context(|| format!("cannot read {label}"))?;
+    if is_etcds {
+        return refuse("already has etcd's format; give it to `etcdutl snapshot restore`");
+    }
+    let mut backup =
+        BackupReader::new(SnapshotFile::new(reader), Path::new(&label)).map_err(Failure::store)?;
+    let meta = backup.info().meta.clone();
+    if meta.codec != Store::CODEC {
+        return refuse("holds no etcd store; only a cluster with --etcd can be exported");
+    } else if meta.machine_version > Store::VERSION {
+        return refuse("was written by a newer release; export it with that release");
+    }
+    let mark = Checkpoint::new(meta.instance, NodeId::default(), meta.position, meta.membership);
+    let mut store = Store::new();
+    let restore = |from: &mut dyn io::Read| store.restore(from, meta.machine_version, mark);
+    match content::read(&mut backup, is_quiet, restore).map_err(Failure::store)? {
+        Some((_, Ok(()))) => Ok(store),
+        _ => Err(Failure::corrupt(format_args!(
+            "{label} holds a malformed state; take a new backup"
+        ))),
+    }
+}

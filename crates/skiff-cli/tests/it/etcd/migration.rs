@@ -1,0 +1,51 @@
+//! `skiff snapshot export`, and `skiff restore` of its result.
+
+use std::fs::{self, File};
+
+use serde_json::Value;
+
+use super::{KEY, PUT, call, curl};
+use crate::site::Site;
+
+#[test]
+fn keys_and_users_move_through_etcds_format_and_bad_files_create_nothing() {
+    let site = Site::new();
+    let (server, url) = site.serve_etcd("--dev");
+    let root = r#"{"name":"root","password":"p","user":"root","role":"root"}"#;
+    call(&url, "kv/put", PUT);
+    for method in ["auth/user/add", "auth/user/grant", "auth/enable"] {
+        call(&url, method, root);
+    }
+    site.ok(&format!("backup own --nodes {}", site.address));
+    drop(server);
+    let summary = "revision 2, keys 1, leases 0, users 1, roles 0, authentication on";
+    for line in ["snapshot export own db", "snapshot inspect own", "snapshot inspect db"] {
+        assert!(site.ok(line).contains(summary), "{line}");
+    }
+
+    let [own, db] = ["own", "db"].map(|name| fs::read(site.path(name)).unwrap());
+    fs::write(site.path("short"), &own[..own.len() - 1]).unwrap();
+    fs::write(site.path("half"), &db[..db.len() / 2]).unwrap();
+    fs::write(site.path("copy"), &db[..db.len() - 32]).unwrap();
+    let restore = |file| format!("restore {file} --id r --listen {} --data-dir", site.address);
+    let files = || fs::read_dir(site.path("")).unwrap().count();
+    let before = files();
+    site.fails("snapshot export own db", 2, "--force");
+    site.fails("snapshot export db new", 1, "already has etcd's format");
+    site.fails("snapshot export short new", 5, "short");
+    site.fails(&(restore("half") + " new"), 5, "truncated");
+    site.fails(&(restore("copy") + " new"), 5, "--skip-hash-check");
+    assert_eq!(files(), before);
+    assert!(site.ok(&(restore("copy") + " copied --skip-hash-check")).contains(summary));
+
+    let mut piped = site.command(&(restore("-") + " r --json"));
+    let output = piped.stdin(File::open(site.path("db")).unwrap()).output().unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&output.stdout).unwrap()["etcd"]["keys"], 1);
+    let (_server, url) = site.serve_etcd("--data-dir r --etcd-restore-bump 100");
+    let token = call(&url, "auth/authenticate", root)["token"].as_str().unwrap().to_owned();
+    let get =
+        |token: &str| curl(&url, "kv/range", KEY, &[format!("-HAuthorization: {token}")]).unwrap();
+    assert_eq!(get(&token)["kvs"][0]["mod_revision"], "2");
+    assert_eq!(get(&token)["header"]["revision"], "102");
+    assert_eq!(get("other")["code"], 16);
+}

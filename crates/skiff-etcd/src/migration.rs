@@ -1,0 +1,70 @@
+//! Converts between a store and etcd's snapshot files: a bbolt database and its SHA-256.
+//!
+//! | Bucket | Rows |
+//! |---|---|
+//! | `key` | Every uncompacted version and deletion, by [revision](revision_key) |
+//! | `meta` | The compacted revision, and from etcd 3.6 on the `storageVersion` |
+//! | `lease`, `authUsers`, `authRoles` | A message for each, by ID or name |
+//! | `auth` | Whether authentication is enabled, and its revision |
+//! | `alarm` | A message for each, as the key |
+
+mod bolt;
+mod export;
+mod import;
+
+use std::io;
+
+use thiserror::Error;
+
+pub use self::{export::Export, import::Import};
+
+/// The rows of `meta` that hold a compacted revision. The second may be ahead.
+const COMPACTIONS: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
+const AUTH_ENABLED: &[u8] = b"authEnabled";
+const AUTH_REVISION: &[u8] = b"authRevision";
+const HASH_BYTES: u64 = 32;
+
+/// Why an etcd snapshot cannot be imported.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum ImportError {
+    /// The file is truncated or corrupt, or is the database of another program.
+    #[error("it is not an intact etcd snapshot: {reason}; copy or save it again")]
+    #[non_exhaustive]
+    Corrupt {
+        /// The first fault that was found.
+        reason: String,
+    },
+    /// The file lacks its hash, as a copy of `member/snap/db` does.
+    #[error(
+        "it has no hash: it is truncated, or is a copy of member/snap/db, which may lack \
+         acknowledged writes; take a snapshot with `etcdctl snapshot save`"
+    )]
+    NoHash,
+    /// A newer etcd wrote the file.
+    #[error("it has {format}, but only etcd 3.7 and earlier are supported; use a newer Skiff")]
+    #[non_exhaustive]
+    Newer {
+        /// The name and version of the format.
+        format: String,
+    },
+    /// etcd had found that its members differ.
+    #[error(
+        "etcd's CORRUPT alarm is raised in it; repair that cluster, run `etcdctl alarm disarm`, \
+         and save a new snapshot"
+    )]
+    CorruptAlarm,
+    /// The file cannot be read.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+fn corrupt(reason: impl ToString) -> ImportError {
+    ImportError::Corrupt { reason: reason.to_string() }
+}
+
+/// The key of the row for the change with this number in a revision.
+fn revision_key(revision: i64, number: u64, is_delete: bool) -> Vec<u8> {
+    let suffix: &[u8] = if is_delete { b"t" } else { b"" };
+    [&revision.to_be_bytes()[..], b"_", &number.to_be_bytes(), suffix].concat()
+}

@@ -1,0 +1,133 @@
+//! Writes a database from start to end. The meta pages come first but describe the rest, so a first
+//! pass without output finds the [`Layout`].
+
+use std::{io, mem};
+
+use bytes::BufMut;
+
+use super::{BRANCH, LEAF, MAGIC, UNIT, VERSION, checksum};
+
+const PAGE_SIZE: u32 = 4096;
+const META: u16 = 4;
+const FREE_LIST: u16 = 16;
+/// Marks a leaf element whose value is a bucket.
+const BUCKET: u32 = 1;
+/// Leaves of several pages waste less space. bbolt splits one when it changes.
+const LEAF_BYTES: usize = 32 << 10;
+const CHILDREN_MAX: usize = 100;
+
+type Row = (Vec<u8>, Vec<u8>);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Layout {
+    root: u64,
+    pages: u64,
+}
+
+pub(crate) struct Writer<'a> {
+    emit: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
+    pages: u64,
+    buckets: Vec<Row>,
+}
+
+impl Layout {
+    pub(crate) const fn size(self) -> u64 {
+        self.pages * PAGE_SIZE as u64
+    }
+}
+
+fn narrow<T: TryFrom<usize>>(number: usize) -> io::Result<T> {
+    number.try_into().map_err(|_| io::Error::other("a row is too large for bbolt"))
+}
+
+impl<'a> Writer<'a> {
+    pub(crate) fn new(
+        layout: Layout,
+        emit: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<Self> {
+        let mut writer = Self { emit, pages: 0, buckets: Vec::new() };
+        for transaction in 0..2 {
+            let mut page = vec![0; UNIT];
+            page.extend([MAGIC, VERSION, PAGE_SIZE, 0].map(u32::to_le_bytes).as_flattened());
+            let fields = [layout.root, 0, 2, layout.pages, transaction];
+            page.extend(fields.map(u64::to_le_bytes).as_flattened());
+            page.put_u64_le(checksum(&page[UNIT..]));
+            writer.page(META, 0, page)?;
+        }
+        writer.page(FREE_LIST, 0, vec![0; UNIT])?;
+        Ok(writer)
+    }
+
+    /// Writes a bucket, whose rows must be in ascending order.
+    pub(crate) fn bucket(
+        &mut self,
+        name: &str,
+        rows: impl IntoIterator<Item = Row>,
+    ) -> io::Result<()> {
+        let (mut level, mut leaf, mut bytes) = (Vec::new(), Vec::new(), UNIT);
+        for row in rows {
+            let size = UNIT + row.0.len() + row.1.len();
+            if !leaf.is_empty() && bytes + size > LEAF_BYTES {
+                level.push(self.leaf(0, &mem::take(&mut leaf))?);
+                bytes = UNIT;
+            }
+            bytes += size;
+            leaf.push(row);
+        }
+        level.push(self.leaf(0, &leaf)?);
+        while level.len() > 1 {
+            // Divide evenly, because bbolt requires two children in each branch.
+            let (all, parts) = (level.len(), level.len().div_ceil(CHILDREN_MAX));
+            let start = |part: usize| part * (all / parts) + part.min(all % parts);
+            let branches = (0..parts).map(|part| self.branch(&level[start(part)..start(part + 1)]));
+            level = branches.collect::<io::Result<_>>()?;
+        }
+        self.buckets.push((name.into(), [level[0].1, 0].map(u64::to_le_bytes).concat()));
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self) -> io::Result<Layout> {
+        let mut buckets = mem::take(&mut self.buckets);
+        buckets.sort();
+        Ok(Layout { root: self.leaf(BUCKET, &buckets)?.1, pages: self.pages })
+    }
+
+    /// Returns the first key and the page's number, as [`branch`](Self::branch) does.
+    fn leaf(&mut self, flags: u32, rows: &[Row]) -> io::Result<(Vec<u8>, u64)> {
+        let mut page = vec![0; UNIT + rows.len() * UNIT];
+        for (at, (key, value)) in (UNIT..).step_by(UNIT).zip(rows) {
+            let element =
+                [flags, narrow(page.len() - at)?, narrow(key.len())?, narrow(value.len())?];
+            (&mut page[at..]).put_slice(element.map(u32::to_le_bytes).as_flattened());
+            page.extend_from_slice(key);
+            page.extend_from_slice(value);
+        }
+        let first = rows.first().map(|(key, _)| key.clone()).unwrap_or_default();
+        Ok((first, self.page(LEAF, rows.len(), page)?))
+    }
+
+    fn branch(&mut self, children: &[(Vec<u8>, u64)]) -> io::Result<(Vec<u8>, u64)> {
+        let mut page = vec![0; UNIT + children.len() * UNIT];
+        for (at, (key, child)) in (UNIT..).step_by(UNIT).zip(children) {
+            let (offset, mut element) = (narrow(page.len() - at)?, &mut page[at..]);
+            element.put_u32_le(offset);
+            element.put_u32_le(narrow(key.len())?);
+            element.put_u64_le(*child);
+            page.extend_from_slice(key);
+        }
+        Ok((children[0].0.clone(), self.page(BRANCH, children.len(), page)?))
+    }
+
+    /// Fills in the header, writes the page, and returns its number.
+    fn page(&mut self, kind: u16, elements: usize, mut page: Vec<u8>) -> io::Result<u64> {
+        let (number, pages) = (self.pages, page.len().div_ceil(PAGE_SIZE as usize));
+        page.resize(pages * PAGE_SIZE as usize, 0);
+        let mut header = &mut page[..];
+        header.put_u64_le(number);
+        header.put_u16_le(kind);
+        header.put_u16_le(narrow(elements)?);
+        header.put_u32_le(narrow(pages - 1)?);
+        self.pages += pages as u64;
+        (self.emit)(&page).map(|()| number)
+    }
+}

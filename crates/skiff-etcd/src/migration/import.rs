@@ -1,0 +1,190 @@
+//! Reads an etcd snapshot into a store.
+
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+
+use bytes::{Buf, Bytes};
+use crc32c::Crc32cWriter;
+use prost::Message;
+use skiff::{
+    Index, InstanceId, Sessions, Snapshots, StateMachine, Term,
+    core::Position,
+    disk::backup::BackupEncoder,
+    storage::{SnapshotInfo, SnapshotMeta},
+};
+
+use super::{
+    AUTH_ENABLED, AUTH_REVISION, COMPACTIONS, HASH_BYTES, ImportError,
+    bolt::{self, Reader},
+    corrupt,
+};
+use crate::{
+    Store,
+    proto::{AlarmMember, AlarmType, KeyValue, Secrets, StoredAuth, StoredLease, User},
+    secrets::random,
+    snapshot_file::{BLOCK, Trailer},
+    store::{Loader, ROOT},
+};
+
+/// Revisions and versions must leave room for further writes.
+const COUNTER_MAX: i64 = 3 << 61;
+
+/// The content of an etcd snapshot: keys with their history, leases, users and roles.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Import {
+    /// The state. Each lease has its full TTL.
+    pub store: Store,
+    /// The number of keys whose lease is missing. As in etcd, they do not expire.
+    pub keys_without_lease: u64,
+}
+
+impl Import {
+    /// The bytes that [`recognizes`](Self::recognizes) needs.
+    pub const PREFIX_BYTES: usize = 20;
+
+    /// Whether a file that starts with these bytes has etcd's format.
+    #[must_use]
+    pub fn recognizes(prefix: &[u8]) -> bool {
+        bolt::has_magic(prefix)
+    }
+
+    /// Reads a file twice: for its hash, and for its content. A copy of `member/snap/db` has no
+    /// hash, and is accepted only if `requires_hash` is `false`.
+    ///
+    /// # Errors
+    ///
+    /// If the file is unreadable, truncated, corrupt or of a newer etcd.
+    pub fn read(mut file: impl Read + Seek, requires_hash: bool) -> Result<Self, ImportError> {
+        let mut length = file.seek(SeekFrom::End(0))?;
+        let has_hash = length % BLOCK == HASH_BYTES;
+        if has_hash {
+            length -= HASH_BYTES;
+            check_hash(&mut file, length)?;
+        }
+        let mut database = Reader::open(file, length)?;
+        if requires_hash && !has_hash {
+            return Err(ImportError::NoHash);
+        }
+        let compacted = read_meta(&mut database)?;
+        database.rows("alarm", |key, _| match decode::<AlarmMember>(key)?.alarm() {
+            AlarmType::Corrupt => Err(ImportError::CorruptAlarm),
+            _ => Ok(()),
+        })?;
+        let mut loader = Loader::new(compacted, read_auth(&mut database)?);
+        database.rows("lease", |key, value| match decode(value)? {
+            StoredLease { id, ttl, .. } if id != 0 && *key == id.to_be_bytes() => {
+                loader.lease(id, ttl);
+                Ok(())
+            }
+            lease => Err(corrupt(format_args!("lease {:x} has another ID", lease.id))),
+        })?;
+        database.rows("key", |key, value| {
+            let ((revision, is_delete), kv): (_, KeyValue) =
+                (parse_revision(&key)?, decode(value)?);
+            let is_put = kv.mod_revision == revision && (1..COUNTER_MAX).contains(&kv.version);
+            match kv.key.is_empty() {
+                true if kv == KeyValue::default() => loader.reach(revision),
+                false if is_delete => loader.delete(kv.key, revision),
+                false if is_put => loader.put(&kv),
+                _ => {
+                    return Err(corrupt(format_args!("a key at revision {revision} is malformed")));
+                }
+            }
+            Ok(())
+        })?;
+        let store = loader.finish();
+        Ok(Self { keys_without_lease: store.leases().orphans(), store })
+    }
+
+    /// Writes the store as a backup of the cluster `skiff`, for [`skiff::backup::restore_from`].
+    ///
+    /// # Errors
+    ///
+    /// If `to` fails.
+    pub fn write_backup(&self, mut to: impl Write) -> io::Result<()> {
+        let content = |to: &mut dyn Write| {
+            let sessions = Sessions::default().head();
+            to.write_all(&sessions)?;
+            io::Result::Ok(sessions.len() as u64 + self.store.write_to(to)?)
+        };
+        let mut measured = Crc32cWriter::new(io::sink());
+        let (size, checksum) = (content(&mut measured)?, measured.crc32c());
+        let meta = SnapshotMeta {
+            instance: InstanceId(u128::from_le_bytes(random()?)),
+            // Index 1 is a cluster's initial state, which is not sent in chunks.
+            position: Position { term: Term(1), index: Index(2) },
+            machine_version: Store::VERSION,
+            codec: Store::CODEC.to_owned(),
+            ..SnapshotMeta::default()
+        };
+        to.write_all(&BackupEncoder::new(&SnapshotInfo { meta, size, checksum }).header("skiff"))?;
+        content(&mut to).map(drop)
+    }
+}
+
+fn check_hash(file: &mut (impl Read + Seek), length: u64) -> Result<(), ImportError> {
+    let (mut computed, mut stored) = (Trailer::new(), Vec::new());
+    file.rewind()?;
+    io::copy(&mut BufReader::with_capacity(64 << 10, file.by_ref().take(length)), &mut computed)?;
+    file.read_to_end(&mut stored)?;
+    if computed.finish() == stored { Ok(()) } else { Err(corrupt("its SHA-256 hash is wrong")) }
+}
+
+/// Checks the version of the schema, and returns the compacted revision, or -1.
+fn read_meta(database: &mut Reader<impl Read + Seek>) -> Result<i64, ImportError> {
+    let mut compacted = -1;
+    database.rows("meta", |key, value| {
+        if COMPACTIONS.contains(&&key[..]) {
+            compacted = compacted.max(parse_revision(&value)?.0);
+        } else if key == "storageVersion"
+            && !matches!(value[..], [b'3', b'.', b'5'..=b'7', b'.', ..])
+        {
+            let version = value[..value.len().min(32)].escape_ascii();
+            return Err(ImportError::Newer { format: format!("storage version {version}") });
+        }
+        Ok(())
+    })?;
+    Ok(compacted)
+}
+
+fn read_auth(database: &mut Reader<impl Read + Seek>) -> Result<StoredAuth, ImportError> {
+    let mut auth = StoredAuth { changes: 1, ..StoredAuth::default() };
+    database.rows("auth", |key, mut value| {
+        match (&key[..], &value[..]) {
+            (AUTH_ENABLED, [0]) => {}
+            (AUTH_ENABLED, [1]) => auth.secrets = Some(Secrets::generate(0)?),
+            (AUTH_REVISION, bytes) if bytes.len() == 8 => {
+                auth.revisions = value.get_u64().saturating_sub(1);
+            }
+            _ => return Err(corrupt("the bucket `auth` has an unknown row")),
+        }
+        Ok(())
+    })?;
+    database.rows("authUsers", |_, value| {
+        decode(value).map(|user| auth.users.push(User { generation: 0, ..user }))
+    })?;
+    database.rows("authRoles", |_, value| decode(value).map(|role| auth.roles.push(role)))?;
+    let users = auth.users.iter().map(|user| &user.name);
+    if users.chain(auth.roles.iter().map(|role| &role.name)).any(String::is_empty) {
+        return Err(corrupt("a user or role has no name"));
+    }
+    let root = auth.users.iter().rfind(|user| user.name == ROOT);
+    if auth.secrets.is_some() && !root.is_some_and(|root| root.has_role(ROOT)) {
+        return Err(corrupt("authentication is enabled without a root user"));
+    }
+    Ok(auth)
+}
+
+/// The revision in a row's key, and whether the row is a deletion.
+fn parse_revision(key: &[u8]) -> Result<(i64, bool), ImportError> {
+    match key.split_first_chunk().map(|(main, rest)| (i64::from_be_bytes(*main), rest.get(9..))) {
+        Some((revision @ 0..COUNTER_MAX, Some(suffix @ (b"" | b"t")))) => {
+            Ok((revision, !suffix.is_empty()))
+        }
+        _ => Err(corrupt("a revision is malformed")),
+    }
+}
+
+fn decode<M: Message + Default>(row: Bytes) -> Result<M, ImportError> {
+    M::decode(row).map_err(corrupt)
+}

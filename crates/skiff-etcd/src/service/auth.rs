@@ -1,0 +1,168 @@
+//! The Auth service, and the identification of each call's user.
+
+mod passwords;
+mod tokens;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::header::HeaderValue;
+use tonic::Code;
+
+use self::tokens::Token;
+pub(super) use self::{passwords::Passwords, tokens::Tokens};
+use super::{
+    Caller, Output, Service, User, decode,
+    method::{Access, Method},
+};
+use crate::{
+    AUDIT_TARGET,
+    error::Error,
+    proto::{
+        self, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, ChangePasswordRequest,
+        Claims, NameRequest, PermissionsResponse, Principal, Rejection, RoleRequest, RolesResponse,
+        Secrets, UserAddRequest, UsersResponse, auth_change::Change,
+    },
+    store::Auth,
+};
+
+impl Service {
+    /// Identifies the user of a call, and checks the access that its method needs.
+    pub(super) async fn admit(
+        self: &Arc<Self>,
+        access: Access,
+        caller: &Caller,
+        token: Option<HeaderValue>,
+    ) -> Result<User, Error> {
+        if access == Access::Anyone {
+            return Ok(None);
+        }
+        let token = token.map(|text| Token::parse(text.as_bytes()));
+        let identify = |auth: &Auth| match (&token, auth.secrets()?) {
+            (None, _) => auth.principal(caller.common_name.as_ref()?, None),
+            (Some(Some(token)), secrets) if self.tokens.accept(secrets, token, tokens::now()) => {
+                auth.principal(&token.claims.name, Some(token.claims.generation))
+            }
+            // It lacks the nodes' key, so every check reports an invalid token.
+            (Some(_), _) => Some(Principal::default()),
+        };
+        let check = |auth: &Auth, user: &User| match access {
+            Access::Root => auth.grants(user)?.root(),
+            _ => auth.grants(user).map(drop),
+        };
+        let auth = self.backend.local_auth().await?;
+        let user = identify(&auth);
+        let is_behind =
+            matches!(&token, Some(Some(token)) if token.claims.changes > auth.changes());
+        if !is_behind && check(&auth, &user).is_ok() {
+            return Ok(user);
+        }
+        // This node may lack a change that another has acknowledged.
+        let store = Box::pin(self.view(false)).await?;
+        let user = identify(store.auth());
+        if access != Access::EachWatch {
+            check(store.auth(), &user)?;
+        }
+        Ok(user)
+    }
+
+    pub(super) async fn authenticate(
+        &self,
+        AuthenticateRequest { name, password }: AuthenticateRequest,
+        caller: &Caller,
+    ) -> Result<AuthenticateResponse, Error> {
+        let store = self.backend.latest().await?;
+        let (header, auth) = (self.backend.header(store.revision()), Arc::clone(store.auth()));
+        drop(store);
+        let secrets = auth.secrets().ok_or(Rejection::AuthNotEnabled)?;
+        let user = auth.user(&name).ok().filter(|user| user.has_password());
+        let proto::User { name, password_hash, generation, .. } = user.cloned().unwrap_or_default();
+        if !self.passwords.verify(password, password_hash).await? {
+            // An unknown name is not logged: it may be a mistyped password.
+            tracing::warn!(target: AUDIT_TARGET, client = caller.label, user = name, "etcd login failed");
+            return Err(Rejection::AuthFailed.into());
+        }
+        let issued_at = tokens::now().as_millis().try_into().unwrap_or_default();
+        let claims = Claims { name, generation, changes: auth.changes(), issued_at };
+        Ok(AuthenticateResponse { header, token: Token::issue(secrets, &claims) })
+    }
+
+    /// Serves the methods that change or list users and roles.
+    pub(super) async fn manage(
+        &self,
+        method: Method,
+        user: &User,
+        request: Bytes,
+        output: &Output,
+    ) -> Result<Bytes, Error> {
+        let change = match method {
+            Method::AuthEnable => Change::Enable(Secrets::generate(self.backend.ids().cluster)?),
+            Method::AuthDisable => Change::Disable(decode(request)?),
+            Method::UserAdd => {
+                let UserAddRequest { name, password, options, hashed_password } = decode(request)?;
+                let mut new = proto::User { name, options, ..proto::User::default() };
+                if new.has_password() {
+                    new.password_hash = self.passwords.hash(password, &hashed_password).await?;
+                }
+                Change::AddUser(new)
+            }
+            Method::UserChangePassword => {
+                let ChangePasswordRequest { name, password, hashed_password } = decode(request)?;
+                let mut new = proto::User { name, ..proto::User::default() };
+                // As in etcd, no password matches after a change to an empty one.
+                if !password.is_empty() || !hashed_password.is_empty() {
+                    new.password_hash = self.passwords.hash(password, &hashed_password).await?;
+                }
+                Change::SetPassword(new)
+            }
+            Method::UserDelete => Change::DeleteUser(decode(request)?),
+            Method::UserGrantRole => Change::GrantRole(decode(request)?),
+            Method::UserRevokeRole => Change::RevokeRole(decode(request)?),
+            Method::RoleAdd => Change::AddRole(decode(request)?),
+            Method::RoleDelete => Change::DeleteRole(decode(request)?),
+            Method::RoleGrantPermission => Change::GrantPermission(decode(request)?),
+            Method::RoleRevokePermission => Change::RevokePermission(decode(request)?),
+            _ => return self.describe(method, user, request, output).await,
+        };
+        output.one(self.execute(user, change.into()).await?).await
+    }
+
+    async fn describe(
+        &self,
+        method: Method,
+        user: &User,
+        request: Bytes,
+        output: &Output,
+    ) -> Result<Bytes, Error> {
+        let store = self.backend.latest().await?;
+        let (header, auth) = (self.backend.header(store.revision()), store.auth());
+        let grants = auth.grants(user)?;
+        match (method, grants.root()) {
+            (Method::UserGet, _) => {
+                let NameRequest { name } = decode(request)?;
+                grants.root_or(|own| own.name == name)?;
+                output.one(RolesResponse { header, roles: auth.user(&name)?.roles.clone() }).await
+            }
+            (Method::RoleGet, _) => {
+                let RoleRequest { role } = decode(request)?;
+                grants.root_or(|own| own.has_role(&role))?;
+                let perm = auth.role(&role)?.permissions.clone();
+                output.one(PermissionsResponse { header, perm }).await
+            }
+            (_, Err(denied)) => Err(denied.into()),
+            (Method::AuthStatus, _) => {
+                let (enabled, auth_revision) = (auth.secrets().is_some(), auth.revision());
+                output.one(AuthStatusResponse { header, enabled, auth_revision }).await
+            }
+            (Method::UserList, _) => {
+                let users = auth.users().map(|one| one.name.clone()).collect();
+                output.one(UsersResponse { header, users }).await
+            }
+            (Method::RoleList, _) => {
+                let roles = auth.roles().map(|one| one.name.clone()).collect();
+                output.one(RolesResponse { header, roles }).await
+            }
+            _ => Err(Error::other(Code::Internal, "skiff: the method is not a unary one")),
+        }
+    }
+}

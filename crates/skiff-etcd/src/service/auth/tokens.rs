@@ -1,0 +1,100 @@
+//! Tokens are signed with a replicated key, so they work on every node without a log entry.
+
+use std::{
+    collections::HashMap,
+    sync::Mutex,
+    time::{Duration, SystemTime},
+};
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
+use prost::Message;
+use ring::hmac::{self, HMAC_SHA256, Key};
+
+use crate::{
+    lock,
+    proto::{Claims, Secrets},
+};
+
+type Signature = [u8; 32];
+
+#[derive(Debug)]
+pub(crate) struct Tokens {
+    ttl: Duration,
+    /// When each token was last used on this node. The cost of a login bounds their number.
+    used_at: Mutex<HashMap<Signature, Duration>>,
+}
+
+/// A token whose signature is not checked yet.
+pub(super) struct Token {
+    pub(super) claims: Claims,
+    signature: Signature,
+}
+
+/// Unix time.
+pub(super) fn now() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+fn key(secrets: &Secrets) -> Key {
+    Key::new(HMAC_SHA256, &secrets.token_key)
+}
+
+impl Token {
+    pub(super) fn issue(secrets: &Secrets, claims: &Claims) -> String {
+        let claims = claims.encode_to_vec();
+        BASE64.encode([&claims, hmac::sign(&key(secrets), &claims).as_ref()].concat())
+    }
+
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+        let bytes = BASE64.decode(text.strip_prefix(b"Bearer ").unwrap_or(text)).ok()?;
+        let (claims, &signature) = bytes.split_last_chunk()?;
+        Some(Self { claims: Claims::decode(claims).ok()?, signature })
+    }
+}
+
+impl Tokens {
+    pub(crate) fn new(ttl: Duration) -> Self {
+        Self { ttl, used_at: Mutex::default() }
+    }
+
+    /// Returns whether the token is genuine and has not expired, and renews it if so.
+    pub(super) fn accept(&self, secrets: &Secrets, token: &Token, now: Duration) -> bool {
+        let Token { claims, signature } = token;
+        if hmac::verify(&key(secrets), &claims.encode_to_vec(), signature).is_err() {
+            return false;
+        }
+        let (mut used_at, issued_at) =
+            (lock(&self.used_at), Duration::from_millis(claims.issued_at));
+        let is_recent = |at: &Duration| now.saturating_sub(*at) < self.ttl;
+        if let Some(last) = used_at.get_mut(signature).filter(|last| is_recent(last)) {
+            *last = now;
+        } else if is_recent(&issued_at) {
+            if used_at.len() == used_at.capacity() {
+                used_at.retain(|_, last| is_recent(last));
+            }
+            used_at.insert(*signature, now);
+        } else {
+            return false;
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_lasts_while_it_is_used_and_cannot_be_altered() {
+        let [secrets, other] = [1, 1].map(|id| Secrets::generate(id).unwrap());
+        let claims = Claims { name: "a".into(), ..Claims::default() };
+        let token = || Token::parse(Token::issue(&secrets, &claims).as_bytes()).unwrap();
+        let [busy, idle] = [10, 10].map(|ttl| Tokens::new(Duration::from_secs(ttl)));
+        let altered = Token { claims: Claims { name: "root".into(), ..claims }, ..token() };
+        assert!(!busy.accept(&secrets, &altered, Duration::ZERO));
+        assert!(!busy.accept(&other, &token(), Duration::ZERO));
+        let accepts = |node: &Tokens, at| node.accept(&secrets, &token(), Duration::from_secs(at));
+        assert_eq!([9, 18, 28, 29].map(|at| accepts(&busy, at)), [true, true, false, false]);
+        assert!(!accepts(&idle, 10));
+    }
+}

@@ -1,0 +1,224 @@
+//! Users and roles, and the commands that change them.
+
+mod grants;
+mod role;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use prost::Message;
+
+pub(crate) use self::grants::Action;
+use self::role::IndexedRole;
+use crate::{
+    key_range::KeyRange,
+    proto::{
+        Permission, Principal, Rejection, Role, Secrets, StoredAuth, User, auth_change::Change,
+    },
+};
+
+/// The name of the user and of the role that may do everything.
+pub(crate) const ROOT: &str = "root";
+/// A token contains its user's name, and must fit into a header.
+const NAME_BYTES_MAX: usize = 1024;
+/// The limit on all users and roles, as they are encoded.
+const BYTES_MAX: usize = 16 << 20;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Auth {
+    /// Present while authentication is enabled.
+    secrets: Option<Secrets>,
+    /// etcd's `authRevision`, less one. It does not count every change.
+    revisions: u64,
+    changes: u64,
+    users: OrdMap<String, User>,
+    roles: OrdMap<String, Arc<IndexedRole>>,
+}
+
+impl Auth {
+    pub(super) fn restore(stored: StoredAuth) -> Self {
+        let StoredAuth { secrets, revisions, changes, users, roles } = stored;
+        let users = users.into_iter().map(|user| (user.name.clone(), user)).collect();
+        let mut auth = Self { secrets, revisions, changes, users, roles: OrdMap::new() };
+        roles.into_iter().for_each(|role| auth.set_role(role));
+        auth
+    }
+
+    /// `None` if nothing has ever changed, so that the digest is that of earlier releases.
+    pub(super) fn to_stored(&self) -> Option<StoredAuth> {
+        (self.changes > 0).then(|| StoredAuth {
+            secrets: self.secrets.clone(),
+            revisions: self.revisions,
+            changes: self.changes,
+            users: self.users().cloned().collect(),
+            roles: self.roles().cloned().collect(),
+        })
+    }
+
+    /// `None` while authentication is disabled.
+    pub(crate) const fn secrets(&self) -> Option<&Secrets> {
+        self.secrets.as_ref()
+    }
+
+    pub(crate) const fn revision(&self) -> u64 {
+        self.revisions.saturating_add(1)
+    }
+
+    /// A number that grows with every change.
+    pub(crate) const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    pub(crate) fn users(&self) -> impl Iterator<Item = &User> {
+        self.users.values()
+    }
+
+    pub(crate) fn roles(&self) -> impl Iterator<Item = &Role> {
+        self.roles.values().map(|indexed| &indexed.role)
+    }
+
+    pub(crate) fn user(&self, name: &str) -> Result<&User, Rejection> {
+        self.users.get(name).ok_or(Rejection::UserNotFound)
+    }
+
+    pub(crate) fn role(&self, name: &str) -> Result<&Role, Rejection> {
+        Ok(&self.roles.get(name).ok_or(Rejection::RoleNotFound)?.role)
+    }
+
+    /// States that a node has identified a user. `None` while authentication is disabled.
+    pub(crate) fn principal(&self, name: &str, generation: Option<u64>) -> Option<Principal> {
+        let node_key = self.secrets()?.node_key.clone();
+        Some(Principal { name: name.to_owned(), generation, node_key })
+    }
+
+    /// The state after a change.
+    pub(super) fn apply(&self, change: Change) -> Result<Self, Rejection> {
+        let mut next = Self { changes: self.changes + 1, ..self.clone() };
+        let is_revision = next.change(change)?;
+        next.revisions = next.revisions.saturating_add(is_revision.into());
+        let size = next.size();
+        if size > BYTES_MAX && size > self.size() { Err(Rejection::AuthTooLarge) } else { Ok(next) }
+    }
+
+    fn size(&self) -> usize {
+        self.users().map(User::encoded_len).chain(self.roles().map(Role::encoded_len)).sum()
+    }
+
+    /// Returns whether etcd counts the change as a revision.
+    fn change(&mut self, change: Change) -> Result<bool, Rejection> {
+        let (is_enabled, generation) = (self.secrets.is_some(), self.changes);
+        let protect = |is_root| require(!(is_enabled && is_root), Rejection::InvalidAuthChange);
+        match change {
+            Change::Enable(secrets) => {
+                let root = self.users.get(ROOT).ok_or(Rejection::NoRootUser)?;
+                require(root.has_role(ROOT), Rejection::NoRootRole)?;
+                self.secrets.get_or_insert(secrets);
+                return Ok(false);
+            }
+            Change::ReplaceSecrets(secrets) => {
+                self.secrets = is_enabled.then_some(secrets);
+                return Ok(false);
+            }
+            Change::Disable(_) => return Ok(self.secrets.take().is_some()),
+            Change::AddUser(user) => {
+                require(!user.name.is_empty(), Rejection::UserEmpty)?;
+                require(user.name.len() <= NAME_BYTES_MAX, Rejection::AuthTooLarge)?;
+                require(!self.users.contains_key(&user.name), Rejection::UserExists)?;
+                let user = User { generation, roles: Vec::new(), ..user };
+                self.users.insert(user.name.clone(), user);
+            }
+            Change::SetPassword(new) => {
+                let user = self.user_mut(&new.name)?;
+                user.password_hash =
+                    if user.has_password() { new.password_hash } else { Bytes::new() };
+                user.generation = generation;
+            }
+            Change::DeleteUser(user) => {
+                protect(user.name == ROOT)?;
+                self.users.remove(&user.name).ok_or(Rejection::UserNotFound)?;
+            }
+            Change::GrantRole(grant) => {
+                let exists = grant.role == ROOT || self.roles.contains_key(&grant.role);
+                let roles = &mut self.user_mut(&grant.user)?.roles;
+                require(exists, Rejection::RoleNotFound)?;
+                let Err(place) = roles.binary_search(&grant.role) else { return Ok(false) };
+                roles.insert(place, grant.role);
+            }
+            Change::RevokeRole(revoked) => {
+                protect(revoked.name == ROOT && revoked.role == ROOT)?;
+                let user = self.user_mut(&revoked.name)?;
+                require(user.has_role(&revoked.role), Rejection::RoleNotGranted)?;
+                user.roles.retain(|role| *role != revoked.role);
+            }
+            Change::AddRole(role) => {
+                require(!role.name.is_empty(), Rejection::RoleEmpty)?;
+                require(role.name.len() <= NAME_BYTES_MAX, Rejection::AuthTooLarge)?;
+                require(!self.roles.contains_key(&role.name), Rejection::RoleExists)?;
+                self.set_role(Role { name: role.name, permissions: Vec::new() });
+            }
+            Change::DeleteRole(deleted) => {
+                protect(deleted.role == ROOT)?;
+                self.roles.remove(&deleted.role).ok_or(Rejection::RoleNotFound)?;
+                for user in self.users.clone().values().filter(|one| one.has_role(&deleted.role)) {
+                    self.user_mut(&user.name)?.roles.retain(|role| *role != deleted.role);
+                }
+            }
+            Change::GrantPermission(grant) => {
+                self.grant(&grant.name, grant.perm.ok_or(Rejection::PermissionNotGiven)?)?;
+            }
+            Change::RevokePermission(revoked) => {
+                let mut role = self.role(&revoked.role)?.clone();
+                let is_revoked = |one: &Permission| one.is_for(&revoked.key, &revoked.range_end);
+                require(role.permissions.iter().any(is_revoked), Rejection::PermissionNotGranted)?;
+                role.permissions.retain(|one| !is_revoked(one));
+                self.set_role(role);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Adds a permission, or changes the type of the one for the same range.
+    fn grant(&mut self, role: &str, new: Permission) -> Result<(), Rejection> {
+        let is_valid = !new.key.is_empty() && !KeyRange::new(&new.key, &new.range_end).is_empty();
+        require(is_valid, Rejection::InvalidAuthChange)?;
+        let mut role = self.role(role)?.clone();
+        let all = &mut role.permissions;
+        let is_same = |one: &Permission| one.is_for(&new.key, &new.range_end);
+        if all.iter().any(is_same) {
+            all.iter_mut().filter(|one| is_same(one)).for_each(|one| one.perm_type = new.perm_type);
+        } else {
+            all.insert(all.partition_point(|one| one.key <= new.key), new);
+        }
+        self.set_role(role);
+        Ok(())
+    }
+
+    fn user_mut(&mut self, name: &str) -> Result<&mut User, Rejection> {
+        self.users.get_mut(name).ok_or(Rejection::UserNotFound)
+    }
+
+    fn set_role(&mut self, role: Role) {
+        self.roles.insert(role.name.clone(), Arc::new(IndexedRole::new(role)));
+    }
+}
+
+const fn require(holds: bool, otherwise: Rejection) -> Result<(), Rejection> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+impl User {
+    pub(crate) fn has_role(&self, name: &str) -> bool {
+        self.roles.iter().any(|role| role == name)
+    }
+
+    pub(crate) fn has_password(&self) -> bool {
+        !self.options.is_some_and(|options| options.no_password)
+    }
+}
+
+impl Permission {
+    fn is_for(&self, key: &[u8], range_end: &[u8]) -> bool {
+        self.key == key && self.range_end == range_end
+    }
+}

@@ -1,0 +1,56 @@
+//! Builds a store from the changes that another store has kept, oldest first.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Auth, Store, leases::TTL_MIN};
+use crate::proto::{KeyValue, StoredAuth};
+
+pub(crate) struct Loader(Store);
+
+impl Loader {
+    pub(crate) fn new(compacted: i64, auth: StoredAuth) -> Self {
+        let (revision, auth) = (compacted.max(1), Arc::new(Auth::restore(auth)));
+        // The state comes from another cluster, so a restore bump applies. No cluster has this ID.
+        Self(Store { revision, compacted, auth, cluster_id: u64::MAX, ..Store::new() })
+    }
+
+    pub(crate) fn lease(&mut self, id: i64, ttl: i64) {
+        self.0.leases.grant(id, ttl.max(TTL_MIN));
+    }
+
+    pub(crate) fn put(&mut self, kv: &KeyValue) {
+        if kv.version > 1 {
+            self.stub_previous(&kv.key, kv.mod_revision);
+        }
+        self.0.write(kv);
+        self.reach(kv.mod_revision);
+    }
+
+    pub(crate) fn delete(&mut self, key: Bytes, revision: i64) {
+        self.stub_previous(&key, revision);
+        self.0.erase(&key, revision);
+        self.reach(revision);
+    }
+
+    /// Raises the revision, and drops the history so far if it is compacted.
+    pub(crate) fn reach(&mut self, revision: i64) {
+        self.0.revision = self.0.revision.max(revision);
+        if revision < self.0.compacted {
+            self.0.keys.release(u64::MAX);
+        }
+    }
+
+    /// A watch can start at the compacted revision, whose changes have lost their earlier versions.
+    fn stub_previous(&mut self, key: &Bytes, revision: i64) {
+        if revision == self.0.compacted && !self.0.keys.has_versions(key) {
+            self.0.keys.insert_base(&KeyValue { key: key.clone(), ..KeyValue::default() });
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> Store {
+        self.0.set_compacted(self.0.compacted);
+        self.0
+    }
+}
