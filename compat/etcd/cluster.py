@@ -42,17 +42,18 @@ class Leader:
 
 
 class Cluster:
-    def __init__(self, workspace: Workspace, server: Server) -> None:
+    def __init__(self, workspace: Workspace, server: Server, flags: Sequence[str] = ()) -> None:
         self.nodes = [
             Node(f"n{n}", workspace.free_port(), workspace.free_port()) for n in (1, 2, 3)
         ]
         self.kills = 0
         self._workspace = workspace
+        self._flags = flags
         self._is_etcd = server.is_etcd
         # Restarts use a copy, so that a concurrent build cannot change the version under test.
         self._binary = shutil.copy(server.binary, workspace.data / "server")
         self._etcdctl = install.etcdctl()
-        self._processes = {node: self._start(node) for node in self.nodes}
+        self.processes = {node: self.start(node) for node in self.nodes}
         self.wait_until_healthy()
 
     def etcdctl(self, *args: str, nodes: Sequence[Node] = ()) -> Command:
@@ -72,24 +73,24 @@ class Cluster:
         """
         old = self.wait_until_healthy()
         wait_for("the moment to kill the leader", when, timeout=60)
-        self._processes[old.node].kill()
+        self.processes[old.node].kill()
         self._workspace.log(f"killed {old.node.name}, the leader of term {old.term}")
         self.kills += 1
         survivors = [node for node in self.nodes if node != old.node]
         new = wait_for("a new leader", lambda: self._leader(survivors))
         require(new.term > old.term, f"the term went from {old.term} to {new.term} in a failover")
-        self._processes[old.node] = self._start(old.node)
+        self.processes[old.node] = self.start(old.node)
         self.wait_until_healthy()
 
     def _healthy(self, node: Node) -> bool:
-        self._processes[node].require_running()
+        self.processes[node].require_running()
         status, body = http_get(node.client_port, "/health")
         return status == 200 and json.loads(body)["health"] == "true"
 
     def _leader(self, nodes: Sequence[Node]) -> Leader | None:
         """Returns the leader if it is one of `nodes` and all of them name it."""
         for node in nodes:
-            self._processes[node].require_running()
+            self.processes[node].require_running()
         command = self.etcdctl("endpoint", "status", "-w", "json", nodes=nodes)
         result = self._workspace.attempt(command)
         if result.returncode != 0:
@@ -103,7 +104,7 @@ class Cluster:
                 return Leader(node, own["raftTerm"])
         return None
 
-    def _start(self, node: Node) -> Process:
+    def start(self, node: Node) -> Process:
         if self._is_etcd:
             peers = ",".join(f"{peer.name}=http://{peer.peer_address}" for peer in self.nodes)
             args = [
@@ -122,5 +123,6 @@ class Cluster:
                 f"--peers={','.join(peer.peer_address for peer in self.nodes)}",
                 f"--etcd={node.client_address}",
                 "--log=info",
+                *self._flags,
             ]
         return self._workspace.spawn(node.name, [self._binary, *args, f"--data-dir={node.name}"])

@@ -27,6 +27,16 @@ def etcdctl() -> Path:
     return _once("etcdctl", _unpack_etcd_client) / "usr/bin/etcdctl"
 
 
+def etcd() -> Path:
+    """Returns the server, with etcdutl beside it."""
+    script = Path(__file__).resolve().parents[2] / "benches/peers/fetch-etcd.sh"
+
+    def install(prefix: Path) -> None:
+        _run(script, prefix)
+
+    return _once("etcd-server", install) / "usr/bin/etcd"
+
+
 def kubernetes() -> Path:
     """Returns the directory that contains kube-apiserver and kubectl."""
     packages = (f"kubernetes-server={KUBERNETES}", f"kubernetes-client={KUBERNETES}")

@@ -30,12 +30,12 @@ class ApiServer:
         self.cluster = cluster
         self._bin = install.kubernetes()
         self._lists = itertools.count()
-        self._token = secrets.token_hex()
+        self.token = secrets.token_hex()
         port = workspace.free_port()
-        self._url = f"https://{HOST}:{port}"
+        self.url = f"https://{HOST}:{port}"
         workspace.run(["openssl", "genrsa", "-out", "sa.key", "2048"])
-        (workspace.data / "tokens.csv").write_text(f"{self._token},admin,1,system:masters\n")
-        command: Command = [
+        (workspace.data / "tokens.csv").write_text(f"{self.token},admin,1,system:masters\n")
+        self._command: Command = [
             self._bin / "kube-apiserver",
             f"--etcd-servers={','.join(node.url for node in cluster.nodes)}",
             "--etcd-compaction-interval=10s",
@@ -47,21 +47,24 @@ class ApiServer:
             "--cert-dir=certs",
             "--service-account-key-file=sa.key",
             "--service-account-signing-key-file=sa.key",
-            f"--service-account-issuer={self._url}",
+            f"--service-account-issuer={self.url}",
             "--token-auth-file=tokens.csv",
             "--authorization-mode=RBAC",
             "--service-cluster-ip-range=10.0.0.0/24",
         ]
-        self.process = workspace.spawn("kube-apiserver", command)
-        self.wait_until_ready()
+        self.start()
         workspace.run(self.kubectl("create", "namespace", "test"))
+
+    def start(self) -> None:
+        self.process = self.workspace.spawn("kube-apiserver", self._command)
+        self.wait_until_ready()
 
     def kubectl(self, *args: str) -> Command:
         return [
             self._bin / "kubectl",
-            f"--server={self._url}",
+            f"--server={self.url}",
             "--certificate-authority=certs/apiserver.crt",
-            f"--token={self._token}",
+            f"--token={self.token}",
             "--namespace=test",
             *args,
         ]
