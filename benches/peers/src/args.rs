@@ -7,15 +7,15 @@ use clap::{Parser, ValueEnum, value_parser};
 /// Benchmarks Skiff against openraft, raft-rs and etcd, and prints Markdown tables.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Comma-separated suites to run. Default: all
+    /// Comma-separated suites to run. Default: all but large-store
     #[arg(long, value_enum, value_delimiter = ',')]
     suite: Vec<Suite>,
-    /// Trials per figure. Default: 3; 1 for scaling and etcd-memory; 5 for log-append and
-    /// log-reopen; 20 for log-writes
+    /// Trials per figure. Default: 3; 1 for scaling, etcd-memory and large-store; 5 for log-append
+    /// and log-reopen; 20 for log-writes
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Length of a trial, after a warm-up of a fifth of it. Default: 1; 2 for durable and etcd-api;
-    /// 8 for large-values
+    /// 8 for large-values; 40 for large-store
     #[arg(long, value_parser = parse_seconds)]
     seconds: Option<Duration>,
     /// Comma-separated numbers of callers. Default: 1,64,256,1024; 1,64 for shapes; 64 for scaling;
@@ -58,6 +58,7 @@ pub(crate) enum Suite {
     Scaling,
     EtcdApi,
     EtcdMemory,
+    LargeStore,
     LogAppend,
     LogWrites,
     LogReopen,
@@ -65,7 +66,9 @@ pub(crate) enum Suite {
 
 impl Args {
     pub(crate) fn suites(&self) -> Vec<Suite> {
-        if self.suite.is_empty() { Suite::value_variants().to_vec() } else { self.suite.clone() }
+        let all =
+            Suite::value_variants().iter().filter(|one| self.smoke || **one != Suite::LargeStore);
+        if self.suite.is_empty() { all.copied().collect() } else { self.suite.clone() }
     }
 
     pub(crate) fn rounds(&self, default: u32) -> usize {

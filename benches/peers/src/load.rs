@@ -21,6 +21,8 @@ const ENDED: u8 = 2;
 pub(crate) trait Caller: Send + 'static {
     /// Whether to time each call. In memory, reading the clock would distort the throughput.
     const TIMED: bool;
+    /// The mean pause before each call.
+    const PAUSE: Duration = Duration::ZERO;
 
     /// Sends the command with this ID, waits for its result, and returns its checksum.
     fn call(&mut self, id: u64) -> impl Future<Output = Result<u64>> + Send;
@@ -109,6 +111,9 @@ async fn run_caller<C: Caller>(
 ) -> Result<CallerLog> {
     let mut log = CallerLog::default();
     loop {
+        if !C::PAUSE.is_zero() {
+            sleep(C::PAUSE.mul_f64(2.0 * fastrand::f64())).await;
+        }
         let started = C::TIMED.then(Instant::now);
         log.acknowledged.add(1, caller.call(id).await?);
         log.last_id = Some(id);

@@ -2,6 +2,7 @@
 
 mod durable;
 mod front_end;
+mod large_store;
 mod large_values;
 mod log;
 mod memory;
@@ -57,6 +58,7 @@ impl<'a> Plan<'a> {
             Suite::LargeValues => large_values::run(self.args, environment()?).await,
             Suite::EtcdApi => front_end::run(self.args, environment()?).await,
             Suite::EtcdMemory => front_end::run_memory(self.args, environment()?).await,
+            Suite::LargeStore => large_store::run(self.args, environment()?).await,
             Suite::LogAppend => log::run_append(self.args).await?,
             Suite::LogWrites => log::run_writes(self.args).await?,
             Suite::LogReopen => log::run_reopen(self.args).await?,

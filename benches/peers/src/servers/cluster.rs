@@ -128,7 +128,7 @@ impl Cluster {
         command.args(["serve", "--id", &member.name, "--cluster", &self.name]);
         command.args(["--listen", &member.peer.to_string(), "--peers", &peers.join(",")]);
         if self.system == System::SkiffEtcd {
-            command.args(["--etcd", &member.client.to_string()]);
+            command.args(["--etcd", &member.client.to_string(), "--etcd-quota", "16GiB"]);
         }
         if member.proxy.is_some() {
             command.args(["--advertise", &member.advertised().to_string()]);
@@ -154,6 +154,26 @@ impl Cluster {
         } else {
             command.env("GOGC", "400");
         }
+    }
+
+    /// Runs a command of `skiff` in the cluster's directory.
+    pub(crate) async fn run(&self, line: &str) -> Result<()> {
+        let mut command = Command::new(self.program.canonicalize()?);
+        command.args(line.split(' ')).current_dir(&self.dir).env_clear();
+        if line.contains("--nodes") || line.contains("--listen") {
+            command.args(["--cluster", &self.name]);
+        }
+        let output = tokio::task::spawn_blocking(move || command.output()).await??;
+        ensure!(output.status.success(), "`{line}`: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    pub(crate) fn peer(&self, node: usize) -> SocketAddr {
+        self.members[node].peer
     }
 
     /// Kills all nodes with `SIGKILL`.
@@ -252,7 +272,7 @@ impl Cluster {
     }
 
     fn log_path(&self, member: &Member) -> PathBuf {
-        self.dir.path().join(format!("{}.log", member.name))
+        self.path(&format!("{}.log", member.name))
     }
 
     /// The last line of each node's log, for error messages.

@@ -2,7 +2,7 @@
 
 mod messages;
 
-use std::{net::SocketAddr, time::Duration};
+use std::{fs::File, io::Write, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -16,8 +16,9 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 use self::messages::{
-    Empty, HashKvResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse,
-    TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+    CompactionRequest, Empty, HashKvResponse, PutRequest, RangeRequest, RangeResponse,
+    RangeStreamResponse, RequestOp, SnapshotResponse, StatusResponse, TxnRequest,
+    WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use super::client::{Progress, State};
 
@@ -73,6 +74,51 @@ impl Etcd {
     pub(crate) async fn get(&mut self, key: String, serializable: bool) -> Result<Option<Bytes>> {
         let request = RangeRequest { key, serializable, ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.pop().map(|pair| pair.value))
+    }
+
+    /// Compacts to the current revision.
+    pub(crate) async fn compact(&mut self) -> Result<()> {
+        let status: StatusResponse =
+            self.call("/etcdserverpb.Maintenance/Status", Empty {}).await?;
+        let revision = status.header.context("the response has no header")?.revision;
+        self.call("/etcdserverpb.KV/Compact", CompactionRequest { revision })
+            .await
+            .map(|Empty {}| ())
+    }
+
+    async fn download<A: prost::Message + Default + 'static>(
+        &mut self,
+        method: &'static str,
+        request: impl prost::Message + 'static,
+        mut receive: impl FnMut(A) -> Result<()>,
+    ) -> Result<()> {
+        self.0.ready().await?;
+        let (request, path) = (Request::new(request), PathAndQuery::from_static(method));
+        let mut chunks = self.0.server_streaming(request, path, ProstCodec::default()).await?;
+        while let Some(chunk) = chunks.get_mut().message().await? {
+            receive(chunk)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn save_snapshot(&mut self, path: &Path) -> Result<()> {
+        let mut file = File::create(path)?;
+        let write = |chunk: SnapshotResponse| Ok(file.write_all(&chunk.blob)?);
+        self.download("/etcdserverpb.Maintenance/Snapshot", Empty {}, write).await?;
+        Ok(file.sync_all()?)
+    }
+
+    /// Passes on the values of all keys, a chunk at a time.
+    pub(crate) async fn stream_values(
+        &mut self,
+        mut receive: impl FnMut(Vec<Bytes>) -> Result<()>,
+    ) -> Result<()> {
+        let all =
+            RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+        self.download("/etcdserverpb.KV/RangeStream", all, |RangeStreamResponse { chunk }| {
+            receive(chunk.kvs.into_iter().map(|pair| pair.value).collect())
+        })
+        .await
     }
 
     /// Watches a key on a stream of its own, and returns once the watch exists.

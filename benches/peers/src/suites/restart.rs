@@ -120,7 +120,7 @@ async fn restart(cluster: &mut Cluster, keys: u64, values: &Values) -> Result<Ve
 }
 
 /// Rewrites a key. Attempts overlap and use new connections, so no client backoff is measured.
-async fn first_put(cluster: &Cluster, values: &Values) -> Result<()> {
+pub(super) async fn first_put(cluster: &Cluster, values: &Values) -> Result<()> {
     let (mut attempts, mut interval) = (JoinSet::new(), time::interval(PROBE_INTERVAL));
     let (started, mut node) = (Instant::now(), 0);
     while started.elapsed() < RESTART_TIMEOUT {

@@ -105,3 +105,21 @@ pub(super) struct WatchResponse {
     #[prost(message, repeated, tag = "11")]
     pub(super) events: Vec<Event>,
 }
+
+#[derive(Message)]
+pub(super) struct CompactionRequest {
+    #[prost(uint64, tag = "1")]
+    pub(super) revision: u64,
+}
+
+#[derive(Message)]
+pub(super) struct RangeStreamResponse {
+    #[prost(message, required, tag = "1")]
+    pub(super) chunk: RangeResponse,
+}
+
+#[derive(Message)]
+pub(super) struct SnapshotResponse {
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(super) blob: Bytes,
+}

@@ -1,0 +1,167 @@
+//! An etcd store of several GiB: its import, a stream of it, its latency, memory and restart.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use tokio::time::sleep;
+
+use super::restart::{first_put, load_keys};
+use crate::{
+    args::Args,
+    load::{self, Caller},
+    report::{Metric, Report, Row, SKIFF},
+    servers::{Cluster, Environment, Layout, System, Values, etcd::Etcd, key},
+};
+
+const VALUE_BYTES: usize = 1024;
+/// The bytes that a key counts towards the quota.
+const COUNTED_BYTES: u64 = VALUE_BYTES as u64 + 11 + 192;
+const CALLERS: usize = 16;
+/// The callers pause, so that the latency is not that of saturated processors.
+const THINK_TIME: Duration = Duration::from_millis(8);
+
+type Figures = Vec<(&'static str, f64)>;
+
+pub(super) async fn run(args: &Args, environment: &Environment) -> Report {
+    let mut report = Report {
+        name: "large-store",
+        title: "Large etcd stores, 1 KiB values".into(),
+        axis: "Measurement",
+        systems: &[SKIFF],
+        metrics: const { &[Metric::lower("")] },
+        ..Report::default()
+    };
+    let mut record = |group: &str, result: Result<Figures>| match result {
+        Ok(figures) => figures.into_iter().for_each(|(name, value)| {
+            report.record(&Row::new(group, name), SKIFF, "", Ok(vec![value]));
+        }),
+        Err(error) => report.fail(group, &error),
+    };
+    let keys = |mib: u64| (mib << if args.smoke { 10 } else { 20 }) / COUNTED_BYTES;
+    for _ in 0..args.rounds(1) {
+        record("2 GiB from etcd", migrate(environment, keys(2048)).await);
+        record("64 MiB on three nodes", churn(environment, keys(64), args.duration(40)).await);
+        record("4 GiB on three nodes", churn(environment, keys(4096), args.duration(40)).await);
+        record("10 GiB on one node", restart(environment, keys(10_240)).await);
+    }
+    report
+}
+
+fn values() -> Values {
+    Values::new(VALUE_BYTES, 0)
+}
+
+fn create(environment: &Environment, system: System, nodes: usize) -> Result<Cluster> {
+    Cluster::create(environment, system, Layout { nodes, delay: Duration::ZERO, for_restart: true })
+}
+
+async fn loaded(mut cluster: Cluster, keys: u64) -> Result<Cluster> {
+    cluster.start()?;
+    load_keys(&cluster, 0..keys, &values()).await?;
+    Ok(cluster)
+}
+
+async fn seconds(work: impl Future<Output = Result<()>>) -> Result<f64> {
+    let began = Instant::now();
+    work.await.map(|()| began.elapsed().as_secs_f64())
+}
+
+async fn migrate(environment: &Environment, keys: u64) -> Result<Figures> {
+    let etcd = loaded(create(environment, System::Etcd, 1)?, keys).await?;
+    let mut skiff = create(environment, System::SkiffEtcd, 1)?;
+    etcd.etcd(0)?.save_snapshot(&skiff.path("etcd.db")).await?;
+    let original = etcd.agreed_state().await?;
+    drop(etcd);
+    let restore = format!("restore etcd.db --data-dir n1 --id n1 --listen {}", skiff.peer(0));
+    let import = seconds(skiff.run(&restore)).await?;
+    skiff.start()?;
+    let copy = skiff.agreed_state().await?;
+    ensure!(
+        (copy.keys, copy.writes) == (original.keys, original.writes),
+        "the import has {copy:?}"
+    );
+
+    let (before, mut extra, mut received) = (skiff.mean_resident_mib()?, 0.0_f64, 0);
+    let (mut client, values) = (skiff.etcd(0)?, values());
+    let stream = seconds(client.stream_values(|chunk| {
+        for value in chunk {
+            ensure!(value == values.get(received), "key {received} has a wrong value");
+            received += 1;
+        }
+        extra = extra.max(skiff.mean_resident_mib()? - before);
+        Ok(())
+    }));
+    let stream = stream.await?;
+    ensure!(received == keys, "streamed {received} of {keys} keys");
+    skiff.run(&format!("backup own --timeout 10m --nodes {}", skiff.peer(0))).await?;
+    Ok(vec![
+        ("Import, s", import),
+        ("Export, s", seconds(skiff.run("snapshot export own exported.db")).await?),
+        ("RangeStream of all keys, s", stream),
+        ("Its extra memory, MiB", extra),
+    ])
+}
+
+#[derive(Clone)]
+struct Overwriter {
+    client: Etcd,
+    keys: u64,
+    values: Values,
+}
+
+impl Caller for Overwriter {
+    const TIMED: bool = true;
+    const PAUSE: Duration = THINK_TIME;
+
+    async fn call(&mut self, id: u64) -> Result<u64> {
+        self.client.put(key(fastrand::u64(..self.keys)), self.values.get(id)).await.map(|()| id)
+    }
+}
+
+/// Overwrites random keys and compacts. During a second trial, each node in turn takes a snapshot.
+async fn churn(environment: &Environment, keys: u64, duration: Duration) -> Result<Figures> {
+    let cluster = loaded(create(environment, System::SkiffEtcd, 3)?, keys).await?;
+    let mut client = cluster.etcd(cluster.wait_until_caught_up().await?)?;
+    let callers = vec![Overwriter { client: client.clone(), keys, values: values() }; CALLERS];
+    let peers = [0, 1, 2].map(|node| cluster.peer(node).to_string()).join(",");
+    let snapshot = format!("snapshot take --timeout 10m --nodes {peers}");
+    let mut trial = async || {
+        let compact = async {
+            for _ in 0..4 {
+                sleep(duration / 4).await;
+                client.compact().await?;
+            }
+            Ok(())
+        };
+        anyhow::Ok(tokio::try_join!(load::for_duration(callers.clone(), duration), compact)?.0)
+    };
+    let steady = trial().await?;
+    let delayed = async {
+        sleep(duration / 4).await;
+        cluster.run(&snapshot).await
+    };
+    let (busy, ()) = tokio::try_join!(trial(), delayed)?;
+    ensure!(cluster.agreed_state().await?.keys == keys, "the number of keys has changed");
+    Ok(vec![
+        ("Puts/s", steady.per_second),
+        ("p99, ms", steady.latency_ms(99)),
+        ("Slowest put, ms", steady.latency_ms(100)),
+        ("p99 with snapshots, ms", busy.latency_ms(99)),
+        ("Slowest put with snapshots, ms", busy.latency_ms(100)),
+    ])
+}
+
+async fn restart(environment: &Environment, keys: u64) -> Result<Figures> {
+    let mut cluster = loaded(create(environment, System::SkiffEtcd, 1)?, keys).await?;
+    let (counted, before) =
+        ((keys * COUNTED_BYTES) as f64 / 1024.0 / 1024.0, cluster.mean_resident_mib()?);
+    cluster.kill();
+    cluster.start()?;
+    let elapsed = seconds(first_put(&cluster, &values())).await?;
+    ensure!(cluster.agreed_state().await?.keys == keys, "keys are missing after the restart");
+    Ok(vec![
+        ("Memory over the counted size", before / counted),
+        ("Restart after a kill, s", elapsed),
+        ("Memory over the counted size, afterwards", cluster.mean_resident_mib()? / counted),
+    ])
+}
