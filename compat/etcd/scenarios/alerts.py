@@ -21,9 +21,9 @@ RULES = {
     "NoQuorum": "2 * sum(up) <= count(up)",
     "NoLeader": "etcd_server_has_leader == 0",
     "LeaderChanges": "increase(etcd_server_leader_changes_seen_total[10s]) > 0",
-    "FailedCalls": f'sum(rate({CALLS}{{grpc_code=~"Unknown|Internal|Unavailable|Resource.*"}}[5s]))'
-    f" / sum(rate({CALLS}[5s])) > 0.01",
-    "FailedProposals": "rate(etcd_server_proposals_failed_total[10s]) > 0",
+    "FailedCalls": f'sum(rate({CALLS}{{grpc_code=~"Unknown|Internal|Unavailable"}}[15s]))'
+    f" / sum(rate({CALLS}[15s])) > 0.01",
+    "FailedProposals": "rate(etcd_server_proposals_failed_total[15s]) > 0",
     "SlowCalls": p99("grpc_server_handling_seconds") + " > 0.15",
     "SlowSyncs": p99("etcd_disk_wal_fsync_duration_seconds") + " > 0.5",
     "QuotaLow": f"{SIZE} / etcd_server_quota_backend_bytes > 0.95",

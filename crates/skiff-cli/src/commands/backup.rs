@@ -250,7 +250,7 @@ fn describe(args: &Backup, name: &str, done: &BackedUp, deleted: &[PathBuf]) -> 
 }
 
 /// Runs blocking work on a thread that, unlike the runtime's own, does not delay an exit.
-async fn on_thread<T: Send + 'static>(
+pub(super) async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
     let (sender, result) = oneshot::channel();

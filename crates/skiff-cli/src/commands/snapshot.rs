@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use skiff::SnapshotError;
 
-use crate::{connect::Nodes, error::Failure, output, parse::size};
+use crate::{commands::backup::on_thread, connect::Nodes, error::Failure, output, parse::size};
 
 #[derive(Args, Debug)]
 pub(crate) struct Snapshot {
@@ -58,7 +58,7 @@ Exit codes:
 Example:
   skiff backup last.backup --nodes 127.0.0.1:7001
   skiff snapshot export last.backup last.db
-  etcdutl snapshot restore last.db")]
+  etcdutl snapshot restore last.db --data-dir e1")]
     Export(export::Export),
 }
 
@@ -84,7 +84,7 @@ pub(crate) async fn run(args: Snapshot) -> Result<(), Failure> {
     match args.command {
         SnapshotCommand::Take(args) => take(&args).await,
         SnapshotCommand::Inspect(args) => inspect::run(&args.path, args.json),
-        SnapshotCommand::Export(args) => export::run(&args),
+        SnapshotCommand::Export(args) => on_thread(move || export::run(&args)).await?,
     }
 }
 

@@ -1037,7 +1037,7 @@ pub mod command {
         Auth(super::AuthChange),
     }
 }
-/// A user whom a node has identified.
+/// The user of a command, as a node has identified it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Principal {
     #[prost(string, tag = "1")]
