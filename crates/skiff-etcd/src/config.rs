@@ -19,8 +19,6 @@ use crate::{
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// A larger request would not fit into a message between nodes.
 const REQUEST_BYTES_MAX: usize = 29 << 20;
-/// The bytes that a command may have besides its request.
-const COMMAND_OVERHEAD: usize = 64 << 10;
 
 /// The options of a [`Server`](crate::Server).
 #[derive(Clone, Debug)]
@@ -61,8 +59,8 @@ pub struct Config {
     /// Once after each restore or recovery, adds this to the revision and compacts to it, so that
     /// clients discard their caches. Default: 0, which does neither.
     pub restore_bump: u64,
-    /// The largest request, up to 29 MiB. The nodes must accept commands of
-    /// [`max_command_bytes`](Self::max_command_bytes). Default: 1.5 MiB.
+    /// The largest request, up to 29 MiB. From 8 MiB on, all nodes need a higher
+    /// [command size limit](Self::MAX_COMMAND_BYTES). Default: 1.5 MiB.
     pub max_request_bytes: usize,
     /// The most comparisons, or operations in one branch, of a transaction. Default: 128.
     pub max_txn_ops: usize,
@@ -154,6 +152,9 @@ impl ConfigError {
 }
 
 impl Config {
+    /// The [command size limit](skiff::Builder::max_command_bytes) that suits every request limit.
+    pub const MAX_COMMAND_BYTES: usize = REQUEST_BYTES_MAX + (64 << 10);
+
     /// The defaults for this address.
     #[must_use]
     pub const fn new(listen: Address) -> Self {
@@ -179,12 +180,6 @@ impl Config {
             snapshot_format: SnapshotFormat::Skiff,
             limits: Limits { calls: 65_536, request_bytes: 256 << 20, stream_bytes: 128 << 20 },
         }
-    }
-
-    /// The [command size limit](skiff::Builder::max_command_bytes) that the largest request needs.
-    #[must_use]
-    pub const fn max_command_bytes(&self) -> usize {
-        self.max_request_bytes.saturating_add(COMMAND_OVERHEAD)
     }
 
     /// Checks the options and reads the TLS files, without listening.
@@ -232,10 +227,10 @@ impl Config {
         } else if !(1..=REQUEST_BYTES_MAX).contains(&self.max_request_bytes) {
             let bytes = self.max_request_bytes;
             format!(
-                "the etcd request limit is {bytes} bytes; it must be from 1 to {REQUEST_BYTES_MAX}"
+                "max-request-bytes is {bytes}; it must be from 1 to {REQUEST_BYTES_MAX} (29 MiB)"
             )
         } else if self.max_txn_ops == 0 {
-            "the etcd limit on operations is 0; give a positive number, such as 128".to_owned()
+            "max-txn-ops is 0; give a positive number, such as 128".to_owned()
         } else if self.token_ttl < Duration::from_secs(1) {
             format!("the etcd token TTL is {:?}; it must be at least 1 s", self.token_ttl)
         } else if self.restore_bump > RESTORE_BUMP_MAX {

@@ -19,8 +19,8 @@ use std::{
 };
 
 use skiff::{
-    Builder, Node, NodeError, NodeStanding, Options, ReplicaError, Role, Snapshots, StartError,
-    Status, Tls, storage::StoreError,
+    Builder, Node, NodeError, NodeStanding, ReplicaError, Role, Snapshots, StartError, Status, Tls,
+    storage::StoreError,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -80,7 +80,6 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
         (Some(mut etcd), ..) => {
             process::check_etcd_quota(etcd.quota);
             etcd.metrics = Some(recorder::render);
-            let command_bytes = etcd.max_command_bytes().max(Options::default().max_command_bytes);
             let server = Arc::new(skiff_etcd::Server::bind(etcd).await?);
             let front_end = async |node, drain: Drain| {
                 for url in server.urls() {
@@ -92,7 +91,7 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
                 &config,
                 reloaded,
                 tls.as_ref(),
-                || engine::etcd().max_command_bytes(command_bytes),
+                engine::etcd,
                 front_end,
                 Some(Arc::clone(&server)),
             )

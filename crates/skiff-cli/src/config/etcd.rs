@@ -38,14 +38,14 @@ pub(crate) struct EtcdArgs {
     /// discard their caches. Use 1000000000 for Kubernetes
     #[arg(long, value_name = "COUNT")]
     etcd_restore_bump: Option<u64>,
-    /// Largest request, up to 29MiB. Set it on every node. Default: 1.5MiB
+    /// Largest request, up to 29MiB. Default: 1.5MiB
     #[arg(long, visible_alias = "max-request-bytes", value_parser = parse_bytes, value_name = "SIZE")]
     etcd_max_request_bytes: Option<usize>,
     /// Most comparisons, or operations in one branch, of a transaction. Default: 128
     #[arg(long, visible_alias = "max-txn-ops", value_name = "COUNT")]
     etcd_max_txn_ops: Option<usize>,
     /// A login expires after this long without use. Default: 5m
-    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
     etcd_token_ttl: Option<Duration>,
     /// Format of the file from `etcdctl snapshot save`. Default: skiff
     #[arg(long, value_enum, value_name = "FORMAT")]

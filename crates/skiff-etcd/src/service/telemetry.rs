@@ -48,6 +48,10 @@ async fn follow_node(backend: &Backend) {
         set("etcd_server_proposals_committed_total", "The commit index", status.committed);
         set("etcd_server_proposals_applied_total", "The applied index", status.applied);
         set("etcd_server_proposals_pending", "Unanswered requests", status.waiting_calls);
+        if backend.is_open() {
+            describe_gauge!("etcd_server_id", "1, with the member ID as a label");
+            gauge!("etcd_server_id", "server_id" => format!("{:x}", backend.ids().member)).set(1);
+        }
         for member in status.members.iter().filter(|member| member.node != status.node) {
             let mut connected = status.peers.iter().filter(|peer| peer.connected);
             let is_down = !connected.any(|peer| peer.id.as_ref() == Some(&member.name));

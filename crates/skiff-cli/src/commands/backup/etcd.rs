@@ -26,9 +26,9 @@ pub(crate) fn import(
     is_quiet: bool,
     is_interrupted: &dyn Fn() -> bool,
 ) -> Result<Import, ImportError> {
-    let progress = &Progress::start("receiving the snapshot", is_quiet);
+    let progress = &Progress::start("reading", is_quiet);
     let file = if path.is_file() && !is_stdin(path) { File::open(path)? } else { spool(input)? };
-    progress.update("reading twice", 0, 2 * file.metadata()?.len());
+    progress.update("reading (two passes)", 0, 2 * file.metadata()?.len());
     Import::read(Tracked { file, progress, is_interrupted }, requires_hash)
 }
 
@@ -40,7 +40,7 @@ fn spool(mut input: impl Read) -> io::Result<File> {
 }
 
 pub(crate) fn failure(label: &str, error: &ImportError) -> Failure {
-    let message = format!("cannot import {label}: {error}");
+    let message = format!("cannot use {label}: {error}");
     match error {
         ImportError::NoHash => Failure::corrupt(format_args!(
             "{message}, or accept the risk with `skiff restore --skip-hash-check`"

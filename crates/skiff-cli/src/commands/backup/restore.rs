@@ -135,6 +135,12 @@ pub(crate) fn restore(args: &Restore) -> Result<(), Failure> {
 }
 
 fn copy(args: &Restore, member: &backup::Restore) -> Result<(Restored, Option<Import>), Failure> {
+    if args.file.join("member/snap").is_dir() {
+        return Err(Failure::failed(format_args!(
+            "{} is a data directory of etcd; restore a file from `etcdctl snapshot save`",
+            args.file.display()
+        )));
+    }
     let Input { reader, label } = Input::open(&args.file).map_err(|error| {
         let exit = if error.kind() == ErrorKind::InvalidInput { Exit::Usage } else { Exit::Failed };
         Failure::new(exit, StoreError::io("read", &args.file, error))

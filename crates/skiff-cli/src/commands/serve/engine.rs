@@ -21,6 +21,7 @@ pub(crate) fn etcd() -> Builder<skiff_etcd::Store> {
     let builder = Node::builder().state_machine(skiff_etcd::Store::new());
     builder
         .offload_encoded(skiff_etcd::Store::is_slow_encoded)
+        .max_command_bytes(skiff_etcd::Config::MAX_COMMAND_BYTES)
         .forward_commands(true)
         .max_connections(ETCD_PEER_CONNECTIONS)
         .command_timeout(ETCD_REQUEST_TIMEOUT)
