@@ -15,7 +15,7 @@ pub(crate) struct Args {
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Length of a trial, after a warm-up of a fifth of it. Default: 1; 2 for durable and etcd-api;
-    /// 8 for large-values; 40 for large-store
+    /// 8 for large-values; 10 for large-store
     #[arg(long, value_parser = parse_seconds)]
     seconds: Option<Duration>,
     /// Comma-separated numbers of callers. Default: 1,64,256,1024; 1,64 for shapes; 64 for scaling;

@@ -1,6 +1,9 @@
 //! An etcd store of several GiB: its import, a stream of it, its latency, memory and restart.
 
-use std::time::{Duration, Instant};
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
 use tokio::time::sleep;
@@ -8,7 +11,7 @@ use tokio::time::sleep;
 use super::restart::{first_put, load_keys};
 use crate::{
     args::Args,
-    load::{self, Caller},
+    load::{self, Caller, Outcome},
     report::{Metric, Report, Row, SKIFF},
     servers::{Cluster, Environment, Layout, System, Values, etcd::Etcd, key},
 };
@@ -16,6 +19,7 @@ use crate::{
 const VALUE_BYTES: usize = 1024;
 /// The bytes that a key counts towards the quota.
 const COUNTED_BYTES: u64 = VALUE_BYTES as u64 + 11 + 192;
+const CHURN_ROUNDS: usize = 5;
 const CALLERS: usize = 16;
 /// The callers pause, so that the latency is not that of saturated processors.
 const THINK_TIME: Duration = Duration::from_millis(8);
@@ -40,8 +44,9 @@ pub(super) async fn run(args: &Args, environment: &Environment) -> Report {
     let keys = |mib: u64| (mib << if args.smoke { 10 } else { 20 }) / COUNTED_BYTES;
     for _ in 0..args.rounds(1) {
         record("2 GiB from etcd", migrate(environment, keys(2048)).await);
-        record("64 MiB on three nodes", churn(environment, keys(64), args.duration(40)).await);
-        record("4 GiB on three nodes", churn(environment, keys(4096), args.duration(40)).await);
+        let sizes = [("64 MiB on three nodes", keys(64)), ("4 GiB on three nodes", keys(4096))];
+        let done = compare(environment, sizes, args.duration(10), &mut record).await;
+        record("Three nodes", done.map(|()| Vec::new()));
         record("10 GiB on one node", restart(environment, keys(10_240)).await);
     }
     report
@@ -118,37 +123,61 @@ impl Caller for Overwriter {
     }
 }
 
-/// Overwrites random keys and compacts. During a second trial, each node in turn takes a snapshot.
-async fn churn(environment: &Environment, keys: u64, duration: Duration) -> Result<Figures> {
-    let cluster = loaded(create(environment, System::SkiffEtcd, 3)?, keys).await?;
+/// Measures stores of two sizes: during snapshots, and then in interleaved rounds without any.
+async fn compare(
+    environment: &Environment,
+    sizes: [(&str, u64); 2],
+    duration: Duration,
+    record: &mut impl FnMut(&str, Result<Figures>),
+) -> Result<()> {
+    let mut clusters = Vec::new();
+    for (name, keys) in sizes {
+        let cluster = loaded(create(environment, System::SkiffEtcd, 3)?, keys).await?;
+        record(name, during_snapshots(&cluster, keys, duration).await);
+        clusters.push((name, keys, cluster));
+    }
+    for (name, keys, cluster) in clusters.iter().cycle().take(2 * CHURN_ROUNDS) {
+        let trial = churn(cluster, *keys, duration).await?;
+        let [p99, slowest] = [99, 100].map(|percentile| trial.latency_ms(percentile));
+        record(
+            name,
+            Ok(vec![("Puts/s", trial.per_second), ("p99, ms", p99), ("Slowest put, ms", slowest)]),
+        );
+        ensure!(cluster.agreed_state().await?.keys == *keys, "the number of keys has changed");
+    }
+    Ok(())
+}
+
+/// Overwrites random keys, and compacts once meanwhile.
+async fn churn(cluster: &Cluster, keys: u64, duration: Duration) -> Result<Outcome> {
     let mut client = cluster.etcd(cluster.wait_until_caught_up().await?)?;
     let callers = vec![Overwriter { client: client.clone(), keys, values: values() }; CALLERS];
+    let compact = async {
+        sleep(duration / 2).await;
+        client.compact().await
+    };
+    Ok(tokio::try_join!(load::for_duration(callers, duration), compact)?.0)
+}
+
+/// Repeats the trial until each node in turn has taken a snapshot.
+async fn during_snapshots(cluster: &Cluster, keys: u64, duration: Duration) -> Result<Figures> {
     let peers = [0, 1, 2].map(|node| cluster.peer(node).to_string()).join(",");
-    let snapshot = format!("snapshot take --timeout 10m --nodes {peers}");
-    let mut trial = async || {
-        let compact = async {
-            for _ in 0..4 {
-                sleep(duration / 4).await;
-                client.compact().await?;
-            }
-            Ok(())
-        };
-        anyhow::Ok(tokio::try_join!(load::for_duration(callers.clone(), duration), compact)?.0)
-    };
-    let steady = trial().await?;
-    let delayed = async {
+    let (is_done, mut figures) = (Cell::new(false), Vec::new());
+    let snapshots = async {
         sleep(duration / 4).await;
-        cluster.run(&snapshot).await
+        let line = format!("snapshot take --timeout 10m --nodes {peers}");
+        cluster.run(&line).await.map(|()| is_done.set(true))
     };
-    let (busy, ()) = tokio::try_join!(trial(), delayed)?;
-    ensure!(cluster.agreed_state().await?.keys == keys, "the number of keys has changed");
-    Ok(vec![
-        ("Puts/s", steady.per_second),
-        ("p99, ms", steady.latency_ms(99)),
-        ("Slowest put, ms", steady.latency_ms(100)),
-        ("p99 with snapshots, ms", busy.latency_ms(99)),
-        ("Slowest put with snapshots, ms", busy.latency_ms(100)),
-    ])
+    let trials = async {
+        while !is_done.get() {
+            let trial = churn(cluster, keys, duration).await?;
+            figures.push(("p99 during snapshots, ms", trial.latency_ms(99)));
+            figures.push(("Slowest put during snapshots, ms", trial.latency_ms(100)));
+        }
+        Ok(())
+    };
+    tokio::try_join!(trials, snapshots)?;
+    Ok(figures)
 }
 
 async fn restart(environment: &Environment, keys: u64) -> Result<Figures> {
