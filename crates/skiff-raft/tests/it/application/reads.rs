@@ -145,7 +145,7 @@ async fn a_command_returns_its_index_and_any_node_waits_for_it() {
 async fn a_read_that_waits_for_an_entry_needs_no_timer() {
     let cluster = Cluster::start(|_, builder| builder).await;
     let [leader, follower, _] = cluster.by_role().await;
-    let began = tokio::time::Instant::now();
+    let began = Instant::now();
     for count in 1..=10 {
         leader.command(Op::Add(1)).await.unwrap();
         assert_eq!(total(&follower, Consistency::Linearizable).await, Ok(count));
