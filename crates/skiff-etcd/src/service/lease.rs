@@ -7,7 +7,6 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
-use skiff::Consistency;
 use tokio::{
     sync::{Notify, oneshot},
     time::{sleep, timeout},
@@ -37,15 +36,15 @@ type Waiter = oneshot::Sender<Result<LeaseResponse, Error>>;
 /// Collects the renewals of all streams into few commands.
 #[derive(Debug, Default)]
 pub(super) struct Renewals {
-    queue: Mutex<Vec<(i64, Waiter)>>,
+    queue: Mutex<Vec<(User, i64, Waiter)>>,
     queued: Notify,
 }
 
 impl Renewals {
-    async fn renew(&self, id: i64) -> Result<LeaseResponse, Error> {
+    async fn renew(&self, user: User, id: i64) -> Result<LeaseResponse, Error> {
         let (waiter, response) = oneshot::channel();
         match &mut *lock(&self.queue) {
-            queue if queue.len() < QUEUE_MAX => queue.push((id, waiter)),
+            queue if queue.len() < QUEUE_MAX => queue.push((user, id, waiter)),
             _ => return Err(Error::TooManyRequests),
         }
         self.queued.notify_one();
@@ -55,7 +54,8 @@ impl Renewals {
     pub(super) async fn run(&self, backend: &Backend) {
         loop {
             self.queued.notified().await;
-            let mut queue = mem::take(&mut *lock(&self.queue)).into_iter();
+            let queue = mem::take(&mut *lock(&self.queue));
+            let mut queue = permitted(backend, queue).await.into_iter();
             while queue.len() > 0 {
                 let wanted = queue.by_ref().filter(|(_, waiter)| !waiter.is_closed());
                 let (leases, waiters): (Vec<_>, Vec<_>) = wanted.take(BATCH_MAX).unzip();
@@ -70,6 +70,27 @@ impl Renewals {
             }
         }
     }
+}
+
+/// Refuses the renewals that their users may not make. A stream must not check this itself: it is
+/// not polled while its client does not read, and could then hold the state machine's lock.
+async fn permitted(backend: &Backend, queue: Vec<(User, i64, Waiter)>) -> Vec<(i64, Waiter)> {
+    let check = |store: &Result<Store, Error>, user: &User, id| {
+        let store = store.as_ref().map_err(Error::clone)?;
+        Ok(store.auth().grants(user)?.lease(Action::Write, store.leases(), id)?)
+    };
+    let mut store = backend.local().await;
+    if queue.iter().any(|(user, id, _)| check(&store, user, *id).is_err()) {
+        store = backend.latest().await;
+    }
+    let mut permitted = Vec::new();
+    for (user, id, waiter) in queue {
+        match check(&store, &user, id) {
+            Ok(()) => permitted.push((id, waiter)),
+            Err(error) => drop(waiter.send(Err(error))),
+        }
+    }
+    permitted
 }
 
 /// Renews leases in one command. Unlike any other command, it is repeated if its outcome is
@@ -121,19 +142,9 @@ impl Service {
         let renew = move |request: Result<Bytes, Error>| {
             let (service, user, output) = (Arc::clone(&self), user.clone(), output.clone());
             let lease = request.and_then(decode::<LeaseId>);
-            async move { output.one(service.renew(&user, lease?.id).await?).await }
+            async move { output.one(service.renewals.renew(user, lease?.id).await?).await }
         };
         requests.map(renew).buffered(PIPELINE)
-    }
-
-    /// One command renews the leases of many users, so the node checks their permissions.
-    async fn renew(&self, user: &User, id: i64) -> Result<LeaseResponse, Error> {
-        let check =
-            |store: &Store| store.auth().grants(user)?.lease(Action::Write, store.leases(), id);
-        if self.backend.node.read(Consistency::Local, check).await?.is_err() {
-            check(&Box::pin(self.backend.latest()).await?)?;
-        }
-        self.renewals.renew(id).await
     }
 
     pub(super) async fn time_to_live(
