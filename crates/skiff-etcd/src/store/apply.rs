@@ -216,11 +216,14 @@ impl Store {
     }
 
     pub(super) fn write(&mut self, kv: &KeyValue) {
-        let (record, replaced) = self.keys.put(kv);
-        if let Some(replaced) = replaced {
+        self.write_record(&self.keys.next_record(kv));
+    }
+
+    pub(super) fn write_record(&mut self, record: &Record) {
+        if let Some(replaced) = self.keys.put(record) {
             self.leases.detach(&replaced);
         }
-        self.leases.attach(&record);
+        self.leases.attach(record);
     }
 
     /// Returns the number of keys deleted.

@@ -109,22 +109,19 @@ impl Keyspace {
         })
     }
 
-    /// Adds a record from before the history.
-    pub(super) fn insert_base(&mut self, kv: &KeyValue) -> Record {
-        let record = Record::new(kv, 0);
-        self.insert(record.clone());
-        record
+    /// A record for the next change.
+    pub(super) fn next_record(&self, kv: &KeyValue) -> Record {
+        Record::new(kv, self.history.end() + 1)
     }
 
-    /// Returns the new record and the one that it replaces.
-    pub(super) fn put(&mut self, kv: &KeyValue) -> (Record, Option<Record>) {
-        let record = Record::new(kv, self.history.end() + 1);
+    /// Returns the record that it replaces.
+    pub(super) fn put(&mut self, record: &Record) -> Option<Record> {
         let replaced = self.insert(record.clone());
         if let Some(replaced) = &replaced {
             self.supersede(replaced);
         }
         self.history.push_put(record.clone(), replaced.clone());
-        (record, replaced)
+        replaced
     }
 
     pub(super) fn delete(&mut self, key: &[u8], revision: i64) -> Option<Record> {
@@ -154,7 +151,8 @@ impl Keyspace {
         }
     }
 
-    fn insert(&mut self, record: Record) -> Option<Record> {
+    /// Adds a record without a change in the history.
+    pub(super) fn insert(&mut self, record: Record) -> Option<Record> {
         self.live_bytes += record.cost();
         self.live_checksum = self.live_checksum.wrapping_add(record.checksum());
         self.live.insert(ByKey(record)).map(|replaced| replaced.0)
@@ -183,7 +181,7 @@ mod tests {
             let key = vec![rng.u8(1..200)];
             if rng.u8(..3) > 0 {
                 let kv = KeyValue { mod_revision: revision, ..KeyValue::default() };
-                keys.put(&KeyValue { key: key.clone().into(), ..kv });
+                keys.put(&keys.next_record(&KeyValue { key: key.clone().into(), ..kv }));
                 model.insert(key, revision);
             } else if keys.delete(&key, revision).is_none() | model.remove(&key).is_none() {
                 continue;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Auth, Store, leases::TTL_MIN};
+use super::{Auth, Record, Store, leases::TTL_MIN};
 use crate::proto::{KeyValue, StoredAuth};
 
 pub(crate) struct Loader(Store);
@@ -45,7 +45,9 @@ impl Loader {
     /// A watch can start at the compacted revision, whose changes have lost their earlier versions.
     fn stub_previous(&mut self, key: &Bytes, revision: i64) {
         if revision == self.0.compacted && !self.0.keys.has_versions(key) {
-            self.0.keys.insert_base(&KeyValue { key: key.clone(), ..KeyValue::default() });
+            self.0
+                .keys
+                .insert(Record::new(&KeyValue { key: key.clone(), ..KeyValue::default() }, 0));
         }
     }
 

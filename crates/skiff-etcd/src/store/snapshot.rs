@@ -1,7 +1,13 @@
 //! Streams the store to and from a snapshot. `proto/stored.proto` describes the format.
 
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::{
+    collections::VecDeque,
+    io::{self, BufReader, BufWriter, Read, Write},
+    panic::resume_unwind,
+    thread,
+};
 
+use bytes::Bytes;
 use prost::Message;
 use skiff::{Checkpoint, MachineError, SnapshotWriter, Snapshots};
 
@@ -12,6 +18,10 @@ use crate::{
 };
 
 const BUFFER_BYTES: usize = 64 << 10;
+/// A restore decodes batches of this size on up to this many threads. Most of its time goes into
+/// the page faults of new records.
+const BATCH_BYTES: usize = 2 << 20;
+const DECODERS: usize = 4;
 
 impl Snapshots for Store {
     const CODEC: &'static str = "etcd-v3";
@@ -95,17 +105,21 @@ impl Store {
         for _ in 0..header.leases {
             store.leases.restore(read(from, &mut buffer)?);
         }
-        for _ in 0..header.keys {
-            let kv: KeyValue = read(from, &mut buffer)?;
-            store.leases.attach(&store.keys.insert_base(&kv));
-        }
-        for _ in 0..header.changes {
-            let event: Event = read(from, &mut buffer)?;
-            match (event.r#type(), event.kv.unwrap_or_default()) {
-                (EventType::Put, kv) => store.write(&kv),
-                (EventType::Delete, kv) => store.erase(&kv.key, kv.mod_revision),
-            }
-        }
+        let base = |bytes, _| Ok(Record::new(&KeyValue::decode(bytes)?, 0));
+        read_all(from, header.keys, base, |record| {
+            store.leases.attach(&record);
+            store.keys.insert(record);
+        })?;
+        let first = header.first_change;
+        let change = move |bytes, number| {
+            let event = Event::decode(bytes)?;
+            let since = first.saturating_add(number + 1);
+            Ok((event.r#type(), Record::new(&event.kv.unwrap_or_default(), since)))
+        };
+        read_all(from, header.changes, change, |(kind, record)| match kind {
+            EventType::Put => store.write_record(&record),
+            EventType::Delete => store.erase(record.key(), record.mod_revision()),
+        })?;
         store.set_compacted(header.compacted);
         match from.read(&mut [0])? {
             0 => Ok(store),
@@ -129,17 +143,89 @@ fn write_all(
     Ok(size)
 }
 
+/// Decodes `count` messages in parallel, and passes them to `add` in order. `decode` also receives
+/// the number of the message. A small snapshot starts no thread.
+fn read_all<T: Send + 'static>(
+    from: &mut impl Read,
+    count: u64,
+    decode: impl Fn(Bytes, u64) -> io::Result<T> + Copy + Send + 'static,
+    mut add: impl FnMut(T),
+) -> io::Result<()> {
+    let (mut numbers, mut decoders) = (0..count, VecDeque::new());
+    let join = |decoder: thread::JoinHandle<io::Result<Vec<T>>>| {
+        decoder.join().unwrap_or_else(|panic| resume_unwind(panic))
+    };
+    loop {
+        let (mut batch, mut messages) = (Vec::new(), Vec::new());
+        while batch.len() + messages.len() < BATCH_BYTES
+            && let Some(number) = numbers.next()
+        {
+            let start = batch.len();
+            append_message(from, &mut batch)?;
+            messages.push((start..batch.len(), number));
+        }
+        let batch = Bytes::from(batch);
+        let mut decoded =
+            messages.into_iter().map(move |(range, number)| decode(batch.slice(range), number));
+        if numbers.is_empty() {
+            for decoder in decoders {
+                join(decoder)?.into_iter().for_each(&mut add);
+            }
+            return decoded.try_for_each(|one| one.map(&mut add));
+        }
+        decoders.push_back(thread::Builder::new().spawn(|| decoded.collect())?);
+        if decoders.len() == DECODERS
+            && let Some(oldest) = decoders.pop_front()
+        {
+            join(oldest)?.into_iter().for_each(&mut add);
+        }
+    }
+}
+
 pub(super) fn read<M: Message + Default>(
     from: &mut impl Read,
     buffer: &mut Vec<u8>,
 ) -> io::Result<M> {
+    buffer.clear();
+    append_message(from, buffer)?;
+    Ok(M::decode(&buffer[..])?)
+}
+
+fn append_message(from: &mut impl Read, buffer: &mut Vec<u8>) -> io::Result<()> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length).into();
-    buffer.clear();
     // The buffer grows with the data, so a corrupt length allocates nothing.
     if (from.take(length).read_to_end(buffer)? as u64) < length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok(M::decode(&buffer[..])?)
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff::StateMachine;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_of_many_batches_restores_every_position() {
+        let (mut store, mut bytes) = (Store::new(), Vec::new());
+        for mod_revision in 0..600_i64 {
+            let (key, value) = ((mod_revision % 251).to_string().into(), vec![7; 60_000].into());
+            store.write(&KeyValue { key, value, mod_revision, ..KeyValue::default() });
+            store.erase((mod_revision % 7).to_string().as_bytes(), mod_revision);
+        }
+        store.keys.release(300);
+        store.set_compacted(0);
+        store.write_to(&mut bytes).unwrap();
+        let copy = Store::read_from(&mut &bytes[..]).unwrap();
+        assert_eq!(copy.digest(), store.digest());
+        for position in 300..=store.keys.history().end() {
+            let [ours, theirs] = [&copy, &store]
+                .map(|one| one.keys.scan(KeyRange::ALL, position).flatten().map(Record::checksum));
+            assert!(ours.eq(theirs), "at {position}");
+        }
+        assert!(Store::read_from(&mut &bytes[..bytes.len() - 1]).is_err());
+    }
 }

@@ -44,6 +44,10 @@ use crate::{
 /// Interval between free-space checks.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The most bytes of entries in one read. The apply window holds several, so that a replay reads
+/// and applies at the same time.
+const LOAD_BYTES: usize = 1 << 20;
+
 /// The most bytes of entries that a feed reads ahead. A larger entry is read alone.
 const FEED_BYTES: usize = 256 << 10;
 
@@ -206,6 +210,7 @@ impl Storage {
 
     pub(super) fn load(&self, load: LoadId, range: (Index, Index), bytes_max: usize, span: Span) {
         let (reader, mailbox, from) = (self.reader(), self.mailbox.clone(), range.0);
+        let bytes_max = bytes_max.min(LOAD_BYTES);
         self.workers.spawn(async move {
             let result = loading::load(reader, range, bytes_max, || !mailbox.is_closed()).await;
             let result = result.map_err(|error| {
