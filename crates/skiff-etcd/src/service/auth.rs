@@ -38,9 +38,13 @@ impl Service {
             return Ok(None);
         }
         let token = token.map(|text| Token::parse(text.as_bytes()));
-        let identify = |auth: &Auth| match (&token, auth.secrets()?) {
+        let identify = |auth: &Auth| match (&token, auth.secrets()) {
+            // A token counts if authentication was ever set up, because this node may lag.
+            (_, None) if token.is_none() || auth.changes() == 0 => None,
             (None, _) => auth.principal(caller.common_name.as_ref()?, None),
-            (Some(Some(token)), secrets) if self.tokens.accept(secrets, token, tokens::now()) => {
+            (Some(Some(token)), Some(secrets))
+                if self.tokens.accept(secrets, token, tokens::now()) =>
+            {
                 auth.principal(&token.claims.name, Some(token.claims.generation))
             }
             // It lacks the nodes' key, so every check reports an invalid token.

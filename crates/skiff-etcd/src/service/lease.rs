@@ -3,6 +3,7 @@
 use std::{
     mem,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -30,6 +31,8 @@ const PIPELINE: usize = 256;
 const BATCH_MAX: usize = 8192;
 /// The most renewals that wait for an entry.
 const QUEUE_MAX: usize = 16 * BATCH_MAX;
+/// The limit of the read that confirms a refusal. All other renewals wait for it.
+const RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Waiter = oneshot::Sender<Result<LeaseResponse, Error>>;
 
@@ -79,15 +82,20 @@ async fn permitted(backend: &Backend, queue: Vec<(User, i64, Waiter)>) -> Vec<(i
         let store = store.as_ref().map_err(Error::clone)?;
         Ok(store.auth().grants(user)?.lease(Action::Write, store.leases(), id)?)
     };
-    let mut store = backend.local().await;
-    if queue.iter().any(|(user, id, _)| check(&store, user, *id).is_err()) {
-        store = backend.latest().await;
-    }
-    let mut permitted = Vec::new();
+    let (store, mut permitted, mut doubtful) = (backend.local().await, Vec::new(), Vec::new());
     for (user, id, waiter) in queue {
         match check(&store, &user, id) {
             Ok(()) => permitted.push((id, waiter)),
-            Err(error) => drop(waiter.send(Err(error))),
+            Err(_) => doubtful.push((user, id, waiter)),
+        }
+    }
+    if !doubtful.is_empty() {
+        let store = timeout(RECHECK_TIMEOUT, backend.latest()).await.unwrap_or(Err(Error::Timeout));
+        for (user, id, waiter) in doubtful {
+            match check(&store, &user, id) {
+                Ok(()) => permitted.push((id, waiter)),
+                Err(error) => drop(waiter.send(Err(error))),
+            }
         }
     }
     permitted

@@ -207,6 +207,18 @@ async fn a_token_works_on_every_node_until_its_password_or_user_is_replaced() {
 }
 
 #[tokio::test]
+async fn a_lagging_node_asks_for_a_new_token_when_authentication_returns() {
+    let cluster = Cluster::new().await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let (root, app) = leader.client.secure().await;
+    root.manage("AuthDisable", Empty {}).await;
+    let app = follower.client.with_token(app.token);
+    app.put("any", "").await;
+    cluster.lagging(follower, leader.client.manage("AuthEnable", Empty {})).await;
+    outdated(app.range(range("r")).await);
+}
+
+#[tokio::test]
 async fn the_log_has_no_password_and_earlier_releases_get_no_new_command() {
     let Member { node, client, .. } = Member::alone().await;
     let version = async || node.read(Consistency::Local, Store::snapshot_version).await.unwrap();

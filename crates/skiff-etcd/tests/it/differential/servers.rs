@@ -48,12 +48,14 @@ impl Servers {
     }
 }
 
+/// Without the batch limit, etcd's read buffer can return an outdated user.
 fn etcd_arguments(_: &Path, client: SocketAddr, peer: SocketAddr) -> String {
     format!(
         "--name test --data-dir data --unsafe-no-fsync --snapshot-count 10000 --log-level error \
          --listen-client-urls http://{client} --advertise-client-urls http://{client} \
          --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer} \
-         --initial-cluster test=http://{peer} --bcrypt-cost 4 --auth-token-ttl 86400"
+         --initial-cluster test=http://{peer} --bcrypt-cost 4 --auth-token-ttl 86400 \
+         --backend-batch-limit 1"
     )
 }
 
