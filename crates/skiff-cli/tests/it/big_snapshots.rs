@@ -23,6 +23,8 @@ const VALUE: usize = 64 << 10;
 /// So many are written at a time.
 const AT_ONCE: usize = 16;
 const MIB: u64 = 1 << 20;
+/// The usual size of the executable's mapped pages. The actual size varies with the page cache.
+const PROGRAM: u64 = 29 * MIB;
 
 /// How much there is, and how much of memory each process may have.
 struct Size {
@@ -87,8 +89,11 @@ impl Node {
         let pid = self.server.as_ref().unwrap().pid();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"));
         let status = status.unwrap_or_else(|error| panic!("{} is gone: {error}", self.name));
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-        line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+        let bytes = |field: &str| {
+            let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+            line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+        };
+        bytes("VmHWM:") - bytes("RssFile:") + PROGRAM
     }
 }
 
