@@ -62,6 +62,11 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
+    /// The location of the record at this offset in the payload.
+    pub(crate) const fn place_of(&self, at: u32) -> Place {
+        Place { offset: self.place.offset + HEADER as u64 + at as u64, ..self.place }
+    }
+
     /// The length of the header and the records, in bytes, rounded up to 512. Since format 2, the
     /// next batch begins at the following multiple of 4,096.
     #[must_use]

@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    panic::RefUnwindSafe,
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -17,6 +18,8 @@ use crate::{
     synced::SyncedFile,
 };
 
+type Claim = Arc<dyn Send + Sync + RefUnwindSafe>;
+
 pub(crate) struct Directory<D: Disk> {
     disk: D,
     stored: Mutex<IdentityFile>,
@@ -25,7 +28,9 @@ pub(crate) struct Directory<D: Disk> {
     synced_file: Mutex<Option<SyncedFile<D>>>,
     watch: Arc<FileWatch<D>>,
     failure: OnceLock<String>,
-    _lock: D::Lock,
+    _lock: Option<D::Lock>,
+    /// For a group's directory, what keeps its host's directory locked.
+    _claim: Option<Claim>,
 }
 
 impl<D: Disk> Directory<D> {
@@ -36,9 +41,18 @@ impl<D: Disk> Directory<D> {
             LockError::Held(holder) => StoreError::Locked { path: disk.path(""), holder },
             LockError::Io(error) => StoreError::io("open", disk.path(""), error),
         })?;
+        Ok(Self::new(disk, Some(lock), None))
+    }
+
+    /// A directory inside a locked one. It keeps no file open.
+    pub(crate) fn within(disk: D, claim: Claim) -> Self {
+        Self::new(disk, None, Some(claim))
+    }
+
+    fn new(disk: D, lock: Option<D::Lock>, claim: Option<Claim>) -> Self {
         let (stored, synced, synced_file, failure) = Default::default();
         let watch = Arc::new(FileWatch::new(disk.clone()));
-        Ok(Self { disk, stored, synced, synced_file, watch, failure, _lock: lock })
+        Self { disk, stored, synced, synced_file, watch, failure, _lock: lock, _claim: claim }
     }
 
     /// Updates the in-memory state to `stored`, the current contents of IDENTITY.

@@ -116,14 +116,20 @@ const FIXED_NAMES: [&str; 4] = [identity::NAME, successor::NAME, synced::NAME, t
 /// and quarantined files do not.
 pub(crate) fn holds_node_data(name: &str) -> bool {
     FIXED_NAMES.contains(&name)
-        || name.starts_with(MACHINE_PREFIX)
-        || feed::segment(name).is_some()
+        || is_outside_log(name)
         || segment::number(name).or_else(|| segment::repair_number(name)).is_some()
-        || snapshot::Name::parse(name).is_some()
         || is_unfinished(name)
 }
 
-fn is_unfinished(name: &str) -> bool {
+/// Whether the file holds a node's data other than its log and identity.
+pub(crate) fn is_outside_log(name: &str) -> bool {
+    name == successor::NAME
+        || name.starts_with(MACHINE_PREFIX)
+        || feed::segment(name).is_some()
+        || snapshot::Name::parse(name).is_some()
+}
+
+pub(crate) fn is_unfinished(name: &str) -> bool {
     name.strip_suffix(identity::UNFINISHED).is_some_and(|name| {
         FIXED_NAMES.contains(&name)
             || snapshot::Name::parse(name).is_some()

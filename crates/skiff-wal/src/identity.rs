@@ -15,6 +15,8 @@ use crate::{
 
 pub(crate) const NAME: &str = "IDENTITY";
 const MAGIC: &[u8; 8] = b"SKIFFIDE";
+/// The format of a host's directory. Host formats start here, so that every node refuses them.
+const HOST_FORMAT: u32 = 1001;
 const CHECKED_FROM: usize = 12;
 /// The read limit in bytes, far above any realistic cluster and node name.
 const LENGTH_MAX: u64 = 1 << 20;
@@ -137,11 +139,30 @@ pub(crate) fn read_with_format<D: Disk>(
         Err(error) => return Err(StoreError::io("read", path, error)),
     };
     IdentityFile::decode(&bytes).map(Some).map_err(|unreadable| match unreadable {
+        DecodeError::Newer(HOST_FORMAT) => StoreError::Other(format!(
+            "{} belongs to a host of groups: open it with `Host`, or name a group with --group",
+            disk.path("").display()
+        )),
         DecodeError::Newer(found) => StoreError::NewerFormat { path, found, known: FORMAT },
         DecodeError::Corrupt(reason) => {
             StoreError::Corrupt { path, offset: 0, index: None, reason: reason.to_owned() }
         }
     })
+}
+
+/// Whether IDENTITY marks the directory as a host's. Fails for a newer host format.
+pub(crate) fn is_host<D: Disk>(disk: &D) -> Result<bool, StoreError> {
+    match content(disk).map(|bytes| IdentityFile::decode(&bytes)) {
+        Ok(Err(DecodeError::Newer(found))) if found > HOST_FORMAT => {
+            Err(StoreError::NewerFormat { path: disk.path(NAME), found, known: HOST_FORMAT })
+        }
+        found => Ok(matches!(found, Ok(Err(DecodeError::Newer(HOST_FORMAT))))),
+    }
+}
+
+pub(crate) fn mark_host<D: Disk>(disk: &D) -> Result<(), StoreError> {
+    let format = HOST_FORMAT.to_le_bytes();
+    replace(disk, NAME, &[MAGIC, &crc32c(&format).to_le_bytes(), &format])
 }
 
 /// Returns the raw bytes of IDENTITY.

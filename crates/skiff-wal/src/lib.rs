@@ -12,6 +12,7 @@ mod files;
 mod group_commit;
 mod identity;
 pub mod inspect;
+pub mod journal;
 mod location;
 mod log;
 mod lost;

@@ -86,6 +86,8 @@ pub struct Log<D: Disk> {
     /// Files that can be recycled as segments.
     pub(crate) spare: Vec<String>,
     pub(crate) group: Group,
+    /// If present, collects the location of each appended entry.
+    pub(crate) places: Option<Vec<Place>>,
     /// Declared last, so that the lock is released only after the thread of `allocator` has ended.
     pub(crate) directory: Arc<Directory<D>>,
 }
@@ -397,6 +399,9 @@ impl<D: Disk> Log<D> {
         }
         let mut visible = self.shared.write();
         for change in self.group.changes.drain(..) {
+            if let (Some(places), Change::Append(_, at)) = (&mut self.places, change) {
+                places.push(header.place_of(at));
+            }
             self.starts.apply(change);
             self.tail.apply(change);
             visible.extents.apply(header.place, change);

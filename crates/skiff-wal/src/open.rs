@@ -317,6 +317,7 @@ fn start<D: Disk>(
         mean_batch: 0,
         next_segment: recovery.next_segment,
         spare: Vec::new(),
+        places: None,
         group: Group::default(),
         tail,
     };

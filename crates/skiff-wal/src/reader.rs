@@ -3,9 +3,11 @@
 use std::{
     collections::BTreeMap,
     fmt, io,
+    path::PathBuf,
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
+use bytes::Bytes;
 use skiff_core::{Entry, Index};
 use skiff_storage::{LogReader, Room, Span, StoreError};
 
@@ -15,7 +17,7 @@ use crate::{
     file_watch::FileWatch,
     location::{LogId, Place},
     read_buffer::ReadBuffer,
-    record::Record,
+    record::{self, Record},
     segment,
     tail::{Extent, Extents, GAP_SEGMENT},
 };
@@ -76,7 +78,7 @@ impl<D: Disk> LogReader for Reader<D> {
         loop {
             let version = self.shared.read().version;
             match self.try_read(from, to, bytes_max, version) {
-                Ok(Some(entries)) => return Ok(entries),
+                Ok(Some(read)) => return Ok(read.entries),
                 // If `version` changed, the error may be due to a recycled segment, so retry.
                 Err(error) if self.shared.read().version == version => {
                     let Some(watch) = &self.watch else { return Err(error) };
@@ -122,6 +124,49 @@ impl<D: Disk> Reader<D> {
         Self { watch: Some(Arc::clone(watch)), ..self }
     }
 
+    pub(crate) fn path(&self) -> PathBuf {
+        self.disk.path("")
+    }
+
+    /// Reads entries with their locations, from a log that is not being written.
+    pub(crate) fn read_placed(
+        &self,
+        from: Index,
+        to: Index,
+        bytes_max: usize,
+    ) -> Result<impl Iterator<Item = (Entry, Place)>, StoreError> {
+        let version = self.shared.read().version;
+        let read = self.try_read(from, to, bytes_max, version)?;
+        Ok(read.into_iter().flat_map(|read| read.entries.into_iter().zip(read.places)))
+    }
+
+    /// Reads and verifies one entry's payload without its batch. `open` caches the segment's file.
+    pub(crate) fn read_payload(
+        &self,
+        open: &mut Option<(u64, D::File)>,
+        place: Place,
+        index: Index,
+        length: usize,
+    ) -> Result<Bytes, StoreError> {
+        let name = || segment::name(place.segment);
+        let failed = |error| disk::failed("read", self.disk.path(&name()), error);
+        let (_, file) = match open {
+            Some(open) if open.0 == place.segment => open,
+            _ => open.insert((place.segment, self.disk.open(&name()).map_err(failed)?)),
+        };
+        let mut bytes = vec![0; record::entry_len(length)];
+        disk::read_at(file, &mut bytes, place.offset).map_err(failed)?;
+        match record::salvage_entry(
+            &bytes[record::HEAD..],
+            record::entry_seed(self.log, place.segment),
+        ) {
+            Some(entry) if entry.position.index == index => {
+                Ok(Bytes::from(bytes).slice(record::entry_len(0)..))
+            }
+            _ => Err(self.corrupt(place, index, "an entry's checksum is wrong")),
+        }
+    }
+
     /// Returns `None` if `version` changed during the read.
     fn try_read(
         &self,
@@ -129,8 +174,14 @@ impl<D: Disk> Reader<D> {
         to: Index,
         bytes_max: usize,
         version: u64,
-    ) -> Result<Option<Vec<Entry>>, StoreError> {
-        let mut request = Request { next: from, to, bytes_left: bytes_max, entries: Vec::new() };
+    ) -> Result<Option<Request>, StoreError> {
+        let mut request = Request {
+            next: from,
+            to,
+            bytes_left: bytes_max,
+            entries: Vec::new(),
+            places: Vec::new(),
+        };
         let mut buffer = ReadBuffer::for_reading(self.disk.clone(), bytes_max);
         loop {
             buffer.clear();
@@ -153,11 +204,11 @@ impl<D: Disk> Reader<D> {
                 };
                 let read = self.read_extent(&mut buffer, size, extent, extent_end, &mut request)?;
                 if read == Progress::Full {
-                    return Ok(Some(request.entries));
+                    return Ok(Some(request));
                 }
             }
             if request.next >= to || extents.len() < EXTENTS {
-                return Ok(Some(request.entries));
+                return Ok(Some(request));
             }
         }
     }
@@ -181,7 +232,7 @@ impl<D: Disk> Reader<D> {
                 let offset = place.offset + HEADER as u64 + u64::from(defect.at);
                 self.corrupt(Place { offset, ..place }, next, defect.reason)
             })?;
-            for (_, record) in records.iter().filter(|(at, _)| *at >= skip) {
+            for (at, record) in records.iter().filter(|(at, _)| *at >= skip) {
                 let Record::Entry(raw) = record else { continue };
                 if next == end {
                     break;
@@ -196,6 +247,7 @@ impl<D: Disk> Reader<D> {
                 let entry = raw.to_entry().map_err(|_| {
                     self.corrupt(place, raw.position.index, "an entry is malformed")
                 })?;
+                request.places.push(header.place_of(*at));
                 if request.push(entry) == Progress::Full {
                     return Ok(Progress::Full);
                 }
@@ -213,7 +265,7 @@ impl<D: Disk> Reader<D> {
         StoreError::Corrupt { path: self.disk.path(""), offset: 0, index: Some(index), reason }
     }
 
-    fn corrupt(&self, place: Place, index: Index, reason: &str) -> StoreError {
+    pub(crate) fn corrupt(&self, place: Place, index: Index, reason: &str) -> StoreError {
         StoreError::Corrupt {
             path: self.disk.path(&segment::name(place.segment)),
             offset: place.offset,
@@ -235,6 +287,7 @@ struct Request {
     to: Index,
     bytes_left: usize,
     entries: Vec<Entry>,
+    places: Vec<Place>,
 }
 
 impl Request {

@@ -76,7 +76,7 @@ impl<D: Disk> Persistence for DiskPersistence<D> {
     }
 }
 
-fn options(segment_size: u64) -> Result<Options, StoreError> {
+pub(crate) fn options(segment_size: u64) -> Result<Options, StoreError> {
     let mut random = [0; 16];
     getrandom::fill(&mut random)
         .map_err(|error| StoreError::Other(format!("cannot generate a random log ID: {error}")))?;

@@ -181,7 +181,7 @@ fn may_be_read_only(error: &io::Error) -> bool {
 }
 
 /// Durably creates a directory and its missing parents.
-fn create_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }

@@ -1,0 +1,247 @@
+//! Converts between a group in a journal and an ordinary data directory.
+
+use std::{
+    fmt, fs,
+    path::Path,
+    sync::{Arc, Mutex},
+};
+
+use skiff_core::{Entry, Index, Write};
+use skiff_storage::{
+    Hole, Identity, LogReader, OnLostData, Opening, Recovered, Standing, StoreError,
+};
+
+use super::{
+    Claim, Journal, StoredGroup,
+    layout::{self, Layout},
+    lock,
+    reading::Logs,
+    record::Phase,
+    replay::replay,
+    store, stored_groups,
+    writer::Change,
+};
+use crate::{
+    disk::{self, Disk, files::FileDisk},
+    files::Files,
+    identity,
+    inspect::ReadOnlyDisk,
+    log::Log,
+    open::Opened,
+    reader::{Reader, Shared, Visible},
+    recovery::{Recovery, recover},
+    store::options,
+    synced::Watermark,
+    tail_copy,
+};
+
+const COPY_BYTES: usize = 1 << 20;
+/// Thousands of small groups may be quarantined, so their segments are small.
+const SEGMENT_BYTES: (u64, u64) = (32 << 10, 16 << 20);
+
+/// A read-only view of a stopped host's directory.
+pub struct Inspection {
+    layout: Layout,
+    host: Identity,
+    journal: Recovered,
+    logs: Logs<ReadOnlyDisk<FileDisk>>,
+}
+
+impl fmt::Debug for Inspection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Inspection").field(&self.layout).finish()
+    }
+}
+
+impl Inspection {
+    /// Verifies the journal. Returns `None` if the directory is not a host's.
+    ///
+    /// # Errors
+    ///
+    /// If the journal cannot be read, or has a newer format.
+    pub fn of(dir: &Path) -> Result<Option<Self>, StoreError> {
+        if !identity::is_host(&FileDisk::new(dir))? {
+            return Ok(None);
+        }
+        let layout = Layout(dir.to_owned());
+        let disk = layout.journal();
+        let (stored, format) =
+            identity::read_with_format(&disk)?.ok_or_else(|| super::missing(dir))?;
+        let copy = tail_copy::read(&disk)?.filter(|copy| copy.log == stored.log);
+        let disk = ReadOnlyDisk::new(disk).with_copy(copy);
+        let (watermark, files) = (Watermark::read(&disk, &stored, format)?, Files::find(&disk)?);
+        let (recovery, lost_end) = match recover(&disk, &stored, watermark, &files) {
+            Err(error) if error.is_damage() => {
+                (recover(&disk, &stored, Watermark { batch: 0, ..watermark }, &files), Some(error))
+            }
+            recovery => (recovery, None),
+        };
+        let Recovery { mut recovered, tail, extents, segments, .. } = recovery?;
+        let visible = Visible { span: tail.span(), extents, segments, ..Visible::default() };
+        let journal = Reader::new(disk, stored.log, Arc::new(Shared::new(visible)));
+        let mut table = replay(&journal, &recovered)?;
+        if let Some(error) = lost_end {
+            table.lose_before(Index(u64::MAX));
+            recovered.remarks.push(format!("the host starts only with `rejoin`: {error}"));
+        }
+        layout.orphans(&table)?.into_iter().for_each(|state| table.set(state, Index::ZERO));
+        let logs = Logs { table: Mutex::new(table), journal };
+        Ok(Some(Self { layout, host: stored.identity, journal: recovered, logs }))
+    }
+
+    /// Options that open the journal under its stored names.
+    #[must_use]
+    pub fn opening(&self) -> Opening {
+        opening(&self.host)
+    }
+
+    /// The corruption and the torn writes in the journal.
+    #[must_use]
+    pub fn remarks(&self) -> &[String] {
+        &self.journal.remarks
+    }
+
+    /// The groups, in ascending order.
+    #[must_use]
+    pub fn groups(&self) -> Vec<StoredGroup> {
+        stored_groups(&lock(&self.logs.table))
+    }
+
+    /// The summary of a group's log, with its gaps.
+    ///
+    /// # Errors
+    ///
+    /// If the journal cannot be read.
+    pub fn log(&self, group: u64) -> Result<Recovered, StoreError> {
+        self.logs.load(group)
+    }
+
+    /// Copies a group into the empty directory `to`, as a standalone node would store it. Returns the
+    /// first gap that no snapshot covers, if any. The copy then ends there, and is marked as lost.
+    ///
+    /// # Errors
+    ///
+    /// If the group is unknown, `to` is not empty, or a disk fails.
+    pub fn extract(&self, group: u64, to: &Path) -> Result<Option<Hole>, StoreError> {
+        let dir = self.layout.0.display();
+        if lock(&self.logs.table).state(group).phase == Phase::Deleted {
+            return Err(StoreError::Other(format!("{dir} holds no group {group}")));
+        }
+        self.layout.require_no_import(group)?;
+        let gap = write_log(&self.logs, &self.layout, &self.host, group, to)?;
+        layout::transfer(&self.layout.group(group), to, false).map(|()| gap)
+    }
+}
+
+impl Journal {
+    /// Makes a copy of a stopped node's data directory this host's replica of `group`, and
+    /// quarantines the present one. That node must not run again.
+    ///
+    /// # Errors
+    ///
+    /// If the directory is corrupt or has other names than the host, the group is open, or a disk
+    /// fails. An import that has begun is finished when the journal is next opened.
+    pub fn import(&self, group: u64, from: &Path) -> Result<(), StoreError> {
+        let locks = (self.open_source(from)?, Claim::new(self, group)?);
+        self.shared.layout.require_no_import(group)?;
+        let imports = self.shared.layout.imports();
+        let staged = imports.join(format!("{group}.tmp"));
+        layout::copy(from, &staged)
+            .and_then(|()| fs::rename(&staged, imports.join(group.to_string())))
+            .and_then(|()| FileDisk::new(&imports).sync_dir())
+            .inspect_err(|_| drop(fs::remove_dir_all(&staged)))
+            .map_err(|error| disk::failed("write", staged, error))?;
+        drop(locks);
+        self.finish_import(&group.to_string())
+    }
+
+    /// Imports and removes a staged directory, or removes an incomplete one.
+    pub(super) fn finish_import(&self, name: &str) -> Result<(), StoreError> {
+        let imports = self.shared.layout.imports();
+        let (dir, done) = (imports.join(name), imports.join(format!("{name}.done")));
+        name.parse().map_or(Ok(()), |group| self.replace(group, &dir))?;
+        // A partly removed directory must not be imported again.
+        fs::rename(&dir, &done)
+            .and_then(|()| FileDisk::new(&imports).sync_dir())
+            .and_then(|()| fs::remove_dir_all(done))
+            .map_err(|error| disk::failed("remove", dir, error))
+    }
+
+    fn open_source(&self, from: &Path) -> Result<Opened<FileDisk>, StoreError> {
+        let disk = FileDisk::new(from);
+        let empty = || StoreError::Other(format!("{} holds no node's data", from.display()));
+        identity::read(&disk)?.ok_or_else(empty)?;
+        let strict = Opening { on_lost_data: OnLostData::Refuse, ..opening(&self.shared.host) };
+        Log::open(disk, &strict, options(SEGMENT_BYTES.0)?)
+    }
+
+    fn replace(&self, group: u64, from: &Path) -> Result<(), StoreError> {
+        let (source, opening) = (self.open_source(from)?, opening(&self.shared.host));
+        let (mut store, reader) =
+            (store::open(Claim::new(self, group)?, &opening)?, source.log.reader());
+        store.log.begin_anew(&Identity { standing: Standing::Lost, ..source.identity.clone() })?;
+        layout::transfer(from, &self.group_dir(group), false)?;
+        let write = |write| self.shared.queue.commit(group, Change::Write(write));
+        copy_log(&source.recovered, |from, to| reader.read(from, to, COPY_BYTES), write)?;
+        store.log.identify(&source.identity)
+    }
+}
+
+/// Writes a group's log and identity into a new data directory. Returns the gap at which it ends.
+pub(super) fn write_log<D: Disk>(
+    logs: &Logs<D>,
+    layout: &Layout,
+    host: &Identity,
+    group: u64,
+    to: &Path,
+) -> Result<Option<Hole>, StoreError> {
+    if !layout::list(to)?.is_empty() {
+        return Err(StoreError::Other(format!("{} is not empty; move it away", to.display())));
+    }
+    let mut found = logs.load(group)?;
+    if let Some(gap) = found.holes.first()
+        && let Some(snapshot) = layout.snapshot(group)?.filter(|it| it.index >= gap.first)
+    {
+        found.compact_to(snapshot);
+    }
+    let table = lock(&logs.table);
+    let bytes = table.groups.get(&group).map_or(0, |it| it.runs.bytes());
+    let mut identity = table.state(group).identity(host);
+    drop(table);
+    if !found.holes.is_empty() {
+        identity.standing = Standing::Lost;
+    }
+    let options = options(bytes.clamp(SEGMENT_BYTES.0, SEGMENT_BYTES.1))?;
+    let written = Log::open(FileDisk::new(to), &opening(host), options).and_then(|mut opened| {
+        let write = |write| opened.log.append(&[write]).error.map_or(Ok(()), Err);
+        copy_log(&found, |from, to| logs.read(group, from, to, COPY_BYTES), write)?;
+        opened.log.identify(&identity)
+    });
+    written.inspect_err(|_| drop(fs::remove_dir_all(to))).map(|()| found.holes.first().cloned())
+}
+
+/// Copies a log up to its first gap.
+fn copy_log(
+    log: &Recovered,
+    read: impl Fn(Index, Index) -> Result<Vec<Entry>, StoreError>,
+    mut write: impl FnMut(Write) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let (hard_state, mut next) = (log.hard_state, log.base.index.next());
+    write(Write { hard_state, begin_after: Some(log.base), ..Write::default() })?;
+    let end = log.holes.first().map_or_else(|| log.last.index.next(), |gap| gap.first);
+    while next < end {
+        let entries = read(next, end)?;
+        next = Index(next.0 + entries.len() as u64);
+        write(Write { hard_state, entries, ..Write::default() })?;
+    }
+    Ok(())
+}
+
+fn opening(Identity { cluster, name, node, .. }: &Identity) -> Opening {
+    Opening {
+        cluster: cluster.clone(),
+        name: Some(name.clone()),
+        fresh_node: *node,
+        ..Opening::default()
+    }
+}

@@ -1,0 +1,205 @@
+//! One group's part of the journal, as a [`LogStore`].
+
+use std::{
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use skiff_core::{Entry, Index, Position, Write};
+use skiff_storage::{
+    Done, FeedStore, Identity, LogReader, LogStore, OnLostData, Opening, Persistence, Recovered,
+    Room, Span, Standing, Store, StoreError, Successor, Written,
+};
+
+use super::{
+    Claim, Journal, Shared, extract, layout, lock,
+    record::{Phase, State},
+    writer::Change,
+};
+use crate::{
+    directory::Directory, disk::files::FileDisk, feed::FeedFiles, log, snapshot::Snapshots,
+    successor,
+};
+
+const LOST: &str = "the replica is stale, or a corrupt part of the journal may have held its vote";
+
+pub(super) struct GroupPersistence(pub(super) Journal, pub(super) u64);
+
+impl Persistence for GroupPersistence {
+    fn open(&self, opening: &Opening) -> Result<Store, StoreError> {
+        let claim = Claim::new(&self.0, self.1)?;
+        self.0.shared.layout.require_no_import(self.1)?;
+        open(claim, opening)
+    }
+}
+
+pub(super) fn open(
+    (claim, is_first): (Claim, bool),
+    opening: &Opening,
+) -> Result<Store, StoreError> {
+    let (group, shared) = (claim.1, Arc::clone(&claim.0.shared));
+    opening.reopen(&shared.host)?;
+    let (fresh, dir) = (State::new(group, &opening.fresh()), shared.layout.group(group));
+    if shared.state(group).phase == Phase::Deleted {
+        if lock(&shared.logs.table).groups.contains_key(&group) {
+            shared.layout.remove(group)?;
+        }
+        shared.edit(group, move |_| fresh)?;
+    } else if !is_first {
+        shared.edit(group, |state| State { boot: state.boot.saturating_add(1), ..state })?;
+    }
+    shared.layout.prepare(group)?;
+    let directory = Directory::within(FileDisk::new(&dir), Arc::new(AssertUnwindSafe(claim)));
+    let reader = Arc::new(GroupReader { shared, group, is_missing: false.into() });
+    let mut log = GroupLog { reader, directory: Arc::new(directory), accepted: None };
+    log.finish_quarantine()?;
+    if opening.rejoin && log.state().standing.is_out() {
+        log.begin_anew(&opening.fresh())?;
+    }
+    let identity = log.state().identity(&log.reader.shared.host);
+    if opening.on_lost_data == OnLostData::Refuse {
+        if identity.standing == Standing::Lost {
+            return Err(StoreError::Lost { path: dir, reason: LOST.to_owned() });
+        }
+        log.load()?.holes.first().map_or(Ok(()), |gap| Err(gap.to_error()))?;
+    }
+    let snapshots = Arc::new(Snapshots::new(Arc::clone(&log.directory)));
+    Ok(Store { identity, log: Box::new(log), snapshots })
+}
+
+struct GroupLog {
+    reader: Arc<GroupReader>,
+    directory: Arc<Directory<FileDisk>>,
+    /// The range once the queued writes are durable, and the queue's revocations so far.
+    accepted: Option<(Span, u64)>,
+}
+
+impl GroupLog {
+    fn state(&self) -> State {
+        self.reader.shared.state(self.reader.group)
+    }
+
+    fn edit(
+        &mut self,
+        change: impl FnOnce(State) -> State + Send + 'static,
+    ) -> Result<(), StoreError> {
+        self.accepted = None;
+        self.reader.shared.edit(self.reader.group, change)
+    }
+
+    fn finish_quarantine(&mut self) -> Result<(), StoreError> {
+        let (state, layout) = (self.state(), &self.reader.shared.layout);
+        if state.phase != Phase::Quarantining {
+            return Ok(());
+        }
+        layout::transfer(&layout.group(state.group), &layout.quarantine(&state), true)?;
+        layout.copy_identity(&state);
+        self.edit(|state| State { phase: Phase::Active, ..state })
+    }
+}
+
+impl LogStore for GroupLog {
+    fn load(&mut self) -> Result<Recovered, StoreError> {
+        if self.state().standing == Standing::Lost {
+            return Ok(Recovered { remarks: vec![LOST.to_owned()], ..Recovered::default() });
+        }
+        self.reader.shared.logs.load(self.reader.group)
+    }
+
+    fn write(&mut self, write: Write, done: Done) -> Result<Written, StoreError> {
+        self.directory.check()?;
+        if self.reader.is_missing.load(Relaxed) {
+            self.reader.check_present()?;
+        }
+        let queue = &self.reader.shared.queue;
+        let waiting = lock(&queue.waiting);
+        let accepted = self.accepted.filter(|(_, seen)| *seen == waiting.revocations);
+        let span = accepted.map_or_else(|| self.state().span(), |(span, _)| span);
+        self.accepted = Some((log::check(span, &write)?, waiting.revocations));
+        queue
+            .push(waiting, (self.reader.group, Change::Write(write), done))
+            .map(|()| Written::Later)
+    }
+
+    fn reader(&self) -> Arc<dyn LogReader> {
+        self.reader.clone()
+    }
+
+    fn feed(&self) -> Arc<dyn FeedStore> {
+        Arc::new(FeedFiles(Arc::clone(&self.directory)))
+    }
+
+    fn mend(&mut self, prev: Position, entries: &[Entry]) -> Result<(), StoreError> {
+        let write =
+            Write { begin_after: Some(prev), entries: entries.to_vec(), ..Write::default() };
+        log::check(Span::default(), &write)?;
+        self.reader.shared.queue.commit(self.reader.group, Change::Repair(prev, write.entries))
+    }
+
+    /// The entry's predecessor is unknown, so the log ends with a gap that the repair then fills.
+    fn end_with(&mut self, entry: &Entry) -> Result<(), StoreError> {
+        let last = entry.position();
+        self.state().span().check(last.index)?;
+        self.edit(move |state| State { last, ..state })
+    }
+
+    fn identify(&mut self, identity: &Identity) -> Result<(), StoreError> {
+        let identity = identity.clone();
+        self.edit(move |state| state.owned_by(&identity))?;
+        self.reader.shared.layout.copy_identity(&self.state());
+        Ok(())
+    }
+
+    fn begin_anew(&mut self, identity: &Identity) -> Result<Recovered, StoreError> {
+        let GroupReader { shared, group, .. } = &*self.reader;
+        let next = State { phase: Phase::Quarantining, ..State::new(*group, identity) };
+        let aside = shared.layout.quarantine(&next);
+        extract::write_log(&shared.logs, &shared.layout, &shared.host, *group, &aside)?;
+        self.edit(move |_| next)?;
+        self.finish_quarantine()?;
+        let remark = format!("the previous data is quarantined in {}", aside.display());
+        Ok(Recovered { remarks: vec![remark], ..Recovered::default() })
+    }
+
+    fn successor(&self) -> Result<Option<Successor>, StoreError> {
+        successor::read(self.directory.disk())
+    }
+
+    fn set_successor(&mut self, successor: Successor) -> Result<(), StoreError> {
+        successor::write(self.directory.disk(), successor)
+    }
+}
+
+struct GroupReader {
+    shared: Arc<Shared>,
+    group: u64,
+    /// Whether the last check missed the directory with the group's snapshots.
+    is_missing: AtomicBool,
+}
+
+impl LogReader for GroupReader {
+    fn read(&self, from: Index, to: Index, bytes_max: usize) -> Result<Vec<Entry>, StoreError> {
+        self.shared.logs.read(self.group, from, to, bytes_max)
+    }
+
+    /// The journal's next segments are not available to a group, which has none of its own.
+    fn room(&self) -> Option<Room> {
+        let room = lock(&self.shared.health).0.clone()?;
+        let free = room.free.saturating_sub(2 * room.step);
+        let log = lock(&self.shared.logs.table).groups.get(&self.group)?.runs.bytes();
+        Some(Room { free, own: 0, step: 0, log, ..room })
+    }
+
+    fn check_present(&self) -> Result<(), StoreError> {
+        let path = self.shared.layout.group(self.group);
+        let is_missing = matches!(path.try_exists(), Ok(false));
+        self.is_missing.store(is_missing, Relaxed);
+        if is_missing {
+            return Err(StoreError::Detached { path, reason: "it does not exist".to_owned() });
+        }
+        lock(&self.shared.health).1.clone().map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,337 @@
+//! Checks the journal against a model of each group, at every crash point and corrupt page.
+
+use std::collections::BTreeMap;
+
+use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Position, Term, Write};
+use skiff_storage::{Opening, Standing, StoreError};
+
+use super::{
+    lock,
+    reclaim::Reclaimer,
+    record::{Phase, Record, State},
+    writer::{Change, Writer},
+};
+use crate::{
+    Log, LogId, Options,
+    disk::sim::{Fate, PAGE, SimDisk},
+};
+
+const GROUPS: u64 = 5;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Replica {
+    node: NodeId,
+    hard_state: HardState,
+    base: Position,
+    entries: Vec<Entry>,
+}
+
+impl Replica {
+    fn position(&self, index: Index) -> Position {
+        self.entries.iter().find(|it| it.index == index).map_or(self.base, Entry::position)
+    }
+
+    fn last(&self) -> Position {
+        self.entries.last().map_or(self.base, Entry::position)
+    }
+}
+
+type Model = BTreeMap<u64, Replica>;
+
+struct Run {
+    rng: fastrand::Rng,
+    writer: Writer<SimDisk>,
+    reclaimer: Reclaimer,
+    acknowledged: Model,
+    /// The model if the round in flight is durable.
+    attempted: Model,
+}
+
+impl Run {
+    fn open(disk: &SimDisk, seed: u64, model: &Model) -> Result<Self, StoreError> {
+        let options = Options { segment_size: 32 << 10, fresh_log: LogId(7) };
+        let opened = Log::open(disk.clone(), &Opening::default(), options)?;
+        let (rng, writer) =
+            (fastrand::Rng::with_seed(seed), Writer::open(opened.log, &opened.recovered)?);
+        let (acknowledged, attempted) = (model.clone(), model.clone());
+        Ok(Self { rng, writer, reclaimer: Reclaimer::default(), acknowledged, attempted })
+    }
+
+    fn change(&mut self, group: u64) -> Change {
+        let (rng, model) = (&mut self.rng, &mut self.attempted);
+        let Some(replica) = model.get_mut(&group).filter(|_| rng.u8(..30) > 0) else {
+            let (node, is_deleted) =
+                (NodeId(rng.u128(..)), model.remove(&group).is_some() && rng.bool());
+            model.extend((!is_deleted).then(|| (group, Replica { node, ..Replica::default() })));
+            let phase = if is_deleted { Phase::Deleted } else { Phase::Active };
+            return Change::State(Box::new(move |_| State {
+                group,
+                node,
+                phase,
+                ..State::default()
+            }));
+        };
+        let (mut write, action) = (Write::default(), rng.u8(..12));
+        if action < 4 {
+            let (term, vote) = (replica.hard_state.term.next(), Some(NodeId(rng.u128(..))));
+            replica.hard_state = HardState { term, vote };
+        }
+        let (term, some) =
+            (replica.hard_state.term, rng.choice(&replica.entries).map(Entry::position));
+        match (action, some) {
+            (0, Some(some)) => {
+                (replica.base, replica.entries) = (Position { term, ..some }, Vec::new());
+                write.begin_after = Some(replica.base);
+            }
+            (1 | 2, Some(some)) => {
+                replica.entries.retain(|it| it.index < some.index);
+                write.truncate_from = Some(some.index);
+            }
+            (4, Some(some)) => {
+                replica.entries.retain(|it| it.index > some.index);
+                (replica.base, write.compact_to) = (some, Some(some));
+            }
+            _ => {}
+        }
+        for _ in 0..rng.u8(..4) {
+            let payload = Payload::Command(vec![rng.u8(..); rng.usize(..400)].into());
+            let entry =
+                Entry { term, index: replica.last().index.next(), time: LogTime(9), payload };
+            write.entries.push(entry.clone());
+            replica.entries.push(entry);
+        }
+        Change::Write(Write { hard_state: replica.hard_state, ..write })
+    }
+
+    fn commit(&mut self, changes: Vec<(u64, Change)>) -> Result<(), StoreError> {
+        let groups: Vec<_> = changes.iter().map(|it| it.0).collect();
+        let record =
+            |(group, it): (_, Change)| it.into_record(group, &lock(&self.writer.logs.table));
+        let records = changes.into_iter().map(record).collect::<Result<_, _>>().unwrap();
+        let appended = self.writer.round(records, None);
+        for group in &groups[..appended.durable] {
+            self.acknowledged.remove(group);
+            self.acknowledged.extend(self.attempted.get(group).map(|it| (*group, it.clone())));
+        }
+        appended.error.map_or(Ok(()), Err)
+    }
+
+    /// Groups with higher numbers write less often, so their data must be relocated.
+    fn rounds(&mut self, count: usize) -> Result<(), StoreError> {
+        for _ in 0..count {
+            let groups: Vec<_> =
+                (1..=GROUPS).filter(|it| self.rng.u64(..2 * it - 1) == 0).collect();
+            let changes = groups.into_iter().map(|group| (group, self.change(group))).collect();
+            self.commit(changes)?;
+            self.reclaimer.step(&mut self.writer, 2000)?;
+        }
+        self.writer.seal()
+    }
+
+    fn stored(&self, group: u64) -> Option<Replica> {
+        let State { node, phase, standing, .. } = lock(&self.writer.logs.table).state(group);
+        let log = self.writer.logs.load(group).unwrap();
+        assert_eq!((standing, &log.holes[..]), (Standing::Fresh, &[][..]), "group {group}");
+        let entries =
+            self.writer.logs.read(group, log.base.index.next(), Index(u64::MAX), usize::MAX);
+        let entries = if log.last == log.base { Vec::new() } else { entries.unwrap() };
+        assert!(entries.iter().all(|it| log.term_at(it.index) == Some(it.term)));
+        (phase == Phase::Active).then_some(Replica {
+            node,
+            hard_state: log.hard_state,
+            base: log.base,
+            entries,
+        })
+    }
+
+    fn model(&self) -> Model {
+        (1..=GROUPS).filter_map(|group| Some((group, self.stored(group)?))).collect()
+    }
+
+    /// Fills a group's gaps as its peers would. Returns whether it had any.
+    fn repair(&mut self, group: u64) -> bool {
+        let Some(gap) = self.writer.logs.load(group).unwrap().holes.pop() else { return false };
+        let replica = &self.acknowledged[&group];
+        assert_eq!(replica.position(gap.last.index), gap.last);
+        let entries =
+            replica.entries.iter().filter(|it| (gap.first..=gap.last.index).contains(&it.index));
+        let change = Change::Repair(replica.position(gap.first.prev()), entries.cloned().collect());
+        self.commit(vec![(group, change)]).unwrap();
+        self.repair(group);
+        true
+    }
+}
+
+fn seeds(count: u64) -> std::ops::Range<u64> {
+    0..std::env::var("JOURNAL_SEEDS").map_or(count, |count| count.parse().unwrap())
+}
+
+/// Each page of each segment.
+fn pages(disk: &SimDisk) -> Vec<(String, usize)> {
+    let segments = disk.synced_files().into_iter().filter(|(name, _)| name.starts_with("log-"));
+    segments
+        .flat_map(|(name, size)| {
+            (0..usize::try_from(size).unwrap()).step_by(PAGE).map(move |at| (name.to_string(), at))
+        })
+        .collect()
+}
+
+fn corrupt(disk: &SimDisk, (name, at): &(String, usize)) {
+    let mut content = disk.content(name).unwrap();
+    content[*at..at + PAGE].fill(0xA5);
+    disk.put(name, content);
+}
+
+#[test]
+fn a_power_cut_at_any_point_keeps_every_acknowledged_write() {
+    for seed in seeds(2) {
+        for point in 0.. {
+            let disk = SimDisk::new();
+            let mut run = Run::open(&disk, seed, &Model::new()).unwrap();
+            disk.halt_after(point);
+            if run.rounds(40).is_ok() {
+                assert!(run.writer.log.tail.base.index > Index::ZERO, "no space was reclaimed");
+                break;
+            }
+            for survival in [0, 1, 2] {
+                let disk = disk.fork();
+                disk.crash(|_| if run.rng.u8(..2) < survival { Fate::Keep } else { Fate::Drop });
+                let found = Run::open(&disk, seed, &Model::new()).unwrap().model();
+                for group in 1..=GROUPS {
+                    let allowed = [run.acknowledged.get(&group), run.attempted.get(&group)];
+                    assert!(allowed.contains(&found.get(&group)), "seed {seed}, point {point}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_corrupt_page_loses_no_vote_and_affects_only_its_groups() {
+    let mut repairs = 0;
+    for seed in seeds(12) {
+        let disk = SimDisk::new();
+        let mut run = Run::open(&disk, seed, &Model::new()).unwrap();
+        run.rounds(5 + usize::try_from(seed).unwrap() * 7 % 90).unwrap();
+        for page in pages(&disk) {
+            let disk = disk.fork();
+            corrupt(&disk, &page);
+            let opened = Run::open(&disk, !seed, &run.acknowledged);
+            let mut again = opened.unwrap_or_else(|error| panic!("seed {seed}, {page:?}: {error}"));
+            for group in (1..=GROUPS).filter(|group| again.repair(*group)) {
+                let table = lock(&run.writer.logs.table);
+                let is_in_batch = table.groups[&group].runs.after(Index::ZERO).any(|it| {
+                    crate::segment::name(it.at.place.segment) == page.0
+                        && it.at.place.offset.abs_diff(page.1 as u64) < 3 * PAGE as u64
+                });
+                assert!(is_in_batch, "seed {seed}, {page:?}: group {group} was not there");
+                repairs += 1;
+            }
+            assert_eq!(again.model(), run.acknowledged, "seed {seed}, {page:?}");
+            again.rounds(page.1 / PAGE * 5).unwrap();
+            assert_eq!(
+                Run::open(&disk.fork(), 0, &Model::new()).unwrap().model(),
+                again.acknowledged
+            );
+        }
+    }
+    assert!(repairs > 50, "{repairs}");
+}
+
+#[test]
+fn wider_corruption_is_repaired_or_reported_for_good() {
+    let mut lost = 0;
+    for seed in seeds(12).flat_map(|seed| 40 * seed..40 * (seed + 1)) {
+        let disk = SimDisk::new();
+        let mut run = Run::open(&disk, seed, &Model::new()).unwrap();
+        run.rounds(20 + usize::try_from(seed % 30).unwrap()).unwrap();
+        let (disk, mut pages) = (disk.fork(), pages(&disk));
+        pages.retain(|_| run.rng.u64(..4) <= seed % 3);
+        pages.iter().for_each(|page| corrupt(&disk, page));
+        if let Err(error) = Run::open(&disk, 0, &Model::new()) {
+            assert!(error.is_damage(), "seed {seed}: {error}");
+            continue;
+        }
+        let mut again = Run::open(&disk, 0, &run.acknowledged).unwrap();
+        for group in 1..=GROUPS {
+            let state = lock(&again.writer.logs.table).groups.get(&group).map(|it| it.state);
+            // The directory of an unknown group shows that it is lost.
+            if state.is_none_or(|it| it.standing == Standing::Lost) {
+                lost += u32::from(state.is_some());
+                continue;
+            }
+            again.repair(group);
+            assert_eq!(again.stored(group).as_ref(), run.acknowledged.get(&group), "seed {seed}");
+        }
+    }
+    assert!(lost > 0);
+}
+
+#[test]
+fn reclaiming_passes_a_corrupt_record_and_leaves_a_gap() {
+    let disk = SimDisk::new();
+    let mut run = Run::open(&disk, 1, &Model::new()).unwrap();
+    run.rounds(20).unwrap();
+    let first = lock(&run.writer.logs.table).groups[&1].runs.after(Index::ZERO).next().unwrap();
+    disk.flip_bit(&crate::segment::name(first.at.place.segment), first.at.place.offset + 60, 0);
+    for _ in 0..200 {
+        run.commit(Vec::new()).unwrap();
+        while run.reclaimer.step(&mut run.writer, 1 << 20).unwrap() {}
+    }
+    assert!(pages(&disk).len() * PAGE <= 9 * (32 << 10), "the journal keeps growing");
+    let mut again = Run::open(&disk.fork(), 0, &run.acknowledged).unwrap();
+    assert_eq!((1..=GROUPS).filter(|group| again.repair(*group)).collect::<Vec<_>>(), [1]);
+    assert_eq!(again.model(), run.acknowledged);
+}
+
+#[test]
+fn a_full_disk_refuses_writes_until_it_has_space() {
+    for kibibytes in (36..160).step_by(12) {
+        let disk = SimDisk::new();
+        let mut run = Run::open(&disk, kibibytes, &Model::new()).unwrap();
+        disk.limit(Some(kibibytes << 10));
+        assert!(matches!(run.rounds(100), Err(StoreError::Full { .. })));
+        assert_eq!(run.model(), run.acknowledged);
+        disk.limit(None);
+        run.attempted = run.acknowledged.clone();
+        run.rounds(40).unwrap();
+        assert_eq!(Run::open(&disk.fork(), 0, &Model::new()).unwrap().model(), run.acknowledged);
+    }
+}
+
+#[test]
+fn a_record_has_the_documented_bytes() {
+    let (hard_state, prev) =
+        (HardState { term: Term(5), vote: Some(NodeId(3)) }, Position::new(4, 8));
+    let (standing, last) = (Standing::Lost, Position::new(5, 9));
+    let state = State {
+        group: 7,
+        standing,
+        node: NodeId(2),
+        boot: 6,
+        hard_state,
+        last,
+        ..State::default()
+    };
+    let entry = Entry {
+        term: Term(5),
+        index: Index(9),
+        time: LogTime(1),
+        payload: Payload::Command("x".into()),
+    };
+    let kind = entry.payload.kind().into();
+    let record = Record::Group { state, prev, entries: vec![entry], is_copy: true };
+    let widths = [1, 8, 1, 1, 16, 1, 16, 1, 16, 8, 8, 16, 8, 8, 8, 8, 8, 8, 4, 4, 1];
+    let values = [3_u128, 7, 0, 4, 2, 0, 0, 1, 3, 6, 5, 0, 5, 9, 4, 8, 5, 1, kind, 1, 120];
+    let fields = values.into_iter().zip(widths);
+    let bytes: Vec<_> =
+        fields.flat_map(|(it, width)| it.to_le_bytes().into_iter().take(width)).collect();
+    assert_eq!(record.encode(), bytes);
+    let decodes = |length: &usize| Record::decode(record.encode().slice(..*length)).is_some();
+    assert_eq!(
+        (0..bytes.len()).filter(decodes).collect::<Vec<_>>(),
+        [125],
+        "only without the entry"
+    );
+    assert_eq!(Record::decode(bytes.into()), Some(record));
+}
